@@ -4,21 +4,11 @@
 //! share a batch. Decoding stops at the bound, since a few kilobytes can stand for gigabytes.
 //! If ferry does not know an encoding, the call goes to the upstream alone and as it came.
 
-use std::{
-    io::{self, Read},
-    num::NonZero,
-    sync::LazyLock,
-    thread,
-};
+use std::io::{self, Read};
 
 use bytes::Bytes;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use http::HeaderMap;
-use tokio::{
-    runtime::{Handle, RuntimeFlavor},
-    sync::Semaphore,
-    task,
-};
 
 /// The header in which a call says how its messages are compressed.
 const GRPC_ENCODING: &str = "grpc-encoding";
@@ -87,32 +77,6 @@ impl Encoding {
     }
 }
 
-/// One for each processor: whoever decodes holds up to a whole message in memory, and tokio would
-/// start hundreds of threads for a client that sends hundreds of them.
-static PLACES: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(places()));
-
-fn places() -> usize {
-    thread::available_parallelism().map_or(1, NonZero::get)
-}
-
-/// Does `work` that may take long, while the other tasks of this thread go on on another. It waits
-/// until one of a few places for such work is free.
-///
-/// No bound on what a message decodes to bounds the time that it takes: an empty block has ten
-/// bits, and the decoder makes the same tables for it as for a full one. So a few megabytes may
-/// take seconds, and decode to nothing.
-pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
-    let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-    match Handle::try_current().is_ok_and(has_threads) {
-        true => task::block_in_place(|| {
-            let _place = Handle::current().block_on(PLACES.acquire());
-            work()
-        }),
-        // Only in tests.
-        false => work(),
-    }
-}
-
 fn read(from: impl Read, compressed: usize, bound: usize) -> Result<Bytes, InflateError> {
     // Enough for most messages; the rest is allocated as it is needed.
     let mut message = Vec::with_capacity(compressed.saturating_mul(4).min(bound));
@@ -130,18 +94,9 @@ fn read(from: impl Read, compressed: usize, bound: usize) -> Result<Bytes, Infla
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::Write as _,
-        sync::{
-            Arc,
-            atomic::{AtomicUsize, Ordering},
-            mpsc,
-        },
-        time::Duration,
-    };
+    use std::io::Write as _;
 
     use flate2::{Compression, write};
-    use tokio::task::JoinSet;
 
     use super::*;
 
@@ -208,27 +163,6 @@ mod tests {
             self.0 += into.len();
             Ok(into.len())
         }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn no_more_messages_are_decoded_at_once_than_there_are_processors() {
-        let (decoding, most) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
-        let mut tasks = JoinSet::new();
-        for _ in 0..4 * places() {
-            let (decoding, most) = (Arc::clone(&decoding), Arc::clone(&most));
-            tasks.spawn(async move {
-                aside(|| {
-                    let others = decoding.fetch_add(1, Ordering::SeqCst);
-                    most.fetch_max(others + 1, Ordering::SeqCst);
-                    // Stands for a message that takes as long.
-                    let (_open, never) = mpsc::channel::<()>();
-                    let _ = never.recv_timeout(Duration::from_millis(50));
-                    decoding.fetch_sub(1, Ordering::SeqCst);
-                });
-            });
-        }
-        tasks.join_all().await;
-        assert!(most.load(Ordering::SeqCst) <= places());
     }
 
     #[test]

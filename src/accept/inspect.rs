@@ -4,11 +4,7 @@
 use bytes::Bytes;
 use tonic::Status;
 
-use super::{
-    inflate::{Encoding, aside},
-    read_budget::ReadBudget,
-    status,
-};
+use super::{decoders::DECODERS, inflate::Encoding, read_budget::ReadBudget, status};
 use crate::{
     clock::now,
     wire::{
@@ -29,7 +25,7 @@ pub(super) enum Finding {
 }
 
 /// Why a compressed message goes alone: ferry does not know its encoding, and the upstream
-/// may.
+/// may; or too many others wait to be decoded.
 const COMPRESSED: &str = "compressed";
 /// The most compressed bytes that are decoded while the thread's other tasks wait: about ten
 /// milliseconds at worst.
@@ -51,7 +47,7 @@ pub(super) fn inspect(
             let begun = now();
             let inflate = || encoding().inflate(&bytes, bound);
             let inflated = match bytes.len() > SHORT {
-                true => aside(inflate),
+                true => DECODERS.run(inflate).flatten(),
                 false => inflate(),
             };
             let Some(inflated) = inflated else {

@@ -9,6 +9,7 @@
 mod abuse;
 mod clients;
 mod connection;
+mod cooldown;
 mod drain;
 mod guards;
 mod http2_frames;
@@ -20,6 +21,7 @@ mod server;
 
 // One of its calls: where it goes, who makes it, and what its message holds.
 mod caller;
+mod decoders;
 mod dispatch;
 mod incoming_body;
 mod incomplete;
@@ -44,6 +46,7 @@ pub mod status;
 pub use barrier::BarrierWait;
 pub use caller::timeout;
 pub(crate) use clients::ClientConnection;
+pub(crate) use decoders::DECODERS;
 pub use direct::Direct;
 pub use dispatch::{CallFuture, DispatchMethod, Dispatcher, Submit};
 pub use guards::Guards;

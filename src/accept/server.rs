@@ -178,14 +178,15 @@ where
     connections
 }
 
-/// The socket that calls go over: inside TLS, if the listener has any. `None` if the handshake
-/// fails or takes too long, or if a drain stops waiting for it.
+/// The socket that calls go over, once its client may begin: inside TLS, if the listener has any.
+/// `None` if the handshake fails or takes too long, or if a drain stops waiting for it.
 async fn secured(
     socket: Box<dyn Stream>,
     tls: Option<Arc<ServerConfig>>,
     client: &ClientConnection,
     drain: &mut watch::Receiver<bool>,
 ) -> Option<(Box<dyn Stream>, Option<ClientCertificate>)> {
+    client.cool_down().await;
     let Some(tls) = tls else {
         return Some((socket, None));
     };
@@ -233,13 +234,48 @@ mod tests {
     use std::{net::TcpListener, task::Poll};
 
     use futures_util::{future::join_all, poll};
-    use tokio::net::TcpStream;
+    use tokio::{
+        io::{AsyncWriteExt, duplex},
+        net::TcpStream,
+    };
 
     use super::*;
+    use crate::clock::now;
 
     /// More clients than can wait at a listener for which no backlog is set.
     const CLIENTS: usize = 300;
     const PATIENCE: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn who_was_cut_waits_when_it_comes_back_and_other_machines_do_not() {
+        let clients = Clients::of_a_test();
+        let (_drain, drains) = watch::channel(false);
+        // How long a client waits until it is served, if it says this and hangs up.
+        let waits = async |peer: &str, says: &[u8]| {
+            let (mut own, socket) = duplex(1 << 20);
+            let opening = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+            let said = own.write_all(&[opening, says].concat()).await;
+            said.expect("there is room");
+            own.shutdown().await.expect("it is open");
+            let (client, came) = (clients.admit(peer.into(), Arc::default()), now());
+            let served = secured(Box::new(socket), None, &client, &mut drains.clone()).await;
+            let waited = now() - came;
+            let (socket, _) = served.expect("there is no TLS");
+            let answer = async |_| std::future::pending::<Response<ResponseBody>>().await;
+            connection::serve(socket, None, client, drains.clone(), answer).await;
+            waited
+        };
+        // A call, GET / over http, and empty DATA frames for it; frames of no known type.
+        let call = [0, 0, 3, 1, 4, 0, 0, 0, 1, 0x82, 0x84, 0x86];
+        let empty = [&call[..], &[0, 0, 0, 0, 0, 0, 0, 0, 1].repeat(200)].concat();
+        let unknown = [0, 0, 0, 0xfa, 0, 0, 0, 0, 0].repeat(50_000);
+        for flood in [empty, unknown] {
+            assert_eq!(waits("127.0.0.1:1", &flood).await, Duration::ZERO);
+            assert_eq!(waits("127.0.0.2:2", b"").await, Duration::ZERO);
+            assert!(waits("127.0.0.1:3", b"").await > Duration::ZERO);
+            assert_eq!(waits("127.0.0.1:4", b"").await, Duration::ZERO);
+        }
+    }
 
     #[tokio::test]
     async fn whoever_connects_to_a_kept_socket_in_a_drain_is_left_to_the_next_process() {

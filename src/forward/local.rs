@@ -5,7 +5,6 @@
 
 use std::{
     error::Error,
-    future::poll_fn,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -22,9 +21,7 @@ use tower::ServiceExt;
 use super::counts::Count;
 use crate::{
     accept::{
-        ClientConnection, IncompleteMessage, header_bytes,
-        inflate::{Encoding, aside},
-        status,
+        ClientConnection, DECODERS, IncompleteMessage, header_bytes, inflate::Encoding, status,
     },
     health,
 };
@@ -42,8 +39,7 @@ pub(super) async fn call_local(routes: Routes, request: Request<Body>) -> Respon
         true => {
             // The task is dropped with its caller.
             let mut task = JoinSet::new();
-            let mut answer = Box::pin(answer);
-            task.spawn(poll_fn(move |cx| aside(|| answer.as_mut().poll(cx))));
+            task.spawn(DECODERS.run_future(answer));
             match task.join_next().await {
                 Some(Ok(answered)) => answered,
                 _ => Ok(Status::internal("the call failed inside ferry").into_http()),

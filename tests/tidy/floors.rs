@@ -20,6 +20,8 @@ const FLOORS: &[(&str, u8)] = &[
     ("src/stack/", 3),
     ("src/accept/", 2),
     ("src/accept/abuse.rs", 0),
+    ("src/accept/cooldown.rs", 0),
+    ("src/accept/decoders.rs", 1),
     ("src/accept/guards.rs", 0),
     ("src/accept/http2_frames.rs", 0),
     ("src/accept/inflate.rs", 1),
