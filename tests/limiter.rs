@@ -47,3 +47,47 @@ mod timeline;
 mod trace;
 #[path = "../benches/limiter/unseen.rs"]
 mod unseen;
+
+/// The figures of the default rule and of a fixed limit under one load of a scenario file, in these
+/// seconds of virtual time. Both are means over a few seeds.
+fn against_fixed(file: &str, load: &str, fixed: u32, seconds: (f64, f64)) -> [oracle::Part; 2] {
+    let file = crate::support::root().join(format!("tests/scenarios/{file}.yaml"));
+    let scenario = scenario::Scenario::read(&file).expect("a sound scenario");
+    let load = scenario.loads.iter().find(|own| own.name == load);
+    let job = evaluate::Job {
+        scenario: &scenario,
+        load: load.expect("the file has it"),
+    };
+    let seeds = [1, 2, 3];
+    [None, Some(fixed)].map(|limit| {
+        let mut mean = oracle::Part::default();
+        for seed in seeds {
+            let mut setup = evaluate::setup(&job, &scenario.plant, seed);
+            setup.seconds = seconds.1;
+            let limiter = || limit.map_or_else(|| anchors::limiter("little"), anchors::fixed);
+            let part = oracle::parts(&sim::run(&setup, limiter), &[seconds]).remove(0);
+            mean.throughput += part.throughput / seeds.len() as f64;
+            mean.p99 += part.p99 / seeds.len() as f64;
+        }
+        mean
+    })
+}
+
+#[test]
+fn an_upstream_that_works_on_many_batches_at_once_soon_gets_as_many_as_callers_need() {
+    let [own, fixed] = against_fixed("contention", "open60", 38, (4.0, 5.0));
+    assert!(own.p99 < 2.0 * fixed.p99, "{} {}", own.p99, fixed.p99);
+}
+
+#[test]
+fn under_a_light_load_a_batch_does_not_wait_here_for_the_next_sync_of_a_group_commit() {
+    let [own, fixed] = against_fixed("groupcommit", "open30", 8, (4.0, 8.0));
+    assert!(own.p99 < 1.4 * fixed.p99, "{} {}", own.p99, fixed.p99);
+}
+
+#[test]
+fn a_sidecar_at_the_end_of_a_long_path_loses_little_by_draining_with_others_who_are_not_there() {
+    let [own, fixed] = against_fixed("far-scatter", "closed4k", 20, (4.0, 20.0));
+    let ratio = own.throughput / fixed.throughput;
+    assert!(ratio > 0.98, "{ratio}");
+}

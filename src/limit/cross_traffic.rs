@@ -16,6 +16,9 @@ const MIDDLE: f64 = 0.25;
 /// deviation, and by this many more for each unit of scatter: with much scatter, single
 /// latencies lie far off.
 const SURE: (f64, f64) = (1.0, 14.0);
+/// It surely is ours if the sum lies below the middle by this many times its deviation. Whoever takes
+/// itself for alone no longer drains with the others, and spoils what all of them measure.
+const OURS: f64 = 2.0;
 /// How far O − E deviates, for each unit by which one latency scatters: O is the mean of four
 /// latencies, E of a few more.
 const DEVIATION: f64 = 0.6;
@@ -46,7 +49,7 @@ impl Evidence {
         self.queue += slowdown - empty;
         let chance = DEVIATION * scatter * self.drains.sqrt();
         let middle = MIDDLE * self.queue;
-        let ours = self.left + chance < middle;
+        let ours = self.left + OURS * chance < middle;
         let doubt = (SURE.0 + SURE.1 * scatter) * chance;
         let others = self.left - doubt > middle && self.queue > QUEUE * self.drains;
         if ours || others {
@@ -73,7 +76,9 @@ mod tests {
         assert_eq!(told(&[2.5], 0.2), Some(true));
         // One drain may look by chance as if there were others, and the next ones do not.
         assert_eq!(told(&[1.7], 0.5), None);
-        assert_eq!(told(&[1.7, 0.9, 0.9], 0.5), Some(false));
+        assert_eq!(told(&[1.7, 0.9, 0.9, 0.9], 0.5), Some(false));
+        // Or as if there were none.
+        assert_eq!(told(&[1.1], 0.5), None);
         assert_eq!(told(&[1.7, 2.1], 0.5), None);
         assert_eq!(told(&[1.7, 2.9, 2.9, 2.9, 2.9], 0.5), Some(true));
     }

@@ -14,10 +14,14 @@
 //! limit, which Linux applies in periods of 100 ms. If L were always higher in the same part of the
 //! second, these pauses would decide which limit seems to carry more. So the part changes, and is
 //! compared with others of the same length.
+//!
+//! By the same law e can be read off the latencies, as `1 − dlnR/dlnL`. Each reading has a fault of
+//! its own. Counted answers say little where a part has only a few; latencies miss that a busy
+//! machine takes longer to send the next batch. So the lower of the two counts.
 
 use std::ops::Range;
 
-use super::{meter::Meter, rule::Sample};
+use super::{dispersion::Dispersion, meter::Meter, rule::Sample};
 
 /// The range of θ: below it L would not grow where nothing queues, and above it everything more
 /// is queue.
@@ -37,8 +41,11 @@ const SETTLES: f64 = 1.2;
 const KNEE: f64 = 0.05;
 /// θ rises only if e exceeds e* by this many of its own deviations …
 const SURE: f64 = 1.0;
-/// … by the part of e that surely does, and at most by this much (in its logarithm).
+/// … by the part of e that surely does times the slowdown W, and at most by this much (in its
+/// logarithm). With `R = A + B·L`, `e = 1/W`: the steps would otherwise shrink long before the knee.
 const MOST: f64 = 0.5;
+/// The most that W counts as. It multiplies what is chance in e, too.
+const GAIN: f64 = 3.0;
 /// θ falls by this much, and by the part of e that surely lies below e*, in a second in which
 /// there is one; and by this much in any other.
 const FALLS: (f64, f64) = (0.1, 0.03);
@@ -54,8 +61,9 @@ const ENOUGH: (f64, f64) = (20.0, 0.05);
 #[derive(Debug, Default)]
 struct Phase {
     meter: Meter,
-    /// Σ limit over its batches, and their number.
+    /// Σ limit and Σ rtt (seconds) over its batches, and their number.
     limits: f64,
+    rtts: f64,
     batches: f64,
 }
 
@@ -64,9 +72,14 @@ impl Phase {
         self.limits / self.batches
     }
 
+    fn latency(&self) -> f64 {
+        self.rtts / self.batches
+    }
+
     fn fade(&mut self, keep: f64) {
         self.meter.fade(keep);
         self.limits *= keep;
+        self.rtts *= keep;
         self.batches *= keep;
     }
 }
@@ -81,6 +94,9 @@ pub(super) struct Dither {
     window: Option<(bool, Meter)>,
     high: Phase,
     low: Phase,
+    dispersion: Dispersion,
+    /// Whether anything was carried under the higher limit since the last comparison.
+    has_news: bool,
     /// Whether this second's comparison has been made.
     compared: bool,
 }
@@ -98,7 +114,8 @@ impl Dither {
 
     /// Learns from an answer that came `since_slot` seconds after the latest slot, whose number is
     /// `slot`. `limit` is `None` if L does not follow the formula at present, or callers do not
-    /// press. Returns whether a second has ended, which can now be compared.
+    /// press. Returns whether a second has ended in which L was raised, and which can now be
+    /// compared.
     pub(super) fn learn(
         &mut self,
         sample: &Sample,
@@ -122,29 +139,37 @@ impl Dither {
                 meter.add(sample, None);
                 let phase = if high { &mut self.high } else { &mut self.low };
                 phase.limits += limit;
+                phase.rtts += sample.rtt().as_secs_f64();
                 phase.batches += 1.0;
+                self.has_news |= high;
             }
             None => self.end_window(),
         }
-        ended
+        if ended {
+            self.dispersion.begin_again(REMEMBER);
+        }
+        ended && std::mem::take(&mut self.has_news)
     }
 
     fn end_window(&mut self) {
         if let Some((high, meter)) = self.window.take() {
             let phase = if high { &mut self.high } else { &mut self.low };
             phase.meter.merge(&meter);
+            if !high {
+                self.dispersion.learn(&meter);
+            }
         }
     }
 
-    /// The θ that follows from the elasticity seen so far.
-    pub(super) fn trim(&mut self, theta: f64) -> f64 {
+    /// The θ that follows from the elasticity seen so far, at the slowdown W of our own making.
+    pub(super) fn trim(&mut self, theta: f64, slowdown: f64) -> f64 {
         let Some((elasticity, deviation)) = self.elasticity() else {
             return theta;
         };
         let more = elasticity - SURE * deviation - KNEE;
         let less = elasticity + SURE * deviation - KNEE;
         let step = match more > 0.0 {
-            true => more.min(MOST),
+            true => (more * slowdown.clamp(1.0, GAIN)).min(MOST),
             false if less < 0.0 => less.max(-MOST) - FALLS.0,
             false => -FALLS.1,
         };
@@ -154,7 +179,8 @@ impl Dither {
         (theta * step.exp()).clamp(THETA.0, THETA.1)
     }
 
-    /// `e = ln(X_high/X_low) / ln(L_high/L_low)`, and its standard deviation.
+    /// `e = ln(X_high/X_low) / ln(L_high/L_low)`, unless latencies say less; and its standard
+    /// deviation.
     fn elasticity(&self) -> Option<(f64, f64)> {
         let (high, low) = (&self.high, &self.low);
         if high.batches.min(low.batches) < ENOUGH.0 {
@@ -166,8 +192,10 @@ impl Dither {
             return None;
         }
         let variance = high.meter.throughput_variance() + low.meter.throughput_variance();
-        let elasticity = (fast / slow).ln() / lever;
-        Some((elasticity.clamp(-1.0, 1.0), variance.sqrt() / lever))
+        let deviation = (variance * self.dispersion.factor()).sqrt() / lever;
+        let by_count = (fast / slow).ln() / lever;
+        let by_latency = 1.0 - (high.latency() / low.latency()).ln() / lever;
+        Some((by_count.min(by_latency).clamp(-1.0, 1.0), deviation))
     }
 }
 
@@ -176,35 +204,75 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::limit::{HeldBack, Outcome, Sample};
+    use crate::limit::{Outcome, rule::tests::sample};
 
-    /// θ after 20 s in which a batch is answered every `gap(L, ms)` ms, for L = 10 and more.
-    fn theta(gap: impl Fn(f64, f64) -> f64) -> f64 {
-        let start = Instant::now();
-        let (mut dither, mut theta, mut ms) = (Dither::default(), 2.0, 0.0);
-        while ms < 20_000.0 {
-            let limit = match dither.is_high() {
-                true => Dither::above(10.0),
-                false => 10.0,
-            };
-            ms += gap(limit, ms);
-            let past = Duration::from_secs_f64(ms / 1e3);
-            let now = start + past;
-            let sample = Sample {
-                sent: now,
-                now,
-                entries: 100,
-                in_flight: 10,
-                held_back: HeldBack::Batch,
-                backlog: 1_000,
-                outcome: Outcome::Success,
-            };
-            let slot = (past.as_secs(), past.as_secs_f64().fract());
-            if dither.learn(&sample, slot, 0.01, Some(limit)) {
-                theta = dither.trim(theta);
+    /// An upstream that answers a batch every `gap(L, ms)` ms, for L = 10 and more.
+    struct Upstream {
+        gap: Box<dyn Fn(f64, f64) -> f64>,
+        /// What a batch takes under the limit L, in ms; by Little's law if it is `None`.
+        latency: Option<fn(f64) -> f64>,
+        /// Until when callers press, in ms.
+        pressed: f64,
+    }
+
+    impl Upstream {
+        fn new(gap: impl Fn(f64, f64) -> f64 + 'static) -> Self {
+            Self {
+                gap: Box::new(gap),
+                latency: None,
+                pressed: f64::INFINITY,
             }
         }
-        theta
+
+        /// θ after so many seconds, from 2.
+        fn theta(&self, seconds: f64) -> f64 {
+            let start = Instant::now() + Duration::from_secs(10);
+            let (mut dither, mut theta, mut ms) = (Dither::default(), 2.0, 0.0);
+            while ms < seconds * 1e3 {
+                let limit = match dither.is_high() {
+                    true => Dither::above(10.0),
+                    false => 10.0,
+                };
+                let gap = (self.gap)(limit, ms);
+                ms += gap;
+                let rtt = self.latency.map_or(limit * gap, |latency| latency(limit));
+                let past = Duration::from_secs_f64(ms / 1e3);
+                let sample = Sample {
+                    sent: start + past - Duration::from_secs_f64(rtt / 1e3),
+                    now: start + past,
+                    ..sample(Duration::ZERO, 10, Outcome::Success)
+                };
+                let slot = (past.as_secs(), past.as_secs_f64().fract());
+                if dither.learn(&sample, slot, 0.01, (ms < self.pressed).then_some(limit)) {
+                    theta = dither.trim(theta, 1.0);
+                }
+            }
+            theta
+        }
+    }
+
+    fn theta(gap: impl Fn(f64, f64) -> f64 + 'static) -> f64 {
+        Upstream::new(gap).theta(20.0)
+    }
+
+    #[test]
+    fn theta_stays_as_it_is_once_callers_no_longer_press() {
+        // An elasticity of 0.2: the steps are so small that what was seen is remembered.
+        let upstream = Upstream {
+            pressed: 3_000.0,
+            ..Upstream::new(|limit, _| limit.powf(-0.2))
+        };
+        assert!(upstream.theta(4.0) > 2.5);
+        assert_eq!(upstream.theta(20.0), upstream.theta(4.0));
+    }
+
+    #[test]
+    fn theta_does_not_rise_on_a_count_that_the_latencies_contradict() {
+        let queue = Upstream {
+            latency: Some(|limit| 2.0 * limit),
+            ..Upstream::new(|limit, _| 20.0 / limit)
+        };
+        assert!(queue.theta(20.0) < 2.0);
     }
 
     #[test]
@@ -217,10 +285,12 @@ mod tests {
     #[test]
     fn theta_does_not_rise_where_the_upstream_pauses_at_a_set_moment_of_each_second() {
         for pause in [350.0, 500.0, 650.0, 800.0] {
-            let theta = theta(|_, ms| match (pause..pause + 2.0).contains(&(ms % 1e3)) {
-                true => 100.0,
-                false => 2.0,
-            });
+            let theta = theta(
+                move |_, ms| match (pause..pause + 2.0).contains(&(ms % 1e3)) {
+                    true => 100.0,
+                    false => 2.0,
+                },
+            );
             assert!(theta < 3.0, "{pause} ms: {theta}");
         }
     }

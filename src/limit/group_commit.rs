@@ -21,6 +21,9 @@ const CLOSE: f64 = 0.1;
 const GROUPED: f64 = 0.35;
 /// … and the part from which on it surely does.
 const SURELY: f64 = 0.7;
+/// With L batches in flight two groups take turns, and the part is `1 − 2/L`. So below this L, answers
+/// that come one by one are no reason to forget a group commit, and to stay there for good.
+const VISIBLE: u32 = 4;
 /// The weight of the newest answer in that part.
 const GAIN: f64 = 0.03;
 /// The part of the memory that is kept with each group.
@@ -77,7 +80,8 @@ impl GroupCommit {
         let last = self.last.replace(sample.now);
         let gap = last.map(|last| sample.now.saturating_duration_since(last).as_secs_f64());
         let close = gap.is_some_and(|gap| gap < CLOSE * usual);
-        if gap.is_some() {
+        let tells = close || sample.in_flight >= VISIBLE || !self.is_seen();
+        if gap.is_some() && tells {
             self.together += GAIN * (f64::from(u8::from(close)) - self.together);
         }
         match &mut self.group {
@@ -160,7 +164,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::limit::{HeldBack, Outcome};
+    use crate::limit::{HeldBack, Outcome, rule::tests::sample};
 
     /// Answers in groups of the given sizes, each of which took `2 + k/4` ms.
     fn after(sizes: impl Iterator<Item = u32>) -> GroupCommit {
@@ -205,6 +209,20 @@ mod tests {
         };
         let (few, many) = (after(13).expect("enough"), after(401).expect("enough"));
         assert!(few < 0.95 * many, "{few} after a few, {many} after many");
+    }
+
+    #[test]
+    fn a_group_commit_is_not_forgotten_while_too_few_are_in_flight_to_see_it() {
+        for (in_flight, is_seen) in [(2, true), (3, true), (10, false)] {
+            let mut seen = after([1, 9].repeat(30).into_iter());
+            let mut one = sample(Duration::from_millis(10), in_flight, Outcome::Success);
+            for _ in 0..200 {
+                one.sent += Duration::from_millis(5);
+                one.now += Duration::from_millis(5);
+                seen.learn(&one);
+            }
+            assert_eq!(seen.is_seen(), is_seen, "{in_flight} in flight");
+        }
     }
 
     #[test]

@@ -7,15 +7,15 @@
 //! so a larger batch is not mistaken for congestion. The limit is
 //!
 //! ```text
-//! L = θ·(BDP + u) + z·c·√(BDP − 1) + δ
+//! L = θ·(BDP + u) + z·c·(BDP − 1)/√BDP + δ
 //! ```
 //!
 //! θ is a little more than 1, and δ is the batch that waits so that the upstream never has to.
 //! u is how many permits are unused because a busy machine takes its time to send the next batch
 //! (`turnaround.rs`). The middle term is room for latencies that scatter by the part c. Of the
-//! BDP, one batch is being worked on, and the others are on their way; how many arrive in time
-//! deviates by the square root of their number, as in the square-root staffing rule of queueing
-//! theory.
+//! BDP batches, how many are answered in time deviates by `c·√BDP`, as in the square-root staffing
+//! rule of queueing theory. But only those that are on their way can leave the upstream idle by
+//! being late, and not the one that it works on: that is the part `(BDP − 1)/BDP` of them.
 //!
 //! As long as nothing queues (W = 1), L grows by 1.3 or θ each round. Once something does,
 //! `BDP = L/W`, and if c and u are 0, `L = δ / (1 − θ/W)` follows from W alone. Several sidecars
@@ -75,6 +75,10 @@ const FIRST_LIMIT: f64 = 1.0;
 const CUT: f64 = 0.7;
 /// What takes the place of δ while nobody presses: a part of a batch, for the rounding.
 const LIGHT: f64 = 0.5;
+/// What is added to that limit in front of a group commit, as a part of it. A batch waits there for
+/// half of the sync under way; had it waited here, it would have missed the next one as well. But
+/// at most so many batches: with more, τ has that wait in it already.
+const NEXT_SYNC: (f64, f64) = (0.5, 4.0);
 /// The weight of the newest round in the BDP, and in the usual slowdown.
 const BDP_GAIN: f64 = 0.2;
 const USUAL_GAIN: f64 = 0.1;
@@ -217,21 +221,24 @@ impl Little {
     /// The least that the limit should be while nobody presses: what the network path and the
     /// upstream hold, without the batch that waits so that the upstream never has to.
     fn light_limit(&self) -> f64 {
-        match self.bdp > 0.0 {
-            true => self.theta * self.bdp + self.room() + LIGHT,
-            false => 0.0,
+        let limit = self.theta * self.bdp + self.room() + LIGHT;
+        match (self.bdp > 0.0, self.is_grouped()) {
+            (false, _) => 0.0,
+            (true, false) => limit,
+            (true, true) => limit + (NEXT_SYNC.0 * limit).min(NEXT_SYNC.1),
         }
     }
 
-    /// `z·c·√(BDP − 1)`: the room for latencies that scatter, in batches.
+    /// `z·c·(BDP − 1)/√BDP`: the room for latencies that scatter, in batches.
     fn room(&self) -> f64 {
+        let bdp = self.bdp.max(1.0);
         match self.sharing {
             Sharing::WithOthers => 0.0,
-            _ => SCATTER * self.unloaded.deviation() * (self.bdp - 1.0).max(0.0).sqrt(),
+            _ => SCATTER * self.unloaded.deviation() * (bdp - 1.0) / bdp.sqrt(),
         }
     }
 
-    /// Where L should be: `θ·(BDP + u) + z·c·√(BDP − 1) + δ`, or what a group commit needs.
+    /// Where L should be: the formula above, or what a group commit needs.
     fn target(&self) -> f64 {
         let limit = self.theta * (self.bdp + self.unused) + self.room() + WAITING;
         let group = self.group_commit.limit().filter(|_| self.is_grouped());

@@ -153,3 +153,32 @@ fn variance_of_log(count: f64, sum: f64, squares: f64) -> f64 {
     let squared_variation = count * squares / (sum * sum) - 1.0;
     squared_variation.max(0.0) / count
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::limit::Outcome;
+
+    /// 33 answers, by turns soon and late after one another, at so many batches a second.
+    pub(in crate::limit) fn uneven(throughput: f64) -> Meter {
+        let (mut meter, mut now) = (Meter::default(), Instant::now());
+        for part in [0.2, 1.8].into_iter().cycle().take(33) {
+            now += Duration::from_secs_f64(part / throughput);
+            meter.add(
+                &Sample {
+                    sent: now,
+                    now,
+                    entries: 100,
+                    in_flight: 10,
+                    held_back: HeldBack::Batch,
+                    backlog: 1_000,
+                    outcome: Outcome::Success,
+                },
+                None,
+            );
+        }
+        meter
+    }
+}

@@ -98,36 +98,13 @@ impl SlowStart {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
-
     use super::*;
-    use crate::limit::{HeldBack, Outcome, Sample};
-
-    /// 33 answers, by turns soon and late after one another, at so many batches a second.
-    fn round(throughput: f64) -> Meter {
-        let (mut meter, mut now) = (Meter::default(), Instant::now());
-        for part in [0.2, 1.8].into_iter().cycle().take(33) {
-            now += Duration::from_secs_f64(part / throughput);
-            meter.add(
-                &Sample {
-                    sent: now,
-                    now,
-                    entries: 100,
-                    in_flight: 10,
-                    held_back: HeldBack::Batch,
-                    backlog: 1_000,
-                    outcome: Outcome::Success,
-                },
-                None,
-            );
-        }
-        meter
-    }
+    use crate::limit::meter::tests::uneven;
 
     fn paid(throughputs: &[f64]) -> f64 {
         let (mut slow_start, mut limit) = (SlowStart::up_to(256.0), 1.0);
         for throughput in throughputs {
-            slow_start.round(limit, &round(*throughput), 1.0);
+            slow_start.round(limit, &uneven(*throughput), 1.0);
             limit *= 2.0;
         }
         slow_start.paid()

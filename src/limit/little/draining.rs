@@ -14,11 +14,13 @@ use crate::limit::{
     rule::Sample,
 };
 
-/// The part of the BDP down to which a drain holds back if the BDP may have a queue in it, or
-/// others may be there …
+/// The part of the BDP down to which a drain holds back if the BDP may have a queue in it, or if
+/// the drain is to tell a queue from something else.
 const DEEP: f64 = 0.5;
-/// … and the number of batches, if others may be there, who see what we leave in flight.
-const SHARED_TO: f64 = 3.0;
+/// The seconds of latency up to which a drain at a slot is that deep if others may be there. It lasts
+/// for three latencies, every two seconds, and so costs 1.5 % of the throughput at most. Over a longer path each
+/// only keeps below its part of the BDP, and so all of them do.
+const NEAR: f64 = 0.02;
 /// At most this many batches of a drain count.
 const MOST_SAMPLES: f64 = 16.0;
 /// One batch more for each so many leaves in a drain, and does not count. What follows a drain may
@@ -110,10 +112,9 @@ impl Little {
             false => now,
         };
         let (from, until) = (after_slot(ALL_BEGUN), after_slot(ALL_DONE));
-        let deep = shares || purpose != Purpose::Slot || self.drains.had_queue();
-        let alone = if deep { DEEP } else { ALONE } * self.bdp;
-        let alone = if shares { alone.min(SHARED_TO) } else { alone };
-        let alone = alone.max(1.0);
+        let deep =
+            shares && self.srtt < NEAR || purpose != Purpose::Slot || self.drains.had_queue();
+        let alone = (if deep { DEEP } else { ALONE } * self.bdp).max(1.0);
         // A group commit would take what follows a drain in the same sync.
         let holds = purpose != Purpose::Slot && self.group_commit.is_seen();
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
@@ -255,7 +256,11 @@ impl Little {
         let counts = self.stage == Stage::Steady && sample.is_pressed();
         let limit = counts.then(|| self.full_limit());
         if self.dither.learn(sample, slot, self.srtt, limit) {
-            self.theta = self.dither.trim(self.theta);
+            let slowdown = match self.sharing {
+                Sharing::WithOthers => 1.0,
+                _ => self.usual_slowdown,
+            };
+            self.theta = self.dither.trim(self.theta, slowdown);
         }
     }
 }
