@@ -5,13 +5,23 @@
 //! all of them. Every acknowledged put is read back from etcd itself and compared byte for
 //! byte; without that, a figure would say nothing.
 //!
-//! The callers use `ferry bench`'s load generator, which costs little. That matters because
-//! they share the machine with etcd, and take CPU from every side.
+//! It is measured twice. First etcd has cores of its own, as it has in production, and ferry shares
+//! the others with the callers whose sidecar it is. Then all share all cores, so that what ferry and
+//! the callers spend is taken from etcd. The callers use `ferry bench`'s load generator, which costs
+//! little.
 
 // A benchmark's output is its result, and it measures wall-clock time.
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
-use std::{collections::HashMap, net::SocketAddr, num::NonZeroU32, path::Path, process::Command};
+use std::{
+    collections::HashMap,
+    iter::once,
+    net::SocketAddr,
+    num::NonZeroU32,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -22,6 +32,7 @@ use ferry::cli::{
     bench::{Acknowledged, Form, Sessions},
 };
 use prost::Message;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 
@@ -56,77 +67,178 @@ struct Arguments {
     /// Connections that they share
     #[arg(long, default_value = "8")]
     connections: NonZeroU32,
+    /// Measure a ferry with this copy of policies/etcd.yaml too (may be repeated)
+    #[arg(long = "policy", value_name = "FILE")]
+    policies: Vec<PathBuf>,
+}
+
+/// Who runs on which cores.
+struct Placement {
+    name: &'static str,
+    etcd: Vec<usize>,
+    /// Those of the callers, and of ferry.
+    callers: Vec<usize>,
+}
+
+impl Placement {
+    /// With half of the cores for etcd, and with all of them for everybody.
+    fn both() -> Result<[Self; 2]> {
+        let allowed = sched_getaffinity(None)?;
+        let cores = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
+        let cores: Vec<usize> = cores.collect();
+        ensure!(cores.len() > 1, "1 core: this benchmark needs at least 2");
+        let (etcd, callers) = cores.split_at(cores.len() / 2);
+        let placement = |name, etcd: &[usize], callers: &[usize]| Self {
+            name,
+            etcd: etcd.to_vec(),
+            callers: callers.to_vec(),
+        };
+        Ok([
+            placement("etcd on cores of its own", etcd, callers),
+            placement("all on the same cores", &cores, &cores),
+        ])
+    }
+}
+
+/// Keeps this thread, and the processes that it starts from now on, on these cores.
+fn pin(cores: &[usize]) -> Result<()> {
+    let mut set = CpuSet::new();
+    cores.iter().for_each(|core| set.set(*core));
+    Ok(sched_setaffinity(None, &set)?)
 }
 
 /// The figures of one side in one round.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Round {
     keys_per_second: f64,
     p99_ms: f64,
+    /// Keys divided by the revisions that etcd made: one for each put or transaction.
+    keys_a_write: f64,
     /// CPU time of etcd and of ferry, in microseconds a key.
     etcd_cpu_us: f64,
     ferry_cpu_us: f64,
 }
 
-/// The rounds of all sides, and how many keys were read back.
-#[derive(Debug, Serialize)]
+/// One way for the keys to reach etcd, and its rounds.
+#[derive(Serialize)]
+struct Side {
+    name: String,
+    rounds: Vec<Round>,
+    #[serde(skip)]
+    at: SocketAddr,
+    #[serde(skip)]
+    form: Form,
+    #[serde(skip)]
+    ferry: Option<Process>,
+}
+
+/// All sides, direct puts first, and how many keys were read back.
+#[derive(Serialize)]
 struct Report {
-    straight: Vec<Round>,
-    through_ferry: Vec<Round>,
-    by_hand: Vec<Round>,
+    placement: &'static str,
+    sides: Vec<Side>,
     keys_read_back: u64,
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let home = tempfile::tempdir()?;
-    let (address, etcd) = etcd(home.path()).await?;
-    let (sidecar, ferry) = ferry(home.path(), address).await?;
-    let mut report = Report {
-        straight: Vec::new(),
-        through_ferry: Vec::new(),
-        by_hand: Vec::new(),
-        keys_read_back: 0,
-    };
-    for round in 0..arguments.flags.rounds {
-        let mut sides = [
-            ("straight", address, Form::Put),
-            ("hand", address, Form::Txn),
-            ("ferry", sidecar, Form::Put),
-        ];
-        if round % 2 == 1 {
-            sides.reverse();
-        }
-        for (side, at, form) in sides {
-            let prefix = format!("{side}-{round}-");
-            let before = [child::cpu_of(etcd.0.id())?, child::cpu_of(ferry.0.id())?];
-            let (mut measured, keys) = run(&arguments, at, form, &prefix).await?;
-            let after = [child::cpu_of(etcd.0.id())?, child::cpu_of(ferry.0.id())?];
-            let a_key = |side: usize| {
-                let used = after[side].saturating_sub(before[side]);
-                used.as_secs_f64() * 1e6 / keys.total() as f64
-            };
-            (measured.etcd_cpu_us, measured.ferry_cpu_us) = (a_key(0), a_key(1));
-            report.keys_read_back += read_back(address, &prefix, &keys).await?;
-            match side {
-                "ferry" => report.through_ferry.push(measured),
-                "hand" => report.by_hand.push(measured),
-                _ => report.straight.push(measured),
-            }
-        }
+    let mut reports = Vec::new();
+    for placement in Placement::both()? {
+        reports.push(measure(&arguments, &placement).await?);
     }
     match arguments.flags.output {
-        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
-        Output::Table => println!("{}", table(&report, &arguments)),
+        Output::Json => println!("{}", serde_json::to_string_pretty(&reports)?),
+        Output::Table => {
+            let tables = reports.iter().map(|report| table(report, &arguments));
+            println!("{}", tables.collect::<Vec<_>>().join("\n\n"));
+        }
     }
     Ok(())
+}
+
+/// Lets the sides take turns at a new etcd. To be awaited by the main thread, which it pins.
+async fn measure(arguments: &Arguments, placement: &Placement) -> Result<Report> {
+    let home = tempfile::tempdir()?;
+    pin(&placement.etcd)?;
+    let (address, etcd) = etcd(home.path()).await?;
+    pin(&placement.callers)?;
+    let side = |name: &str, at, form, ferry| Side {
+        name: name.to_owned(),
+        rounds: Vec::new(),
+        at,
+        form,
+        ferry,
+    };
+    let mut sides = vec![
+        side("directly to etcd", address, Form::Put, None),
+        side("transactions by hand", address, Form::Txn, None),
+    ];
+    let others = arguments.policies.iter();
+    let others = others.map(|policy| (policy.display().to_string(), policy.as_path()));
+    for (name, policy) in once(("through ferry".to_owned(), Path::new(POLICY))).chain(others) {
+        let file = home.path().join(format!("policy-{}.yaml", sides.len()));
+        let (at, ferry) = ferry(policy, &file, address).await?;
+        sides.push(side(&name, at, Form::Put, Some(ferry)));
+    }
+    let mut keys_read_back = 0;
+    for round in 0..arguments.flags.rounds {
+        let mut turns: Vec<_> = sides.iter_mut().enumerate().collect();
+        if round % 2 == 1 {
+            turns.reverse();
+        }
+        for (number, side) in turns {
+            let prefix = format!("{number}-{round}-");
+            let before = Used::so_far(address, &etcd, side).await?;
+            let (measured, keys) = run(arguments, placement, side.at, side.form, &prefix).await?;
+            let after = Used::so_far(address, &etcd, side).await?;
+            let total = keys.total() as f64;
+            let a_key = |cpu: Duration| cpu.as_secs_f64() * 1e6 / total;
+            side.rounds.push(Round {
+                keys_a_write: total / (after.revisions - before.revisions) as f64,
+                etcd_cpu_us: a_key(after.etcd - before.etcd),
+                ferry_cpu_us: a_key(after.ferry - before.ferry),
+                ..measured
+            });
+            keys_read_back += read_back(address, &prefix, &keys).await?;
+        }
+    }
+    sides.iter_mut().for_each(|side| side.ferry = None);
+    Ok(Report {
+        placement: placement.name,
+        sides,
+        keys_read_back,
+    })
+}
+
+/// etcd's revision, and the CPU time of etcd and of a side's ferry.
+struct Used {
+    revisions: i64,
+    etcd: Duration,
+    ferry: Duration,
+}
+
+impl Used {
+    async fn so_far(address: SocketAddr, etcd: &Process, side: &Side) -> Result<Self> {
+        let any = Range {
+            key: "any".into(),
+            ..Range::default()
+        };
+        let reply = RangeReply::decode(call(&connect(address).await?, "Range", &any).await?)?;
+        let cpu = |process: &Process| child::cpu_of(process.0.id());
+        Ok(Self {
+            revisions: reply.header.context("a reply without a header")?.revision,
+            etcd: cpu(etcd)?,
+            ferry: side.ferry.as_ref().map_or(Ok(Duration::ZERO), cpu)?,
+        })
+    }
 }
 
 /// Puts from all callers until the time is up. Returns the round's figures, and each key that
 /// was acknowledged.
 async fn run(
     arguments: &Arguments,
+    placement: &Placement,
     at: SocketAddr,
     form: Form,
     prefix: &str,
@@ -144,12 +256,13 @@ async fn run(
     };
     let (prefix, duration) = (prefix.to_owned(), arguments.flags.duration.0);
     // The load generator blocks, and has a runtime of its own.
-    let report = spawn_blocking(move || calls.run(at, &prefix, duration)).await??;
+    let cores = placement.callers.clone();
+    let load = move || pin(&cores).and_then(|()| calls.run(at, &prefix, duration));
+    let report = spawn_blocking(load).await??;
     let round = Round {
         keys_per_second: report.avg_ops_per_sec,
         p99_ms: report.latency_ms.p99,
-        etcd_cpu_us: 0.0,
-        ferry_cpu_us: 0.0,
+        ..Round::default()
     };
     Ok((round, report.acknowledged))
 }
@@ -184,19 +297,22 @@ async fn read_back(etcd: SocketAddr, prefix: &str, keys: &Acknowledged) -> Resul
     Ok(keys.total())
 }
 
-async fn ferry(home: &Path, etcd: SocketAddr) -> Result<(SocketAddr, Process)> {
-    let policy = std::fs::read_to_string(POLICY)?;
-    let own = policy.replace("http://127.0.0.1:2379", &format!("http://{etcd}"));
-    ensure!(own != policy, "the policy names etcd's usual port");
-    let path = home.join("policy.yaml");
-    std::fs::write(&path, own)?;
+/// Starts a ferry in front of `etcd`, with a copy of `policy` that it writes to `path`.
+async fn ferry(policy: &Path, path: &Path, etcd: SocketAddr) -> Result<(SocketAddr, Process)> {
+    const USUAL: &str = "http://127.0.0.1:2379";
+    let name = policy.display();
+    let policy = std::fs::read_to_string(policy).with_context(|| format!("--policy {name}"))?;
+    ensure!(
+        policy.contains(USUAL),
+        "--policy {name}: its endpoint must be {USUAL}, which stands for the benchmark's own etcd"
+    );
+    std::fs::write(path, policy.replace(USUAL, &format!("http://{etcd}")))?;
     let (listen, admin) = (free_port()?, free_port()?);
     let process = Command::new(env!("CARGO_BIN_EXE_ferry"))
         .args(["proxy", "--listen", &listen.to_string()])
         .args(["--admin", &admin.to_string()])
         .arg("--policy")
-        .arg(&path)
-        .current_dir(home)
+        .arg(path)
         .env("FERRY_LOG", "warn")
         .spawn()
         .context("ferry does not start")?;
@@ -206,37 +322,35 @@ async fn ferry(home: &Path, etcd: SocketAddr) -> Result<(SocketAddr, Process)> {
 }
 
 fn table(report: &Report, arguments: &Arguments) -> String {
-    let of =
-        |rounds: &[Round], value: fn(&Round) -> f64| median(rounds.iter().map(value).collect());
-    let rate: fn(&Round) -> f64 = |round| round.keys_per_second;
     let mut table = Table::new();
     table.load_style(UTF8_FULL_CONDENSED);
     table.set_header([
-        "single puts",
+        report.placement,
         "keys/s",
+        "× direct",
         "p99, ms",
+        "keys a write",
         "etcd, CPU µs a key",
-        "ferry, CPU µs a key",
+        "ferry's",
     ]);
-    let sides = [
-        ("directly to etcd", &report.straight),
-        ("through ferry", &report.through_ferry),
-        ("transactions by hand", &report.by_hand),
-    ];
-    for (name, rounds) in sides {
+    let direct = &report.sides[0].rounds;
+    for side in &report.sides {
+        let of = |value: fn(&Round) -> f64| median(side.rounds.iter().map(value).collect());
+        let pairs = side.rounds.iter().zip(direct);
+        let gains = pairs.map(|(own, direct)| own.keys_per_second / direct.keys_per_second);
         table.add_row([
-            name.to_owned(),
-            format!("{:.0}", of(rounds, rate)),
-            format!("{:.1}", of(rounds, |round| round.p99_ms)),
-            format!("{:.1}", of(rounds, |round| round.etcd_cpu_us)),
-            format!("{:.1}", of(rounds, |round| round.ferry_cpu_us)),
+            side.name.clone(),
+            format!("{:.0}", of(|round| round.keys_per_second)),
+            format!("{:.2}", median(gains.collect())),
+            format!("{:.1}", of(|round| round.p99_ms)),
+            format!("{:.0}", of(|round| round.keys_a_write)),
+            format!("{:.1}", of(|round| round.etcd_cpu_us)),
+            format!("{:.1}", of(|round| round.ferry_cpu_us)),
         ]);
     }
     format!(
-        "{table}\nferry carries {:.2} times the keys/s of direct puts, {:.2} times those of transactions by hand; {} callers over {} connections, medians of {} rounds of \
-         {:?} in turn; all {} acknowledged keys read back, byte for byte",
-        of(&report.through_ferry, rate) / of(&report.straight, rate),
-        of(&report.through_ferry, rate) / of(&report.by_hand, rate),
+        "{table}\n{} callers over {} connections, medians of {} rounds of {:?} in turn;\nall {} \
+         acknowledged keys read back, byte for byte",
         arguments.callers,
         arguments.connections,
         arguments.flags.rounds,
@@ -257,8 +371,16 @@ struct Range {
 
 #[derive(Clone, PartialEq, Message)]
 struct RangeReply {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Header>,
     #[prost(message, repeated, tag = "2")]
     kvs: Vec<KeyValue>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Header {
+    #[prost(int64, tag = "3")]
+    revision: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
