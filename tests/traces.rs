@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ferry::batch::TraceContext;
+use ferry::{batch::TraceContext, telemetry::names};
 use opentelemetry_proto::tonic::{
     collector::trace::v1::{
         ExportTraceServiceRequest, ExportTraceServiceResponse,
@@ -25,6 +25,7 @@ use tonic::{
 use crate::{
     process::Sidecar,
     support::{
+        admin,
         authority::Authority,
         client::{CREATE, Line, grpc, old_form, with},
         ports::Kept,
@@ -281,6 +282,9 @@ async fn traced_inside_tls(
     );
     let served = traced_to(upstream.address, &traces).await;
     served.line().await.create("client", b"s").await;
+    let file = format!("file=\"{}\"", ours.path("ferry.pem"));
+    let expiry = admin::metric(served.admin(), names::CERTIFICATE_EXPIRY, &file).await;
+    assert!(expiry > 0.0, "it is known when the certificate expires");
     let shown = Arc::clone(&collector.spans.shown);
     let spans = collector.spans_of(served, count).await;
     let shown = std::mem::take(&mut *shown.lock().unwrap());

@@ -244,6 +244,11 @@ impl Assembly {
         Ok(Some((to.clone(), Arc::new(Traces::to(to)?))))
     }
 
+    /// Where spans go at present.
+    pub(super) fn traces(&self) -> Option<Arc<Traces>> {
+        lock(&self.traces).clone().map(|(_, traces)| traces)
+    }
+
     /// Sends the spans that have ended. No more will follow.
     pub(super) async fn finish_traces(&self) {
         let traces = lock(&self.traces).take();

@@ -61,11 +61,14 @@ impl Sidecar {
     ) -> Result<Self, StackError> {
         // Weak: the registry may outlive the sidecar, whose batches end with the dispatcher.
         let (tls, dispatcher) = (frontend.tls.clone(), Arc::downgrade(&frontend.dispatcher));
+        let assembled = Arc::downgrade(&assembly);
         CertificateExpiry::register(metrics.registry(), move || {
             let dispatcher = dispatcher.upgrade();
             let upstream = dispatcher.and_then(|now| now.load().forward.certificate_expiry());
             let listeners = tls.iter().flatten().filter_map(ServerTls::expiry);
-            listeners.chain(upstream).collect()
+            let traces = assembled.upgrade().and_then(|assembly| assembly.traces());
+            let collector = traces.and_then(|traces| traces.certificate_expiry());
+            listeners.chain(upstream).chain(collector).collect()
         })?;
         let builder = Arc::clone(&assembly);
         let install = move |policy: &Policy| {

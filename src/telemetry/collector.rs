@@ -41,8 +41,13 @@ pub enum CollectorError {
     Tls(#[from] TlsError),
 }
 
-/// A channel to the collector, which connects when it is first used.
-pub(super) fn channel(to: &CollectorSettings) -> Result<Channel, CollectorError> {
+/// The TLS of connections to a collector.
+pub(super) type CollectorTls = Arc<ReloadingTls<ClientFiles, ClientConfig>>;
+
+/// A channel to the collector, which connects when it is first used; and its TLS, if it has any.
+pub(super) fn channel(
+    to: &CollectorSettings,
+) -> Result<(Channel, Option<CollectorTls>), CollectorError> {
     let address = to
         .endpoint
         .authority()
@@ -55,19 +60,20 @@ pub(super) fn channel(to: &CollectorSettings) -> Result<Channel, CollectorError>
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE);
     if !to.is_secure() {
-        return Ok(endpoint.connect_lazy());
+        return Ok((endpoint.connect_lazy(), None));
     }
     let config = Arc::new(ReloadingTls::new(to.tls.clone())?);
+    let tls = Arc::clone(&config);
     let host = address.host().trim_start_matches('[').trim_end_matches(']');
     let name = to.tls.server_name.as_deref().unwrap_or(host).to_owned();
     let connect = tower::service_fn(move |at: Uri| secured(at, Arc::clone(&config), name.clone()));
     let endpoint = endpoint.origin(to.endpoint.clone());
-    Ok(endpoint.connect_with_connector_lazy(connect))
+    Ok((endpoint.connect_with_connector_lazy(connect), Some(tls)))
 }
 
 async fn secured(
     at: Uri,
-    config: Arc<ReloadingTls<ClientFiles, ClientConfig>>,
+    config: CollectorTls,
     name: String,
 ) -> io::Result<TokioIo<tokio_rustls::client::TlsStream<TcpStream>>> {
     let (host, port) = (at.host().unwrap_or_default(), at.port_u16().unwrap_or(443));

@@ -30,8 +30,9 @@ use opentelemetry_sdk::{
 use tonic::Status;
 
 use super::{
+    CertificateExpiry,
     call_record::Sent,
-    collector::{self, CollectorError, EXPORT_TIMEOUT},
+    collector::{self, CollectorError, CollectorTls, EXPORT_TIMEOUT},
     exporter::LossLoggingExporter,
     metrics::closed_by_name,
 };
@@ -62,6 +63,7 @@ pub struct Traces {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
     one_in: Option<NonZeroU32>,
+    tls: Option<CollectorTls>,
 }
 
 impl Traces {
@@ -72,9 +74,10 @@ impl Traces {
     /// # Errors
     /// If the endpoint is invalid, or if its TLS files hold no usable certificates.
     pub fn to(to: &CollectorSettings) -> Result<Self, TracesError> {
+        let (channel, tls) = collector::channel(to)?;
         let exporter = SpanExporter::builder()
             .with_tonic()
-            .with_channel(collector::channel(to)?)
+            .with_channel(channel)
             .with_metadata(collector::metadata(&to.headers))
             .with_timeout(EXPORT_TIMEOUT)
             .build()?;
@@ -91,7 +94,13 @@ impl Traces {
             tracer: provider.tracer_with_scope(scope.build()),
             provider,
             one_in: to.one_in,
+            tls,
         })
+    }
+
+    /// When the certificate expires that the collector is shown, if it is shown one.
+    pub(crate) fn certificate_expiry(&self) -> Option<CertificateExpiry> {
+        self.tls.as_ref()?.expiry()
     }
 
     /// Begins the span of a batch of `method` that has just been sealed; `None` if the batch is
