@@ -8,6 +8,7 @@ use tokio::time::{timeout, timeout_at};
 pub(crate) const STANDSTILL: Duration = Duration::from_secs(1);
 
 /// The present time by tokio's clock, which a test can pause.
+#[inline]
 pub(crate) fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }

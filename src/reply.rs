@@ -24,6 +24,7 @@ pub fn channel<P, E>() -> (Reply<P, E>, oneshot::Receiver<Outcome<P, E>>) {
 
 impl<P, E> Reply<P, E> {
     /// Answers the caller. Returns `false` if the caller had already left.
+    #[inline]
     pub fn send(self, outcome: Outcome<P, E>) -> bool {
         self.0.send(outcome).is_ok()
     }

@@ -178,6 +178,7 @@ impl Queue {
     ///
     /// # Errors
     /// The reason why it cannot, and the time in which what waits now will have left.
+    #[inline]
     pub fn admit(
         &self,
         kind: usize,

@@ -21,6 +21,7 @@ pub(super) struct UniqueKeys {
 impl UniqueKeys {
     /// Whether none of `keys` is taken. From now on all of them are, even if one of them
     /// already was: their entry then waits, and no later entry with one of its keys may pass it.
+    #[inline]
     pub(super) fn admits(&mut self, keys: &[u64]) -> bool {
         let mut free = true;
         for key in keys {

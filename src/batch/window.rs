@@ -292,12 +292,12 @@ impl<T> Window<T> {
         sealed.entries.reserve(expected);
         let (mut aside, mut leads, mut is_full) = (Vec::new(), None, false);
         while let Some(held) = self.line.pop_front() {
-            let before = |moment: Instant| held.deadline.is_some_and(|deadline| deadline <= moment);
-            let expired = before(now);
+            let within = |span| held.deadline.is_some_and(|deadline| deadline <= now + span);
+            let expired = within(Duration::ZERO);
             // A chance to be answered in time is enough, unless another entry would take this
             // one's place: then it must be likely.
-            let doomed = before(now + estimate.soonest)
-                || before(now + estimate.latest) && self.is_contested(sealed, held.weight);
+            let doomed = within(estimate.soonest)
+                || within(estimate.latest) && self.is_contested(sealed, held.weight);
             let left = caller(&held.entry) == Caller::Left;
             if !doomed && !left {
                 let fits = self.fits(sealed, held.weight);
