@@ -67,6 +67,7 @@ fn against_fixed(file: &str, load: &str, fixed: u32, seconds: (f64, f64)) -> [or
             let limiter = || limit.map_or_else(|| anchors::limiter("little"), anchors::fixed);
             let part = oracle::parts(&sim::run(&setup, limiter), &[seconds]).remove(0);
             mean.throughput += part.throughput / seeds.len() as f64;
+            mean.latency += part.latency / seeds.len() as f64;
             mean.p99 += part.p99 / seeds.len() as f64;
         }
         mean
@@ -90,4 +91,31 @@ fn a_sidecar_at_the_end_of_a_long_path_loses_little_by_draining_with_others_who_
     let [own, fixed] = against_fixed("far-scatter", "closed4k", 20, (4.0, 20.0));
     let ratio = own.throughput / fixed.throughput;
     assert!(ratio > 0.98, "{ratio}");
+}
+
+#[test]
+fn sidecars_that_come_late_do_not_take_the_queue_of_the_others_for_their_path() {
+    let [own, fixed] = against_fixed("fleet-late", "closed16k", 1, (20.0, 26.0));
+    let ratio = own.latency / fixed.latency;
+    assert!(ratio < 3.0, "{ratio}");
+}
+
+#[test]
+fn sidecars_in_a_crowd_do_not_take_their_own_batches_in_a_row_for_a_group_commit() {
+    let [own, fixed] = against_fixed("crowd", "closed48k", 1, (10.0, 16.0));
+    let ratio = own.latency / fixed.latency;
+    assert!(ratio < 3.0, "{ratio}");
+}
+
+#[test]
+fn sidecars_that_share_a_group_commit_still_find_it() {
+    let [own, fixed] = against_fixed("fleet-groupcommit", "closed16k", 17, (8.0, 12.0));
+    let ratio = own.throughput / fixed.throughput;
+    assert!(ratio > 0.96, "{ratio}");
+}
+
+#[test]
+fn callers_who_never_pressed_do_not_pile_up_when_the_path_becomes_longer() {
+    let [own, fixed] = against_fixed("farther", "open15", 14, (8.0, 12.0));
+    assert!(own.p99 < 2.0 * fixed.p99, "{} {}", own.p99, fixed.p99);
 }

@@ -158,6 +158,7 @@ pub(crate) fn setup<'a>(job: &Job<'a>, plant: &'a PlantShape, seed: u64) -> Setu
         batch: job.scenario.batch,
         sidecars: job.scenario.sidecars,
         clocks_ms: job.scenario.clocks_ms,
+        join_s: job.scenario.join_s,
         turnaround_ms: job.scenario.turnaround_ms,
         seconds: job.scenario.seconds,
         seed,

@@ -110,6 +110,7 @@ mod tests {
             batch: 100,
             sidecars: 1,
             clocks_ms: 0.0,
+            join_s: 0.0,
             turnaround_ms: 0.0,
             seconds: 5.0,
             seed: 1,

@@ -39,6 +39,9 @@ pub(crate) struct Scenario {
     /// others lie evenly between them.
     #[serde(default)]
     pub(crate) clocks_ms: f64,
+    /// Over how many seconds the sidecars get their first callers, one after the other.
+    #[serde(default)]
+    pub(crate) join_s: f64,
     /// How long a sidecar takes on average to send the next batch after an answer, in
     /// milliseconds: on a busy machine it waits for a core. Each time is drawn, as from a queue.
     #[serde(default)]
@@ -101,6 +104,7 @@ impl Scenario {
         within("batch", self.batch.into(), (1.0, most as f64))?;
         within("sidecars", self.sidecars as f64, (1.0, 256.0))?;
         within("clocks_ms", self.clocks_ms, (0.0, 1e4))?;
+        within("join_s", self.join_s, (0.0, self.warmup))?;
         within("turnaround_ms", self.turnaround_ms, (0.0, 1e4))?;
         within("vary", self.vary, (0.0, 1.0))?;
         for (name, (least, most)) in &self.hold {

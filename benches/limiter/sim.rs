@@ -43,6 +43,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) sidecars: usize,
     /// How far apart the clocks of the first and the last sidecar are, in milliseconds.
     pub(crate) clocks_ms: f64,
+    /// Over how many seconds the sidecars get their first callers.
+    pub(crate) join_s: f64,
     /// How long a sidecar waits for a core after an answer, on average, in milliseconds.
     pub(crate) turnaround_ms: f64,
     pub(crate) seconds: f64,
@@ -180,8 +182,10 @@ impl Sim<'_> {
     fn begin(&mut self) {
         for side in 0..self.setup.sidecars {
             let groups = self.setup.load.groups(self.setup.sidecars);
+            let joins = self.setup.join_s * side as f64 / self.setup.sidecars as f64;
             match self.setup.load.is_closed() {
-                true => self.after(0.0, Event::Call { side, groups }),
+                true => self.after(joins, Event::Call { side, groups }),
+                false if joins > 0.0 => self.after(joins, Event::Call { side, groups: 1 }),
                 false => self.next_call(side),
             }
         }
@@ -443,7 +447,9 @@ impl Sim<'_> {
                 None => self.trace.callers.push((at, waited, held.weight.entries)),
             }
         }
-        self.trace.by_sidecar[flying.side] += f64::from(entries);
+        if at >= self.setup.join_s {
+            self.trace.by_sidecar[flying.side] += f64::from(entries);
+        }
         self.trace.answered.push(Answered {
             at,
             rtt: (now - flying.sent_at).as_secs_f64(),
@@ -517,6 +523,7 @@ mod tests {
             batch: 100,
             sidecars: 1,
             clocks_ms: 0.0,
+            join_s: 0.0,
             turnaround_ms: 0.0,
             seconds: 3.0,
             seed: 1,

@@ -54,6 +54,7 @@ pub(crate) fn draw(seed: u64, at: u64) -> Scenario {
         batch,
         sidecars,
         clocks_ms: 0.0,
+        join_s: 0.0,
         turnaround_ms: 0.0,
         vary: 0.0,
         hold: [].into(),

@@ -23,6 +23,10 @@
 //! Where callers have little more time than the path takes, hardly any of them can wait here, and
 //! the others are turned away. Then throughput does show something. As long as it grows with the
 //! limit, more in flight serves more callers, whatever queues.
+//!
+//! τ is learnt from batches that are alone. If the load grows while several are in flight, batches
+//! become larger than any that was, and τ(n) is a guess. That is good enough to lower the limit
+//! until some are alone again, but not to raise it.
 
 use super::{meter::Meter, rule::Sample, unloaded::Unloaded};
 
@@ -37,6 +41,11 @@ const BOUND: f64 = 0.3;
 /// Every batch had to if it is this share: callers want more, and it matters less that some of
 /// them wait upstream.
 const ALWAYS: f64 = 0.9;
+/// The slowdown from which on there is a queue although τ is a guess …
+const GUESSED: f64 = 1.5;
+/// … and from which on the limit falls although it hardly holds batches back. What it lets
+/// through are then small batches, which take the upstream's time from others.
+const QUEUES: f64 = 2.0;
 /// For how many rounds to hold still after a step too far: at first, and at most. It doubles
 /// each time.
 const HOLD: (u32, u32) = (8, 64);
@@ -58,6 +67,8 @@ pub(super) struct AppLimited {
     /// There are never more batches in flight than this.
     most: f64,
     round: Option<Meter>,
+    /// Whether τ was a guess for a batch of this round.
+    is_guess: bool,
     /// How many more rounds to hold still, and how many it will be the next time.
     hold: u32,
     held: u32,
@@ -75,6 +86,7 @@ impl AppLimited {
             limit,
             most,
             round: None,
+            is_guess: false,
             hold: 0,
             held: HOLD.0,
             unloaded: 0.0,
@@ -96,6 +108,16 @@ impl AppLimited {
         self.limit.max(floor)
     }
 
+    /// The path has become longer, and `limit` is not too much for it.
+    pub(super) const fn begin_at(&mut self, limit: f64) {
+        *self = Self::new(limit.min(self.most), self.most);
+    }
+
+    /// What comes next does not follow what came before.
+    pub(super) const fn pause(&mut self) {
+        (self.round, self.is_guess) = (None, false);
+    }
+
     /// The upstream says that it has no resources left.
     pub(super) fn cut(&mut self, factor: f64) {
         self.limit = (self.limit * factor).max(1.0);
@@ -112,11 +134,10 @@ impl AppLimited {
     /// τ(n).
     pub(super) fn learn(&mut self, sample: &Sample, unloaded: &Unloaded, floor: f64) {
         let entries = f64::from(sample.entries);
-        let known = unloaded.latency(entries);
-        let Some(latency) = known.filter(|_| unloaded.knows(entries)) else {
-            self.round = None;
-            return;
+        let Some(latency) = unloaded.latency(entries).filter(|_| !unloaded.is_new()) else {
+            return self.pause();
         };
+        self.is_guess |= !unloaded.knows(entries);
         let round = self.round.get_or_insert_with(|| Meter::since(sample.now));
         round.add(sample, Some(latency));
         // Enough that their mean deviates by no more than the tolerance.
@@ -134,10 +155,11 @@ impl AppLimited {
 
     /// One clean latency deviates by `scatter`, relative.
     fn end_round(&mut self, round: &Meter, scatter: f64, floor: f64) {
+        let is_guess = std::mem::take(&mut self.is_guess);
         let Some(slowdown) = round.slowdown() else {
             return;
         };
-        if round.bound() < BOUND {
+        if is_guess && slowdown < GUESSED || round.bound() < BOUND && slowdown < QUEUES {
             return;
         }
         let unloaded = round.latency() / slowdown;
@@ -164,11 +186,13 @@ impl AppLimited {
                 .max(floor)
                 .max(self.paid.0)
                 .max(1.0);
-            (self.hold, self.unloaded) = (self.held, unloaded);
-            self.held = (self.held * 2).min(HOLD.1);
+            if !is_guess {
+                (self.hold, self.unloaded) = (self.held, unloaded);
+                self.held = (self.held * 2).min(HOLD.1);
+            }
         } else if self.hold > 0 {
             self.hold -= 1;
-        } else {
+        } else if !is_guess {
             self.before = Some((self.limit, round.clone()));
             self.limit += (self.limit / 2.0).max(0.5);
             self.limit = self.limit.min(self.most);
@@ -181,7 +205,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::limit::{HeldBack, Outcome};
+    use crate::limit::{HeldBack, Outcome, rule::tests::sample};
 
     /// The limit in front of an upstream whose batches take 30 ms, and a fortieth longer for each
     /// other one in flight. So forty carry half of the most that it can carry.
@@ -205,6 +229,33 @@ mod tests {
             rule.learn(&sample, &unloaded, 0.0);
         }
         rule.limit(0.0)
+    }
+
+    /// The limit, from 8, after batches of 50 that take `slowdown` times as long as the batches of
+    /// 5 by which τ is known.
+    fn guessed(slowdown: f64) -> f64 {
+        let mut unloaded = Unloaded::default();
+        (0..50).for_each(|_| unloaded.learn(5.0, 0.003));
+        let (mut rule, mut now) = (AppLimited::new(8.0, 256.0), Instant::now());
+        for _ in 0..200 {
+            let took = Duration::from_secs_f64(0.003 * slowdown);
+            now += took.div_f64(rule.limit(0.0).floor());
+            let sample = Sample {
+                sent: now - took,
+                now,
+                entries: 50,
+                backlog: 0,
+                ..sample(took, 8, Outcome::Success)
+            };
+            rule.learn(&sample, &unloaded, 0.0);
+        }
+        rule.limit(0.0)
+    }
+
+    #[test]
+    fn batches_larger_than_any_that_was_alone_lower_the_limit_if_they_queue_and_never_raise_it() {
+        assert!(guessed(5.0) < 2.0, "{}", guessed(5.0));
+        assert_eq!(guessed(1.0), 8.0);
     }
 
     #[test]

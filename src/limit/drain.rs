@@ -7,6 +7,11 @@
 //!
 //! A drain also tells a queue from a longer network path, or a slower upstream. All of them make
 //! latencies longer; but a queue is gone in a drain.
+//!
+//! A τ that was not seen at a slot may have the queue of others in it: that of a sidecar which
+//! comes late, or which took newcomers for a longer path. With it the rule sends more, which the next
+//! newcomer takes for its τ, and so on (the *latecomer advantage* of delay-based congestion
+//! control). So such a τ is *unproven*, until a slot at which all drain shows none that is shorter.
 
 use std::time::{Duration, Instant};
 
@@ -25,6 +30,8 @@ const EVERY: Duration = Duration::from_secs(2);
 /// … and how many times its own length lies between two: drains of a slow upstream take long,
 /// so they are rare.
 const COST: f64 = 10.0;
+/// The same if τ is unproven, or if a drain costs nothing since others keep the upstream busy.
+const LEAST_COST: f64 = 2.0;
 /// If nobody else is there, drains leave the upstream idle for at most one part of the time in so
 /// many.
 const IDLE_COST: f64 = 100.0;
@@ -135,6 +142,7 @@ pub(super) struct Drains {
     fresh: u32,
     /// Whether the last drain found a queue in τ. There may be more of it.
     had_queue: bool,
+    is_proven: bool,
     /// A drain that we make alone and that is planned or under way: when, and what for.
     planned: Option<(Instant, Purpose)>,
     /// What the looks have shown so far.
@@ -164,9 +172,19 @@ impl Drains {
 
     /// START begins: everything that was believed is in doubt.
     pub(super) fn renew(&mut self) {
-        (self.fresh, self.slots_seen, self.made) = (FRESH, 0, 0);
+        (self.slots_seen, self.made) = (0, 0);
         self.evidence = Evidence::default();
+        self.doubt();
         self.break_off();
+    }
+
+    /// τ has changed, and is unproven.
+    pub(super) const fn doubt(&mut self) {
+        (self.fresh, self.is_proven) = (FRESH, false);
+    }
+
+    pub(super) const fn is_proven(&self) -> bool {
+        self.is_proven
     }
 
     /// Breaks off what was begun.
@@ -194,8 +212,9 @@ impl Drains {
         self.slots.latest(now)
     }
 
-    pub(super) const fn had_queue(&self) -> bool {
-        self.had_queue
+    /// Whether a drain at the latest slot has to show a queue that may be in τ.
+    pub(super) const fn must_prove(&self) -> bool {
+        self.had_queue || !self.is_proven && self.all_drain && self.made > 0
     }
 
     /// Whether a drain that we make alone is planned or under way …
@@ -239,8 +258,8 @@ impl Drains {
     }
 
     /// What to drain for now, if anything. At a slot there is nothing to find out unless there is
-    /// a queue, or callers press.
-    pub(super) fn due(&mut self, now: Instant, at_slots: bool) -> Option<Purpose> {
+    /// a queue, or callers press. `is_free` says that a drain takes nothing from the throughput.
+    pub(super) fn due(&mut self, now: Instant, at_slots: bool, is_free: bool) -> Option<Purpose> {
         let Some(period) = self.slots.has_begun(now) else {
             let since = self.slots.since(now);
             let between = BETWEEN.0 <= since && since <= BETWEEN.1;
@@ -261,9 +280,11 @@ impl Drains {
         };
         // No slot ends more than the longest period. And if calls stop in the middle of a
         // drain, it seems as long as the pause.
-        let wanted = wanted
-            .max(self.length.mul_f64(COST.max(IDLE_COST * self.idle)))
-            .min(LONGEST);
+        let cost = match is_free || !self.is_proven {
+            true => LEAST_COST,
+            false => COST.max(IDLE_COST * self.idle),
+        };
+        let wanted = wanted.max(self.length.mul_f64(cost)).min(LONGEST);
         (period >= wanted).then_some(Purpose::Slot)
     }
 
@@ -361,9 +382,10 @@ impl Drains {
                 Purpose::Slot => {
                     self.learn_empty(typical);
                     self.had_queue = unloaded < 1.0 - SHORTER.max(chance);
+                    self.is_proven |= probe.all_drain && !is_slow && self.made > 1;
                     match self.had_queue {
                         true => {
-                            self.fresh = FRESH;
+                            self.doubt();
                             Verdict::Shorter
                         }
                         false if is_slow && self.made >= SLOTS => {

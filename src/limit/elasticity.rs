@@ -35,8 +35,8 @@ const TURNS: (u64, u64) = (618, 250);
 /// How far L goes up.
 const ABOVE: f64 = 1.3;
 /// For how many smoothed latencies after a change of L answers do not count: they show the
-/// limit before it.
-const SETTLES: f64 = 1.2;
+/// limit before it. Others change theirs only with their next answer, a latency later.
+const SETTLES: (f64, f64) = (1.2, 2.2);
 /// e*, the elasticity at which one more batch in flight is no longer worth its wait.
 const KNEE: f64 = 0.05;
 /// θ rises only if e exceeds e* by this many of its own deviations …
@@ -113,14 +113,14 @@ impl Dither {
     }
 
     /// Learns from an answer that came `since_slot` seconds after the latest slot, whose number is
-    /// `slot`. `limit` is `None` if L does not follow the formula at present, or callers do not
-    /// press. Returns whether a second has ended in which L was raised, and which can now be
-    /// compared.
+    /// `slot`. Batches take `srtt` seconds, and `shares` says whether others may be there. `limit`
+    /// is `None` if L does not follow the formula at present, or callers do not press. Returns
+    /// whether a second has ended in which L was raised, and which can now be compared.
     pub(super) fn learn(
         &mut self,
         sample: &Sample,
         (slot, since_slot): (u64, f64),
-        srtt: f64,
+        (srtt, shares): (f64, bool),
         limit: Option<f64>,
     ) -> bool {
         let drains = since_slot < PARTS[0].start;
@@ -128,7 +128,8 @@ impl Dither {
         self.compared = drains;
         let part = PARTS.iter().position(|part| part.contains(&since_slot));
         let part = part.filter(|_| limit.is_some());
-        let settled = part.is_some_and(|part| since_slot >= PARTS[part].start + SETTLES * srtt);
+        let settles = srtt * if shares { SETTLES.1 } else { SETTLES.0 };
+        let settled = part.is_some_and(|part| since_slot >= PARTS[part].start + settles);
         let stays = std::mem::replace(&mut self.part, part) == part;
         let raised = slot * TURNS.0 / TURNS.1 % PARTS.len() as u64;
         let high = part.is_some_and(|part| part as u64 == raised);
@@ -243,7 +244,12 @@ mod tests {
                     ..sample(Duration::ZERO, 10, Outcome::Success)
                 };
                 let slot = (past.as_secs(), past.as_secs_f64().fract());
-                if dither.learn(&sample, slot, 0.01, (ms < self.pressed).then_some(limit)) {
+                if dither.learn(
+                    &sample,
+                    slot,
+                    (0.01, false),
+                    (ms < self.pressed).then_some(limit),
+                ) {
                     theta = dither.trim(theta, 1.0);
                 }
             }

@@ -8,8 +8,13 @@
 //! The answers do. They come in groups, whose sizes vary from one sync to the next. From the
 //! time that groups of different sizes take, least squares give A and B, and how sure that is.
 //! The limit is where only a small part of a sync is still fixed cost.
+//!
+//! Among many sidecars, answers also come together at an upstream that takes one batch at a time:
+//! batches of ours that left together stand next to each other in its queue, and all the others
+//! stand between them and our next ones. So once answers begin to come together, batches are
+//! *paced*. A queue answers them as far apart as they left; a group commit together all the same.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::rule::Sample;
 
@@ -21,6 +26,11 @@ const CLOSE: f64 = 0.1;
 const GROUPED: f64 = 0.35;
 /// … and the part from which on it surely does.
 const SURELY: f64 = 0.7;
+/// From this part on, batches are paced …
+const SUSPECTED: f64 = 0.25;
+/// … by this part of the usual gap, if that is at least so many seconds: a timer may fire a
+/// millisecond late.
+const PACE: (f64, f64) = (0.4, 0.001);
 /// With L batches in flight two groups take turns, and the part is `1 − 2/L`. So below this L, answers
 /// that come one by one are no reason to forget a group commit, and to stay there for good.
 const VISIBLE: u32 = 4;
@@ -135,6 +145,14 @@ impl GroupCommit {
         self.together > SURELY
     }
 
+    /// How far apart batches have to leave, for answers that come together to show a group commit.
+    /// They usually come `usual` seconds apart.
+    pub(super) fn gap(&self, usual: f64) -> Option<Duration> {
+        let (part, least) = PACE;
+        let paces = self.together >= SUSPECTED && part * usual >= least;
+        paces.then(|| Duration::from_secs_f64(part * usual))
+    }
+
     /// How many full batches all callers together could fill at most.
     pub(super) const fn demand(&self) -> f64 {
         self.demand
@@ -161,8 +179,6 @@ impl GroupCommit {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::limit::{HeldBack, Outcome, rule::tests::sample};
 
@@ -223,6 +239,14 @@ mod tests {
             }
             assert_eq!(seen.is_seen(), is_seen, "{in_flight} in flight");
         }
+    }
+
+    #[test]
+    fn batches_are_paced_once_answers_come_together_and_only_as_finely_as_a_timer_can() {
+        let together = after([1, 9].repeat(30).into_iter());
+        assert_eq!(together.gap(0.01), Some(Duration::from_millis(4)));
+        assert_eq!(together.gap(0.002), None);
+        assert_eq!(after((0..60).map(|_| 1)).gap(0.01), None);
     }
 
     #[test]

@@ -105,6 +105,8 @@ pub struct Limiter {
     origin: Option<Instant>,
     /// How often the limiter was retuned.
     retuned: u32,
+    /// No batch leaves before this moment, if the rule paces them.
+    paced: Option<Instant>,
 }
 
 impl Limiter {
@@ -130,6 +132,7 @@ impl Limiter {
             is_own: true,
             origin: None,
             retuned: 0,
+            paced: None,
         }
     }
 
@@ -174,42 +177,52 @@ impl Limiter {
         self.rule.align(origin);
     }
 
-    /// Takes a permit, if one is free.
+    /// Takes a permit, if one is free whatever time it is.
     pub fn try_admit(&mut self) -> bool {
-        let admitted = self.counted() < self.limit() && self.has_room();
+        let admitted = self.is_below_limit() && self.paced.is_none();
         self.in_flight += u32::from(admitted);
         admitted
     }
 
-    /// Stops counting the oldest batch in flight if it is late by now. Then takes a permit,
-    /// if that has made one free.
+    /// Takes a permit, if one has become free with time: because the [gap](Rule::gap) after the
+    /// last batch is over, or because the oldest batch in flight is late and no longer counts.
     pub fn try_pass(&mut self, now: Instant) -> bool {
-        let is_late = self.passes_at().is_some_and(|at| at <= now);
-        if is_late {
+        if self.passes_at().is_none_or(|at| at > now) {
+            return false;
+        }
+        self.paced = None;
+        if !self.is_below_limit() {
             let makes_room = self.counted() <= self.limit();
             self.stragglers.pass(now, makes_room);
         }
-        is_late && self.try_admit()
+        self.try_admit()
     }
 
-    /// When the oldest batch that counts will be late, unless it is answered before. `None`
-    /// while that would free no permit.
+    /// When [`try_pass`](Self::try_pass) may find a permit, unless a batch is answered before.
+    /// `None` while time would free none.
     #[must_use]
     pub fn passes_at(&self) -> Option<Instant> {
-        let late_at = || self.stragglers.late_at();
-        self.has_room().then(late_at).flatten()
+        if self.is_below_limit() {
+            return self.paced;
+        }
+        let late_at = self.stragglers.late_at().filter(|_| self.has_room())?;
+        Some(self.paced.map_or(late_at, |paced| paced.max(late_at)))
     }
 
     /// Whether it is worthwhile to ask for a permit again: there is one, or there is a moment
     /// at which there may be one.
     pub(super) fn is_worth_asking(&self) -> bool {
-        self.counted() < self.limit() && self.has_room() || self.passes_at().is_some()
+        self.is_below_limit() || self.passes_at().is_some()
     }
 
     /// Whether there is a permit, or will be once the batch that is late by now is passed.
     pub(super) fn is_free(&self, now: Instant) -> bool {
-        let admits = self.counted() < self.limit() && self.has_room();
-        admits || self.passes_at().is_some_and(|at| at <= now)
+        let at = self.passes_at();
+        at.map_or_else(|| self.is_below_limit(), |at| at <= now)
+    }
+
+    fn is_below_limit(&self) -> bool {
+        self.counted() < self.limit() && self.has_room()
     }
 
     /// Batches in flight that are not late.
@@ -227,6 +240,7 @@ impl Limiter {
     pub fn sent(&mut self, now: Instant, entries: u32, held_back: HeldBack, backlog: u64) -> Sent {
         let entries = entries.max(1); // an empty list is work, too
         self.rule.leaves(now, entries, backlog);
+        self.paced = self.rule.gap().and_then(|gap| now.checked_add(gap));
         Sent {
             number: self.stragglers.sent(now),
             at: now,
@@ -279,6 +293,9 @@ impl Limiter {
     /// Takes back a permit that was not used.
     pub fn release(&mut self) {
         self.in_flight -= 1;
+        if self.in_flight == 0 {
+            self.paced = None;
+        }
     }
 
     /// The batch was lost: frees its permit, and learns nothing. Returns whether the batch

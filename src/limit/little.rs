@@ -41,10 +41,11 @@ use std::time::Instant;
 
 use super::{
     app_limited::AppLimited,
-    drain::{Drains, Purpose, SLOTS},
+    drain::{Drains, Purpose},
     elasticity::{Dither, THETA},
     faults::Faults,
     group_commit::GroupCommit,
+    jump::Jump,
     meter::Meter,
     slow_start::{SlowStart, Verdict},
     turnaround::Turnaround,
@@ -79,9 +80,10 @@ const LIGHT: f64 = 0.5;
 /// half of the sync under way; had it waited here, it would have missed the next one as well. But
 /// at most so many batches: with more, τ has that wait in it already.
 const NEXT_SYNC: (f64, f64) = (0.5, 4.0);
-/// The weight of the newest round in the BDP, and in the usual slowdown.
+/// The weight of the newest round in the BDP.
 const BDP_GAIN: f64 = 0.2;
-const USUAL_GAIN: f64 = 0.1;
+/// The slowdown from which on there surely is a queue, even if nobody presses.
+const QUEUES: f64 = 1.5;
 /// The factors by which L may fall and rise at most in one round …
 const ROUND_STEP: (f64, f64) = (0.7, 1.25);
 /// … and how far it may rise where it surely has to: in front of a group commit, or if nothing
@@ -89,10 +91,6 @@ const ROUND_STEP: (f64, f64) = (0.7, 1.25);
 const FAST_STEP: f64 = 2.0;
 /// Below this slowdown nothing queues at all, although callers press. L then grows by this factor.
 const NO_QUEUE: (f64, f64) = (1.1, 1.3);
-/// Latencies have jumped if the slowdown exceeds the usual one by this factor, and by more
-/// than latencies scatter, for this many rounds in a row. The factor is larger than that by which
-/// all raise their limits in a part of each second (`elasticity.rs`).
-const JUMP: (f64, u8) = (1.6, 2);
 /// What is added to L, before it is cut to a whole number, changes by this from round to round.
 /// It is the golden ratio, which spreads the values evenly.
 const ROUNDING: f64 = 0.618_034;
@@ -143,6 +141,8 @@ pub struct Little {
     unloaded: Unloaded,
     /// What was known of τ before the last drain.
     unloaded_before: Unloaded,
+    /// What was known of it when the first round of START ended.
+    unloaded_first: Option<Unloaded>,
     group_commit: GroupCommit,
     turnaround: Turnaround,
     /// u: how many permits are unused on average, although callers press.
@@ -154,6 +154,7 @@ pub struct Little {
     usual_slowdown: f64,
     /// Rounds in a row whose slowdown was far above the usual one.
     jumps: u8,
+    jump: Jump,
     drains: Drains,
     sharing: Sharing,
     /// When we last asked whose the queue is, and for how many seconds the answer holds.
@@ -170,8 +171,6 @@ pub struct Little {
     pressed: bool,
     /// The part of the latest batches behind which they did.
     pressing: f64,
-    /// Whether the last drain at a slot took longer than τ.
-    was_slow: bool,
     app_limited: AppLimited,
 }
 
@@ -190,6 +189,7 @@ impl Little {
             bdp: 0.0,
             unloaded: Unloaded::default(),
             unloaded_before: Unloaded::default(),
+            unloaded_first: None,
             group_commit: GroupCommit::default(),
             turnaround: Turnaround::default(),
             unused: 0.0,
@@ -197,6 +197,7 @@ impl Little {
             slowdown: 0.0,
             usual_slowdown: 0.0,
             jumps: 0,
+            jump: Jump::default(),
             drains: Drains::new(),
             sharing: Sharing::Unknown,
             asked: None,
@@ -209,7 +210,6 @@ impl Little {
             faults: Faults::default(),
             pressed: false,
             pressing: 0.0,
-            was_slow: false,
             app_limited: AppLimited::new(1.0, max),
         }
     }
@@ -282,6 +282,7 @@ impl Little {
     fn start_from(&mut self, limit: f64, most: f64) {
         self.centre = self.clamp(limit);
         self.drains.renew();
+        self.unloaded_first = None;
         self.usual_slowdown = 0.0;
         self.enter(Stage::Start(SlowStart::up_to(self.clamp(most))));
     }
@@ -341,6 +342,7 @@ impl Little {
 
     fn end_start_round(&mut self, now: Instant, round: &Meter, mut slow_start: SlowStart) {
         self.bdp = self.bdp.max(round.work_rate());
+        self.unloaded_first.get_or_insert(self.unloaded);
         let known = self.unloaded.knows(round.mean_entries());
         let slowdown = round.slowdown().filter(|_| known).unwrap_or(1.0);
         let verdict = slow_start.round(self.centre, round, slowdown);
@@ -359,26 +361,16 @@ impl Little {
         self.enter(Stage::Start(slow_start));
     }
 
-    /// Learns the usual slowdown. Returns whether latencies have jumped, and L stays until it is
-    /// clear why: a longer path needs more in flight, and looks as if less were enough.
-    fn watch_latency(&mut self, now: Instant, round: &Meter) -> bool {
-        if self.has_jumped(round) {
-            self.drains.plan_now(now);
-        }
-        let slowdown = round.slowdown().unwrap_or(1.0);
-        self.usual_slowdown += match self.usual_slowdown == 0.0 {
-            true => slowdown,
-            false => USUAL_GAIN * (slowdown - self.usual_slowdown),
-        };
-        (1..=JUMP.1).contains(&self.jumps) || self.drains.explains_jump()
-    }
-
     fn end_steady_round(&mut self, now: Instant, round: &Meter, is_held: bool) {
         let slowdown = round.slowdown().unwrap_or(1.0);
         // A load below the limit does not show what the upstream can carry. But if callers press
         // now and then, and it queues, half of them wait there and the others here.
         let too_high = round.pressed() >= SOMETIMES && slowdown > self.theta;
-        if !is_held && (self.bound || too_high) {
+        // If the limit lets all callers wait upstream, none presses, and their queue stands there.
+        let stands = slowdown.min(self.usual_slowdown) > QUEUES
+            && round.work_rate() < self.bdp
+            && !self.is_grouped();
+        if !is_held && (self.bound || too_high || stands) {
             self.bdp += BDP_GAIN * (round.work_rate() - self.bdp);
             let centre = self.centre;
             self.follow(slowdown);
@@ -406,23 +398,10 @@ impl Little {
         let target = self.target();
         self.centre = self.clamp(target.clamp(self.centre * down, self.centre * up));
     }
-
-    /// Whether latencies have jumped, although L has not.
-    fn has_jumped(&mut self, round: &Meter) -> bool {
-        let (factor, rounds) = JUMP;
-        let least = factor * (1.0 + self.unloaded.deviation()) * self.usual_slowdown;
-        let jumped = self.usual_slowdown > 0.0
-            && self.sharing != Sharing::WithOthers
-            && round.slowdown().is_some_and(|slowdown| slowdown > least);
-        self.jumps = match jumped {
-            true => self.jumps.saturating_add(1),
-            false => 0,
-        };
-        self.jumps == rounds && self.drains.slots_seen() >= SLOTS
-    }
 }
 
 mod draining;
+mod jumping;
 mod learn;
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ mod faults;
 mod fixed;
 mod gradient2;
 mod group_commit;
+mod jump;
 mod limiter;
 mod little;
 mod meter;

@@ -105,7 +105,7 @@ impl SharedLimiter {
             None => state.line.push_back((ticket, cx.waker().clone(), now)),
         }
         let again = now + ASKS_AGAIN;
-        // The first asks sooner if a batch in flight will be late before.
+        // The first asks sooner if its pace allows it before, or a batch in flight will be late.
         let late = is_first.then(|| state.limiter.passes_at()).flatten();
         Err(late.map_or(again, |late| late.min(again)))
     }

@@ -105,6 +105,12 @@ pub trait Rule: Send + fmt::Debug {
     /// A batch of so many entries leaves now, and `backlog` more still wait behind it.
     fn leaves(&mut self, _now: Instant, _entries: u32, _backlog: u64) {}
 
+    /// The least time from the batch that has just left to the next one, if batches are to be
+    /// paced. With nothing in flight the next one leaves at once in any case.
+    fn gap(&self) -> Option<Duration> {
+        None
+    }
+
     /// The limit, in batches, not yet clamped to the bounds.
     fn limit(&self) -> f64;
 

@@ -3,6 +3,7 @@ plant: { base_ms: 0.5, entry_us: 4, jitter: 0.2, delay_ms: 4, delay_jitter: 0.2,
 loads:
   - { name: closed20k, kind: { closed: { clients: 20000 } }, grain: 10 }
   - { name: open50, kind: { open: { share: 0.50 } }, grain: 5 }
+  - { name: open15, kind: { open: { share: 0.15 } }, grain: 3 }
 seconds: 20
 warmup: 4
 vary: 0.25

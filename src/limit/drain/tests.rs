@@ -25,19 +25,19 @@ fn an_upstream_that_takes_longer_is_drained_again_before_that_is_believed() {
     }
     let (first, next) = (Instant::now(), Duration::from_secs(1));
     drains.align(first);
-    drains.due(first, true);
-    drains.due(first + next, true);
+    drains.due(first, true, false);
+    drains.due(first + next, true, false);
     assert_eq!(
         found(&mut drains, Purpose::Slot, 15),
         Verdict::Unclear,
         "others drain only every two seconds"
     );
-    drains.due(first + 2 * next, true);
+    drains.due(first + 2 * next, true, false);
     assert_eq!(found(&mut drains, Purpose::Slot, 15), Verdict::Slow);
     let now = first + 2 * next;
     drains.plan_now(now);
     assert!(drains.explains_jump());
-    assert_eq!(drains.due(now, true), Some(Purpose::Jump));
+    assert_eq!(drains.due(now, true, false), Some(Purpose::Jump));
     assert_eq!(found(&mut drains, Purpose::Jump, 11), Verdict::Same);
     assert!(!drains.explains_jump(), "it is answered");
     assert_eq!(found(&mut drains, Purpose::Jump, 15), Verdict::Longer);
@@ -84,9 +84,9 @@ fn a_look_of_our_own_keeps_away_from_the_moments_in_which_all_drain() {
 fn a_drain_that_is_faster_than_the_unloaded_latency_corrects_it() {
     let mut drains = Drains::new();
     assert_eq!(found(&mut drains, Purpose::Slot, 5), Verdict::Shorter);
-    assert!(drains.had_queue(), "there may be more of it");
+    assert!(drains.had_queue, "there may be more of it");
     assert_eq!(found(&mut drains, Purpose::Slot, 9), Verdict::Same);
-    assert!(!drains.had_queue());
+    assert!(!drains.had_queue);
 }
 
 #[test]
@@ -109,18 +109,24 @@ fn a_quick_answer_does_not_take_the_place_of_a_slow_one_that_was_sent_before() {
 #[test]
 fn drains_of_a_slow_upstream_are_seldom() {
     let origin = Instant::now();
-    let often = |length: Duration| {
+    let often = |length: Duration, is_proven: bool, is_free: bool| {
         let mut drains = Drains {
             fresh: 0,
+            is_proven,
             length,
             ..Drains::new()
         };
         drains.align(origin);
         let looks = (0..65).map(|s| origin + Duration::from_secs(s));
-        looks.filter(|now| drains.due(*now, true).is_some()).count()
+        looks
+            .filter(|now| drains.due(*now, true, is_free).is_some())
+            .count()
     };
-    assert_eq!(often(Duration::from_millis(10)), 32);
-    assert_eq!(often(Duration::from_millis(800)), 8);
+    assert_eq!(often(Duration::from_millis(10), true, false), 32);
+    let slow = Duration::from_millis(800);
+    assert_eq!(often(slow, true, false), 8);
+    assert_eq!(often(slow, false, false), 32, "unless τ is unproven");
+    assert_eq!(often(slow, true, true), 32, "or they cost nothing");
     // Calls stopped in the middle of the drain, which is no reason never to make one again.
-    assert_eq!(often(Duration::from_secs(3_600)), 1);
+    assert_eq!(often(Duration::from_secs(3_600), true, false), 1);
 }

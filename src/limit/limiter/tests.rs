@@ -360,3 +360,32 @@ fn requests_without_entries_leave_the_rule_its_wits() {
     assert!(limiter.rule().slowdown().is_finite());
     assert!(limiter.rule().bdp().is_finite());
 }
+
+#[test]
+fn a_paced_batch_waits_for_its_gap_unless_nothing_is_in_flight() {
+    const GAP: Duration = Duration::from_millis(3);
+    #[derive(Debug)]
+    struct Paced;
+    impl Rule for Paced {
+        fn learn(&mut self, _: &Sample) {}
+        fn gap(&self) -> Option<Duration> {
+            Some(GAP)
+        }
+        fn limit(&self) -> f64 {
+            2.0
+        }
+    }
+    let mut limiter = Limiter::with_rule(LimitSettings::default(), Box::new(Paced));
+    let now = Instant::now();
+    assert!(limiter.try_admit());
+    let first = limiter.sent(now, 1, HeldBack::Nothing, 0);
+    assert!(!limiter.try_admit() && !limiter.try_pass(now + GAP / 2));
+    assert!(limiter.is_worth_asking() && !limiter.is_free(now));
+    assert_eq!(limiter.passes_at(), Some(now + GAP));
+    assert!(limiter.try_pass(now + GAP));
+    let second = limiter.sent(now + GAP, 1, HeldBack::Batch, 0);
+    assert!(!limiter.try_pass(now + 2 * GAP), "the limit still holds");
+    limiter.lost(first);
+    limiter.lost(second);
+    assert!(limiter.try_admit());
+}

@@ -8,7 +8,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ALONE, Little, Sharing, SlowStart, Stage};
+use super::{ALONE, Little, QUEUES, Sharing, SlowStart, Stage, THETA};
 use crate::limit::{
     drain::{self, Found, Purpose, SLOTS, Verdict},
     rule::Sample,
@@ -17,6 +17,12 @@ use crate::limit::{
 /// The part of the BDP down to which a drain holds back if the BDP may have a queue in it, or if
 /// the drain is to tell a queue from something else.
 const DEEP: f64 = 0.5;
+/// Up to this BDP, a drain leaves the one batch in flight that is our share among others.
+const SMALL: f64 = 2.0;
+/// START has met a queue of others if a drain takes less than this part of its first latencies.
+const MET_OTHERS: f64 = 0.85;
+/// A drain that takes this many times τ, soon after START, has met the START of others.
+const CROWDED: f64 = 1.8;
 /// The seconds of latency up to which a drain at a slot is that deep if others may be there. It lasts
 /// for three latencies, every two seconds, and so costs 1.5 % of the throughput at most. Over a longer path each
 /// only keeps below its part of the BDP, and so all of them do.
@@ -26,15 +32,13 @@ const MOST_SAMPLES: f64 = 16.0;
 /// One batch more for each so many leaves in a drain, and does not count. What follows a drain may
 /// overtake its last batches on the way, and these would then seem slow.
 const SPARE: u32 = 4;
-/// The slowdown from which on there surely is a queue, even if nobody presses.
-const QUEUES: f64 = 1.5;
 /// If others may be there, the batches of a drain count from this many smoothed latencies after
 /// its slot on: by then those that were sent before it have been answered …
 const ALL_BEGUN: f64 = 0.8;
 /// … and it ends this many after the slot, when all have sent theirs.
 const ALL_DONE: f64 = 2.5;
-/// A drain lasts less than this many seconds for the sake of others: the next slot may drain, too.
-const LONGEST_WAIT: f64 = 1.0;
+/// A drain lasts less than this many seconds for the sake of others.
+const LONGEST_WAIT: f64 = 4.0;
 /// For how many smoothed latencies a drain waits for its answers: one of them may be lost.
 const WAITS: f64 = 6.0;
 /// If the network path has become longer by some factor, L may have to grow by that factor
@@ -101,7 +105,7 @@ impl Little {
 
     pub(super) fn drain(&mut self, now: Instant, interrupted: Option<SlowStart>, purpose: Purpose) {
         let shares = self.sharing != Sharing::Alone;
-        // All who share a slow upstream cannot wait for each other within one slot.
+        // All who share a slow upstream would wait too long for each other.
         let in_time = ALL_DONE * self.srtt < LONGEST_WAIT;
         let waits_for_all = shares && purpose == Purpose::Slot && in_time;
         let after_slot = |latencies: f64| match waits_for_all {
@@ -112,8 +116,8 @@ impl Little {
             false => now,
         };
         let (from, until) = (after_slot(ALL_BEGUN), after_slot(ALL_DONE));
-        let deep =
-            shares && self.srtt < NEAR || purpose != Purpose::Slot || self.drains.had_queue();
+        let proves = self.drains.must_prove() && !self.is_grouped();
+        let deep = shares && self.srtt < NEAR || purpose != Purpose::Slot || proves;
         let alone = (if deep { DEEP } else { ALONE } * self.bdp).max(1.0);
         // A group commit would take what follows a drain in the same sync.
         let holds = purpose != Purpose::Slot && self.group_commit.is_seen();
@@ -149,13 +153,19 @@ impl Little {
     /// hardly anything of others like us.
     pub(super) fn end_drain(&mut self, now: Instant, found: Found) {
         match found.verdict {
-            Verdict::Unclear => {}
-            Verdict::Same => self.was_slow = false,
+            Verdict::Unclear => self.unloaded = self.unloaded_before,
+            Verdict::Same => {
+                let shares = self.sharing != Sharing::Alone && !self.is_grouped();
+                let knew = self.unloaded_before.knows(found.entries);
+                if shares && knew && found.unloaded > CROWDED {
+                    self.unloaded = self.unloaded_before;
+                }
+            }
             Verdict::Shorter => {
-                self.was_slow = false;
                 self.unloaded.becomes(found.entries, found.rtt);
                 // What was in flight because the path seemed longer is a queue now.
                 self.bdp *= found.unloaded;
+                self.give_back(found);
                 if !matches!(self.stage, Stage::Start(_)) {
                     self.centre = self.clamp(self.centre.min(self.target()));
                 }
@@ -166,12 +176,12 @@ impl Little {
                 self.unloaded = self.unloaded_before;
                 self.drains.plan_now(now);
             }
-            // If we do not know, the next slot does.
-            Verdict::Slow if self.was_slow && self.sharing == Sharing::Unknown => {
+            // If we are not, it is believed until the next slots show otherwise.
+            Verdict::Slow => {
+                self.unloaded = self.unloaded_before;
                 self.unloaded.becomes(found.entries, found.rtt);
-                self.was_slow = false;
+                self.drains.doubt();
             }
-            Verdict::Slow => self.was_slow = true,
             Verdict::Longer => {
                 self.unloaded.becomes(found.entries, found.rtt);
                 let most = ROOM * found.unloaded * self.centre;
@@ -189,6 +199,22 @@ impl Little {
         }
     }
 
+    /// If a drain has taken less than our first batches did, which were alone, those had waited
+    /// behind others. What START seemed to gain by doubling was then taken from them.
+    fn give_back(&mut self, found: Found) {
+        let first = self.unloaded_first;
+        let first = first.and_then(|first| first.latency(found.entries));
+        if self.is_grouped() || first.is_some_and(|first| found.rtt > MET_OTHERS * first) {
+            return;
+        }
+        self.theta = THETA.0;
+        match &mut self.stage {
+            Stage::Drain { interrupted, .. } => *interrupted = None,
+            Stage::Start(_) => self.enter(Stage::Steady),
+            Stage::Steady | Stage::Unavailable => {}
+        }
+    }
+
     /// Plans a look if there is a queue, and it is time to ask whose it is.
     pub(super) fn ask_whose(&mut self, now: Instant) {
         if self.group_commit.is_sure() {
@@ -197,7 +223,8 @@ impl Little {
             return;
         }
         let busy = self.drains.is_planned() || self.jumps > 0;
-        if busy || self.drains.made() < SLOTS {
+        // The queue of others would not show beside a τ that has it in it.
+        if busy || self.drains.made() < SLOTS || !self.drains.is_proven() {
             return;
         }
         let queues = self.drains.sees_queue(self.usual_slowdown);
@@ -233,8 +260,11 @@ impl Little {
     /// upstream at the moments in which others look for an empty one.
     pub(super) fn watch_slots(&mut self, now: Instant) {
         // If START put everything in flight that there is, nobody presses, and yet it queues.
-        let presses = self.presses() || self.usual_slowdown > QUEUES;
-        let Some(purpose) = self.drains.due(now, presses) else {
+        // With an unproven τ, that queue may not even show.
+        let unproven = !self.drains.is_proven() && self.bdp > SMALL;
+        let presses = self.presses() || self.usual_slowdown > QUEUES || unproven;
+        let is_free = self.sharing != Sharing::Alone && self.bdp < SMALL;
+        let Some(purpose) = self.drains.due(now, presses, is_free) else {
             return;
         };
         let interrupted = match self.stage {
@@ -255,7 +285,8 @@ impl Little {
         let slot = self.drains.latest_slot(sample.now);
         let counts = self.stage == Stage::Steady && sample.is_pressed();
         let limit = counts.then(|| self.full_limit());
-        if self.dither.learn(sample, slot, self.srtt, limit) {
+        let settling = (self.srtt, self.sharing != Sharing::Alone);
+        if self.dither.learn(sample, slot, settling, limit) {
             let slowdown = match self.sharing {
                 Sharing::WithOthers => 1.0,
                 _ => self.usual_slowdown,

@@ -1,8 +1,8 @@
 //! What the rule takes from each sample, and in which order. PURE.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::{ALONE, Little, PRESS_GAIN, SOMETIMES, Stage};
+use super::{ALONE, Little, PRESS_GAIN, SOMETIMES, Sharing, Stage};
 use crate::limit::{
     meter::Meter,
     rule::{Outcome, Rule, Sample, is_pressing},
@@ -90,6 +90,9 @@ impl Rule for Little {
         self.turnaround.answered(sample.now);
         let idle = self.faults.idle_before(sample) > IDLE;
         let stalled = self.faults.ends_stall(sample, self.srtt);
+        if idle || !matches!(sample.outcome, Outcome::Success | Outcome::Failed) {
+            self.jump.break_off();
+        }
         if self.faults.is_absent(sample, self.srtt) {
             self.drains.break_off();
             return self.enter(Stage::Unavailable);
@@ -122,6 +125,9 @@ impl Rule for Little {
             self.round = None;
             return self.group_commit.pause();
         }
+        if self.watch_light(sample) {
+            return;
+        }
         self.compare(sample);
         self.watch_slots(sample.now);
         self.learn_latency(sample);
@@ -139,7 +145,16 @@ impl Rule for Little {
         self.leaves_in_drain(now);
     }
 
+    fn gap(&self) -> Option<Duration> {
+        let limit = self.limit();
+        let paces = self.pressed && limit >= 2.0 && self.sharing != Sharing::Alone;
+        self.group_commit.gap(self.srtt / limit).filter(|_| paces)
+    }
+
     fn limit(&self) -> f64 {
+        if let Some(raised) = self.jump.limit() {
+            return self.clamp(raised);
+        }
         let full = self.full_limit();
         let explores = matches!(self.stage, Stage::Drain { .. } | Stage::Unavailable);
         if explores || self.pressed && self.bound {

@@ -129,7 +129,7 @@ fn a_slot_that_seems_slow_changes_no_unloaded_latency_before_another_drain_confi
     let (mut little, now) = settled();
     let now = now + 500 * MS;
     // No other slot comes in between.
-    assert_eq!(little.drains.due(now, false), None);
+    assert_eq!(little.drains.due(now, false, false), None);
     little.sharing = Sharing::Alone;
     let before = little.unloaded.latency(100.0);
     little.drain(now, None, Purpose::Slot);
