@@ -119,3 +119,37 @@ fn callers_who_never_pressed_do_not_pile_up_when_the_path_becomes_longer() {
     let [own, fixed] = against_fixed("farther", "open15", 14, (8.0, 12.0));
     assert!(own.p99 < 2.0 * fixed.p99, "{} {}", own.p99, fixed.p99);
 }
+
+#[test]
+fn a_full_batch_does_not_miss_a_sync_because_nothing_waits_behind_it() {
+    let [own, fixed] = against_fixed("groupcommit", "closed4k", 38, (4.0, 12.0));
+    let ratio = own.throughput / fixed.throughput;
+    assert!(ratio > 0.965, "{ratio}");
+}
+
+#[test]
+fn callers_do_not_pile_up_in_a_crowd_whose_load_swings() {
+    let [own, fixed] = against_fixed("crowd", "swing", 1, (8.0, 20.0));
+    assert!(own.p99 < 2.2 * fixed.p99, "{} {}", own.p99, fixed.p99);
+}
+
+#[test]
+fn a_limit_that_doubled_past_all_that_callers_have_is_not_the_limit_for_their_full_batches() {
+    let [own, fixed] = against_fixed("geo30ms", "closed4k", 26, (4.0, 8.0));
+    let ratio = own.latency / fixed.latency;
+    assert!(ratio < 1.25, "{ratio}");
+}
+
+#[test]
+fn as_many_are_served_in_time_as_by_the_best_limit_where_deadlines_leave_no_time_to_wait() {
+    let [own, fixed] = against_fixed("tight", "over150", 21, (8.0, 20.0));
+    let ratio = own.throughput / fixed.throughput;
+    assert!(ratio > 0.96, "{ratio}");
+}
+
+#[test]
+fn overloaded_sidecars_do_not_make_most_of_each_others_answers_late() {
+    let [own, fixed] = against_fixed("fleet-tight", "over300", 1, (6.0, 10.0));
+    let ratio = own.throughput / fixed.throughput;
+    assert!(ratio > 0.75, "{ratio}");
+}

@@ -277,7 +277,11 @@ impl Sim<'_> {
         self.gone(index, overdue.len());
         loop {
             let side = &mut self.sides[index];
-            match side.window.due(now, &side.upstream) {
+            let due = side.window.due(now, &side.upstream);
+            if let Due::Now(_) = due {
+                side.limiter.asks(side.window.room() == 0);
+            }
+            match due {
                 Due::Never => return side.queue.set_spacing(None),
                 Due::At(at) => {
                     side.queue.set_spacing(None);
@@ -322,6 +326,7 @@ impl Sim<'_> {
             _ => Caller::Waiting,
         };
         let sealed = side.take(|window| window.seal_for(now, &estimate, caller, |_| &[]));
+        side.queue.sealed(KIND, &sealed);
         let fell_out = sealed.expired.len() + sealed.doomed.len() + sealed.cancelled.len();
         if sealed.entries.is_empty() {
             side.limiter.release();
@@ -332,7 +337,8 @@ impl Sim<'_> {
         let held_back = HeldBack::of(refused, std::mem::take(&mut side.waited));
         let sent = side
             .limiter
-            .sent(now, sealed.count, held_back, side.window.count());
+            .sent(now, sealed.count, held_back, side.window.count())
+            .with_patience(sealed.patience());
         side.upstream.last_sent = Some(now);
         side.upstream.in_flight += 1;
         side.window.in_flight.send(now);

@@ -52,6 +52,7 @@ impl Submit for Direct {
             deadline: Some(deadline.into_std()),
             backlog: 0,
             refused: false,
+            patience: None,
             handed_over: handed_over.clone(),
             trace: None,
             callers: Callers::default(),

@@ -16,7 +16,11 @@ use super::{
     Callers, ClosedBy, PartitionLimit, QueueSettings, ShedReason, Split, TraceContext, Weight,
     WindowSettings,
 };
-use crate::{limit::Load, lock::lock, reply::Reply};
+use crate::{
+    limit::{Load, Patience},
+    lock::lock,
+    reply::Reply,
+};
 
 /// A request, and the way back to its caller.
 #[derive(Debug)]
@@ -48,6 +52,8 @@ pub struct Batch<Req> {
     /// Whether callers were turned away, because too much waited, while the batches before
     /// this one were in flight.
     pub refused: bool,
+    /// For how long its callers wait; `None` if they have no deadline.
+    pub patience: Option<Patience>,
     /// For the service below to report when the batch's bytes were ready to go.
     pub handed_over: HandedOver,
     /// The batch's span, if it has one that is recorded.
@@ -160,6 +166,7 @@ impl<Req> From<Vec<Req>> for Batch<Req> {
             deadline: None,
             backlog: 0,
             refused: false,
+            patience: None,
             handed_over: HandedOver::default(),
             trace: None,
             callers: Callers::default(),
@@ -179,6 +186,10 @@ impl<Req> Load for Batch<Req> {
 
     fn refused(&self) -> bool {
         self.refused
+    }
+
+    fn patience(&self) -> Option<Patience> {
+        self.patience
     }
 }
 

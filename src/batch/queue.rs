@@ -14,7 +14,7 @@ use std::{
 };
 
 use super::{
-    QueueSettings, ShedReason,
+    QueueSettings, Sealed, ShedReason,
     wakeup::Wakeup,
     weight::{Amount, FULL},
 };
@@ -27,6 +27,10 @@ const MEMORY: u64 = 16;
 /// The shortest time after which a caller who found the queue full is told to retry. Less
 /// than one batch may fill the queue, and the computed wait is then zero.
 const MIN_RETRY_AFTER: Duration = Duration::from_millis(1);
+
+/// Whoever can wait for fewer batches than this has to come at the right moment, shortly before a
+/// permit does. Admission cannot tell when that is.
+const FEW_BATCHES: u32 = 4;
 
 /// What waits in front of the upstream, readable without a lock.
 #[derive(Debug)]
@@ -69,6 +73,9 @@ struct Kind {
     batch_time: AtomicU64,
     /// Whether a batch has been answered since the last entry in doubt was let in.
     answered: AtomicBool,
+    /// Nanoseconds for which the callers of the latest batch wait in all; 0 if they have no
+    /// deadline, or if the latest sealing left nobody.
+    patience: AtomicU64,
 }
 
 impl SharedCounts {
@@ -202,11 +209,24 @@ impl Queue {
         } else {
             return Ok(max_wait);
         };
+        self.turned_away();
+        Err(refused)
+    }
+
+    fn turned_away(&self) {
         // Where nobody waits for a permit, a larger limit would help nobody.
         if !self.spacing().is_zero() {
             self.refused.store(true, Ordering::Relaxed);
         }
-        Err(refused)
+    }
+
+    /// A window of this kind was sealed.
+    pub fn sealed<T>(&self, kind: usize, sealed: &Sealed<T>) {
+        if !sealed.doomed.is_empty() {
+            self.turned_away();
+        }
+        let patience = sealed.patience().map_or(0, |it| nanos(it.length()));
+        self.kinds[kind].patience.store(patience, Ordering::Relaxed);
     }
 
     /// Whether a caller was turned away, because of what waits for a permit, since this was
@@ -284,6 +304,11 @@ impl Queue {
     /// more is let in for each batch that is answered: an estimate that kept everybody out
     /// would never be corrected. Only an entry that `enters` a window uses this up, not one
     /// that merely reserves a place.
+    ///
+    /// If it can wait for few batches only, and so could those who left last, it is let in whatever
+    /// stands before it. Those have less time left, and the sealing drops them in favour of whoever
+    /// can still be served. Otherwise the first to come after a batch has left would take all places
+    /// in the next one, and all of them would be answered too late.
     fn may_answer_in_time(
         &self,
         kind: usize,
@@ -293,6 +318,11 @@ impl Queue {
     ) -> bool {
         let kind = &self.kinds[kind];
         let latest = Duration::from_nanos(kind.latest.load(Ordering::Relaxed));
+        let patience = Duration::from_nanos(kind.patience.load(Ordering::Relaxed));
+        let few = latest.saturating_add(self.spacing().saturating_mul(FEW_BATCHES));
+        if !patience.is_zero() && slack.max(patience) < few {
+            return true;
+        }
         let doubtless = drain.is_zero() || drain.saturating_add(latest) <= slack;
         let is_first = || kind.bytes.load(Ordering::Relaxed) == 0;
         let is_next = || match enters {

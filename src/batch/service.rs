@@ -389,6 +389,7 @@ mod tests {
         let asleep = Asleep {
             seen: 0,
             room: None,
+            awaits_permit: true,
             timer: None,
             is_paced: false,
         };

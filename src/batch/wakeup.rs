@@ -39,10 +39,11 @@ pub(super) struct Arrival {
 pub(super) struct Sleep {
     /// Entries that the worker has taken since the start, by weight.
     pub(super) seen: u64,
-    /// How many further arrivals it takes until one matters. `None` while a permit is awaited:
-    /// whatever arrives then is taken when the window is sealed, and matters only once it has
-    /// waited too long.
+    /// How many further arrivals may fill a window; `None` if one is full already.
     pub(super) room: Option<u64>,
+    /// Whether a permit is awaited. Whatever arrives then is taken when the window is sealed, and
+    /// matters only if it fills a window, or once it has waited too long.
+    pub(super) awaits_permit: bool,
     /// When the worker looks by itself.
     pub(super) timer: Option<Instant>,
     /// Whether an adaptive window is open. If so, `timer` already allows for the upstream's
@@ -57,7 +58,10 @@ impl Sleep {
             (Some(timer), Some(last)) => timer > last,
             (timer, last) => timer.is_none() && last.is_some(),
         };
-        later || (self.room.is_some() && last.room.is_none()) || (!self.is_paced && last.is_paced)
+        later
+            || (self.room.is_some() && last.room.is_none())
+            || (!self.awaits_permit && last.awaits_permit)
+            || (!self.is_paced && last.is_paced)
     }
 }
 
@@ -83,14 +87,18 @@ pub(super) struct Wakeup {
     seen: AtomicU64,
     /// The number of the arrival that wakes the worker.
     wake_at: AtomicU64,
-    /// When the worker looks by itself, in nanoseconds, and below that one bit
-    /// for `Sleep::is_paced`.
+    /// When the worker looks by itself, in nanoseconds, and below that the bits [`AWAITS_PERMIT`]
+    /// and [`IS_PACED`].
     timer: AtomicU64,
     notify: Notify,
 }
 
-/// `wake_at` while the worker waits for a permit: no number of arrivals wakes it.
+/// `wake_at` while a full window waits for a permit: no number of arrivals wakes the worker.
 const NONE: u64 = u64::MAX;
+/// The bits in `timer` for the fields of [`Sleep`] that have these names, and their number.
+const IS_PACED: u64 = 1;
+const AWAITS_PERMIT: u64 = 2;
+const BITS: u32 = 2;
 
 impl Default for Wakeup {
     fn default() -> Self {
@@ -125,15 +133,15 @@ impl Wakeup {
     }
 
     /// Whether an arrival needs something before the worker next looks.
-    fn matters(&self, arrived: u64, awaits_permit: bool, arrival: &Arrival) -> bool {
+    fn matters(&self, arrived: u64, is_full: bool, arrival: &Arrival) -> bool {
         let Arrival { window, slack, .. } = *arrival;
         let timer = self.timer.load(Ordering::Relaxed);
-        let left = (timer >> 1).saturating_sub(self.nanos(arrival.at));
+        let left = (timer >> BITS).saturating_sub(self.nanos(arrival.at));
         let left = Duration::from_nanos(left);
-        if awaits_permit {
-            return arrival.max_wait < left;
+        if timer & AWAITS_PERMIT != 0 {
+            return arrival.max_wait < left || (arrival.is_large && !is_full);
         }
-        let is_paced = timer & 1 == 1;
+        let is_paced = timer & IS_PACED != 0;
         let new = arrived.saturating_sub(self.seen.load(Ordering::Relaxed));
         arrival.is_large
             || (window.close == Close::Adaptive && !is_paced)
@@ -152,8 +160,10 @@ impl Wakeup {
     /// return early.
     pub(super) async fn wait(&self, history: &mut SleepHistory, sleep: Sleep) {
         let wake_at = sleep.room.map_or(NONE, |room| sleep.seen + room);
-        let timer = sleep.timer.map_or(u64::MAX >> 1, |at| self.nanos(at));
-        let timer = timer << 1 | u64::from(sleep.is_paced);
+        let timer = sleep.timer.map_or(u64::MAX >> BITS, |at| self.nanos(at));
+        let timer = timer << BITS
+            | (u64::from(sleep.awaits_permit) * AWAITS_PERMIT)
+            | (u64::from(sleep.is_paced) * IS_PACED);
         self.timer.store(timer, Ordering::Relaxed);
         self.seen.store(sleep.seen, Ordering::Relaxed);
         self.wake_at.store(wake_at, Ordering::SeqCst);
@@ -179,7 +189,9 @@ impl Wakeup {
 
     fn nanos(&self, at: Instant) -> u64 {
         let nanos = at.saturating_duration_since(self.base).as_nanos();
-        u64::try_from(nanos).unwrap_or(u64::MAX).min(u64::MAX >> 1)
+        u64::try_from(nanos)
+            .unwrap_or(u64::MAX)
+            .min(u64::MAX >> BITS)
     }
 }
 

@@ -19,6 +19,7 @@ use super::{
     unique_keys::UniqueKeys,
     weight::{Amount, Scale},
 };
+use crate::limit::Patience;
 
 /// How many entries of busy keys a sealing looks past at most: each sealing walks over them again.
 const LOOKAHEAD: usize = 2_048;
@@ -103,6 +104,14 @@ impl<T> Default for Sealed<T> {
 }
 
 impl<T> Sealed<T> {
+    /// For how long the callers of the batch wait; `None` if they have no deadline.
+    #[must_use]
+    pub fn patience(&self) -> Option<Patience> {
+        let middle = self.entries.get(self.entries.len() / 2)?;
+        let (since, until) = (middle.arrived, middle.deadline?);
+        Some(Patience { since, until })
+    }
+
     fn add(&mut self, held: Held<T>) {
         self.count += held.weight.entries;
         self.bytes += held.weight.bytes;

@@ -20,20 +20,23 @@ use tokio::{sync::mpsc, task::unconstrained};
 use tower::Service;
 
 use super::{
-    Batch, BatchError, Close, Coalesce, Entry, Held, PartOf, Sealed, Sealing, Split,
+    Batch, BatchError, Coalesce, Entry, Held, PartOf, Sealed, Sealing, Split,
     in_flight::{Finished, InFlightBatch, Report, unzip},
     pace::{Pace, UpstreamState},
     partitions::Partitions,
     queue::Queue,
-    schedule::Schedule,
     service::Submitted,
     settings::{after, earlier},
-    shed::{Refusals, shed_doomed, shed_overdue},
-    wakeup::{Sleep, SleepHistory},
+    shed::{Refusals, shed_doomed},
+    wakeup::SleepHistory,
     weight::Scale,
-    window::{Caller, ClosedBy, Due},
+    window::{Caller, ClosedBy},
 };
-use crate::clock::now;
+use crate::{clock::now, limit::full_batch};
+
+mod next;
+
+use next::Next;
 
 type EntryOf<Req, S> = Entry<Req, PartOf<S, Req>, <S as Service<Batch<Req>>>::Error>;
 
@@ -79,14 +82,6 @@ where
     awaits_permit: bool,
 }
 
-/// What the windows need next.
-struct Next<K> {
-    /// The window that leaves with the next permit.
-    due: Option<(K, ClosedBy)>,
-    /// What the worker may sleep through until then.
-    sleep: Sleep,
-}
-
 impl<Req, C, S> Worker<Req, C, S>
 where
     C: Coalesce<Req>,
@@ -129,7 +124,11 @@ where
             self.take_arrivals();
             self.take_finished();
             let now = now();
-            let Next { due, sleep } = self.next(now);
+            let Next {
+                due,
+                is_full,
+                sleep,
+            } = self.next(now);
             self.due_since = due.as_ref().map(|_| self.due_since.unwrap_or(now));
             if due.is_none() && std::mem::take(&mut self.awaits_permit) {
                 // Nothing is due any more, but we still stand in the line for permits, with
@@ -149,7 +148,8 @@ where
             tokio::select! {
                 biased;
                 ready = poll_fn(|cx| {
-                    let Some(ready) = catch_panic(|| self.below.poll_ready(cx)) else {
+                    let ask = || full_batch::asking(is_full, || self.below.poll_ready(cx));
+                    let Some(ready) = catch_panic(ask) else {
                         return Poll::Ready(Err(BatchError::Unanswered));
                     };
                     if ready.is_pending() {
@@ -173,57 +173,6 @@ where
 
     fn is_done(&self) -> bool {
         self.upstream.draining && self.upstream.in_flight == 0
-    }
-
-    /// Looks at every window: sheds what has waited too long, and chooses the next one of
-    /// those that are due.
-    fn next(&mut self, now: Instant) -> Next<C::Partition> {
-        let mut schedule = Schedule::new();
-        let mut timer: Option<Instant> = None;
-        let mut room = None;
-        let (mut is_paced, mut taken) = (false, false);
-        for (partition, window) in self.windows.iter_mut() {
-            let (kind, bounds) = (self.rules.kind(partition), self.rules.queue(partition));
-            let max_wait = self.queue.longest_wait(kind, bounds.max_wait);
-            let waited = window.waits();
-            let overdue = window.overdue(now, max_wait);
-            if !overdue.is_empty() {
-                taken = true;
-                self.queue.dequeued(kind, waited - window.waits());
-                catch_panic(|| shed_overdue(&*self.rules, &self.queue, partition, now, overdue));
-            }
-            let Some(oldest) = window.oldest() else {
-                continue;
-            };
-            room = Some(room.map_or(window.room(), |room: u64| room.min(window.room())));
-            is_paced |= window.closes() == Close::Adaptive;
-            let mut due = after(oldest, max_wait);
-            match window.due(now, &self.upstream) {
-                Due::Now(closed_by) => {
-                    // Not the oldest entry: it may have to wait for its key, however many
-                    // batches leave.
-                    let since = window.leader().unwrap_or(oldest);
-                    schedule.add(since, window.cut_short(), || (partition.clone(), closed_by));
-                }
-                Due::At(at) => due = due.min(at),
-                Due::Never => {}
-            }
-            timer = earlier(timer, Some(due));
-        }
-        if taken {
-            self.windows.taken();
-        }
-        // When nothing waits the very next entry matters, since it starts a linger.
-        let room = room.unwrap_or(0).max(1);
-        Next {
-            sleep: Sleep {
-                seen: self.seen,
-                room: schedule.is_empty().then_some(room),
-                timer,
-                is_paced,
-            },
-            due: schedule.next(self.after_busy),
-        }
     }
 
     /// Moves everything that is in the channel to its window.
@@ -306,6 +255,7 @@ where
             |entry| rules.keys(&entry.request),
         );
         self.queue.dequeued(kind, waited - window.waits());
+        self.queue.sealed(kind, &sealed);
         self.windows.taken();
 
         let arrivals: Vec<Instant> = sealed.entries.iter().map(|held| held.arrived).collect();

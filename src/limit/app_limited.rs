@@ -20,9 +20,8 @@
 //! That is 0.08 batches for c = 0.2 and 0.25 for c = 1: a fraction of one batch, however long
 //! the network path.
 //!
-//! Where callers have little more time than the path takes, hardly any of them can wait here, and
-//! the others are turned away. Then throughput does show something. As long as it grows with the
-//! limit, more in flight serves more callers, whatever queues.
+//! None of this holds for a batch that is full: nobody can join it here either. So it has a higher
+//! limit (`little/learn.rs`), and a limit that is too low for a burst costs little.
 //!
 //! τ is learnt from batches that are alone. If the load grows while several are in flight, batches
 //! become larger than any that was, and τ(n) is a guess. That is good enough to lower the limit
@@ -45,17 +44,10 @@ const ALWAYS: f64 = 0.9;
 const GUESSED: f64 = 1.5;
 /// … and from which on the limit falls although it hardly holds batches back. What it lets
 /// through are then small batches, which take the upstream's time from others.
-const QUEUES: f64 = 2.0;
+const QUEUES: f64 = 1.6;
 /// For how many rounds to hold still after a step too far: at first, and at most. It doubles
 /// each time.
 const HOLD: (u32, u32) = (8, 64);
-/// While callers are turned away, a round lasts at least so many seconds: two of the periods in which
-/// Linux gives a container its part of the CPU. Within a period it may stand still.
-const SHORTEST: f64 = 0.2;
-/// A step pays if throughput grows by at least this part of it, in logarithms.
-const PAYS: f64 = 0.5;
-/// What has paid does so no longer if throughput falls below this part of what it was.
-const LESS: f64 = 0.7;
 /// If τ has grown by this factor since the step, the path became longer, and the step was none too
 /// far.
 const LONGER: f64 = 1.5;
@@ -74,10 +66,7 @@ pub(super) struct AppLimited {
     held: u32,
     /// τ in seconds when the last step went too far.
     unloaded: f64,
-    /// The limit and the throughput before the last step up.
-    before: Option<(f64, Meter)>,
-    /// The highest limit that has paid, and the throughput that it had; zero if none has.
-    paid: (f64, f64),
+    has_learnt: bool,
 }
 
 impl AppLimited {
@@ -90,27 +79,23 @@ impl AppLimited {
             hold: 0,
             held: HOLD.0,
             unloaded: 0.0,
-            before: None,
-            paid: (0.0, 0.0),
+            has_learnt: false,
         }
     }
 
-    /// Whether the last step up carries more.
-    fn pays(&mut self, round: &Meter) -> bool {
-        self.before.take().is_some_and(|(limit, before)| {
-            let step = (self.limit / limit).ln();
-            let more = (round.throughput() / before.throughput()).ln();
-            step > 0.0 && more >= PAYS * step
-        })
+    /// Whether there has been a light load.
+    pub(super) const fn has_learnt(&self) -> bool {
+        self.has_learnt
     }
 
     pub(super) const fn limit(&self, floor: f64) -> f64 {
         self.limit.max(floor)
     }
 
-    /// The path has become longer, and `limit` is not too much for it.
+    /// Forgets everything, and goes on from a `limit` that was found otherwise.
     pub(super) const fn begin_at(&mut self, limit: f64) {
         *self = Self::new(limit.min(self.most), self.most);
+        self.has_learnt = true;
     }
 
     /// What comes next does not follow what came before.
@@ -121,13 +106,6 @@ impl AppLimited {
     /// The upstream says that it has no resources left.
     pub(super) fn cut(&mut self, factor: f64) {
         self.limit = (self.limit * factor).max(1.0);
-        self.paid.0 = self.paid.0.min(self.limit);
-    }
-
-    /// A batch was answered behind which callers pressed: the throughput of the others does not say
-    /// whether a step pays.
-    pub(super) fn pressed(&mut self) {
-        (self.before, self.paid) = (None, (0.0, 0.0));
     }
 
     /// Learns from a batch behind which callers did not press. `unloaded` is what is known of
@@ -137,6 +115,7 @@ impl AppLimited {
         let Some(latency) = unloaded.latency(entries).filter(|_| !unloaded.is_new()) else {
             return self.pause();
         };
+        self.has_learnt = true;
         self.is_guess |= !unloaded.knows(entries);
         let round = self.round.get_or_insert_with(|| Meter::since(sample.now));
         round.add(sample, Some(latency));
@@ -144,9 +123,7 @@ impl AppLimited {
         let enough = (unloaded.deviation() / TOLERANCE).powi(2);
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         let needed = ROUND.max(self.limit.max(enough) as u32) + 1;
-        let is_short = round.refused() >= BOUND && round.seconds() < SHORTEST;
         if round.samples() >= needed
-            && !is_short
             && let Some(round) = self.round.take()
         {
             self.end_round(&round, unloaded.deviation(), floor);
@@ -173,19 +150,9 @@ impl AppLimited {
             true => scatter / f64::from(round.samples()).sqrt(),
             false => 0.0,
         };
-        let refused = round.refused() >= BOUND;
-        let pays = refused && self.pays(round);
-        if pays {
-            self.paid = (self.limit, round.throughput());
-        } else if !refused || round.throughput() < LESS * self.paid.1 {
-            self.paid = (0.0, 0.0);
-        }
-        if !pays && queue > QUEUE + (TOLERANCE + chance) * at_work {
+        if queue > QUEUE + (TOLERANCE + chance) * at_work {
             let part = (at_work + QUEUE) / (at_work + queue);
-            self.limit = (self.limit * part.max(0.5))
-                .max(floor)
-                .max(self.paid.0)
-                .max(1.0);
+            self.limit = (self.limit * part.max(0.5)).max(floor).max(1.0);
             if !is_guess {
                 (self.hold, self.unloaded) = (self.held, unloaded);
                 self.held = (self.held * 2).min(HOLD.1);
@@ -193,9 +160,8 @@ impl AppLimited {
         } else if self.hold > 0 {
             self.hold -= 1;
         } else if !is_guess {
-            self.before = Some((self.limit, round.clone()));
-            self.limit += (self.limit / 2.0).max(0.5);
-            self.limit = self.limit.min(self.most);
+            let next = (1.5 * self.limit).max(self.limit.floor() + 1.0);
+            self.limit = next.min(self.most);
         }
     }
 }
@@ -205,31 +171,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::limit::{HeldBack, Outcome, rule::tests::sample};
-
-    /// The limit in front of an upstream whose batches take 30 ms, and a fortieth longer for each
-    /// other one in flight. So forty carry half of the most that it can carry.
-    fn found(held_back: HeldBack) -> f64 {
-        let mut unloaded = Unloaded::default();
-        (0..50).for_each(|_| unloaded.learn(10.0, 0.03));
-        let (mut rule, mut now) = (AppLimited::new(1.0, 256.0), Instant::now());
-        for _ in 0..100_000 {
-            let in_flight = rule.limit(0.0).floor();
-            let took = 0.03 * (1.0 + in_flight / 40.0);
-            now += Duration::from_secs_f64(took / in_flight);
-            let sample = Sample {
-                sent: now - Duration::from_secs_f64(took),
-                now,
-                entries: 10,
-                in_flight: 1,
-                held_back,
-                backlog: 0,
-                outcome: Outcome::Success,
-            };
-            rule.learn(&sample, &unloaded, 0.0);
-        }
-        rule.limit(0.0)
-    }
+    use crate::limit::{Outcome, rule::tests::sample};
 
     /// The limit, from 8, after batches of 50 that take `slowdown` times as long as the batches of
     /// 5 by which τ is known.
@@ -256,12 +198,5 @@ mod tests {
     fn batches_larger_than_any_that_was_alone_lower_the_limit_if_they_queue_and_never_raise_it() {
         assert!(guessed(5.0) < 2.0, "{}", guessed(5.0));
         assert_eq!(guessed(1.0), 8.0);
-    }
-
-    #[test]
-    fn more_are_in_flight_while_callers_are_turned_away_and_that_serves_more_of_them() {
-        assert!(found(HeldBack::Batch) < 8.0);
-        let limit = found(HeldBack::Callers);
-        assert!((20.0..80.0).contains(&limit), "{limit}");
     }
 }

@@ -57,6 +57,9 @@ const SHORTER: f64 = 0.15;
 const LONGER: f64 = 0.3;
 /// … and by this many deviations of its mean.
 const SURE: f64 = 2.0;
+/// Where latencies scatter by more than this part, a few batches are far too quick now and then. A τ
+/// that was proven then falls less far than a drain says, by the excess; the next drains do the rest.
+const LUCK: f64 = 0.2;
 
 /// What a drain found.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -369,10 +372,14 @@ impl Drains {
         let chance = SURE * scatter / f64::from(probe.size).sqrt();
         let typical = probe.typical();
         let is_slow = typical > 1.0 + LONGER.max(chance);
+        let believed = match self.is_proven && unloaded < 1.0 {
+            true => (unloaded + (scatter - LUCK).max(0.0)).min(1.0),
+            false => unloaded,
+        };
         Some(Found {
-            unloaded,
+            unloaded: believed,
             entries: probe.meter.mean_entries(),
-            rtt: probe.meter.latency(),
+            rtt: probe.meter.latency() * believed / unloaded,
             verdict: match probe.purpose {
                 Purpose::Slot if is_slow && self.made >= SLOTS && !probe.all_drain => {
                     // Others may have gone on. The next slot drains in any case.

@@ -34,6 +34,9 @@ const PACE: (f64, f64) = (0.4, 0.001);
 /// With L batches in flight two groups take turns, and the part is `1 − 2/L`. So below this L, answers
 /// that come one by one are no reason to forget a group commit, and to stay there for good.
 const VISIBLE: u32 = 4;
+/// Nor do they say much against one that is not known yet. They weigh this much with up to two batches
+/// in flight, and with three.
+const HARDLY: (f64, f64) = (0.2, 0.6);
 /// The weight of the newest answer in that part.
 const GAIN: f64 = 0.03;
 /// The part of the memory that is kept with each group.
@@ -90,9 +93,15 @@ impl GroupCommit {
         let last = self.last.replace(sample.now);
         let gap = last.map(|last| sample.now.saturating_duration_since(last).as_secs_f64());
         let close = gap.is_some_and(|gap| gap < CLOSE * usual);
-        let tells = close || sample.in_flight >= VISIBLE || !self.is_seen();
-        if gap.is_some() && tells {
-            self.together += GAIN * (f64::from(u8::from(close)) - self.together);
+        let tells = match sample.in_flight {
+            _ if close => 1.0,
+            VISIBLE.. => 1.0,
+            _ if self.is_seen() => 0.0,
+            ..=2 => HARDLY.0,
+            _ => HARDLY.1,
+        };
+        if gap.is_some() {
+            self.together += tells * GAIN * (f64::from(u8::from(close)) - self.together);
         }
         match &mut self.group {
             Some(group) if close => group.size += 1.0,
@@ -200,6 +209,7 @@ mod tests {
                     in_flight: 10,
                     held_back: HeldBack::Batch,
                     backlog: 1_000_000,
+                    patience: None,
                     outcome: Outcome::Success,
                 });
             }
@@ -239,6 +249,18 @@ mod tests {
             }
             assert_eq!(seen.is_seen(), is_seen, "{in_flight} in flight");
         }
+    }
+
+    #[test]
+    fn a_group_commit_is_found_with_three_batches_in_flight() {
+        let mut seen = GroupCommit::default();
+        let mut one = sample(Duration::from_millis(10), 3, Outcome::Success);
+        for ms in [5, 5, 0].repeat(100) {
+            one.sent += Duration::from_millis(ms);
+            one.now += Duration::from_millis(ms);
+            seen.learn(&one);
+        }
+        assert!(seen.is_seen());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::{
     fixed::Fixed,
     gradient2::Gradient2,
     little::Little,
-    rule::{HeldBack, Outcome, Rule, Sample},
+    rule::{HeldBack, Outcome, Patience, Rule, Sample},
     stragglers::Stragglers,
     vegas::Vegas,
 };
@@ -90,7 +90,16 @@ pub struct Sent {
     in_flight: u32,
     held_back: HeldBack,
     backlog: u64,
+    patience: Option<Patience>,
     retuned: u32,
+}
+
+impl Sent {
+    /// The same for a batch whose callers may have a deadline.
+    #[must_use]
+    pub const fn with_patience(self, patience: Option<Patience>) -> Self {
+        Self { patience, ..self }
+    }
 }
 
 /// Counts the batches in flight, and has a rule move their limit.
@@ -107,6 +116,8 @@ pub struct Limiter {
     retuned: u32,
     /// No batch leaves before this moment, if the rule paces them.
     paced: Option<Instant>,
+    /// Whether the batch that asked last is full.
+    is_full: bool,
 }
 
 impl Limiter {
@@ -133,6 +144,7 @@ impl Limiter {
             origin: None,
             retuned: 0,
             paced: None,
+            is_full: false,
         }
     }
 
@@ -175,6 +187,12 @@ impl Limiter {
     pub fn align(&mut self, origin: Instant) {
         self.origin = Some(origin);
         self.rule.align(origin);
+    }
+
+    /// Says whether the batch for which the next permit is asked is full. The limit may then be
+    /// [another one](Rule::limit_if_full).
+    pub fn asks(&mut self, is_full: bool) {
+        self.is_full = is_full;
     }
 
     /// Takes a permit, if one is free whatever time it is.
@@ -248,6 +266,7 @@ impl Limiter {
             in_flight: self.counted(),
             held_back,
             backlog,
+            patience: None,
             retuned: self.retuned,
         }
     }
@@ -286,6 +305,7 @@ impl Limiter {
             in_flight: sent.in_flight,
             held_back: sent.held_back,
             backlog: sent.backlog,
+            patience: sent.patience,
             outcome,
         });
     }
@@ -305,12 +325,16 @@ impl Limiter {
         self.stragglers.gone(sent.number)
     }
 
-    /// How many batches may be in flight.
+    /// How many batches may be in flight, for one like that which [asked](Self::asks) last.
     #[must_use]
     pub fn limit(&self) -> u32 {
+        let limit = match self.is_full {
+            true => self.rule.limit_if_full(),
+            false => self.rule.limit(),
+        };
         // Truncation is meant: a limit of 2.9 admits two.
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-        let limit = self.rule.limit() as u32;
+        let limit = limit as u32;
         limit.min(self.settings.max).max(self.settings.min).max(1)
     }
 

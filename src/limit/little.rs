@@ -35,7 +35,8 @@
 //!
 //! The rule begins with START, which doubles the limit until throughput stops growing
 //! (`slow_start.rs`). All of this applies while callers press: at least as much waits behind a
-//! batch as is in it. While they do not, `app_limited.rs` gives the limit.
+//! batch as is in it. While they do not, `app_limited.rs` gives the limit; and `goodput.rs`
+//! does while they are turned away because their deadlines leave no time to wait.
 
 use std::time::Instant;
 
@@ -44,9 +45,11 @@ use super::{
     drain::{Drains, Purpose},
     elasticity::{Dither, THETA},
     faults::Faults,
+    goodput::Goodput,
     group_commit::GroupCommit,
     jump::Jump,
     meter::Meter,
+    rule::Bounds,
     slow_start::{SlowStart, Verdict},
     turnaround::Turnaround,
     unloaded::Unloaded,
@@ -67,9 +70,6 @@ const BOUND: f64 = 0.6;
 const SOMETIMES: f64 = 0.2;
 /// The weight of the newest batch in that part.
 const PRESS_GAIN: f64 = 0.1;
-/// Up to this part of the BDP in flight, a batch counts as alone. If τ, and so the BDP, has a
-/// queue in it, each drain lowers both by this factor, until they are right.
-const ALONE: f64 = 0.8;
 /// The limit before the first sample: one, so that the first batches meet no other of ours.
 const FIRST_LIMIT: f64 = 1.0;
 /// The factor on the limit when the upstream says that it has no resources left.
@@ -129,8 +129,7 @@ enum Sharing {
 /// The default rule: finds the limit by Little's law.
 #[derive(Debug)]
 pub struct Little {
-    min: f64,
-    max: f64,
+    bounds: Bounds,
     /// L before it is rounded.
     centre: f64,
     stage: Stage,
@@ -172,18 +171,18 @@ pub struct Little {
     /// The part of the latest batches behind which they did.
     pressing: f64,
     app_limited: AppLimited,
+    goodput: Goodput,
 }
 
 impl Little {
     /// A rule that has seen nothing yet.
     #[must_use]
     pub fn new(min: u32, max: u32) -> Self {
-        let (min, max) = (f64::from(min.max(1)), f64::from(max.max(1)));
+        let bounds = Bounds::new(min, max);
         Self {
-            min,
-            max,
-            centre: FIRST_LIMIT.clamp(min, max.max(min)),
-            stage: Stage::Start(SlowStart::up_to(max)),
+            bounds,
+            centre: bounds.clamp(FIRST_LIMIT),
+            stage: Stage::Start(SlowStart::up_to(bounds.max())),
             theta: THETA.0,
             dither: Dither::default(),
             bdp: 0.0,
@@ -210,12 +209,13 @@ impl Little {
             faults: Faults::default(),
             pressed: false,
             pressing: 0.0,
-            app_limited: AppLimited::new(1.0, max),
+            app_limited: AppLimited::new(1.0, bounds.max()),
+            goodput: Goodput::default(),
         }
     }
 
     fn clamp(&self, limit: f64) -> f64 {
-        limit.clamp(self.min, self.max.max(self.min))
+        self.bounds.clamp(limit)
     }
 
     /// The least that the limit should be while nobody presses: what the network path and the
@@ -260,7 +260,7 @@ impl Little {
                 left: 0,
                 holds: Some(_),
                 ..
-            } => self.min,
+            } => self.bounds.min(),
             Stage::Drain { alone, .. } => self.clamp(alone.floor()),
             Stage::Steady if self.dither.is_high() => self.clamp(Dither::above(self.centre)),
             // Among others a batch more or less is a large part of a share. The rounding
@@ -327,6 +327,11 @@ impl Little {
             Stage::Start(_) if is_held => self.enter(self.stage),
             // The load is less than the limit. If it queues all the same, START went too far.
             Stage::Start(_) if !self.bound => {
+                if self.bdp == 0.0 {
+                    // If callers begin to press, the doublings begin with what is in flight by then.
+                    let in_flight = round.batches() * round.latency();
+                    self.centre = self.clamp(self.app_limited.limit(0.0).min(in_flight).floor());
+                }
                 if self.slowdown <= START_SLOWDOWN || self.bdp == 0.0 {
                     return self.enter(self.stage);
                 }

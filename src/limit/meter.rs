@@ -174,6 +174,7 @@ pub(crate) mod tests {
                     in_flight: 10,
                     held_back: HeldBack::Batch,
                     backlog: 1_000,
+                    patience: None,
                     outcome: Outcome::Success,
                 },
                 None,

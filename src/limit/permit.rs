@@ -12,6 +12,7 @@ use std::{
 };
 
 use super::{
+    full_batch,
     limiter::{LimitSettings, Limiter, Sent},
     rule::{HeldBack, Outcome},
     service::Load,
@@ -83,6 +84,9 @@ impl SharedLimiter {
             .iter()
             .position(|(waiting, ..)| *waiting == ticket);
         let is_first = position.unwrap_or(state.line.len()) == 0;
+        if is_first {
+            state.limiter.asks(full_batch::is_full());
+        }
         if is_first && (state.limiter.try_admit() || state.limiter.try_pass(now())) {
             if position.is_some() {
                 state.line.pop_front();
@@ -185,12 +189,14 @@ impl Permit {
     pub(super) fn sent(&mut self, now: Instant, load: &impl Load) {
         // Before the lock is taken: this is a user's code, and may ask for the limit.
         let (entries, backlog, refused) = (load.entries(), load.backlog(), load.refused());
+        let patience = load.patience();
         if let Some(shared) = &self.shared {
             let mut state = shared.lock();
             // Whoever stands in the line for a permit waits behind this batch, too.
             let backlog = backlog.max(state.line.len() as u64);
             let held_back = HeldBack::of(refused, self.waited);
-            self.sent = Some(state.limiter.sent(now, entries, held_back, backlog));
+            let sent = state.limiter.sent(now, entries, held_back, backlog);
+            self.sent = Some(sent.with_patience(patience));
             // Whoever asked before could not be told yet when this batch will be late.
             state.wake_first();
         }

@@ -46,6 +46,24 @@ impl HeldBack {
     }
 }
 
+/// From when and until when a batch's callers wait: the one in its middle stands for all, so that
+/// a few who are in haste do not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Patience {
+    /// When that caller came.
+    pub since: Instant,
+    /// Its deadline.
+    pub until: Instant,
+}
+
+impl Patience {
+    /// For how long it waits in all.
+    #[must_use]
+    pub fn length(self) -> Duration {
+        self.until.saturating_duration_since(self.since)
+    }
+}
+
 /// One finished batch, from which a rule learns.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
@@ -63,6 +81,8 @@ pub struct Sample {
     /// Entries that still waited behind it when it was sent. With 0 it took all there was,
     /// and a higher limit would only have made batches smaller.
     pub backlog: u64,
+    /// For how long its callers waited; `None` if they had no deadline.
+    pub patience: Option<Patience>,
     /// How it ended.
     pub outcome: Outcome,
 }
@@ -79,6 +99,13 @@ impl Sample {
     #[must_use]
     pub fn waited(&self) -> bool {
         self.held_back != HeldBack::Nothing
+    }
+
+    /// Whether it ended after its callers had stopped waiting.
+    #[must_use]
+    pub fn is_too_late(&self) -> bool {
+        self.patience
+            .is_some_and(|patience| self.now >= patience.until)
     }
 
     /// Whether at least as much waited behind it as was in it.
@@ -113,6 +140,11 @@ pub trait Rule: Send + fmt::Debug {
 
     /// The limit, in batches, not yet clamped to the bounds.
     fn limit(&self) -> f64;
+
+    /// The limit for a batch that is full, and so gains nothing by waiting for its permit.
+    fn limit_if_full(&self) -> f64 {
+        self.limit()
+    }
 
     /// The estimated bandwidth-delay product in batches: how many the upstream has in work
     /// when it is busy and nothing queues. 0 if unknown.
@@ -149,6 +181,14 @@ impl Bounds {
         }
     }
 
+    pub(super) const fn min(self) -> f64 {
+        self.min
+    }
+
+    pub(super) const fn max(self) -> f64 {
+        self.max
+    }
+
     pub(super) const fn clamp(self, limit: f64) -> f64 {
         limit.clamp(self.min, self.max)
     }
@@ -179,6 +219,7 @@ pub(crate) mod tests {
             in_flight,
             held_back: HeldBack::Batch,
             backlog: 1_000,
+            patience: None,
             outcome,
         }
     }

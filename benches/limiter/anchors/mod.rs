@@ -122,6 +122,7 @@ mod tests {
                 in_flight: limit as u32,
                 held_back: HeldBack::Batch,
                 backlog: 1_000,
+                patience: None,
                 outcome,
             });
         }

@@ -67,6 +67,30 @@ async fn the_limit_hears_how_large_a_batch_is_whether_it_waited_and_what_waits_b
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_limit_hears_whether_an_answer_came_too_late_for_most_of_its_callers() {
+    let heard = Arc::<Mutex<Vec<_>>>::default();
+    let rule = Box::new(Listening(1.0, Arc::clone(&heard)));
+    let one = LimitLayer::with_rule(LimitSettings::default(), rule, OkOrFailed);
+    let (seen, _batches) = mpsc::unbounded_channel();
+    let front = ServiceBuilder::new()
+        .layer(BatchLayer::new(Arc::new(Rules::default())))
+        .layer(one)
+        .service(Upstream(seen));
+    for waits in [[5, 50, 50], [5, 5, 50]] {
+        join_all(waits.map(|ms| {
+            let deadline = Some(crate::clock::now() + Duration::from_millis(ms));
+            front.submit(Ask { deadline, ..ask(0) })
+        }))
+        .await;
+    }
+    let heard = heard.lock().expect("no test panics under it");
+    assert_eq!(
+        Vec::from_iter(heard.iter().map(Sample::is_too_late)),
+        [false, true]
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_limit_hears_that_callers_are_turned_away() {
     let heard = Arc::<Mutex<Vec<_>>>::default();
     let rule = Box::new(Listening(2.0, Arc::clone(&heard)));
@@ -120,4 +144,51 @@ async fn the_limit_hears_that_callers_are_turned_away() {
     let answered = [(1, false), (1, false), (2, true)];
     let later = [(1, true), (1, true), (1, false)];
     assert_eq!(heard.collect::<Vec<_>>(), [answered, later].concat());
+}
+
+/// Lets one batch be in flight, and a full one beside it.
+#[derive(Debug)]
+struct OneMoreIfFull;
+
+impl Rule for OneMoreIfFull {
+    fn learn(&mut self, _: &Sample) {}
+
+    fn limit(&self) -> f64 {
+        1.0
+    }
+
+    fn limit_if_full(&self) -> f64 {
+        2.0
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_window_that_fills_while_it_waits_for_a_permit_leaves_under_the_limit_for_full_ones() {
+    let rule = Box::new(OneMoreIfFull);
+    let limit = LimitLayer::with_rule(LimitSettings::default(), rule, OkOrFailed);
+    let (seen, mut batches) = mpsc::unbounded_channel();
+    let rules = Rules {
+        window: TEN,
+        ..Rules::default()
+    };
+    let front = ServiceBuilder::new()
+        .layer(BatchLayer::new(Arc::new(rules)))
+        .layer(limit)
+        .service(Upstream(seen));
+    let mut sizes = || Vec::from_iter(std::iter::from_fn(|| Some(batches.try_recv().ok()?.len())));
+    let mut calls = vec![call(&front, ask(0))];
+    sleep(Duration::from_millis(1)).await;
+    calls.extend((1..10).map(|n| call(&front, ask(n))));
+    // Their linger ends, and the first batch is still in flight.
+    sleep(Duration::from_millis(4)).await;
+    assert_eq!(sizes(), [1]);
+    calls.push(call(&front, ask(10)));
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(sizes(), [10]);
+    calls.push(call(&front, ask(11)));
+    // The first batch is answered, and the full one takes the only place of those that are not.
+    sleep(Duration::from_millis(7)).await;
+    assert_eq!(sizes(), [0; 0]);
+    join_all(calls).await;
+    assert_eq!(sizes(), [1]);
 }

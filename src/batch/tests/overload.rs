@@ -508,3 +508,24 @@ async fn that_callers_had_to_wait_for_permits_refuses_nobody_once_permits_are_fr
         answer.expect("it takes 50 ms");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn where_nobody_can_wait_for_a_whole_batch_those_who_came_last_are_served_in_time() {
+    let (front, _batches, _) = front(Rules {
+        window: TEN,
+        ..Rules::default()
+    });
+    // A batch takes 10 ms and holds ten. Three come in each millisecond, and wait for sixteen.
+    let mut calls = Vec::new();
+    for _ in 0..1_000 {
+        let deadline = Some(crate::clock::now() + Duration::from_millis(16));
+        calls.extend((0..3).map(|n| call(&front, Ask { deadline, ..ask(n) })));
+        settle().await;
+    }
+    let answers = join_all(calls).await.into_iter();
+    let served = answers.filter(|answer| matches!(answer, Ok(Ok(_)))).count();
+    assert!(
+        served > 900,
+        "{served} of the thousand that there is room for"
+    );
+}

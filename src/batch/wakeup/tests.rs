@@ -11,6 +11,7 @@ fn sleep(wakeup: &Wakeup, room: Option<u64>) -> Sleep {
     Sleep {
         seen: 0,
         room,
+        awaits_permit: room.is_none(),
         timer: Some(wakeup.base + Duration::from_secs(1)),
         is_paced: true,
     }
@@ -121,13 +122,26 @@ async fn an_adaptive_entry_wakes_a_worker_that_looks_for_no_pace() {
 }
 
 #[tokio::test]
-async fn while_a_permit_is_awaited_only_the_longest_wait_matters() {
+async fn while_a_full_window_awaits_a_permit_only_the_longest_wait_matters() {
     let half = Duration::from_millis(500);
     let hasty = |_: &mut Sleep, it: &mut Arrival| {
         (it.window.linger, it.slack, it.is_large) = (half, Some(half), true);
     };
     assert!(!wakes(None, hasty).await);
     assert!(wakes(None, |_, it| it.max_wait = half).await);
+}
+
+#[tokio::test]
+async fn what_may_fill_a_window_that_waits_for_a_permit_wakes_the_worker_and_no_haste_does() {
+    let waits = |change: fn(&mut Arrival)| {
+        move |sleep: &mut Sleep, it: &mut Arrival| {
+            sleep.awaits_permit = true;
+            change(it);
+        }
+    };
+    assert!(wakes(Some(1), waits(|_| {})).await);
+    assert!(wakes(Some(2), waits(|it| it.is_large = true)).await);
+    assert!(!wakes(Some(2), waits(|it| it.window.linger = Duration::ZERO)).await);
 }
 
 #[tokio::test]

@@ -8,12 +8,15 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ALONE, Little, QUEUES, Sharing, SlowStart, Stage, THETA};
+use super::{Little, QUEUES, Sharing, SlowStart, Stage, THETA};
 use crate::limit::{
     drain::{self, Found, Purpose, SLOTS, Verdict},
     rule::Sample,
 };
 
+/// Up to this part of the BDP in flight, a batch of a drain counts as alone. If τ, and so the BDP, has
+/// a queue in it, each drain lowers both by this factor, until they are right.
+const ALONE: f64 = 0.8;
 /// The part of the BDP down to which a drain holds back if the BDP may have a queue in it, or if
 /// the drain is to tell a queue from something else.
 const DEEP: f64 = 0.5;
@@ -283,7 +286,8 @@ impl Little {
     /// flight with that of the others.
     pub(super) fn compare(&mut self, sample: &Sample) {
         let slot = self.drains.latest_slot(sample.now);
-        let counts = self.stage == Stage::Steady && sample.is_pressed();
+        // While callers press only now and then, the higher limit is not what they get.
+        let counts = self.stage == Stage::Steady && sample.is_pressed() && self.bound;
         let limit = counts.then(|| self.full_limit());
         let settling = (self.srtt, self.sharing != Sharing::Alone);
         if self.dither.learn(sample, slot, settling, limit) {

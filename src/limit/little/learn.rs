@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ALONE, Little, PRESS_GAIN, SOMETIMES, Sharing, Stage};
+use super::{CUT, Little, PRESS_GAIN, SOMETIMES, Sharing, Stage};
 use crate::limit::{
+    goodput::Goodput,
     meter::Meter,
     rule::{Outcome, Rule, Sample, is_pressing},
 };
@@ -13,6 +14,12 @@ const IDLE: f64 = 10.0;
 /// A round lasts at least this part of a latency. A group commit may answer more batches at once
 /// than make a round, and these say nothing about throughput.
 const SHORTEST: f64 = 0.5;
+/// Up to this part of the BDP in flight, a batch of a light load shows τ. With more, where latencies
+/// scatter, a queue gets into τ, and from there into the BDP, which lets in a longer one.
+const CLEAN: f64 = 0.6;
+/// While callers do not press, the limit for a full batch is higher than that for others: by one batch,
+/// and by this part of each further one, but by so many at most.
+const IF_FULL: (f64, f64) = (0.25, 2.0);
 
 impl Little {
     /// Smooths the latencies of stalls, too, so that a path that has become longer looks like
@@ -35,7 +42,7 @@ impl Little {
         }
         // While callers press only a drain is clean: others may be there. And in front of a
         // group commit a batch is never alone.
-        let alone = f64::from(sample.in_flight) <= (self.bdp * ALONE).max(1.0);
+        let alone = f64::from(sample.in_flight) <= (self.bdp * CLEAN).max(1.0);
         let clean = alone && !self.presses() && !self.group_commit.is_seen();
         // Before START is over there will be no cleaner samples than the first few.
         if clean || self.unloaded.is_new() {
@@ -58,15 +65,65 @@ impl Little {
         }
     }
 
+    /// Whether the limit climbs the goodput at present, so that nothing else is to be learnt.
+    fn climbs(&mut self, sample: &Sample) -> bool {
+        let before = self.goodput.limit();
+        match self.stage {
+            Stage::Drain { .. } | Stage::Unavailable => self.goodput = Goodput::default(),
+            Stage::Start(_) | Stage::Steady => self.goodput.learn(sample, self.bounds),
+        }
+        match (before, self.goodput.limit()) {
+            (_, Some(_)) => self.jump.break_off(),
+            // The rest of the rule goes on from where the climb has ended.
+            (Some(limit), None) if self.stage != Stage::Unavailable => {
+                self.bdp = self.bdp.min(limit);
+                self.app_limited.begin_at(limit);
+                self.start_from(limit, self.bounds.max());
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// The limit for a batch that `is_full`, or may still fill.
+    fn limit_for(&self, is_full: bool) -> f64 {
+        let full = self.full_limit();
+        let is_absent = self.stage == Stage::Unavailable;
+        let overruled = self.goodput.limit().or(self.jump.limit());
+        if let Some(limit) = overruled.filter(|_| !is_absent) {
+            return self.clamp(limit);
+        }
+        if is_absent || matches!(self.stage, Stage::Drain { .. }) || self.pressed && self.bound {
+            return full;
+        }
+        let light = self.clamp(self.app_limited.limit(self.light_limit()));
+        // If callers press from the first batch on, START has to see it alone.
+        if is_full && (!self.pressed || self.app_limited.has_learnt()) {
+            let more = (1.0 + IF_FULL.0 * (light - 1.0)).min(IF_FULL.1);
+            // START may have doubled past all that callers have.
+            let full = match self.pressed {
+                true => full,
+                false => full.min(self.target().round()),
+            };
+            return self.clamp(full.max(light + more));
+        }
+        // A group commit answers many batches at once. Their callers come back together, and the
+        // last batch that they fill leaves little behind, although on the whole callers press.
+        let still_presses = self.bound && self.is_grouped();
+        // What waits behind a single batch may just be filling another method's window, and takes
+        // no place from what light callers have in flight.
+        match self.pressed || still_presses {
+            true => light.max(full),
+            false => light,
+        }
+    }
+
     fn measure(&mut self, sample: &Sample) {
         let entries = f64::from(sample.entries);
         let unloaded = self.unloaded.latency(entries);
-        match sample.is_pressed() {
-            true => self.app_limited.pressed(),
-            false => {
-                let floor = self.light_limit();
-                self.app_limited.learn(sample, &self.unloaded, floor);
-            }
+        if !sample.is_pressed() {
+            let floor = self.light_limit();
+            self.app_limited.learn(sample, &self.unloaded, floor);
         }
         if let Stage::Drain { .. } = self.stage {
             return self.group_commit.pause();
@@ -93,18 +150,27 @@ impl Rule for Little {
         if idle || !matches!(sample.outcome, Outcome::Success | Outcome::Failed) {
             self.jump.break_off();
         }
+        if idle {
+            self.goodput = Goodput::default();
+        }
         if self.faults.is_absent(sample, self.srtt) {
             self.drains.break_off();
             return self.enter(Stage::Unavailable);
         }
         if self.stage == Stage::Unavailable && sample.outcome != Outcome::Unavailable {
-            self.start_from(self.centre / 2.0, self.max);
+            self.start_from(self.centre / 2.0, self.bounds.max());
         }
         if idle {
             self.resume();
         }
         if self.faults.is_congested(sample, self.srtt) {
             self.cut();
+            if sample.outcome == Outcome::Exhausted {
+                self.goodput.cut(CUT, self.bounds);
+            }
+        }
+        if self.climbs(sample) {
+            return;
         }
         // A clock that stood still, or went back, shows no latency.
         if sample.outcome != Outcome::Success || sample.rtt().is_zero() {
@@ -152,24 +218,11 @@ impl Rule for Little {
     }
 
     fn limit(&self) -> f64 {
-        if let Some(raised) = self.jump.limit() {
-            return self.clamp(raised);
-        }
-        let full = self.full_limit();
-        let explores = matches!(self.stage, Stage::Drain { .. } | Stage::Unavailable);
-        if explores || self.pressed && self.bound {
-            return full;
-        }
-        let light = self.clamp(self.app_limited.limit(self.light_limit()));
-        // A group commit answers many batches at once. Their callers come back together, and the
-        // last batch that they fill leaves little behind, although on the whole callers press.
-        let still_presses = self.bound && self.is_grouped();
-        // What waits behind a single batch may just be filling another method's window, and takes
-        // no place from what light callers have in flight.
-        match self.pressed || still_presses {
-            true => light.max(full),
-            false => light,
-        }
+        self.limit_for(false)
+    }
+
+    fn limit_if_full(&self) -> f64 {
+        self.limit_for(true)
     }
 
     fn bdp(&self) -> f64 {

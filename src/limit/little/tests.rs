@@ -159,6 +159,7 @@ fn a_rule_that_nobody_presses_stays_where_it_is() {
             in_flight: 1,
             held_back: HeldBack::Nothing,
             backlog: 0,
+            patience: None,
             outcome: Outcome::Success,
         });
     }
@@ -183,6 +184,7 @@ fn the_limit_keeps_its_bounds() {
                 in_flight: max,
                 held_back: HeldBack::Batch,
                 backlog: 1_000,
+                patience: None,
                 outcome: if n % 3 == 0 {
                     Outcome::Exhausted
                 } else {
@@ -207,6 +209,7 @@ fn pressed(sent: Instant, rtt: Duration, in_flight: u32) -> Sample {
         in_flight,
         held_back: HeldBack::Batch,
         backlog: 1_000,
+        patience: None,
         outcome: Outcome::Success,
     }
 }

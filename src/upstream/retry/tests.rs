@@ -89,6 +89,7 @@ pub(in crate::upstream) fn batch(clients: &[String]) -> Batch<Call> {
         deadline: None,
         backlog: 0,
         refused: false,
+        patience: None,
         handed_over: HandedOver::default(),
         trace: None,
         callers: Callers::default(),

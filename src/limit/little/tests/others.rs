@@ -41,6 +41,7 @@ fn share(k: usize, seconds: u64, mut seed: u64) -> Vec<f64> {
             in_flight: beside,
             held_back: HeldBack::Batch,
             backlog: 1_000,
+            patience: None,
             outcome: Outcome::Success,
         });
         if (now - start) * 3 > Duration::from_secs(seconds) * 2 {

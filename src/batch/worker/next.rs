@@ -1,0 +1,93 @@
+//! The worker's look at all of its windows: which of them leaves next, and what may be slept
+//! through until then.
+
+use std::time::Instant;
+
+use tower::Service;
+
+use super::{Worker, catch_panic};
+use crate::batch::{
+    Batch, Close, Coalesce, Split,
+    schedule::Schedule,
+    settings::{after, earlier},
+    shed::shed_overdue,
+    wakeup::Sleep,
+    window::{ClosedBy, Due},
+};
+
+/// What the windows need next.
+pub(super) struct Next<K> {
+    /// The window that leaves with the next permit.
+    pub(super) due: Option<(K, ClosedBy)>,
+    /// Whether that window, or one that waits behind it, is full.
+    pub(super) is_full: bool,
+    /// What the worker may sleep through until then.
+    pub(super) sleep: Sleep,
+}
+
+impl<Req, C, S> Worker<Req, C, S>
+where
+    C: Coalesce<Req>,
+    S: Service<Batch<Req>>,
+    S::Response: Split<S::Error>,
+{
+    /// Looks at every window: sheds what has waited too long, and chooses the next one of
+    /// those that are due.
+    pub(super) fn next(&mut self, now: Instant) -> Next<C::Partition> {
+        let mut schedule = Schedule::new();
+        let mut timer: Option<Instant> = None;
+        let (mut room, mut open) = (None, 0);
+        let (mut is_paced, mut taken) = (false, false);
+        for (partition, window) in self.windows.iter_mut() {
+            let (kind, bounds) = (self.rules.kind(partition), self.rules.queue(partition));
+            let max_wait = self.queue.longest_wait(kind, bounds.max_wait);
+            let waited = window.waits();
+            let overdue = window.overdue(now, max_wait);
+            if !overdue.is_empty() {
+                taken = true;
+                self.queue.dequeued(kind, waited - window.waits());
+                catch_panic(|| shed_overdue(&*self.rules, &self.queue, partition, now, overdue));
+            }
+            let Some(oldest) = window.oldest() else {
+                continue;
+            };
+            room = Some(room.map_or(window.room(), |room: u64| room.min(window.room())));
+            open += 1;
+            is_paced |= window.closes() == Close::Adaptive;
+            let mut due = after(oldest, max_wait);
+            match window.due(now, &self.upstream) {
+                Due::Now(closed_by) => {
+                    // Not the oldest entry: it may have to wait for its key, however many
+                    // batches leave.
+                    let since = window.leader().unwrap_or(oldest);
+                    schedule.add(since, window.cut_short(), || (partition.clone(), closed_by));
+                }
+                Due::At(at) => due = due.min(at),
+                Due::Never => {}
+            }
+            timer = earlier(timer, Some(due));
+        }
+        if taken {
+            self.windows.taken();
+        }
+        let (is_full, awaits_permit) = (room == Some(0), !schedule.is_empty());
+        // When nothing waits the very next entry matters, since it starts a linger.
+        let room = room.unwrap_or(0).max(1);
+        Next {
+            is_full,
+            sleep: Sleep {
+                seen: self.seen,
+                room: match awaits_permit {
+                    // A window that is nearly full may wait for long, while entries join others.
+                    // Each of them must not cost a look at all windows.
+                    true => (!is_full).then_some(room.max(open)),
+                    false => Some(room),
+                },
+                awaits_permit,
+                timer,
+                is_paced,
+            },
+            due: schedule.next(self.after_busy),
+        }
+    }
+}
