@@ -2,7 +2,7 @@
 //! can carry.
 //!
 //! Callers, sidecar and upstream talk over real sockets. The callers do not wait for each
-//! other, and give up after a second. The upstream has a known capacity. Two figures count:
+//! other, and give up after a second (`--deadline`). The upstream has a known capacity. Two figures count:
 //! how much was answered in time, compared with what the upstream could have done, and how
 //! much the upstream did for callers who had stopped waiting.
 //! `cargo bench --bench overload -- --help` lists the flags.
@@ -21,7 +21,10 @@ use anyhow::{Result, ensure};
 use clap::Parser;
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
 use ferry::{
-    cli::bench::{AfterTimeout, Arrivals, Deadline, Form, Load, LoadPlan, Progress, Rate, Report},
+    cli::bench::{
+        AfterTimeout, Arrivals, Deadline, Form, Load, LoadPlan, Progress, Rate, Report,
+        parse_duration,
+    },
     policy::Policy,
     stack::Stack,
     telemetry::Metrics,
@@ -39,14 +42,15 @@ use slow::{Slow, Work};
 struct Arguments {
     #[command(flatten)]
     flags: Flags,
+    /// How long a caller waits for its answer, and says so; a full batch takes 20ms
+    #[arg(long, default_value = "1s", value_parser = parse_duration)]
+    deadline: Duration,
 }
 
 /// The time that the upstream takes for an entry, so it carries 5,000 a second.
 const AN_ENTRY: Duration = Duration::from_micros(200);
 /// The loads, as multiples of the upstream's capacity.
 const LOADS: [f64; 3] = [0.8, 1.5, 3.0];
-/// How long a caller waits for its answer. It announces this as its deadline.
-const PATIENCE: Duration = Duration::from_secs(1);
 /// The least that a measurement lasts. It begins with a cold sidecar, which has to find its limit.
 const SUSTAINED: Duration = Duration::from_secs(15);
 /// Callers, enough for every call to have one of its own, and connections.
@@ -70,7 +74,7 @@ struct Round {
 }
 
 fn main() -> Result<()> {
-    let flags = Arguments::parse().flags;
+    let Arguments { flags, deadline } = Arguments::parse();
     let mut rounds = vec![Vec::new(); LOADS.len()];
     for round in 0..flags.rounds {
         for (at, load) in LOADS.into_iter().enumerate() {
@@ -79,7 +83,7 @@ fn main() -> Result<()> {
                 round + 1,
                 flags.rounds
             );
-            rounds[at].push(measure(load, flags.duration.0.max(SUSTAINED))?);
+            rounds[at].push(measure(load, deadline, flags.duration.0.max(SUSTAINED))?);
         }
     }
     let mut table = Table::new();
@@ -118,7 +122,7 @@ fn main() -> Result<()> {
 }
 
 /// Measures one load, with a fresh upstream and a fresh sidecar.
-fn measure(load: f64, duration: Duration) -> Result<Round> {
+fn measure(load: f64, deadline: Duration, duration: Duration) -> Result<Round> {
     // In ferry's runtime, the upstream's tasks would stand in line with those of ferry's callers.
     let elsewhere = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -128,7 +132,7 @@ fn measure(load: f64, duration: Duration) -> Result<Round> {
     let runtime = tokio::runtime::Runtime::new()?;
     let policy = Policy::load(&policy(&upstream), Path::new("bench.yaml"))?;
     let sidecar = runtime.block_on(Stack::proxy(&policy, None, Metrics::default()))?;
-    let report = call(&sidecar, load, duration)?;
+    let report = call(&sidecar, load, deadline, duration)?;
     let work = upstream.work();
     runtime.block_on(sidecar.drain(DRAIN_PATIENCE));
     // A load generator that falls behind puts less load on the upstream than it should.
@@ -150,7 +154,7 @@ fn round(report: &Report, work: &Work) -> Round {
     }
 }
 
-fn call(sidecar: &Stack, load: f64, duration: Duration) -> Result<Report> {
+fn call(sidecar: &Stack, load: f64, deadline: Duration, duration: Duration) -> Result<Report> {
     let some = |n| NonZeroU32::new(n).expect("somebody calls");
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let per_second = (load / AN_ENTRY.as_secs_f64()).round() as u32;
@@ -166,7 +170,7 @@ fn call(sidecar: &Stack, load: f64, duration: Duration) -> Result<Report> {
         }),
         count: None,
         duration: Some(duration),
-        timeout: PATIENCE,
+        timeout: deadline,
         after_timeout: AfterTimeout::NextSession,
         deadline: Deadline::Announced,
         value_bytes: 250,
@@ -175,7 +179,7 @@ fn call(sidecar: &Stack, load: f64, duration: Duration) -> Result<Report> {
     Ok(Load::run(&plan.checked()?, &Progress::default())?)
 }
 
-/// The upstream takes 20 ms for a full batch, a fiftieth of what callers wait.
+/// The upstream takes 20 ms for a full batch, a fiftieth of what callers wait by default.
 fn policy(upstream: &Slow) -> String {
     format!(
         "version: 1\nlisten: [{{address: 127.0.0.1:0}}]\nadmin: off\n\
