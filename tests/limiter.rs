@@ -141,6 +141,21 @@ fn a_limit_that_doubled_past_all_that_callers_have_is_not_the_limit_for_their_fu
 }
 
 #[test]
+fn a_path_that_doubles_is_found_by_the_throughput_before_the_next_drain() {
+    let [own, fixed] = against_fixed("step-double", "closed20k", 18, (10.7, 12.0));
+    let ratio = own.throughput / fixed.throughput;
+    assert!(ratio > 0.9, "{ratio}");
+}
+
+#[test]
+fn no_third_batch_waits_at_a_near_upstream_that_two_keep_busy() {
+    let [own, fixed] = against_fixed("near", "closed4k", 2, (4.0, 8.0));
+    let ratio = own.latency / fixed.latency;
+    assert!(ratio < 1.2, "{ratio}");
+    assert!(own.throughput > 0.98 * fixed.throughput);
+}
+
+#[test]
 fn as_many_are_served_in_time_as_by_the_best_limit_where_deadlines_leave_no_time_to_wait() {
     let [own, fixed] = against_fixed("tight", "over150", 21, (8.0, 20.0));
     let ratio = own.throughput / fixed.throughput;

@@ -260,6 +260,11 @@ impl Drains {
         self.planned = Some((now, Purpose::Jump));
     }
 
+    /// The next slot drains in any case.
+    pub(super) fn plan_slot(&mut self) {
+        self.fresh = self.fresh.max(1);
+    }
+
     /// What to drain for now, if anything. At a slot there is nothing to find out unless there is
     /// a queue, or callers press. `is_free` says that a drain takes nothing from the throughput.
     pub(super) fn due(&mut self, now: Instant, at_slots: bool, is_free: bool) -> Option<Purpose> {
@@ -382,8 +387,8 @@ impl Drains {
             rtt: probe.meter.latency() * believed / unloaded,
             verdict: match probe.purpose {
                 Purpose::Slot if is_slow && self.made >= SLOTS && !probe.all_drain => {
-                    // Others may have gone on. The next slot drains in any case.
-                    self.fresh = self.fresh.max(1);
+                    // Others may have gone on.
+                    self.plan_slot();
                     Verdict::Unclear
                 }
                 Purpose::Slot => {
@@ -396,8 +401,7 @@ impl Drains {
                             Verdict::Shorter
                         }
                         false if is_slow && self.made >= SLOTS => {
-                            // The next slot drains in any case.
-                            self.fresh = self.fresh.max(1);
+                            self.plan_slot();
                             Verdict::Slow
                         }
                         false => Verdict::Same,

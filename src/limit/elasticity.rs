@@ -41,7 +41,10 @@ const SETTLES: (f64, f64) = (1.2, 2.2);
 const KNEE: f64 = 0.05;
 /// θ rises only if e exceeds e* by this many of its own deviations …
 const SURE: f64 = 1.0;
-/// … by the part of e that surely does times the slowdown W, and at most by this much (in its
+/// … and by more of them where service times scatter by more than the first number: so many for each
+/// unit beyond it. A few very slow batches then decide which limit seems to carry more.
+const HEAVY_TAIL: (f64, f64) = (0.6, 1.5);
+/// It rises by the part of e that surely exceeds e*, times the slowdown W, and at most by this much (in its
 /// logarithm). With `R = A + B·L`, `e = 1/W`: the steps would otherwise shrink long before the knee.
 const MOST: f64 = 0.5;
 /// The most that W counts as. It multiplies what is chance in e, too.
@@ -163,11 +166,13 @@ impl Dither {
     }
 
     /// The θ that follows from the elasticity seen so far, at the slowdown W of our own making.
-    pub(super) fn trim(&mut self, theta: f64, slowdown: f64) -> f64 {
+    /// Service times deviate by the part `scatter`.
+    pub(super) fn trim(&mut self, theta: f64, slowdown: f64, scatter: f64) -> f64 {
         let Some((elasticity, deviation)) = self.elasticity() else {
             return theta;
         };
-        let more = elasticity - SURE * deviation - KNEE;
+        let sure = SURE + HEAVY_TAIL.1 * (scatter - HEAVY_TAIL.0).max(0.0);
+        let more = elasticity - sure * deviation - KNEE;
         let less = elasticity + SURE * deviation - KNEE;
         let step = match more > 0.0 {
             true => (more * slowdown.clamp(1.0, GAIN)).min(MOST),
@@ -250,7 +255,7 @@ mod tests {
                     (0.01, false),
                     (ms < self.pressed).then_some(limit),
                 ) {
-                    theta = dither.trim(theta, 1.0);
+                    theta = dither.trim(theta, 1.0, 0.0);
                 }
             }
             theta

@@ -49,6 +49,9 @@ const FIXED: f64 = 0.015;
 /// How many deviations of the fixed cost are taken off it: too much in flight is worse than too
 /// little.
 const DOUBT: f64 = 0.5;
+/// If more than the first part of the answers come together, the limit is at least the second. With
+/// fewer in flight the groups hardly differ, and a fixed cost that is in doubt would stay so.
+const LEAST: (f64, f64) = (0.5, 6.0);
 /// The part of the callers' demand that is kept with each batch.
 const FADES: f64 = 0.995;
 /// How many batches less than the callers can fill are in flight: a window has to fill, too.
@@ -167,9 +170,16 @@ impl GroupCommit {
         self.demand
     }
 
-    /// The limit at which hardly any of a sync is fixed cost, but no more than callers can fill;
-    /// `None` while that is unknown.
+    /// The limit that a group commit needs, but no more than callers can fill; `None` while that is
+    /// unknown.
     pub(super) fn limit(&self) -> Option<f64> {
+        let least = (self.together > LEAST.0).then_some(LEAST.1);
+        let limit = self.fitted().into_iter().chain(least).reduce(f64::max)?;
+        Some(limit.min(self.demand - LEFT))
+    }
+
+    /// The limit at which hardly any of a sync is fixed cost.
+    fn fitted(&self) -> Option<f64> {
         let (k, t) = (self.k / self.groups, self.t / self.groups);
         let variance = self.k_k / self.groups - k * k;
         // Groups that hardly differ in size say nothing about the slope.
@@ -181,8 +191,7 @@ impl GroupCommit {
         let rest = self.t_t / self.groups - t * t - slope * (self.k_t / self.groups - k * t);
         let deviation = (rest.max(0.0) / self.groups * (1.0 + k * k / variance)).sqrt();
         let fixed = (t - slope * k - DOUBT * deviation).max(0.0);
-        let limit = fixed / slope.max(f64::MIN_POSITIVE) * (1.0 - FIXED) / FIXED;
-        Some(limit.min(self.demand - LEFT))
+        Some(fixed / slope.max(f64::MIN_POSITIVE) * (1.0 - FIXED) / FIXED)
     }
 }
 
@@ -235,6 +244,12 @@ mod tests {
         };
         let (few, many) = (after(13).expect("enough"), after(401).expect("enough"));
         assert!(few < 0.95 * many, "{few} after a few, {many} after many");
+    }
+
+    #[test]
+    fn groups_that_are_all_alike_say_nothing_of_the_fixed_cost_but_get_room_to_differ() {
+        let seen = after([3; 60].into_iter());
+        assert_eq!((seen.fitted(), seen.limit()), (None, Some(6.0)));
     }
 
     #[test]

@@ -12,10 +12,8 @@
 //!
 //! θ is a little more than 1, and δ is the batch that waits so that the upstream never has to.
 //! u is how many permits are unused because a busy machine takes its time to send the next batch
-//! (`turnaround.rs`). The middle term is room for latencies that scatter by the part c. Of the
-//! BDP batches, how many are answered in time deviates by `c·√BDP`, as in the square-root staffing
-//! rule of queueing theory. But only those that are on their way can leave the upstream idle by
-//! being late, and not the one that it works on: that is the part `(BDP − 1)/BDP` of them.
+//! (`turnaround.rs`). The middle term is room for latencies that scatter by the part c
+//! (`little/formula.rs`).
 //!
 //! As long as nothing queues (W = 1), L grows by 1.3 or θ each round. Once something does,
 //! `BDP = L/W`, and if c and u are 0, `L = δ / (1 − θ/W)` follows from W alone. Several sidecars
@@ -45,6 +43,7 @@ use super::{
     drain::{Drains, Purpose},
     elasticity::{Dither, THETA},
     faults::Faults,
+    fluctuation::Fluctuation,
     goodput::Goodput,
     group_commit::GroupCommit,
     jump::Jump,
@@ -55,10 +54,6 @@ use super::{
     unloaded::Unloaded,
 };
 
-/// δ: how many batches wait.
-const WAITING: f64 = 0.9;
-/// z: the room for scatter, in deviations. Fitted by simulation.
-const SCATTER: f64 = 2.5;
 /// The slowdown at which START stops, unless throughput still grows and is not taken from others.
 const START_SLOWDOWN: f64 = 2.0;
 /// A slowdown so low that τ must be wrong: the samples behind it had waited for something
@@ -74,12 +69,6 @@ const PRESS_GAIN: f64 = 0.1;
 const FIRST_LIMIT: f64 = 1.0;
 /// The factor on the limit when the upstream says that it has no resources left.
 const CUT: f64 = 0.7;
-/// What takes the place of δ while nobody presses: a part of a batch, for the rounding.
-const LIGHT: f64 = 0.5;
-/// What is added to that limit in front of a group commit, as a part of it. A batch waits there for
-/// half of the sync under way; had it waited here, it would have missed the next one as well. But
-/// at most so many batches: with more, τ has that wait in it already.
-const NEXT_SYNC: (f64, f64) = (0.5, 4.0);
 /// The weight of the newest round in the BDP.
 const BDP_GAIN: f64 = 0.2;
 /// The slowdown from which on there surely is a queue, even if nobody presses.
@@ -154,6 +143,13 @@ pub struct Little {
     /// Rounds in a row whose slowdown was far above the usual one.
     jumps: u8,
     jump: Jump,
+    fluctuation: Fluctuation,
+    /// Whether the drain that is planned or under way is to tell why the throughput has fallen.
+    has_fallen: bool,
+    /// The BDP by the latest round alone, if callers pressed in it.
+    work_rate: Option<f64>,
+    /// Rounds in a row in which they pressed and nothing queued.
+    unqueued: u8,
     drains: Drains,
     sharing: Sharing,
     /// When we last asked whose the queue is, and for how many seconds the answer holds.
@@ -197,6 +193,10 @@ impl Little {
             usual_slowdown: 0.0,
             jumps: 0,
             jump: Jump::default(),
+            fluctuation: Fluctuation::default(),
+            has_fallen: false,
+            work_rate: None,
+            unqueued: 0,
             drains: Drains::new(),
             sharing: Sharing::Unknown,
             asked: None,
@@ -216,33 +216,6 @@ impl Little {
 
     fn clamp(&self, limit: f64) -> f64 {
         self.bounds.clamp(limit)
-    }
-
-    /// The least that the limit should be while nobody presses: what the network path and the
-    /// upstream hold, without the batch that waits so that the upstream never has to.
-    fn light_limit(&self) -> f64 {
-        let limit = self.theta * self.bdp + self.room() + LIGHT;
-        match (self.bdp > 0.0, self.is_grouped()) {
-            (false, _) => 0.0,
-            (true, false) => limit,
-            (true, true) => limit + (NEXT_SYNC.0 * limit).min(NEXT_SYNC.1),
-        }
-    }
-
-    /// `z·c·(BDP − 1)/√BDP`: the room for latencies that scatter, in batches.
-    fn room(&self) -> f64 {
-        let bdp = self.bdp.max(1.0);
-        match self.sharing {
-            Sharing::WithOthers => 0.0,
-            _ => SCATTER * self.unloaded.deviation() * (bdp - 1.0) / bdp.sqrt(),
-        }
-    }
-
-    /// Where L should be: the formula above, or what a group commit needs.
-    fn target(&self) -> f64 {
-        let limit = self.theta * (self.bdp + self.unused) + self.room() + WAITING;
-        let group = self.group_commit.limit().filter(|_| self.is_grouped());
-        group.map_or(limit, |group| group.max(limit))
     }
 
     /// Whether the upstream commits in groups. Among many sidecars, batches of ours that stand
@@ -284,6 +257,7 @@ impl Little {
         self.drains.renew();
         self.unloaded_first = None;
         self.usual_slowdown = 0.0;
+        self.fluctuation.pause();
         self.enter(Stage::Start(SlowStart::up_to(self.clamp(most))));
     }
 
@@ -306,6 +280,7 @@ impl Little {
 
     fn end_round(&mut self, now: Instant, round: &Meter) {
         (self.measured, self.bound) = (true, round.pressed() >= BOUND);
+        self.work_rate = self.bound.then(|| round.work_rate());
         if self.bound {
             self.unused = round.batches() * self.turnaround.seconds();
         }
@@ -356,8 +331,7 @@ impl Little {
         if verdict == Verdict::Flat || congested || self.centre >= most {
             self.theta = THETA.0;
             if slow_start.paid() > self.target() {
-                let times = (slow_start.paid() - self.room() - WAITING) / (self.bdp + self.unused);
-                self.theta = times.clamp(THETA.0, THETA.1);
+                self.theta = self.theta_for(slow_start.paid()).clamp(THETA.0, THETA.1);
             }
             self.centre = self.clamp(self.target().min(2.0 * self.centre));
             return self.drain(now, None, Purpose::Slot);
@@ -383,6 +357,10 @@ impl Little {
                 self.centre = self.centre.min(centre);
             }
         }
+        if is_held {
+            // It may have been the limit itself, growing while nothing seemed to queue.
+            self.centre = self.clamp(self.centre.min(self.target()));
+        }
         self.rounding = (self.rounding + ROUNDING).fract();
         if self.bound {
             self.ask_whose(now);
@@ -393,7 +371,12 @@ impl Little {
     /// Moves L to where the formula has it, but not too fast.
     fn follow(&mut self, slowdown: f64) {
         let (least, factor) = NO_QUEUE;
-        if slowdown < least && self.sharing != Sharing::WithOthers {
+        self.unqueued = match slowdown < least && self.bound {
+            true => self.unqueued.saturating_add(1),
+            false => 0,
+        };
+        // Among others one round may fall into their drain.
+        if slowdown < least && (self.sharing != Sharing::WithOthers || self.unqueued > 1) {
             let target = self.target().max(factor * self.centre);
             self.centre = self.clamp(target.min(FAST_STEP * self.centre));
             return;
@@ -406,6 +389,7 @@ impl Little {
 }
 
 mod draining;
+mod formula;
 mod jumping;
 mod learn;
 

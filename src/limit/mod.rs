@@ -16,6 +16,7 @@ mod drain;
 mod elasticity;
 mod faults;
 mod fixed;
+mod fluctuation;
 pub(crate) mod full_batch;
 mod goodput;
 mod gradient2;

@@ -20,6 +20,8 @@ const ALONE: f64 = 0.8;
 /// The part of the BDP down to which a drain holds back if the BDP may have a queue in it, or if
 /// the drain is to tell a queue from something else.
 const DEEP: f64 = 0.5;
+/// The BDP is out of date if it is more than this many times what the latest round has shown.
+const COLLAPSED: f64 = 1.25;
 /// Up to this BDP, a drain leaves the one batch in flight that is our share among others.
 const SMALL: f64 = 2.0;
 /// START has met a queue of others if a drain takes less than this part of its first latencies.
@@ -44,9 +46,6 @@ const ALL_DONE: f64 = 2.5;
 const LONGEST_WAIT: f64 = 4.0;
 /// For how many smoothed latencies a drain waits for its answers: one of them may be lost.
 const WAITS: f64 = 6.0;
-/// If the network path has become longer by some factor, L may have to grow by that factor
-/// times this one.
-const ROOM: f64 = 4.0;
 /// Seconds after which a sidecar that was alone looks again: at first, and at most. The time
 /// doubles with each look that finds nobody …
 pub(super) const PATIENCE: (f64, f64) = (4.0, 128.0);
@@ -121,7 +120,12 @@ impl Little {
         let (from, until) = (after_slot(ALL_BEGUN), after_slot(ALL_DONE));
         let proves = self.drains.must_prove() && !self.is_grouped();
         let deep = shares && self.srtt < NEAR || purpose != Purpose::Slot || proves;
-        let alone = (if deep { DEEP } else { ALONE } * self.bdp).max(1.0);
+        // An upstream that collapses under its queue holds less than it did.
+        let at_present = self
+            .work_rate
+            .filter(|_| purpose == Purpose::Jump && !self.is_grouped());
+        let bdp = at_present.map_or(self.bdp, |rate| self.bdp.min(COLLAPSED * rate));
+        let alone = (if deep { DEEP } else { ALONE } * bdp).max(1.0);
         // A group commit would take what follows a drain in the same sync.
         let holds = purpose != Purpose::Slot && self.group_commit.is_seen();
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
@@ -176,7 +180,7 @@ impl Little {
             // Others may have filled the upstream meanwhile. If we are alone, another drain
             // settles it at once, compared with the τ from before this one.
             Verdict::Slow if self.sharing == Sharing::Alone => {
-                self.unloaded = self.unloaded_before;
+                (self.unloaded, self.has_fallen) = (self.unloaded_before, false);
                 self.drains.plan_now(now);
             }
             // If we are not, it is believed until the next slots show otherwise.
@@ -185,15 +189,7 @@ impl Little {
                 self.unloaded.becomes(found.entries, found.rtt);
                 self.drains.doubt();
             }
-            Verdict::Longer => {
-                self.unloaded.becomes(found.entries, found.rtt);
-                let most = ROOM * found.unloaded * self.centre;
-                if !self.bound {
-                    // As much as before has to pass over the longer path.
-                    self.bdp *= found.unloaded;
-                }
-                self.start_from(self.centre, most);
-            }
+            Verdict::Longer => self.found_longer(found),
             Verdict::Others => self.sharing = Sharing::WithOthers,
             Verdict::Ours => {
                 self.sharing = Sharing::Alone;
@@ -295,7 +291,12 @@ impl Little {
                 Sharing::WithOthers => 1.0,
                 _ => self.usual_slowdown,
             };
-            self.theta = self.dither.trim(self.theta, slowdown);
+            // The throughput of a group commit fluctuates with the size of its groups.
+            let scatter = match self.is_grouped() {
+                true => 0.0,
+                false => self.fluctuation.deviation(),
+            };
+            self.theta = self.dither.trim(self.theta, slowdown, scatter);
         }
     }
 }

@@ -278,7 +278,7 @@ fn steady_follows_littles_law_and_keeps_one_batch_waiting() {
     let (little, _) = settled();
     // Nine batches fill the way, and there is a little room.
     assert!((10.0..13.0).contains(&little.centre), "{}", little.centre);
-    let formula = little.theta * little.bdp + WAITING;
+    let formula = little.theta * little.bdp + formula::WAITING;
     assert!((little.centre / formula - 1.0).abs() < 0.2, "{little:?}");
 }
 

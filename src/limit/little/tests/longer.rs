@@ -1,6 +1,7 @@
 //! A network path that becomes longer, is long, or seems to be.
 
 use super::*;
+use crate::limit::drain::{self, Found};
 
 /// The rule, `ms` after its network path has become seven times as long.
 fn after_a_step(ms: u32) -> Little {
@@ -52,4 +53,49 @@ fn where_others_are_a_drain_lasts_until_theirs_are_over_too() {
     // The queue of all sidecars together takes one latency, some 6 ms, to run empty.
     let all = lasts(&mut little);
     assert!((12..20).contains(&all), "{all}");
+}
+
+/// A rule in its steady stage that has the upstream to itself, with a τ of 10 ms and a BDP of 10,
+/// after a round at this slowdown with 12 batches in flight.
+fn after_a_round_at(slowdown: f64) -> Little {
+    let mut rule = Little::new(1, 256);
+    (0..50).for_each(|_| rule.unloaded.learn(100.0, 0.010));
+    (rule.stage, rule.sharing, rule.bound) = (Stage::Steady, Sharing::Alone, true);
+    (rule.bdp, rule.centre) = (10.0, 12.0);
+    (rule.slowdown, rule.work_rate) = (slowdown, Some(12.0 / slowdown));
+    rule
+}
+
+/// A drain whose batches took twice τ.
+const TWICE: Found = Found {
+    unloaded: 2.0,
+    entries: 100.0,
+    rtt: 0.020,
+    verdict: drain::Verdict::Longer,
+};
+
+#[test]
+fn start_begins_again_over_a_longer_path_but_not_where_it_queues_all_the_same() {
+    for (slowdown, starts) in [(2.1, true), (4.0, false)] {
+        let mut rule = after_a_round_at(slowdown);
+        rule.found_longer(TWICE);
+        assert_eq!(matches!(rule.stage, Stage::Start(_)), starts, "{slowdown}");
+        assert!(rule.unloaded.latency(100.0) > Some(0.019), "{slowdown}");
+    }
+}
+
+#[test]
+fn newcomers_whose_queue_lowers_the_throughput_are_not_taken_for_a_longer_path() {
+    let mut rule = after_a_round_at(3.0);
+    rule.has_fallen = true;
+    rule.found_longer(TWICE);
+    assert!(rule.unloaded.latency(100.0) < Some(0.011));
+}
+
+#[test]
+fn a_limit_that_has_overshot_is_not_held_while_a_jump_is_explained() {
+    let mut rule = after_a_round_at(4.0);
+    rule.centre = 40.0;
+    rule.end_steady_round(Instant::now(), &Meter::default(), true);
+    assert!((11.0..13.0).contains(&rule.centre), "{}", rule.centre);
 }
