@@ -55,12 +55,18 @@ impl RequestWeight for Number {}
 /// of calls, a number of times over, and returns how long they took.
 type Arm = (&'static str, fn(&Runtime, usize, usize) -> Duration);
 
-const ARMS: [Arm; 5] = [
-    ("mpsc + oneshot", bare),
+const ARMS: [Arm; 6] = [
+    ("mpsc + oneshot", |on, queued, times| {
+        bare(on, queued, times, || ())
+    }),
     ("BatchLayer", batch_layer),
     ("BatchLayer + LimitLayer", batch_and_limit),
     ("tower::buffer", buffer),
     ("tower-batch-control", batch_control),
+    // The least that knows for how long each entry has waited.
+    ("mpsc + oneshot + clock", |on, queued, times| {
+        bare(on, queued, times, Instant::now)
+    }),
 ];
 
 fn main() {
@@ -184,20 +190,27 @@ where
     spent
 }
 
-fn bare(runtime: &Runtime, queued: usize, times: usize) -> Duration {
+/// Each call takes a `stamp` along.
+fn bare<T: Send + 'static>(
+    runtime: &Runtime,
+    queued: usize,
+    times: usize,
+    stamp: impl Fn() -> T,
+) -> Duration {
     runtime.block_on(async {
-        let (calls, mut arrived) = mpsc::unbounded_channel::<(Number, oneshot::Sender<Number>)>();
+        let (calls, mut arrived) =
+            mpsc::unbounded_channel::<(Number, oneshot::Sender<Number>, T)>();
         tokio::spawn(async move {
             let mut batch = Vec::with_capacity(BATCH as usize);
             while arrived.recv_many(&mut batch, BATCH as usize).await > 0 {
-                for (number, reply) in batch.drain(..) {
+                for (number, reply, _) in batch.drain(..) {
                     let _ = reply.send(number);
                 }
             }
         });
         let call = service_fn(move |number| {
             let (reply, answer) = oneshot::channel();
-            let sent = calls.send((number, reply));
+            let sent = calls.send((number, reply, stamp()));
             sent.expect("the task ends with its channel");
             answer
         });
