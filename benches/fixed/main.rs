@@ -2,10 +2,11 @@
 //! how much latency does ferry add for a caller that is alone?
 //!
 //! Both are measured over real sockets, with embedded groups that sync what they
-//! acknowledge. Each measurement has a fresh group and a fresh sidecar. Everything is
-//! measured within one run, in an order that rotates from round to round, so a machine that
-//! slows down affects all of them. A figure is taken only from a load in which every call
-//! was answered OK. `cargo bench --bench fixed -- --help` lists the flags.
+//! acknowledge. A shared machine's speed drifts by a fifth within half a minute, and the
+//! differences that matter are a twentieth. So each round opens a fresh group and a fresh sidecar for
+//! every side, all at once, and calls them by turns, in short slices. Sides are compared within a
+//! round only. A figure is taken only from a load in which every call was answered OK.
+//! `cargo bench --bench fixed -- --help` lists the flags.
 
 // A benchmark's output is its result, and it measures wall-clock time.
 #![allow(clippy::print_stdout, clippy::print_stderr, clippy::disallowed_methods)]
@@ -24,10 +25,12 @@ mod calls;
 #[path = "../flags.rs"]
 mod flags;
 mod stand;
+mod steal;
 
 use calls::Calls;
 use flags::{Flags, median};
 use stand::{Face, Stand};
+use steal::Ticks;
 
 /// The arguments of `cargo bench --bench fixed -- …`.
 #[derive(Debug, Parser)]
@@ -41,6 +44,9 @@ struct Arguments {
     /// Run only little against the fixed limits
     #[arg(long)]
     only_fixed: bool,
+    /// How often each side is called in a round; the slices together last for --duration
+    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=99))]
+    slices: u32,
 }
 
 /// The fixed limits that are tried.
@@ -56,42 +62,35 @@ const AT_P99: f64 = 1.2;
 /// The goal: how many milliseconds ferry may add to the p50 of a caller that is alone.
 const ADDED_MS: f64 = 0.150;
 
-/// Sessions a second, and a latency in milliseconds, one of each per round.
-#[derive(Clone, Debug, Default)]
+/// What one side did in one round: the means of its slices.
+#[derive(Clone, Copy, Debug, Default)]
 struct Figures {
-    rates: Vec<f64>,
-    latencies: Vec<f64>,
+    /// Sessions a second.
+    rate: f64,
+    /// Milliseconds.
+    latency: f64,
 }
 
-impl Figures {
-    /// All figures of two faces that are the same.
-    fn of(both: [&Self; 2]) -> Self {
-        Self {
-            rates: both.map(|figures| &figures.rates[..]).concat(),
-            latencies: both.map(|figures| &figures.latencies[..]).concat(),
-        }
-    }
-
-    fn medians(&self) -> (f64, f64) {
-        (median(self.rates.clone()), median(self.latencies.clone()))
-    }
+/// The median, over all rounds, of a figure that is computed from the sides of one round.
+fn over_rounds(rounds: &[Vec<Figures>], figure: impl Fn(&[Figures]) -> f64) -> f64 {
+    median(rounds.iter().map(|sides| figure(sides)).collect())
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     if !arguments.only_alone {
         for pipeline in [Pipeline::Serial, Pipeline::Full] {
-            against_fixed(&arguments.flags, pipeline)?;
+            against_fixed(&arguments, pipeline)?;
         }
     }
     if !arguments.only_fixed {
-        alone(&arguments.flags)?;
+        alone(&arguments)?;
     }
     Ok(())
 }
 
 /// Compares little with every fixed limit, in front of a group with this `pipeline`.
-fn against_fixed(flags: &Flags, pipeline: Pipeline) -> Result<()> {
+fn against_fixed(arguments: &Arguments, pipeline: Pipeline) -> Result<()> {
     let little = std::iter::once(LimitSettings::default());
     let fixed = FIXED.map(|max| LimitSettings {
         algorithm: Algorithm::Fixed,
@@ -104,8 +103,12 @@ fn against_fixed(flags: &Flags, pipeline: Pipeline) -> Result<()> {
         .iter()
         .map(|limit| Face::Ferry(pipeline, *limit))
         .collect();
-    let figures = measure(flags, &faces, CROWD, |report| report.latency_ms.p99)?;
-    let (rate, p99) = Figures::of([&figures[0], &figures[limits.len() - 1]]).medians();
+    let rounds = measure(arguments, &faces, CROWD, |report| report.latency_ms.p99)?;
+    let of_little = |at: usize, figure: fn(&Figures) -> f64| {
+        over_rounds(&rounds, |sides| {
+            figure(&sides[at]) / figure(&sides[0]).midpoint(figure(&sides[sides.len() - 1]))
+        })
+    };
     let mut table = Table::new();
     table.load_style(UTF8_FULL_CONDENSED);
     table.set_header([
@@ -116,8 +119,9 @@ fn against_fixed(flags: &Flags, pipeline: Pipeline) -> Result<()> {
         "× little's p99",
     ]);
     let mut better = Vec::new();
-    for (limit, figures) in limits.iter().zip(&figures) {
-        let (of_rate, of_p99) = (figures.medians().0 / rate, figures.medians().1 / p99);
+    for (at, limit) in limits.iter().enumerate() {
+        let of_rate = of_little(at, |side| side.rate);
+        let of_p99 = of_little(at, |side| side.latency);
         let name = match limit.algorithm {
             Algorithm::Fixed => limit.max.to_string(),
             adaptive => adaptive.name().to_owned(),
@@ -127,15 +131,15 @@ fn against_fixed(flags: &Flags, pipeline: Pipeline) -> Result<()> {
         }
         table.add_row([
             name,
-            format!("{:.0}", figures.medians().0),
-            format!("{:.1}", figures.medians().1),
+            format!("{:.0}", over_rounds(&rounds, |sides| sides[at].rate)),
+            format!("{:.1}", over_rounds(&rounds, |sides| sides[at].latency)),
             format!("{of_rate:.2}"),
             format!("{of_p99:.2}"),
         ]);
     }
     println!(
         "{pipeline:?}: {} callers, medians of {} rounds",
-        CROWD.0, flags.rounds
+        CROWD.0, arguments.flags.rounds
     );
     println!("{table}");
     println!(
@@ -152,15 +156,17 @@ fn against_fixed(flags: &Flags, pipeline: Pipeline) -> Result<()> {
 }
 
 /// Measures what each kind of server between a single caller and the group adds to its latency.
-fn alone(flags: &Flags) -> Result<()> {
+fn alone(arguments: &Arguments) -> Result<()> {
     let faces = [
         Face::Node,
         Face::BeforeNode,
         Face::Forwarding,
         Face::little(),
     ];
-    let figures = measure(flags, &faces, (1, 1), |report| report.latency_ms.p50)?;
-    let p50: Vec<f64> = figures.iter().map(|figures| figures.medians().1).collect();
+    let rounds = measure(arguments, &faces, (1, 1), |report| report.latency_ms.p50)?;
+    let more = |at: usize, than: usize| {
+        over_rounds(&rounds, |sides| sides[at].latency - sides[than].latency)
+    };
     let mut table = Table::new();
     table.load_style(UTF8_FULL_CONDENSED);
     table.set_header(["one caller at a time", "p50 ms", "added ms"]);
@@ -170,57 +176,64 @@ fn alone(flags: &Flags) -> Result<()> {
         "ferry in front of it, forwarding",
         "ferry over its embedded group",
     ];
-    for (name, p50_of) in names.into_iter().zip(&p50) {
-        let added = p50_of - p50[0];
+    for (at, name) in names.into_iter().enumerate() {
         table.add_row([
             name.to_owned(),
-            format!("{p50_of:.3}"),
-            format!("{added:+.3}"),
+            format!("{:.3}", over_rounds(&rounds, |sides| sides[at].latency)),
+            format!("{:+.3}", more(at, 0)),
         ]);
     }
     println!("{table}");
-    let (added, verdict) = (
-        p50[1] - p50[0],
-        if p50[1] - p50[0] <= ADDED_MS {
-            "met"
-        } else {
-            "MISSED"
-        },
-    );
+    let added = more(1, 0);
+    let verdict = if added <= ADDED_MS { "met" } else { "MISSED" };
     println!(
         "{verdict}: batching adds {added:.3} ms (goal {ADDED_MS:.3}), {:+.3} ms compared with forwarding",
-        p50[1] - p50[2]
+        more(1, 2)
     );
     Ok(())
 }
 
-/// Measures each face once in every round, in rotating order.
+/// Measures all faces in every round. Returns their figures by round, and in it by face.
 fn measure(
-    flags: &Flags,
+    Arguments { flags, slices, .. }: &Arguments,
     faces: &[Face],
     (callers, connections): (u32, u32),
     latency: impl Fn(&Report) -> f64,
-) -> Result<Vec<Figures>> {
-    let mut figures = vec![Figures::default(); faces.len()];
-    for round in 0..flags.rounds {
-        for turn in 0..faces.len() {
-            // The first face of a round finds the machine colder, so the order rotates.
-            let at = (turn + round as usize) % faces.len();
-            eprintln!("round {} of {}: {:?}", round + 1, flags.rounds, faces[at]);
-            let stand = Stand::open(faces[at])?;
-            let calls = Calls {
-                form: Form::Legacy,
-                batch_size: 1,
-                connections,
-                callers,
-                value_bytes: VALUE_BYTES,
-            };
+) -> Result<Vec<Vec<Figures>>> {
+    let calls = Calls {
+        form: Form::Legacy,
+        batch_size: 1,
+        connections,
+        callers,
+        value_bytes: VALUE_BYTES,
+    };
+    // Seeded: every run has the same order.
+    let mut random = fastrand::Rng::with_seed(0);
+    let mut order: Vec<usize> = (0..faces.len()).collect();
+    let (mut rounds, began) = (Vec::new(), Ticks::now());
+    for round in 1..=flags.rounds {
+        eprintln!("round {round} of {}", flags.rounds);
+        let stands = faces.iter().map(|face| Stand::open(*face));
+        let stands = stands.collect::<Result<Vec<Stand>>>()?;
+        for stand in &stands {
             calls.run(stand.address(), "warm-up-", flags.duration.0 / 4)?;
-            let report = calls.run(stand.address(), "bench-", flags.duration.0)?;
-            stand.close()?;
-            figures[at].rates.push(report.avg_ops_per_sec);
-            figures[at].latencies.push(latency(&report));
         }
+        let mut sides = vec![Figures::default(); faces.len()];
+        for slice in 0..*slices {
+            // A group goes on flushing after its slice, so nobody always follows the same one.
+            random.shuffle(&mut order);
+            for &at in &order {
+                let (prefix, duration) = (format!("slice-{slice}-"), flags.duration.0 / *slices);
+                let report = calls.run(stands[at].address(), &prefix, duration)?;
+                sides[at].rate += report.avg_ops_per_sec / f64::from(*slices);
+                sides[at].latency += latency(&report) / f64::from(*slices);
+            }
+        }
+        stands.into_iter().try_for_each(Stand::close)?;
+        rounds.push(sides);
     }
-    Ok(figures)
+    if let Some(stolen) = began.and_then(Ticks::report) {
+        println!("{stolen}");
+    }
+    Ok(rounds)
 }
