@@ -219,6 +219,8 @@ mod tests {
         latency: Option<fn(f64) -> f64>,
         /// Until when callers press, in ms.
         pressed: f64,
+        /// By what part its service times are said to deviate.
+        scatter: f64,
     }
 
     impl Upstream {
@@ -227,6 +229,7 @@ mod tests {
                 gap: Box::new(gap),
                 latency: None,
                 pressed: f64::INFINITY,
+                scatter: 0.0,
             }
         }
 
@@ -255,7 +258,7 @@ mod tests {
                     (0.01, false),
                     (ms < self.pressed).then_some(limit),
                 ) {
-                    theta = dither.trim(theta, 1.0, 0.0);
+                    theta = dither.trim(theta, 1.0, self.scatter);
                 }
             }
             theta
@@ -275,6 +278,20 @@ mod tests {
         };
         assert!(upstream.theta(4.0) > 2.5);
         assert_eq!(upstream.theta(20.0), upstream.theta(4.0));
+    }
+
+    #[test]
+    fn theta_rises_more_warily_where_a_few_batches_are_very_slow() {
+        let theta = |scatter| {
+            let upstream = Upstream::new(|limit, _| limit.powf(-0.2));
+            Upstream {
+                scatter,
+                ..upstream
+            }
+            .theta(4.0)
+        };
+        assert_eq!(theta(0.5), theta(0.0));
+        assert!(theta(1.2) < theta(0.0), "{} {}", theta(1.2), theta(0.0));
     }
 
     #[test]

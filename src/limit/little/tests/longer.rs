@@ -99,3 +99,21 @@ fn a_limit_that_has_overshot_is_not_held_while_a_jump_is_explained() {
     rule.end_steady_round(Instant::now(), &Meter::default(), true);
     assert!((11.0..13.0).contains(&rule.centre), "{}", rule.centre);
 }
+
+#[test]
+fn the_drain_for_a_jump_goes_by_what_an_upstream_holds_that_has_collapsed() {
+    // It holds 2 now, and not 10.
+    let mut rule = after_a_round_at(6.0);
+    rule.drain(Instant::now(), None, Purpose::Jump);
+    assert_eq!(rule.full_limit(), 1.0);
+}
+
+#[test]
+fn among_others_the_limit_grows_quickly_from_the_second_round_in_which_nothing_queues() {
+    let mut rule = after_a_round_at(1.0);
+    rule.sharing = Sharing::WithOthers;
+    rule.follow(1.0);
+    assert!(rule.centre < 12.5, "{}", rule.centre);
+    rule.follow(1.0);
+    assert!(rule.centre > 15.0, "{}", rule.centre);
+}
