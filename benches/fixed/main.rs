@@ -207,8 +207,6 @@ fn measure(
         callers,
         value_bytes: VALUE_BYTES,
     };
-    // Seeded: every run has the same order.
-    let mut random = fastrand::Rng::with_seed(0);
     let mut order: Vec<usize> = (0..faces.len()).collect();
     let (mut rounds, began) = (Vec::new(), Ticks::now());
     for round in 1..=flags.rounds {
@@ -220,8 +218,9 @@ fn measure(
         }
         let mut sides = vec![Figures::default(); faces.len()];
         for slice in 0..*slices {
-            // A group goes on flushing after its slice, so nobody always follows the same one.
-            random.shuffle(&mut order);
+            // A group goes on flushing after its slice, so nobody always follows the same one,
+            // in this run or in the next.
+            fastrand::shuffle(&mut order);
             for &at in &order {
                 let (prefix, duration) = (format!("slice-{slice}-"), flags.duration.0 / *slices);
                 let report = calls.run(stands[at].address(), &prefix, duration)?;
