@@ -168,13 +168,16 @@ const fn verdict(met: bool) -> &'static str {
 }
 
 /// Makes `queued` calls, then awaits their answers, `times` times over. Returns how long it took.
+///
+/// One more time comes first and does not count. In it the heap grows, or does not if the arm
+/// before has left it large.
 async fn call_all<S>(mut service: S, queued: usize, times: usize) -> Duration
 where
     S: Service<Number>,
     S::Error: std::fmt::Debug,
 {
     let mut spent = Duration::ZERO;
-    for _ in 0..times {
+    for time in 0..=times {
         let mut answers = Vec::with_capacity(queued);
         let start = Instant::now();
         for number in 0..queued as u64 {
@@ -185,7 +188,9 @@ where
             // The answer's type depends on the arm; all that counts is that there is one.
             drop(black_box(answer.await.expect("every call is answered")));
         }
-        spent += start.elapsed();
+        if time > 0 {
+            spent += start.elapsed();
+        }
     }
     spent
 }

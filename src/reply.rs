@@ -4,6 +4,11 @@
 //! its caller hears as [`BatchError::Unanswered`]. So on no path (a panic, a lost batch, a worker
 //! that ends) does a caller wait for ever or get two answers.
 
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+};
+
 use tokio::sync::oneshot;
 
 use crate::batch::BatchError;
@@ -11,22 +16,30 @@ use crate::batch::BatchError;
 /// What a caller gets: its part of the batch's answer, or an error.
 pub type Outcome<P, E> = Result<P, BatchError<E>>;
 
+/// An [`Outcome`] on its way. Every entry that waits keeps room for one, so the error, which is
+/// rare and mostly the larger of the two, is boxed.
+type Carried<P, E> = Result<P, Box<BatchError<E>>>;
+
 /// The sending end of one caller's answer.
 #[derive(Debug)]
-pub struct Reply<P, E>(oneshot::Sender<Outcome<P, E>>);
+pub struct Reply<P, E>(oneshot::Sender<Carried<P, E>>);
+
+/// The receiving end: a future of the [`Outcome`]. To drop it is to leave.
+#[derive(Debug)]
+pub struct Receiver<P, E>(oneshot::Receiver<Carried<P, E>>);
 
 /// Makes a reply and the receiver on which its caller waits.
 #[must_use]
-pub fn channel<P, E>() -> (Reply<P, E>, oneshot::Receiver<Outcome<P, E>>) {
+pub fn channel<P, E>() -> (Reply<P, E>, Receiver<P, E>) {
     let (sender, receiver) = oneshot::channel();
-    (Reply(sender), receiver)
+    (Reply(sender), Receiver(receiver))
 }
 
 impl<P, E> Reply<P, E> {
     /// Answers the caller. Returns `false` if the caller had already left.
     #[inline]
     pub fn send(self, outcome: Outcome<P, E>) -> bool {
-        self.0.send(outcome).is_ok()
+        self.0.send(outcome.map_err(Box::new)).is_ok()
     }
 
     /// Whether the caller has left.
@@ -36,20 +49,37 @@ impl<P, E> Reply<P, E> {
     }
 }
 
+impl<P, E> Future for Receiver<P, E> {
+    type Output = Outcome<P, E>;
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx).map(|carried| match carried {
+            Ok(carried) => carried.map_err(|error| *error),
+            Err(_closed) => Err(BatchError::Unanswered),
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_reply_that_is_dropped_closes_its_callers_channel() {
+    async fn a_reply_that_is_dropped_leaves_its_caller_unanswered() {
         let (reply, answer) = channel::<(), ()>();
         drop(reply);
-        assert!(answer.await.is_err(), "the layer makes it `Unanswered`");
+        assert_eq!(answer.await, Err(BatchError::Unanswered));
     }
 
     #[test]
     fn a_reply_takes_one_word_of_what_waits() {
         assert_eq!(size_of::<Reply<u64, u64>>(), size_of::<usize>());
+    }
+
+    #[test]
+    fn what_waits_keeps_no_room_for_a_large_error() {
+        assert_eq!(size_of::<Carried<u64, [u8; 200]>>(), 2 * size_of::<u64>());
     }
 
     #[tokio::test]

@@ -14,11 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pin_project_lite::pin_project;
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::Sleep,
-};
+use tokio::{sync::mpsc, time::Sleep};
 use tower::{Layer, Service};
 
 use super::{
@@ -27,7 +23,7 @@ use super::{
 };
 use crate::{
     clock::now,
-    reply::{self, Outcome},
+    reply::{self, Outcome, Receiver},
 };
 
 /// Coalesces single requests into batches for the service below.
@@ -274,60 +270,36 @@ where
     }
 }
 
-pin_project! {
-    /// The answer to one request, to be awaited. Dropping it cancels the request: if it has
-    /// not been sent yet, it never will be.
-    pub struct Answer<P, E> {
-        #[pin]
-        state: State<P, E>,
-    }
-}
-
-pin_project! {
-    #[project = StateProjection]
-    enum State<P, E> {
-        Waiting {
-            #[pin]
-            answer: oneshot::Receiver<Outcome<P, E>>,
-            // Boxed, and allocated only for callers that have a deadline.
-            deadline: Option<Pin<Box<Sleep>>>,
-        },
-        Refused { error: Option<BatchError<E>> },
-    }
+/// The answer to one request, to be awaited. Dropping it cancels the request: if it has
+/// not been sent yet, it never will be.
+#[derive(Debug)]
+pub struct Answer<P, E> {
+    outcome: Receiver<P, E>,
+    /// Boxed, and allocated only for callers that have a deadline.
+    deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl<P, E> Answer<P, E> {
     fn refused(error: BatchError<E>) -> Self {
-        let error = Some(error);
-        Self {
-            state: State::Refused { error },
-        }
+        let (reply, outcome) = reply::channel();
+        reply.send(Err(error));
+        Self::waiting(outcome, None)
     }
 
-    fn waiting(answer: oneshot::Receiver<Outcome<P, E>>, deadline: Option<Instant>) -> Self {
+    fn waiting(outcome: Receiver<P, E>, deadline: Option<Instant>) -> Self {
         let deadline = deadline.map(|at| Box::pin(tokio::time::sleep_until(at.into())));
-        Self {
-            state: State::Waiting { answer, deadline },
-        }
+        Self { outcome, deadline }
     }
 }
 
 impl<P, E> Future for Answer<P, E> {
     type Output = Outcome<P, E>;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (answer, deadline) = match self.project().state.project() {
-            StateProjection::Waiting { answer, deadline } => (answer, deadline),
-            StateProjection::Refused { error } => {
-                let error = error.take().expect("an answer is polled to its end once");
-                return Poll::Ready(Err(error));
-            }
-        };
-        if let Poll::Ready(outcome) = answer.poll(cx) {
-            // The channel closes without an outcome if the reply was dropped.
-            return Poll::Ready(outcome.unwrap_or(Err(BatchError::Unanswered)));
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Poll::Ready(outcome) = Pin::new(&mut self.outcome).poll(cx) {
+            return Poll::Ready(outcome);
         }
-        let Some(deadline) = deadline else {
+        let Some(deadline) = &mut self.deadline else {
             return Poll::Pending;
         };
         ready!(deadline.as_mut().poll(cx));

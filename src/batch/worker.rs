@@ -20,7 +20,7 @@ use tokio::{sync::mpsc, task::unconstrained};
 use tower::Service;
 
 use super::{
-    Batch, BatchError, Coalesce, Entry, Held, PartOf, Sealed, Sealing, Split,
+    Batch, BatchError, Coalesce, Entry, Held, PartOf, Sealed, Sealing, Split, Weight, Window,
     in_flight::{Finished, InFlightBatch, Report, unzip},
     pace::{Pace, UpstreamState},
     partitions::Partitions,
@@ -209,26 +209,33 @@ where
     }
 
     fn enqueue(&mut self, partition: C::Partition, held: Held<EntryOf<Req, S>>) {
-        if let Some(window) = self.windows.window_mut(&partition) {
-            return window.push(held);
-        }
+        let window = match self.windows.window_mut(&partition) {
+            Some(window) => window,
+            None => self.open(&partition, held.weight),
+        };
+        window.push(held);
+    }
+
+    /// The window for an entry of this `weight` whose partition has none.
+    #[cold]
+    fn open(&mut self, partition: &C::Partition, weight: Weight) -> &mut Window<EntryOf<Req, S>> {
         let rules = &self.rules;
         let (owner, is_overflow) = self.windows.open(
-            rules.detached(&partition),
+            rules.detached(partition),
             |partition| rules.partition_limit(partition),
             |partition| rules.window(partition),
         );
         if is_overflow {
-            catch_panic(|| rules.overflowed(&partition, held.weight.entries));
+            catch_panic(|| rules.overflowed(partition, weight.entries));
             // It leaves by itself, so it counts as a whole batch.
             let kind = rules.kind(&owner);
-            let amount = |of| Scale::of(&rules.window(of)).amount(held.weight);
+            let amount = |of| Scale::of(&rules.window(of)).amount(weight);
             self.queue.enqueued(kind, amount(&owner));
             self.queue
-                .dequeued(rules.kind(&partition), amount(&partition));
+                .dequeued(rules.kind(partition), amount(partition));
         }
         let window = self.windows.window_mut(&owner);
-        window.expect("it was just opened").push(held);
+        window.expect("it was just opened")
     }
 
     /// The permit is granted: seals the window at this last moment, and sends the batch.
