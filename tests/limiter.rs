@@ -48,9 +48,18 @@ mod trace;
 #[path = "../benches/limiter/unseen.rs"]
 mod unseen;
 
-/// The figures of the default rule and of a fixed limit under one load of a scenario file, in these
-/// seconds of virtual time. Both are means over a few seeds.
-fn against_fixed(file: &str, load: &str, fixed: u32, seconds: (f64, f64)) -> [oracle::Part; 2] {
+use std::cell::Cell;
+
+use ferry::limit::Limiter;
+
+/// Runs one load of a scenario file for so many `seconds` of virtual time.
+fn run(
+    file: &str,
+    load: &str,
+    seed: u64,
+    seconds: f64,
+    limiter: impl Fn() -> Limiter,
+) -> trace::Trace {
     let file = crate::support::root().join(format!("tests/scenarios/{file}.yaml"));
     let scenario = scenario::Scenario::read(&file).expect("a sound scenario");
     let load = scenario.loads.iter().find(|own| own.name == load);
@@ -58,14 +67,21 @@ fn against_fixed(file: &str, load: &str, fixed: u32, seconds: (f64, f64)) -> [or
         scenario: &scenario,
         load: load.expect("the file has it"),
     };
+    let mut setup = evaluate::setup(&job, &scenario.plant, seed);
+    setup.seconds = seconds;
+    sim::run(&setup, limiter)
+}
+
+/// The figures of the default rule and of a fixed limit under one load of a scenario file, in these
+/// seconds of virtual time. Both are means over a few seeds.
+fn against_fixed(file: &str, load: &str, fixed: u32, seconds: (f64, f64)) -> [oracle::Part; 2] {
     let seeds = [1, 2, 3];
     [None, Some(fixed)].map(|limit| {
         let mut mean = oracle::Part::default();
         for seed in seeds {
-            let mut setup = evaluate::setup(&job, &scenario.plant, seed);
-            setup.seconds = seconds.1;
             let limiter = || limit.map_or_else(|| anchors::limiter("little"), anchors::fixed);
-            let part = oracle::parts(&sim::run(&setup, limiter), &[seconds]).remove(0);
+            let trace = run(file, load, seed, seconds.1, limiter);
+            let part = oracle::parts(&trace, &[seconds]).remove(0);
             mean.throughput += part.throughput / seeds.len() as f64;
             mean.latency += part.latency / seeds.len() as f64;
             mean.p99 += part.p99 / seeds.len() as f64;
@@ -105,6 +121,28 @@ fn sidecars_in_a_crowd_do_not_take_their_own_batches_in_a_row_for_a_group_commit
     let [own, fixed] = against_fixed("crowd", "closed48k", 1, (10.0, 16.0));
     let ratio = own.latency / fixed.latency;
     assert!(ratio < 3.0, "{ratio}");
+}
+
+#[test]
+fn eight_sidecars_that_keep_their_upstream_busy_with_one_batch_each_send_no_second_one() {
+    let [own, fixed] = against_fixed("fleet", "closed32k", 1, (8.0, 16.0));
+    let (latency, throughput) = (
+        own.latency / fixed.latency,
+        own.throughput / fixed.throughput,
+    );
+    assert!(latency < 1.2 && throughput > 0.98, "{latency} {throughput}");
+}
+
+#[test]
+fn sidecars_do_not_keep_to_one_batch_beside_one_that_sends_two() {
+    let is_first = Cell::new(true);
+    let limiter = || match is_first.replace(false) {
+        true => anchors::fixed(2),
+        false => anchors::limiter("little"),
+    };
+    let carried = run("fleet", "closed32k", 1, 16.0, limiter).by_sidecar;
+    let others = carried[1..].iter().sum::<f64>() / 7.0;
+    assert!(carried[0] < 1.1 * others, "{carried:?}");
 }
 
 #[test]

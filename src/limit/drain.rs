@@ -265,6 +265,13 @@ impl Drains {
         self.fresh = self.fresh.max(1);
     }
 
+    /// No drain is made at present. The next slot makes up for it.
+    pub(super) fn pass(&mut self, now: Instant) {
+        self.break_off();
+        self.due(now, false, false);
+        self.plan_slot();
+    }
+
     /// What to drain for now, if anything. At a slot there is nothing to find out unless there is
     /// a queue, or callers press. `is_free` says that a drain takes nothing from the throughput.
     pub(super) fn due(&mut self, now: Instant, at_slots: bool, is_free: bool) -> Option<Purpose> {

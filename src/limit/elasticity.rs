@@ -37,6 +37,8 @@ const ABOVE: f64 = 1.3;
 /// For how many smoothed latencies after a change of L answers do not count: they show the
 /// limit before it. Others change theirs only with their next answer, a latency later.
 const SETTLES: (f64, f64) = (1.2, 2.2);
+/// If that takes more seconds of a part, too few answers are left to compare.
+const UNSETTLED: f64 = 0.1;
 /// e*, the elasticity at which one more batch in flight is no longer worth its wait.
 const KNEE: f64 = 0.05;
 /// θ rises only if e exceeds e* by this many of its own deviations …
@@ -113,6 +115,11 @@ impl Dither {
     /// The higher limit for `limit`, at least one batch above it.
     pub(super) fn above(limit: f64) -> f64 {
         (ABOVE * limit).ceil().max(limit.round() + 1.0)
+    }
+
+    /// Whether enough of a part is left to count if others are there, and batches take `srtt` seconds.
+    pub(super) fn sees_among_others(srtt: f64) -> bool {
+        SETTLES.1 * srtt <= UNSETTLED
     }
 
     /// Learns from an answer that came `since_slot` seconds after the latest slot, whose number is

@@ -29,7 +29,8 @@
 //! - A group commit takes all batches that wait in one sync, which shows in answers that come
 //!   together (`group_commit.rs`).
 //! - Where many sidecars share the upstream, τ is never seen without their batches. They would
-//!   count as scatter, so the room for it is left out there (`little/draining.rs`).
+//!   count as scatter, so the room for it is left out there (`little/draining.rs`). If they are
+//!   so many that one batch from each keeps it busy, they keep to one (`crowd.rs`).
 //!
 //! The rule begins with START, which doubles the limit until throughput stops growing
 //! (`slow_start.rs`). All of this applies while callers press: at least as much waits behind a
@@ -40,6 +41,7 @@ use std::time::Instant;
 
 use super::{
     app_limited::AppLimited,
+    crowd::Crowd,
     drain::{Drains, Purpose},
     elasticity::{Dither, THETA},
     faults::Faults,
@@ -168,6 +170,7 @@ pub struct Little {
     pressing: f64,
     app_limited: AppLimited,
     goodput: Goodput,
+    crowd: Crowd,
 }
 
 impl Little {
@@ -211,6 +214,7 @@ impl Little {
             pressing: 0.0,
             app_limited: AppLimited::new(1.0, bounds.max()),
             goodput: Goodput::default(),
+            crowd: Crowd::default(),
         }
     }
 
@@ -262,7 +266,9 @@ impl Little {
     }
 
     fn cut(&mut self) {
-        self.centre = self.clamp(self.centre * CUT);
+        let limit = self.centre.min(self.crowd.limit().unwrap_or(self.centre));
+        self.centre = self.clamp(limit * CUT);
+        self.crowd.break_off();
         self.bdp *= CUT;
         self.app_limited.cut(CUT);
         self.drains.break_off();
@@ -388,6 +394,7 @@ impl Little {
     }
 }
 
+mod crowding;
 mod draining;
 mod formula;
 mod jumping;

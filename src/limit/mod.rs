@@ -11,6 +11,7 @@
 mod aimd;
 mod app_limited;
 mod cross_traffic;
+mod crowd;
 mod dispersion;
 mod drain;
 mod elasticity;

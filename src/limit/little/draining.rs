@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use super::{Little, QUEUES, Sharing, SlowStart, Stage, THETA};
 use crate::limit::{
     drain::{self, Found, Purpose, SLOTS, Verdict},
+    elasticity::Dither,
     rule::Sample,
 };
 
@@ -173,6 +174,7 @@ impl Little {
                 // What was in flight because the path seemed longer is a queue now.
                 self.bdp *= found.unloaded;
                 self.give_back(found);
+                self.doubt_being_alone();
                 if !matches!(self.stage, Stage::Start(_)) {
                     self.centre = self.clamp(self.centre.min(self.target()));
                 }
@@ -189,12 +191,29 @@ impl Little {
                 self.unloaded.becomes(found.entries, found.rtt);
                 self.drains.doubt();
             }
-            Verdict::Longer => self.found_longer(found),
-            Verdict::Others => self.sharing = Sharing::WithOthers,
+            Verdict::Longer => {
+                self.doubt_being_alone();
+                self.found_longer(found);
+            }
+            Verdict::Others => {
+                self.sharing = Sharing::WithOthers;
+                // What START seemed to gain was taken from them, and nothing else would lower θ.
+                if !Dither::sees_among_others(self.srtt) {
+                    self.theta = THETA.0;
+                }
+            }
             Verdict::Ours => {
                 self.sharing = Sharing::Alone;
                 self.patience = (self.patience * 2.0).min(PATIENCE.1);
             }
+        }
+    }
+
+    /// τ was wrong, and the queue of others may be why. Whoever takes itself for alone does not wait
+    /// for them in a drain, and would go on taking their queue for an ever longer path.
+    fn doubt_being_alone(&mut self) {
+        if self.sharing == Sharing::Alone {
+            (self.sharing, self.patience) = (Sharing::Unknown, PATIENCE.0);
         }
     }
 

@@ -73,7 +73,10 @@ impl Little {
             Stage::Start(_) | Stage::Steady => self.goodput.learn(sample, self.bounds),
         }
         match (before, self.goodput.limit()) {
-            (_, Some(_)) => self.jump.break_off(),
+            (_, Some(_)) => {
+                self.jump.break_off();
+                self.crowd.break_off();
+            }
             // The rest of the rule goes on from where the climb has ended.
             (Some(limit), None) if self.stage != Stage::Unavailable => {
                 self.bdp = self.bdp.min(limit);
@@ -89,7 +92,11 @@ impl Little {
     fn limit_for(&self, is_full: bool) -> f64 {
         let full = self.full_limit();
         let is_absent = self.stage == Stage::Unavailable;
-        let overruled = self.goodput.limit().or(self.jump.limit());
+        let overruled = self
+            .goodput
+            .limit()
+            .or(self.crowd.limit())
+            .or(self.jump.limit());
         if let Some(limit) = overruled.filter(|_| !is_absent) {
             return self.clamp(limit);
         }
@@ -152,8 +159,10 @@ impl Rule for Little {
         }
         if idle {
             self.goodput = Goodput::default();
+            self.crowd.break_off();
         }
         if self.faults.is_absent(sample, self.srtt) {
+            self.crowd.break_off();
             self.drains.break_off();
             return self.enter(Stage::Unavailable);
         }
@@ -189,9 +198,10 @@ impl Rule for Little {
         self.smooth(sample.rtt().as_secs_f64());
         if stalled {
             self.round = None;
+            self.crowd.pause(sample.now);
             return self.group_commit.pause();
         }
-        if self.watch_light(sample) {
+        if self.keeps_with_crowd(sample) || self.watch_light(sample) {
             return;
         }
         self.compare(sample);
