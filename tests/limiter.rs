@@ -125,7 +125,7 @@ fn sidecars_in_a_crowd_do_not_take_their_own_batches_in_a_row_for_a_group_commit
 
 #[test]
 fn eight_sidecars_that_keep_their_upstream_busy_with_one_batch_each_send_no_second_one() {
-    let [own, fixed] = against_fixed("fleet", "closed32k", 1, (8.0, 16.0));
+    let [own, fixed] = against_fixed("fleet", "closed32k", 1, (12.0, 20.0));
     let (latency, throughput) = (
         own.latency / fixed.latency,
         own.throughput / fixed.throughput,

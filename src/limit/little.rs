@@ -157,6 +157,8 @@ pub struct Little {
     /// When we last asked whose the queue is, and for how many seconds the answer holds.
     asked: Option<Instant>,
     patience: f64,
+    /// When a drain last found τ too long or too short.
+    was_wrong: Option<Instant>,
     began: Option<Instant>,
     round: Option<Meter>,
     /// Whether a round has ended since the last drain, and whether callers pressed in it.
@@ -204,6 +206,7 @@ impl Little {
             sharing: Sharing::Unknown,
             asked: None,
             patience: draining::PATIENCE.0,
+            was_wrong: None,
             began: None,
             round: None,
             measured: false,

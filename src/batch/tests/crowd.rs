@@ -42,7 +42,7 @@ async fn twelve_sidecars_at_an_upstream_that_works_on_one_batch_keep_one_each_in
             callers.spawn(async move { while front.submit(ask(number)).await.is_ok() {} });
         }
     }
-    sleep(Duration::from_millis(17_000)).await;
+    sleep(Duration::from_secs(41)).await;
     for _ in 0..20 {
         sleep(Duration::from_millis(101)).await;
         assert!(

@@ -15,9 +15,13 @@ use crate::limit::{
 const CROWDED: f64 = 1.7;
 /// Up to this BDP a sidecar takes part if it has met others. It may have more than its share.
 const AMONG_OTHERS: f64 = 8.0;
-/// The BDP, and the scatter of a latency, up to which it does if it has not. In a crowd a latency is
-/// the sum of many service times, and scatters little. With more, a loss would go unnoticed for long.
-const UNKNOWN: (f64, f64) = (2.5, 0.4);
+/// Up to this BDP it does if it has not …
+const UNKNOWN: f64 = 2.5;
+/// … but only after so many drains: by then most who are alone know it …
+const DRAINS: u32 = 5;
+/// … and if a latency scatters by less than this part, and fewer permits are unused. In a crowd a latency
+/// is the sum of many service times, so it is even, and long beside a turnaround.
+const EVEN: (f64, f64) = (0.4, 0.1);
 
 impl Little {
     /// Whether the limit is that of a crowd at present, so that nothing else is to be learnt.
@@ -47,9 +51,14 @@ impl Little {
     fn may_be_in_crowd(&self) -> bool {
         let is_small = match self.sharing {
             Sharing::Alone => false,
-            Sharing::Unknown => self.bdp < UNKNOWN.0 && self.unloaded.deviation() < UNKNOWN.1,
+            Sharing::Unknown => self.looks_like_one_of_many(),
             Sharing::WithOthers => self.bdp < AMONG_OTHERS,
         };
         is_small && self.usual_slowdown > CROWDED && self.srtt < SLOWEST && !self.is_grouped()
+    }
+
+    fn looks_like_one_of_many(&self) -> bool {
+        let is_even = self.unloaded.deviation() < EVEN.0 && self.unused < EVEN.1;
+        is_even && self.bdp < UNKNOWN && self.drains.made() >= DRAINS
     }
 }

@@ -54,6 +54,8 @@ pub(super) const PATIENCE: (f64, f64) = (4.0, 128.0);
 const RECHECK: f64 = 8.0;
 /// … and one that does not know yet: at least so many seconds, and so many latencies.
 const UNKNOWN: (f64, f64) = (0.9, 20.0);
+/// Within this time a path seldom changes twice.
+const WRONG_AGAIN: Duration = Duration::from_secs(5);
 
 impl Little {
     pub(super) fn learn_drain(&mut self, sample: &Sample) {
@@ -174,7 +176,7 @@ impl Little {
                 // What was in flight because the path seemed longer is a queue now.
                 self.bdp *= found.unloaded;
                 self.give_back(found);
-                self.doubt_being_alone();
+                self.doubt_being_alone(now);
                 if !matches!(self.stage, Stage::Start(_)) {
                     self.centre = self.clamp(self.centre.min(self.target()));
                 }
@@ -192,7 +194,7 @@ impl Little {
                 self.drains.doubt();
             }
             Verdict::Longer => {
-                self.doubt_being_alone();
+                self.doubt_being_alone(now);
                 self.found_longer(found);
             }
             Verdict::Others => {
@@ -209,10 +211,12 @@ impl Little {
         }
     }
 
-    /// τ was wrong, and the queue of others may be why. Whoever takes itself for alone does not wait
-    /// for them in a drain, and would go on taking their queue for an ever longer path.
-    fn doubt_being_alone(&mut self) {
-        if self.sharing == Sharing::Alone {
+    /// τ was wrong. If it has been shortly before, too, the queue of others may be why. Whoever takes
+    /// itself for alone does not wait for them in a drain, and would take their queue for an ever longer path.
+    fn doubt_being_alone(&mut self, now: Instant) {
+        let before = self.was_wrong.replace(now);
+        let again = before.is_some_and(|before| now < before + WRONG_AGAIN);
+        if again && self.sharing == Sharing::Alone && !self.is_grouped() {
             (self.sharing, self.patience) = (Sharing::Unknown, PATIENCE.0);
         }
     }

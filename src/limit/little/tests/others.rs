@@ -102,12 +102,15 @@ fn a_sidecar_that_meets_others_leaves_no_room_for_their_scatter() {
 }
 
 #[test]
-fn whose_unloaded_latency_was_wrong_no_longer_takes_itself_for_alone() {
-    for verdict in [Verdict::Shorter, Verdict::Longer] {
+fn whose_unloaded_latency_is_wrong_twice_in_a_row_no_longer_takes_itself_for_alone() {
+    for (seconds, sharing) in [(2, Sharing::Unknown), (30, Sharing::Alone)] {
         let (mut little, now) = settled();
         little.end_drain(now, found(Verdict::Ours));
-        little.end_drain(now, found(verdict));
-        assert_eq!(little.sharing, Sharing::Unknown, "{verdict:?}");
+        little.was_wrong = None;
+        little.end_drain(now, found(Verdict::Longer));
+        assert_eq!(little.sharing, Sharing::Alone);
+        little.end_drain(now + Duration::from_secs(seconds), found(Verdict::Shorter));
+        assert_eq!(little.sharing, sharing);
     }
 }
 
