@@ -157,6 +157,10 @@ impl Crowd {
 
     /// Learns from a batch that has succeeded.
     pub(super) fn learn(&mut self, sample: &Sample, known: Known) {
+        if known.srtt > HIGH * SLOWEST {
+            // No batch might count any more, and so none would end it.
+            return self.break_off();
+        }
         let (slot, since) = known.slot;
         let is_high = (slot + 1).is_multiple_of(CYCLE.0) && since >= CYCLE.1;
         if std::mem::replace(&mut self.is_high, is_high) != is_high {

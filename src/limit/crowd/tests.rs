@@ -109,3 +109,13 @@ fn it_ends_when_callers_no_longer_press() {
     let parts = at_one(8, busy, |known| known.presses = known.slot.0 < 6);
     assert_eq!(seconds_with(&parts, 0.1), [4, 5]);
 }
+
+#[test]
+fn it_ends_when_batches_have_become_too_slow_to_compare() {
+    let slower = |known: &mut Known| {
+        if known.slot >= (7, 0.2) {
+            known.srtt = 5.0;
+        }
+    };
+    assert_eq!(seconds_with(&at_one(16, busy, slower), 0.9), [4, 5, 6]);
+}
