@@ -140,9 +140,9 @@ fn sidecars_do_not_keep_to_one_batch_beside_one_that_sends_two() {
         true => anchors::fixed(2),
         false => anchors::limiter("little"),
     };
-    let carried = run("fleet", "closed32k", 1, 16.0, limiter).by_sidecar;
-    let others = carried[1..].iter().sum::<f64>() / 7.0;
-    assert!(carried[0] < 1.1 * others, "{carried:?}");
+    let carried = run("fleet", "closed32k", 1, 30.0, limiter).by_sidecar;
+    let least = carried[1..].iter().copied().fold(f64::INFINITY, f64::min);
+    assert!(carried[0] < 1.1 * least, "{carried:?}");
 }
 
 #[test]
