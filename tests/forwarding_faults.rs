@@ -24,8 +24,8 @@ use crate::support::{
     WITHIN,
     client::{CREATE, Call, grpc, messages, more, old_form, with},
     frames::{
-        ACK, Act, DATA, END_STREAM, GOAWAY, HEADERS, Odd, PING, frame, going_away, ok, reply_end,
-        reply_head, reset,
+        ACK, Act, DATA, END_STREAM, GOAWAY, HEADERS, Odd, PING, RST_STREAM, frame, going_away, ok,
+        reply_end, reply_head, reset,
     },
     hostile::{call, opening},
     ports::Kept,
@@ -86,6 +86,22 @@ async fn small_frames_of_a_reply_that_came_together_go_on_together() {
     let came = messages(bytes.into());
     assert!(came.iter().map(|message| message[0]).eq(0..100), "{came:?}");
     assert!(frames < 50, "{frames} frames");
+}
+
+#[tokio::test]
+async fn an_upstream_that_ends_each_reply_with_an_empty_frame_keeps_its_connection() {
+    // As Tomcat does. A hundred empty frames in a row would be a flood.
+    let says = |_, stream| {
+        let reply = [reply_head(stream), small_frames(stream, 1)].concat();
+        Act::Say([reply, frame(DATA, 0, stream, &[]), reply_end(stream)].concat())
+    };
+    let upstream = Odd::start(says).await;
+    let served = Served::before(upstream.address).await;
+    let line = served.line().await;
+    for call in 1..=500 {
+        let status = line.ask(grpc(ANY), framed(b"")).await.status();
+        assert_eq!(status.code(), Code::Ok, "call {call}: {status}");
+    }
 }
 
 #[tokio::test]
@@ -481,6 +497,35 @@ async fn end_their_calls_late(served: &Served) {
         // As if these frames had been on their way when the answers came.
         let ended = streams().map(|stream| frame(DATA, END_STREAM, stream, &[]));
         let said = socket.write_all(&ended.collect::<Vec<_>>().concat()).await;
+        said.expect("the connection goes on");
+    }
+}
+
+#[tokio::test]
+async fn a_client_whose_uploads_are_refused_halfway_keeps_its_connection() {
+    // More than the thousand faults that a connection may have.
+    const ROUNDS: u32 = 10;
+    const CALLS: u32 = 200;
+    let upstream = Odd::start(|_, stream| Act::Say(ok(stream))).await;
+    let served = Served::before(upstream.address).await;
+    let socket = TcpStream::connect(served.address()).await;
+    let mut socket = socket.expect("it listens");
+    socket.write_all(&opening()).await.expect("it is open");
+    for round in 0..ROUNDS {
+        let streams = || (round * CALLS..(round + 1) * CALLS).map(|number| 2 * number + 1);
+        let begun: Vec<_> = streams().map(|stream| call(stream, ANY)).collect();
+        let said = socket.write_all(&begun.concat()).await;
+        said.expect("the connection goes on");
+        let mut stopped = 0;
+        while stopped < CALLS {
+            let (kind, _, code) = next_frame(&mut socket).await;
+            assert_ne!(kind, GOAWAY, "in round {round}");
+            // With NO_ERROR, ferry asks for no more of an upload that has its answer.
+            stopped += u32::from(kind == RST_STREAM && code == [0; 4]);
+        }
+        // As if these frames had been on their way by then.
+        let late = streams().map(|stream| frame(DATA, 0, stream, &framed(&[7; 300])));
+        let said = socket.write_all(&late.collect::<Vec<_>>().concat()).await;
         said.expect("the connection goes on");
     }
 }

@@ -48,8 +48,8 @@ const CONNECTION_WINDOW: u32 = 64 << 20;
 const ROOM: usize = (CONNECTION_WINDOW / STREAM_WINDOW) as usize * 3 / 4;
 /// The most bytes of one reply's headers or trailers.
 const HEADER_BYTES: u32 = 256 << 10;
-/// How many abandoned calls are remembered, for a second, to ignore what still arrives for
-/// them. For any more, each such frame is answered with a reset, and HTTP/2 implementations
+/// How many abandoned calls are remembered, for five seconds, to ignore what still arrives for
+/// them. For any older ones, each such frame is answered with a reset, and HTTP/2 implementations
 /// count those.
 const LEFT_REMEMBERED: usize = 10_000;
 /// In how many parts the answer to a PING is waited for. If this process stands still, one part
