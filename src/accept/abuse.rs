@@ -349,6 +349,11 @@ impl AbuseDetector {
         self.open.count()
     }
 
+    /// How many streams ferry has reset since the beginning, wrapping around.
+    pub(super) fn resets_written(&self) -> usize {
+        self.open.resets()
+    }
+
     /// Whether a frame or a header block has been incomplete for at least `span`.
     pub(super) fn is_incomplete_for(&self, span: Duration, now: Instant) -> bool {
         let since = self.incomplete_since;

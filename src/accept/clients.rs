@@ -26,6 +26,7 @@ use super::{
     drain::drain_begins,
     guards::Guards,
     read_budget::ReadBudget,
+    stream_table::StreamTable,
 };
 use crate::{
     clock::now,
@@ -39,11 +40,18 @@ mod idle;
 /// An answer smaller than this is not counted: its stream takes as much memory anyway.
 pub(super) const SMALL: usize = 4 << 10;
 
+/// Any connection may keep room for so many streams: as many may arrive in one turn.
+const SPARE_STREAMS: usize = 256;
+
 /// What is counted for each connection, and for all of them together.
 #[derive(Debug, Default)]
 struct Usage {
     streams: AtomicUsize,
     unfinished_bytes: AtomicUsize,
+    /// Room for streams that no call uses (`stream_table.rs`). That of connections which were asked
+    /// to leave is counted apart, so that no others have to leave because of those who do not.
+    spare_streams: AtomicUsize,
+    spare_streams_leaving: AtomicUsize,
 }
 
 /// All connections of one listener.
@@ -155,8 +163,8 @@ impl Drop for ClientConnection {
             self.clients.leaving.fetch_sub(1, Relaxed);
         }
         self.clients.connections.fetch_sub(1, Relaxed);
-        let streams = self.usage.streams.load(Relaxed);
-        self.clients.usage.streams.fetch_sub(streams, Relaxed);
+        self.set_streams(0);
+        self.set_spare_streams(0, true);
     }
 }
 
@@ -235,15 +243,38 @@ impl ClientConnection {
     /// Notes how many streams are open on it now. This is called once a turn, not for each
     /// call, since all threads share the sum.
     pub(super) fn set_streams(&self, streams: usize) {
-        let before = self.usage.streams.load(Relaxed);
-        if streams == before {
+        self.set(streams, |usage| &usage.streams);
+    }
+
+    /// Notes how much room for streams it keeps unused, and whether it was asked to leave.
+    pub(super) fn set_spare_streams(&self, spare: usize, is_leaving: bool) {
+        let (staying, leaving) = if is_leaving { (0, spare) } else { (spare, 0) };
+        self.set(staying, |usage| &usage.spare_streams);
+        self.set(leaving, |usage| &usage.spare_streams_leaving);
+    }
+
+    /// Whether the connections that stay, or those that leave, keep room for more streams than
+    /// may be open, and this one has more than its share of that. One alone never does.
+    pub(super) fn exceeds_spare_share(&self) -> bool {
+        let of_one = StreamTable::largest(self.guards.max_streams);
+        let bound = self.guards.max_streams_total.max(of_one).saturating_add(1);
+        let is_over = |of: fn(&Usage) -> &AtomicUsize| {
+            of(&self.usage).load(Relaxed) > SPARE_STREAMS && self.is_over(bound, of)
+        };
+        is_over(|usage| &usage.spare_streams) || is_over(|usage| &usage.spare_streams_leaving)
+    }
+
+    /// Sets one of its counts, which only its own task does, and moves the listener's sum by as much.
+    fn set(&self, count: usize, of: impl Fn(&Usage) -> &AtomicUsize) {
+        let before = of(&self.usage).load(Relaxed);
+        if count == before {
             return;
         }
-        self.usage.streams.store(streams, Relaxed);
-        let sum = &self.clients.usage.streams;
-        match streams.checked_sub(before) {
+        of(&self.usage).store(count, Relaxed);
+        let sum = of(&self.clients.usage);
+        match count.checked_sub(before) {
             Some(more) => sum.fetch_add(more, Relaxed),
-            None => sum.fetch_sub(before - streams, Relaxed),
+            None => sum.fetch_sub(before - count, Relaxed),
         };
     }
 

@@ -24,7 +24,7 @@ use super::{
     abuse::Abuse,
     clients::ClientConnection,
     drain::{drain_begins, handshake_grace_ends},
-    incoming_body::IncomingBody,
+    incoming_body::{IncomingBody, Requests},
     inline::{Inline, Streams},
     lifecycle::{Closed, Lifecycle},
     monitor::FrameMonitor,
@@ -120,7 +120,8 @@ where
     let monitor = FrameMonitor::new(client);
     let socket = WriteBuffered::new(monitor.wrap(socket));
     let mut goaway = socket.share();
-    let from = Arc::clone(client);
+    let requests = Requests::of(client);
+    let from = Arc::clone(&requests);
     let service = service_fn(move |request: Request<Incoming>| {
         let mut request = request.map(|body| IncomingBody::new(body, Arc::clone(&from)));
         if let Some(certificate) = &certificate {
@@ -144,7 +145,7 @@ where
         .serve_connection(TokioIo::new(socket.share()), service);
     let driven = socket.flush_after_poll(Box::pin(connection));
     let inline = Inline::new(driven, streams, monitor.budget().clone());
-    let mut lifecycle = Lifecycle::new(inline, client, &monitor);
+    let mut lifecycle = Lifecycle::new(inline, client, &monitor, requests);
     // Unconstrained: tokio's budget assumes that a task has one future. Here a thousand may
     // share a task, and each exhausted budget would cost a wake-up. `Inline` bounds its own
     // rounds, and `ReadBudget` what is read in them.
@@ -164,6 +165,7 @@ where
         // It was asked to go. If that was a refusal, it has been counted.
         (None, Closed::Unresponsive) => return Ok(()),
         (None, Closed::FrameTimeout) => (Refusal::FrameTimeout, "frame_timeout"),
+        (None, Closed::TooMuchRoom) => (Refusal::Streams, "too_many_streams"),
         (Some(Abuse::Control), _) => (Refusal::ControlFrames, "too_many_control_frames"),
         (Some(Abuse::Resets), _) => (Refusal::Resets, "too_many_resets"),
     };
@@ -242,5 +244,7 @@ fn protocol_of(first: &[u8]) -> Protocol {
     }
 }
 
+#[cfg(test)]
+mod table_tests;
 #[cfg(test)]
 mod tests;

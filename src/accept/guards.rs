@@ -18,7 +18,8 @@ pub struct Guards {
     /// Streams open at once on one connection.
     pub max_streams: u32,
     /// Streams open at once on one listener. Past it, a connection that has more than its
-    /// share is refused further ones.
+    /// share is refused further ones. It also bounds the room that connections keep for
+    /// streams that have ended.
     pub max_streams_total: usize,
     /// Most bytes that the headers of a call may have, as HTTP/2 counts them.
     pub max_header_bytes: u32,

@@ -95,6 +95,8 @@ pub(super) struct OpenStreams {
     streams: VecDeque<u32>,
     most: usize,
     written: FrameReader,
+    /// How many resets were written, wrapping around.
+    resets: usize,
 }
 
 impl OpenStreams {
@@ -104,11 +106,17 @@ impl OpenStreams {
             streams: VecDeque::new(),
             most: most as usize,
             written: FrameReader::default(),
+            resets: 0,
         }
     }
 
     pub(super) fn count(&self) -> usize {
         self.streams.len()
+    }
+
+    /// How many streams ferry has reset since the beginning, wrapping around.
+    pub(super) fn resets(&self) -> usize {
+        self.resets
     }
 
     /// The client has made a call.
@@ -134,8 +142,10 @@ impl OpenStreams {
                 continue;
             };
             let is_last = matches!(header.kind, DATA | HEADERS) && header.flags & END_STREAM != 0;
-            if is_last || header.kind == RST_STREAM {
+            let is_reset = header.kind == RST_STREAM;
+            if is_last || is_reset {
                 self.end(header.stream);
+                self.resets = self.resets.wrapping_add(is_reset.into());
             }
             frames += u64::from(header.kind == DATA && header.length > 0);
         }

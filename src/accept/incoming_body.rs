@@ -26,39 +26,58 @@ use crate::{telemetry::Refusal, upstream::read_late_end};
 #[derive(Debug)]
 pub struct IncomingBody {
     body: Incoming,
+    requests: Arc<Requests>,
+}
+
+/// The requests of one connection. Each body has a reference to it, so they need no other count.
+#[derive(Debug)]
+pub(super) struct Requests {
     from: Arc<ClientConnection>,
 }
 
+impl Requests {
+    pub(super) fn of(client: &Arc<ClientConnection>) -> Arc<Self> {
+        let from = Arc::clone(client);
+        Arc::new(Self { from })
+    }
+
+    /// How many bodies are still read, also of calls that have their answer.
+    pub(super) fn unfinished(self: &Arc<Self>) -> usize {
+        // Not the references of the connection's service and of its lifecycle.
+        Arc::strong_count(self).saturating_sub(2)
+    }
+}
+
 impl IncomingBody {
-    pub(super) fn new(body: Incoming, from: Arc<ClientConnection>) -> Self {
-        Self { body, from }
+    pub(super) fn new(body: Incoming, requests: Arc<Requests>) -> Self {
+        Self { body, requests }
     }
 
     pub(super) fn from(&self) -> &Arc<ClientConnection> {
-        &self.from
+        &self.requests.from
     }
 
     /// The status to refuse the call with, if its headers or its client exceed a guard.
     pub(super) fn refused(&self, headers: &HeaderMap) -> Option<Status> {
-        let guards = self.from.guards();
+        let guards = self.from().guards();
         let (refusal, what) = if headers.len() > guards.max_headers {
             let (have, most) = (headers.len(), guards.max_headers);
             let what = format!("{have} headers: must be at most {most}; send fewer");
             (Refusal::Headers, what)
-        } else if self.from.exceeds_stream_share() {
+        } else if self.from().exceeds_stream_share() {
             let most = guards.max_streams_total;
             let what = format!(
                 "{most} calls are open on this listener, its maximum, and this connection has more \
                  than its share of them; make fewer calls at once"
             );
             (Refusal::Streams, what)
-        } else if self.from.exceeds_unread_share() {
-            self.from.refuse(Refusal::UnfinishedBytes);
+        } else if self.from().exceeds_unread_share() {
+            self.from().refuse(Refusal::UnfinishedBytes);
             return Some(status::too_many_unread());
         } else {
             return None;
         };
-        self.from.refuse(refusal);
+        self.from().refuse(refusal);
         let key = refusal.key().expect("a bound is a key of the policy");
         let what = format!("{what}, or raise {key} in the policy");
         Some(Status::new(Code::ResourceExhausted, what))

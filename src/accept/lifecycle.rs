@@ -8,6 +8,7 @@
 use std::{
     future::Future,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -16,8 +17,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::{
     clients::{ClientConnection, Idle},
+    incoming_body::Requests,
     inline::Inline,
     monitor::FrameMonitor,
+    stream_table::StreamTable,
 };
 use crate::telemetry::Refusal;
 
@@ -29,6 +32,8 @@ pub(super) enum Closed<T> {
     FrameTimeout,
     /// It was asked to leave and did not: its client does not respond.
     Unresponsive,
+    /// It was asked to leave and has not, and too many such connections keep room for streams.
+    TooMuchRoom,
 }
 
 /// One connection, its streams, and what bounds its life.
@@ -36,6 +41,8 @@ pub(super) struct Lifecycle<'a, C> {
     inline: Inline<C>,
     client: &'a ClientConnection,
     monitor: &'a FrameMonitor,
+    requests: Arc<Requests>,
+    table: StreamTable,
     checks: Interval,
     /// How many streams had ever been opened by the last check.
     streams_opened: u64,
@@ -43,9 +50,14 @@ pub(super) struct Lifecycle<'a, C> {
     idle_for: Duration,
     /// Its place in line to make room for others, while it is idle.
     idle: Option<Idle<'a>>,
-    /// Since when, after it was asked to leave, it has had no open stream and has taken no
-    /// bytes.
-    leaving: Option<Instant>,
+    leaving: Option<Leaving>,
+}
+
+/// A connection that was asked to leave.
+struct Leaving {
+    asked: Instant,
+    /// Since when it has had no open stream and has taken no bytes.
+    quiet_since: Instant,
 }
 
 impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
@@ -53,6 +65,7 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
         inline: Inline<C>,
         client: &'a ClientConnection,
         monitor: &'a FrameMonitor,
+        requests: Arc<Requests>,
     ) -> Self {
         let every = client.guards().check_interval();
         let mut checks = interval_at(Instant::now() + every, every);
@@ -61,6 +74,8 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
             inline,
             client,
             monitor,
+            requests,
+            table: StreamTable::new(client.guards().max_streams),
             checks,
             streams_opened: 0,
             idle_for: Duration::ZERO,
@@ -71,9 +86,10 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
 
     /// Serves the connection until it ends.
     ///
-    /// It is asked to `leave` when `drain` begins, when it has been idle for too long, or when
-    /// it is idle and others want in. It then gets a GOAWAY, and calls that were accepted are
-    /// still answered. After that, its client has as long to leave as it has for a frame.
+    /// It is asked to `leave` when `drain` begins, when it has been idle for too long, when
+    /// it is idle and others want in, or when it keeps too much room for streams. It then gets a
+    /// GOAWAY, and calls that were accepted are still answered.
+    /// After that, its client has as long to leave as it has for a frame.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -84,8 +100,10 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
             let ended = Pin::new(&mut self.inline).poll(cx);
             // Streams that are polled here do not count: an answer ends its stream here, but
             // the HTTP/2 machine keeps it until the client takes it.
-            let open = self.monitor.accepted(self.inline.opened());
+            let (open, resets) = self.monitor.accepted(self.inline.opened());
             self.client.set_streams(open);
+            let in_use = open.max(self.requests.unfinished());
+            self.table.observe(in_use, resets);
             if let Poll::Ready(ended) = ended {
                 return Poll::Ready(Closed::Ended(ended));
             }
@@ -99,15 +117,22 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
                     return Poll::Ready(Closed::FrameTimeout);
                 }
             }
-            if let Some(since) = &mut self.leaving {
+            let is_oversized = check_due && self.is_oversized();
+            if let Some(leaving) = &mut self.leaving {
                 if !check_due {
                     return Poll::Pending;
+                }
+                let patience = self.client.guards().frame_timeout;
+                if is_oversized && leaving.asked.elapsed() >= patience {
+                    // Nobody else is closed for this room while its client is told why.
+                    self.client.set_spare_streams(0, true);
+                    return Poll::Ready(Closed::TooMuchRoom);
                 }
                 // The last part of a reply that is read slowly waits in the HTTP/2 machine,
                 // after its stream here has ended.
                 if self.monitor.has_written() || self.inline.open() > 0 {
-                    *since = Instant::now();
-                } else if since.elapsed() >= self.client.guards().frame_timeout {
+                    leaving.quiet_since = Instant::now();
+                } else if leaving.quiet_since.elapsed() >= patience {
                     return Poll::Ready(Closed::Unresponsive);
                 }
                 continue; // polls for the next check
@@ -118,18 +143,32 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
             if is_evicted {
                 self.client.start_leaving();
             }
-            let unwanted = unused || is_evicted;
+            let unwanted = unused || is_evicted || is_oversized;
             if unwanted {
                 self.client.refuse(Refusal::Idle);
             }
             if unwanted || drain.as_mut().poll(cx).is_ready() {
-                self.leaving = Some(Instant::now());
+                let asked = Instant::now();
+                self.leaving = Some(Leaving {
+                    asked,
+                    quiet_since: asked,
+                });
+                self.client.set_spare_streams(self.table.spare(), true);
                 self.idle = None;
                 leave(self.inline.connection().get_mut());
             } else if !check_due {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Checks whether it keeps more room for streams than the listener can spare.
+    fn is_oversized(&mut self) -> bool {
+        self.table.advance(self.checks.period());
+        let is_leaving = self.leaving.is_some();
+        self.client
+            .set_spare_streams(self.table.spare(), is_leaving);
+        self.client.exceeds_spare_share()
     }
 
     /// Checks whether there has been no call for too long.

@@ -18,6 +18,7 @@ mod lifecycle;
 mod monitor;
 mod read_budget;
 mod server;
+mod stream_table;
 
 // One of its calls: where it goes, who makes it, and what its message holds.
 mod caller;

@@ -102,14 +102,14 @@ impl FrameMonitor {
 
     /// All that was read has been handled, and `calls` calls have come of it since the
     /// beginning. Returns how many are still open, including those whose answers wait for
-    /// their client.
-    pub(super) fn accepted(&self, calls: u64) -> usize {
+    /// their client; and how many streams ferry has reset.
+    pub(super) fn accepted(&self, calls: u64) -> (usize, usize) {
         let mut state = self.lock();
         if let Err(abuse) = state.detector.accepted(calls) {
             // Nothing more is read of this client.
             state.abuse = Some(abuse);
         }
-        state.detector.open()
+        (state.detector.open(), state.detector.resets_written())
     }
 
     fn throttle(&self) -> Option<Duration> {

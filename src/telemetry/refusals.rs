@@ -62,7 +62,8 @@ refusals! {
     Resets, "resets", Some("guards.max_resets");
     /// Something that the HTTP/2 implementation itself does not tolerate.
     Http2, "http2", None;
-    /// No call for a long time, or none while other clients wanted to connect.
+    /// No call for a long time, none while other clients wanted to connect, or far fewer calls
+    /// than the connection keeps room for.
     Idle, "idle", Some("guards.idle_timeout");
     /// A failed TLS handshake.
     Tls, "tls", None;

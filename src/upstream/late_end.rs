@@ -2,9 +2,9 @@
 //!
 //! **Of a request.** Not every client ends a call together with its message, and servers in Go
 //! answer a unary call as soon as they have that. If ferry let go of the request then, its
-//! HTTP/2 machine would reset the stream, and remembers no more than 50 of those. On any other,
-//! the frame that ends the call is a fault, and a thousand of them, however long that takes,
-//! close the client's connection with all of its calls.
+//! HTTP/2 machine would reset the stream, and remember it for five seconds, which takes room
+//! (`accept/stream_table.rs`). On a stream that it has forgotten, the frame that ends the call is
+//! a fault, and a thousand of them, however long that takes, close the client's connection.
 //!
 //! **Of a reply** whose caller has left. The machine charges each small frame that comes after
 //! a reset to its connection, and never forgets it. Some hundred listings that callers leave

@@ -28,6 +28,7 @@ const FLOORS: &[(&str, u8)] = &[
     ("src/accept/route.rs", 0),
     ("src/accept/status.rs", 1),
     ("src/accept/read_budget.rs", 0),
+    ("src/accept/stream_table.rs", 0),
     ("src/forward.rs", 2),
     ("src/forward/", 1),
     ("src/forward/idle_stream.rs", 2),
