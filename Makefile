@@ -81,6 +81,11 @@ bench-fixed: setup-build
 bench-overload: setup-build
 	cargo bench --locked --bench overload -- $(BENCH_ARGS)
 
+##: bench-fleet  eight sidecar processes that share one upstream; 12 minutes (BENCH_ARGS='--sidecars 4')
+.PHONY: bench-fleet
+bench-fleet: setup-build
+	cargo bench --locked --bench fleet -- $(BENCH_ARGS)
+
 ##: bench-batch-layer  what an entry costs in BatchLayer, in channels and in other crates
 .PHONY: bench-batch-layer
 bench-batch-layer: setup-build

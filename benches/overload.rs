@@ -49,6 +49,8 @@ struct Arguments {
 
 /// The time that the upstream takes for an entry, so it carries 5,000 a second.
 const AN_ENTRY: Duration = Duration::from_micros(200);
+/// The entries of a full batch. It takes 20 ms, a fiftieth of what callers wait by default.
+const FULL_BATCH: u32 = 100;
 /// The loads, as multiples of the upstream's capacity.
 const LOADS: [f64; 3] = [0.8, 1.5, 3.0];
 /// The least that a measurement lasts. It begins with a cold sidecar, which has to find its limit.
@@ -128,9 +130,9 @@ fn measure(load: f64, deadline: Duration, duration: Duration) -> Result<Round> {
         .worker_threads(1)
         .enable_all()
         .build()?;
-    let upstream = elsewhere.block_on(Slow::start(AN_ENTRY));
+    let upstream = elsewhere.block_on(Slow::start(AN_ENTRY, Duration::ZERO));
     let runtime = tokio::runtime::Runtime::new()?;
-    let policy = Policy::load(&policy(&upstream), Path::new("bench.yaml"))?;
+    let policy = Policy::load(&upstream.policy(FULL_BATCH), Path::new("bench.yaml"))?;
     let sidecar = runtime.block_on(Stack::proxy(&policy, None, Metrics::default()))?;
     let report = call(&sidecar, load, deadline, duration)?;
     let work = upstream.work();
@@ -177,18 +179,4 @@ fn call(sidecar: &Stack, load: f64, deadline: Duration, duration: Duration) -> R
         client_id_prefix: "bench-".to_owned(),
     };
     Ok(Load::run(&plan.checked()?, &Progress::default())?)
-}
-
-/// The upstream takes 20 ms for a full batch, a fiftieth of what callers wait by default.
-fn policy(upstream: &Slow) -> String {
-    format!(
-        "version: 1\nlisten: [{{address: 127.0.0.1:0}}]\nadmin: off\n\
-         upstream: {{endpoints: [http://{}]}}\nmethods:\n  \
-         - selector: meta.service.mqtt.MqttService/CreateSession\n    \
-         batched_field: sessions\n    lift:\n      from: OldCreateSession\n      \
-         fields: {{client_id: client_id, session: session}}\n    \
-         entry_key: [client_id]\n    require: [client_id, session]\n    \
-         window: {{max_entries: 100}}\n",
-        upstream.address
-    )
 }
