@@ -477,55 +477,48 @@ async fn clients_that_end_their_calls_after_the_answers_keep_their_connection() 
 }
 
 async fn end_their_calls_late(served: &Served) {
-    // More than a thousand calls, few at a time: ferry waits for the end of each only a moment.
-    const ROUNDS: u32 = 100;
-    const CALLS: u32 = 20;
-    let socket = TcpStream::connect(served.address()).await;
-    let mut socket = socket.expect("it listens");
-    socket.write_all(&opening()).await.expect("it is open");
-    for round in 0..ROUNDS {
-        let streams = || (round * CALLS..(round + 1) * CALLS).map(|number| 2 * number + 1);
-        let begun: Vec<_> = streams().map(|stream| call(stream, ANY)).collect();
-        let said = socket.write_all(&begun.concat()).await;
-        said.expect("the connection goes on");
-        let mut answered = 0;
-        while answered < CALLS {
-            let (kind, flags, _) = next_frame(&mut socket).await;
-            assert_ne!(kind, GOAWAY, "in round {round}");
-            answered += u32::from(kind == HEADERS && flags & END_STREAM != 0);
-        }
-        // As if these frames had been on their way when the answers came.
-        let ended = streams().map(|stream| frame(DATA, END_STREAM, stream, &[]));
-        let said = socket.write_all(&ended.collect::<Vec<_>>().concat()).await;
-        said.expect("the connection goes on");
-    }
+    let is_answer = |kind, flags, _: &[u8]| kind == HEADERS && flags & END_STREAM != 0;
+    let end = |stream| frame(DATA, END_STREAM, stream, &[]);
+    // Few at a time: ferry waits for the end of each only a moment.
+    send_late(served, 20, is_answer, end).await;
 }
 
 #[tokio::test]
 async fn a_client_whose_uploads_are_refused_halfway_keeps_its_connection() {
-    // More than the thousand faults that a connection may have.
-    const ROUNDS: u32 = 10;
-    const CALLS: u32 = 200;
     let upstream = Odd::start(|_, stream| Act::Say(ok(stream))).await;
     let served = Served::before(upstream.address).await;
+    // With NO_ERROR, ferry asks for no more of an upload that has its answer.
+    let is_stop = |kind, _, code: &[u8]| kind == RST_STREAM && code == [0; 4];
+    let more = |stream| frame(DATA, 0, stream, &framed(&[7; 300]));
+    send_late(&served, 200, is_stop, more).await;
+}
+
+/// Begins calls, so many `at_once`. When each has had its `awaited` frame, sends a `late` one for it,
+/// as if that had been on its way. Fails if the connection ends.
+async fn send_late(
+    served: &Served,
+    at_once: u32,
+    awaited: fn(u8, u8, &[u8]) -> bool,
+    late: fn(u32) -> Vec<u8>,
+) {
+    // More than the thousand faults that a connection may have.
+    const CALLS: u32 = 2_000;
     let socket = TcpStream::connect(served.address()).await;
     let mut socket = socket.expect("it listens");
     socket.write_all(&opening()).await.expect("it is open");
-    for round in 0..ROUNDS {
-        let streams = || (round * CALLS..(round + 1) * CALLS).map(|number| 2 * number + 1);
+    for round in 0..CALLS / at_once {
+        let streams = || (round * at_once..(round + 1) * at_once).map(|number| 2 * number + 1);
         let begun: Vec<_> = streams().map(|stream| call(stream, ANY)).collect();
         let said = socket.write_all(&begun.concat()).await;
         said.expect("the connection goes on");
-        let mut stopped = 0;
-        while stopped < CALLS {
-            let (kind, _, code) = next_frame(&mut socket).await;
+        let mut come = 0;
+        while come < at_once {
+            let (kind, flags, payload) = next_frame(&mut socket).await;
             assert_ne!(kind, GOAWAY, "in round {round}");
-            // With NO_ERROR, ferry asks for no more of an upload that has its answer.
-            stopped += u32::from(kind == RST_STREAM && code == [0; 4]);
+            come += u32::from(awaited(kind, flags, &payload));
         }
-        // As if these frames had been on their way by then.
-        let late = streams().map(|stream| frame(DATA, 0, stream, &framed(&[7; 300])));
-        let said = socket.write_all(&late.collect::<Vec<_>>().concat()).await;
+        let frames: Vec<_> = streams().map(late).collect();
+        let said = socket.write_all(&frames.concat()).await;
         said.expect("the connection goes on");
     }
 }
