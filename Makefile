@@ -37,6 +37,11 @@ SECONDS ?= 60
 DEMO_ARGS ?=
 BENCH_ARGS ?=
 
+# Each real server of tests/real has a virtual environment of its own: their pins conflict.
+REAL := $(CACHE)/venv-real
+REAL_SERVERS := buildgrid etcd milvus kserve
+real-test = FERRY="$(CARGO_TARGET_DIR)/debug/ferry" "$(REAL)-$(1)/bin/python" -B -m pytest
+
 ##: demo         single calls to a Raft group, with and without ferry (DEMO_ARGS='--count N')
 .PHONY: demo
 demo: setup-build
@@ -44,12 +49,28 @@ demo: setup-build
 
 ##: test         every check and every test, with real Python clients
 .PHONY: test
-test: lint-files lint-rust deny-fixed doc test-full test-core test-readme
+test: lint-files lint-rust deny-fixed doc test-full test-real-quick test-core test-readme
 
 ##: test-etcd    etcdctl's own performance check through ferry; a minute
 .PHONY: test-etcd
 test-etcd: setup-test
 	cargo test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
+
+##: test-real    BuildGrid, etcd, Milvus Lite and MLServer, directly and through ferry; installs 1.4 GB
+.PHONY: test-real
+test-real: test-real-quick $(addprefix $(REAL)-,milvus/.done kserve/.done recipes/.done)
+	$(call real-test,milvus) tests/real/test_milvus.py
+	$(call real-test,kserve) tests/real/test_kserve.py tests/real/test_otlp.py
+	$(call real-test,recipes) tests/real/test_recipes.py
+
+##: bench-real   those servers directly, through ferry and batched by hand (BENCH_ARGS='--rounds 5')
+.PHONY: bench-real
+bench-real: setup-test $(REAL_SERVERS:%=$(REAL)-%/.done)
+	cargo build $(CARGO_FLAGS) --bin ferry
+	for server in $(REAL_SERVERS); do \
+	  FERRY="$(CARGO_TARGET_DIR)/release/ferry" "$(REAL)-$$server/bin/python" -B \
+	    tests/real/bench.py $$server $(BENCH_ARGS); \
+	done
 
 ##: bench        what a call costs (BENCH_ARGS='…' goes to each benchmark)
 .PHONY: bench
@@ -136,10 +157,10 @@ lint: lint-rust lint-files
 deny: setup-build $(VENV)/.deny
 	scripts/deny "$(VENV)/bin/cargo-deny"
 
-##: clean        deletes the build cache and the virtual environment
+##: clean        deletes the build cache and the virtual environments
 .PHONY: clean
 clean:
-	rm -rf -- "$(CARGO_TARGET_DIR)" "$(VENV)"
+	rm -rf -- "$(CARGO_TARGET_DIR)" "$(VENV)" "$(REAL)"-*
 
 .PHONY: help
 help:
@@ -168,6 +189,12 @@ doc: setup-test
 test-full: setup-test $(VENV)/.test
 	FERRY_PYTHON="$(VENV)/bin/python" scripts/dev test --locked
 
+.PHONY: test-real-quick
+test-real-quick: setup-test $(REAL)-buildgrid/.done $(REAL)-etcd/.done
+	scripts/dev build --locked
+	$(call real-test,buildgrid) tests/real/test_buildgrid.py
+	$(call real-test,etcd) tests/real/test_etcd.py
+
 .PHONY: test-core
 test-core: setup-test
 	cargo check --locked $(CORE)
@@ -194,5 +221,13 @@ $(VENV)/.%: tests/python/requirements-%.txt
 	@echo "setup: installing $< into $(VENV)" >&2
 	python3 -m venv "$(VENV)"
 	install() { "$(VENV)/bin/python" -m pip install --quiet --disable-pip-version-check --retries 10 -r $<; }; \
+	  install || install || install
+	@touch $@
+
+$(REAL)-%/.done: tests/python/requirements-real-%.txt
+	@scripts/setup python
+	@echo "setup: installing $< into $(@D)" >&2
+	python3 -m venv "$(@D)"
+	install() { "$(@D)/bin/python" -m pip install --quiet --disable-pip-version-check --retries 10 -r $<; }; \
 	  install || install || install
 	@touch $@

@@ -1,0 +1,294 @@
+"""Starts real servers and ferry on the loopback, and compares two runs of the same calls."""
+
+import contextlib
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import grpc
+import yaml
+from google.protobuf import descriptor_pb2
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parent.parent
+HOST = "127.0.0.1"
+SEED = int(os.environ.get("FERRY_REAL_SEED", "1"))
+CALLERS = 32
+# Generous, because it only ends a run that is stuck.
+TIMEOUT_SECONDS = 120
+# Long enough for all callers to join a batch on a busy machine.
+LINGER = "100ms"
+
+
+def free_ports(count):
+    with contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
+        for held in sockets:
+            held.bind((HOST, 0))
+        return [held.getsockname()[1] for held in sockets]
+
+
+class Process:
+    """A child that listens on `port`, in a process group of its own, with its log in `home`."""
+
+    def __init__(self, command, home, port):
+        self.home, self.port, self.address = home, port, f"{HOST}:{port}"
+        self.log = home / f"{port}.log"
+        with self.log.open("wb") as log:
+            self.child = subprocess.Popen(
+                [str(word) for word in command],
+                cwd=home,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def __enter__(self):
+        try:
+            self.wait_until(self.is_ready)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.child.pid, signal.SIGKILL)
+        self.child.wait()
+
+    def is_ready(self):
+        socket.create_connection((HOST, self.port), timeout=1).close()
+        return True
+
+    def wait_until(self, condition):
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while self.child.poll() is None and time.monotonic() < deadline:
+            with contextlib.suppress(OSError):
+                if condition():
+                    return
+            time.sleep(0.05)
+        raise RuntimeError(f"{self.child.args} did not start:\n{self.log.read_text()[-3000:]}")
+
+    def cpu_seconds(self):
+        """User and system time of the living processes of the group; see proc(5)."""
+        ticks = 0
+        for stat in Path("/proc").glob("[0-9]*/stat"):
+            with contextlib.suppress(OSError):
+                fields = stat.read_text().rpartition(")")[2].split()
+                if int(fields[2]) == self.child.pid:
+                    ticks += int(fields[11]) + int(fields[12])
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+
+class HttpReady(Process):
+    """A process that is ready once `url` answers 200."""
+
+    def __init__(self, command, home, port, url):
+        super().__init__(command, home, port)
+        self.url = url
+
+    def is_ready(self):
+        get(self.url)
+        return super().is_ready()
+
+
+def get(url):
+    without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with without_proxy.open(url, timeout=TIMEOUT_SECONDS) as reply:
+        return reply.read().decode()
+
+
+def installed(name):
+    return Path(sys.executable).parent / name
+
+
+def buildgrid(home):
+    (port,) = free_ports(1)
+    (home / "bgd.yml").write_text(f"""
+server: [!channel {{address: "{HOST}:{port}", insecure-mode: true}}]
+authorization: {{method: none}}
+monitoring: {{enabled: false}}
+thread-pool-size: 400
+storages:
+  - !disk-storage &main {{path: cas/main}}
+  - !disk-storage &other {{path: cas/other}}
+instances:
+  - {{name: main, services: [!cas {{storage: *main}}, !bytestream {{storage: *main}}]}}
+  - {{name: other, services: [!cas {{storage: *other}}, !bytestream {{storage: *other}}]}}
+""")
+    return Process([installed("bgd"), "server", "start", "bgd.yml"], home, port)
+
+
+def milvus(home):
+    (port,) = free_ports(1)
+    # Milvus Lite takes no lock for a write, so only one worker gives repeatable results.
+    flags = ["--data-dir", "data", "--host", HOST, "--port", port, "--max-workers", 1]
+    return Process([installed("milvus-lite"), "server", *flags], home, port)
+
+
+def mlserver(home):
+    port, http = free_ports(2)
+    settings = {
+        "host": HOST,
+        "grpc_port": port,
+        "http_port": http,
+        "metrics_endpoint": None,
+        "debug": False,
+        "parallel_workers": 0,
+    }
+    (home / "settings.json").write_text(json.dumps(settings))
+    for name in ("Echo", "Total", "Linear"):
+        folder = home / name.lower()
+        folder.mkdir()
+        (folder / "runtimes.py").write_text((HERE / "runtimes.py").read_text())
+        model = {"name": name.lower(), "implementation": f"runtimes.{name}"}
+        (folder / "model-settings.json").write_text(json.dumps(model))
+    # The models load together, after the ports have opened.
+    ready = f"http://{HOST}:{http}/v2/models/linear/ready"
+    return HttpReady([installed("mlserver"), "start", "."], home, port, ready)
+
+
+def etcd(home):
+    port, peer = free_ports(2)
+    clients, peers = f"http://{HOST}:{port}", f"http://{HOST}:{peer}"
+    command = [
+        "etcd",
+        "--data-dir=data",
+        f"--listen-client-urls={clients}",
+        f"--advertise-client-urls={clients}",
+        f"--listen-peer-urls={peers}",
+        f"--initial-advertise-peer-urls={peers}",
+        f"--initial-cluster=default={peers}",
+    ]
+    return HttpReady(command, home, port, f"{clients}/health")
+
+
+def ferry_binary():
+    if "FERRY" not in os.environ:
+        raise RuntimeError("FERRY is not set: set it to the ferry binary, or run `make test-real`")
+    return Path(os.environ["FERRY"]).resolve()
+
+
+class Ferry(HttpReady):
+    def __init__(self, home, policy, upstream):
+        port, admin = free_ports(2)
+        self.admin = f"http://{HOST}:{admin}"
+        command = [ferry_binary(), "proxy", "--policy", policy, "--upstream", f"http://{upstream}"]
+        command += ["--listen", f"{HOST}:{port}", "--admin", f"{HOST}:{admin}"]
+        super().__init__(command, home, port, f"{self.admin}/ready")
+
+    def metric(self, name, label=""):
+        """The sum of the series of `name` whose labels contain `label`."""
+        lines = get(f"{self.admin}/metrics").splitlines()
+        series = [line.rpartition(" ") for line in lines if line.partition("{")[0] == name]
+        return sum(float(value) for labels, _, value in series if label in labels)
+
+
+def shipped(name):
+    return ROOT / "policies" / f"{name}.yaml"
+
+
+def lingering(policy, home):
+    """A copy of `policy` whose windows wait, so that concurrent calls must share batches."""
+    rules = yaml.safe_load(policy.read_text())
+    for method in rules["methods"]:
+        method["window"] = {**method.get("window", {}), "close": "fixed", "linger": LINGER}
+        method["queue"] = {**method.get("queue", {}), "max_wait": "60s"}
+    # A slow machine must not make ferry shed, since the direct calls just wait.
+    rules["upstream"]["batch_timeout"] = "60s"
+    copy = home / f"lingering-{policy.name}"
+    copy.write_text(yaml.safe_dump(rules))
+    return copy
+
+
+def descriptor_set(files):
+    """The files of a generated client, after everything that they import."""
+    found = {}
+
+    def add(file):
+        if file.name not in found:
+            for dependency in file.dependencies:
+                add(dependency)
+            found[file.name] = descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb)
+
+    for file in files:
+        add(file)
+    return descriptor_pb2.FileDescriptorSet(file=found.values())
+
+
+def together(call, requests):
+    """The outcome of `call` for each request. Calls start in waves of CALLERS."""
+    outcomes = []
+    with ThreadPoolExecutor(CALLERS) as pool:
+        for first in range(0, len(requests), CALLERS):
+            wave = requests[first : first + CALLERS]
+            start = threading.Barrier(len(wave))
+            futures = [pool.submit(outcome, call, request, start) for request in wave]
+            outcomes += [future.result() for future in futures]
+    return outcomes
+
+
+def outcome(call, request, start):
+    start.wait()
+    try:
+        return "OK", call(request)
+    except grpc.RpcError as error:
+        return error.code().name, error.details()
+
+
+def assert_same(requests, direct, through):
+    rows = zip(requests, direct, through, strict=True)
+    wrong = [row for row in rows if row[1] != row[2]]
+    examples = "".join(
+        f"\nrequest {request!s:.600}\n  direct {wanted!s:.600}\n  ferry  {got!s:.600}"
+        for request, wanted, got in wrong[:3]
+    )
+    assert not wrong, f"{len(wrong)} of {len(requests)} answers differ:{examples}"
+
+
+class Pair:
+    """Two equal servers, one called directly and one through ferry."""
+
+    def __init__(self, direct, behind, ferry, lingers):
+        self.direct, self.behind, self.ferry, self.lingers = direct, behind, ferry, lingers
+
+    @contextlib.contextmanager
+    def batching(self, method, calls):
+        """Asserts that `calls` calls leave in at most half as many batches and unbatched calls.
+
+        With a shipped policy, whose windows adapt to the timing, one batch is enough.
+        """
+
+        def counts():
+            names = ("ferry_batches_total", "ferry_entries_alone_total")
+            return [self.ferry.metric(name, method) for name in names]
+
+        before = counts()
+        yield
+        batches, alone = (now - then for now, then in zip(counts(), before, strict=True))
+        seen = f"{method}: {calls} calls, {batches:.0f} batches, {alone:.0f} unbatched"
+        print(seen)
+        assert batches > 0, seen
+        assert not self.lingers or batches + alone <= calls / 2, seen
+
+
+@contextlib.contextmanager
+def pair(server, policy, lingers, folders):
+    """`server` starts one server in a folder; `folders` is pytest's tmp_path_factory."""
+    home = folders.mktemp("ferry")
+    policy = lingering(policy, home) if lingers else policy
+    with (
+        server(folders.mktemp("direct")) as direct,
+        server(folders.mktemp("behind")) as behind,
+        Ferry(home, policy, behind.address) as ferry,
+    ):
+        yield Pair(direct, behind, ferry, lingers)

@@ -1,0 +1,116 @@
+"""policies/otlp.yaml, called with OpenTelemetry's exporters. The collector is a stand-in."""
+
+import collections
+import contextlib
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import harness
+import pytest
+from opentelemetry.exporter.otlp.proto.grpc.log_exporter import OTLPLogExporter
+from opentelemetry.exporter.otlp.proto.grpc.metric_exporter import OTLPMetricExporter
+from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
+from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
+from opentelemetry.proto.collector.metrics.v1 import metrics_service_pb2
+from opentelemetry.proto.collector.trace.v1 import trace_service_pb2
+from opentelemetry.sdk.logs import LoggerProvider
+from opentelemetry.sdk.logs.export import InMemoryLogRecordExporter, SimpleLogRecordProcessor
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from opentelemetry.sdk.trace import TracerProvider
+
+CALLS = 128
+REQUESTS = {
+    "TraceService": trace_service_pb2.ExportTraceServiceRequest,
+    "MetricsService": metrics_service_pb2.ExportMetricsServiceRequest,
+    "LogsService": logs_service_pb2.ExportLogsServiceRequest,
+}
+
+
+class Collector(grpc.GenericRpcHandler):
+    """Counts each entry that it receives, with its tenant."""
+
+    def __init__(self):
+        self.entries = []
+
+    def service(self, handler_call_details):
+        message = REQUESTS[handler_call_details.method.split("/")[1].rpartition(".")[2]]
+
+        def export(request, context):
+            tenant = dict(context.invocation_metadata())["x-scope-orgid"]
+            ((_, entries),) = request.ListFields()
+            self.entries.extend([(tenant, entry.SerializeToString()) for entry in entries])
+            return b""
+
+        return grpc.unary_unary_rpc_method_handler(export, message.FromString)
+
+
+@contextlib.contextmanager
+def collector():
+    recorder = Collector()
+    server = grpc.server(ThreadPoolExecutor(4), [recorder])
+    port = server.add_insecure_port(f"{harness.HOST}:0")
+    server.start()
+    try:
+        yield f"{harness.HOST}:{port}", recorder.entries
+    finally:
+        server.stop(None)
+
+
+def spans(name):
+    span = TracerProvider(shutdown_on_exit=False).get_tracer("test").start_span(name)
+    span.end()
+    return [span]
+
+
+def metrics(name):
+    reader = InMemoryMetricReader()
+    provider = MeterProvider([reader], shutdown_on_exit=False)
+    provider.get_meter("test").create_counter(name).add(1)
+    return reader.get_metrics_data()
+
+
+def logs(name):
+    kept = InMemoryLogRecordExporter()
+    provider = LoggerProvider(shutdown_on_exit=False)
+    provider.add_log_record_processor(SimpleLogRecordProcessor(kept))
+    provider.get_logger("test").emit(body=name)
+    return kept.get_finished_logs()
+
+
+SIGNALS = {
+    "TraceService": (OTLPSpanExporter, spans),
+    "MetricsService": (OTLPMetricExporter, metrics),
+    "LogsService": (OTLPLogExporter, logs),
+}
+
+
+@pytest.mark.parametrize("service", SIGNALS)
+def test_every_export_arrives_once_under_its_tenant(service, lingers, rng, tmp_path):
+    exporter, data = SIGNALS[service]
+    calls = [(rng.choice("ab"), data(f"item{number}")) for number in range(CALLS)]
+
+    def export(address):
+        exporters = {
+            tenant: exporter(
+                address,
+                insecure=True,
+                headers={"x-scope-orgid": tenant},
+                compression=compression,
+                timeout=harness.TIMEOUT_SECONDS,
+            )
+            for tenant, compression in (("a", None), ("b", grpc.Compression.Gzip))
+        }
+        return harness.together(lambda call: exporters[call[0]].export(call[1]).name, calls)
+
+    policy = harness.shipped("otlp")
+    policy = harness.lingering(policy, tmp_path) if lingers else policy
+    with (
+        collector() as (direct, wanted),
+        collector() as (behind, got),
+        harness.Ferry(tmp_path, policy, behind) as ferry,
+    ):
+        assert export(direct) == [("OK", "SUCCESS")] * CALLS
+        with harness.Pair(None, None, ferry, lingers).batching(service, CALLS):
+            assert export(ferry.address) == [("OK", "SUCCESS")] * CALLS
+    assert collections.Counter(got) == collections.Counter(wanted)
