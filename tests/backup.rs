@@ -510,7 +510,7 @@ async fn what_is_left_of_a_cluster_without_a_majority_is_saved_as_stale_and_only
     .await;
     let (to, admin) = (home.path().join("backup"), nodes.admin(1).to_string());
     let asked = save(["--admin", &admin], &to).await;
-    refused(&asked, &["cannot tell which writes", "stale"]);
+    refused(&asked, &["cannot determine the last", "stale"]);
     assert!(!to.exists());
     let stale = ["save", "--admin", &admin, "--stale", "--to", text(&to)];
     let told = done(&snapshot(stale).await);

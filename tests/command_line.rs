@@ -222,7 +222,7 @@ fn a_unix_socket_that_cannot_be_is_refused_with_what_would_help() {
     let long = format!("/tmp/{}", "x".repeat(200));
     for (path, words) in [
         (long.as_str(), ["SUN_LEN", "choose a shorter path"]),
-        ("no-folder/socket", ["No such file", "make its directory"]),
+        ("no-folder/socket", ["No such file", "create its directory"]),
     ] {
         let policy = format!(
             "version: 1\nlisten:\n  - unix: {path}\n\
@@ -281,7 +281,7 @@ fn a_machine_that_trusts_no_authority_is_named_as_the_reason_why_tls_fails() {
         .expect("cargo built the binary");
     assert_eq!(output.status.code(), Some(FAILED));
     let told = String::from_utf8_lossy(&output.stderr);
-    assert!(told.contains("trusts no authority"), "{told}");
+    assert!(told.contains("no system CA certificates"), "{told}");
 }
 
 #[test]

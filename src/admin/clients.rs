@@ -79,7 +79,7 @@ pub(super) async fn serve(
                 clients.push(Client { task, answering });
             }
             Ok(_) => {
-                let why = format!("{CONNECTIONS} others are open and being answered, the maximum");
+                let why = format!("all {CONNECTIONS} admin connections are busy");
                 refusals.record_accept_error(&address, &why);
             }
             Err(error) => {

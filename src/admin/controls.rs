@@ -147,8 +147,8 @@ fn refusal(caller: IpAddr, headers: &HeaderMap, knows_token: bool) -> Option<&'s
     }
     if FORWARDED.iter().any(|name| headers.contains_key(*name)) {
         return Some(
-            "this request came through a proxy, perhaps from elsewhere: send it directly, or with \
-             `authorization: Bearer` and the token in admin.token_file",
+            "this request came through a proxy: send it directly, or with `authorization: Bearer` \
+             and the token in admin.token_file",
         );
     }
     // An IPv6 socket shows an IPv4 caller with a mapped address. The rest of 127.0.0.0/8 is not

@@ -59,7 +59,7 @@ impl MethodPlan {
         let counts = &self.counts;
         if !counts.alone.is_empty() {
             let reasons = reasons(&counts.alone, counts.last_key.as_deref());
-            line("went alone", &format!("entries: {reasons}"));
+            line("unbatched", &format!("entries: {reasons}"));
         }
         if let Some(observed) = &counts.observed {
             line("observed", &observed.line());

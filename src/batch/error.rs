@@ -42,7 +42,7 @@ pub enum BatchError<E> {
         retry_after: Duration,
     },
     /// The caller's deadline passed. If the batch had been sent by then, its effect is unknown.
-    #[error("the deadline passed before the answer came")]
+    #[error("the deadline passed before the reply arrived")]
     DeadlineExceeded,
     /// The batch was sent and was not answered in time: its effect is unknown.
     #[error("the batch was sent but not answered in time: whether it took effect is unknown")]

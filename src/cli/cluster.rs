@@ -62,7 +62,7 @@ enum Command {
         /// How to print the result
         #[arg(long, value_enum, default_value = "table")]
         output: Output,
-        /// Ask the node at --node alone, and fail unless it can take writes now
+        /// Query only the node at --node, and fail unless it can accept writes
         #[arg(long)]
         ready: bool,
     },
@@ -139,7 +139,7 @@ impl Cluster {
             Command::Transfer { number: node } => {
                 let request = TransferRequest { node: *node };
                 client.transfer(request).await.map_err(refused)?;
-                print_line(format_args!("node {node} leads now"))?;
+                print_line(format_args!("node {node} is the leader now"))?;
             }
         }
         Ok(ExitCode::SUCCESS)

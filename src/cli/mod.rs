@@ -41,7 +41,7 @@ const USAGE: u8 = 2;
 /// Ended by SIGINT or SIGTERM, as shells report it.
 pub(crate) const INTERRUPTED: u8 = 130;
 
-/// Single calls go in, batches go to Raft, each caller gets its own answer.
+/// A batching proxy for gRPC: merges concurrent calls, and returns each caller's own reply.
 #[derive(Debug, Parser)]
 #[command(name = "ferry", version, arg_required_else_help = true)]
 pub struct Cli {
@@ -51,9 +51,9 @@ pub struct Cli {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Run the sidecar
+    /// Run the proxy
     Proxy(proxy::Proxy),
-    /// Run a Raft node without the sidecar, alone or in a cluster
+    /// Run a node of the Raft store without the proxy, standalone or in a cluster
     Node(node::Node),
     /// Show the state of a cluster, or change its members
     Cluster(cluster::Cluster),
@@ -62,11 +62,10 @@ enum Command {
     Snapshot(snapshot::Snapshot),
     /// Validate policy files and print each method's plan
     Check(check::Check),
-    /// Load-test a server the way old or new clients would call it
+    /// Load-test a server with single or batched calls
     #[command(subcommand)]
     Bench(bench::BenchCommand),
-    /// Run the article's experiment here: single calls without ferry and with it, in a
-    /// minute
+    /// Compare single calls to ferry's own store with and without batching; takes a minute
     Demo(demo::Demo),
     /// Print the completion script for a shell
     Completions(generate::Completions),
@@ -77,9 +76,9 @@ enum Command {
 /// How a report is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// A table.
     Table,
-    /// For scripts.
+    /// JSON, for scripts.
     Json,
 }
 
@@ -195,7 +194,7 @@ fn serve(run: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
         Ok(told) => logged(&told).map_err(|why| anyhow!("FERRY_LOG {why}"))?,
     };
     let (filtered, filter) = reload::Layer::new(filter);
-    let lines = stderr::start().context("the log cannot start")?;
+    let lines = stderr::start().context("cannot start logging")?;
     let log = fmt::layer()
         .with_ansi(io::stderr().is_terminal())
         .with_writer(move || lines);
@@ -216,17 +215,14 @@ fn serve(run: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
     log::install(move |told| {
         let new = logged(told)?;
         // Logged before the change, since the new filter may silence this line.
-        tracing::warn!(
-            filter = told,
-            "changing the log filter, as asked through the admin address"
-        );
+        tracing::warn!(filter = told, "changing the log filter on an admin request");
         filter.reload(new).map_err(|error| error.to_string())
     });
     panic::set_hook(Box::new(log_panic));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
-    let runtime = runtime.context("the runtime cannot start")?;
+    let runtime = runtime.context("cannot start the runtime")?;
     let ended = runtime.block_on(run);
     runtime.shutdown_timeout(LAST_THREADS);
     ended

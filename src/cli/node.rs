@@ -33,10 +33,10 @@ pub(super) struct Node {
     /// Listen for calls at this address
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address, default_value = "127.0.0.1:1228")]
     listen: SocketAddr,
-    /// Serve metrics and probes at this address, and backups; by default there is none
+    /// Serve metrics, probes and backups at this address; off by default
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
     admin: Option<SocketAddr>,
-    /// How many proposals each Raft group has under way at once
+    /// How many proposals each Raft group may have in flight
     #[arg(long, value_enum, default_value = "full")]
     pipeline: PipelineArg,
     /// How many Raft groups the keys are spread over; cannot change once there is data
@@ -175,7 +175,7 @@ async fn join(file: NodeFile) -> Result<ExitCode> {
         () = shutdown_requested(&mut signals, &mut hangups) => {}
         fault = groups.stopped() => return Ok(end_stopped(&fault, member.shutdown()).await),
         fault = member.lacks_room() => {
-            say(format_args!("error: this node ends: {fault}"));
+            say(format_args!("error: this node is exiting: {fault}"));
             // No signal has come yet, so the first one is no second one.
             (code, asked_by) = (Some(ExitCode::FAILURE), AskedBy::Request);
         }

@@ -42,7 +42,7 @@ pub(super) enum Snapshot {
     Save(Save),
     /// Fill an empty data directory from a backup
     Restore(Restore),
-    /// Verify a backup by reading all of it, and say what it holds
+    /// Verify a backup's checksums, and summarize its contents
     Check {
         /// The backup
         #[arg(value_name = "FILE")]
@@ -161,7 +161,7 @@ impl Save {
     /// Fetches a backup from a running node and writes it to `file`.
     async fn fetch(&self, admin: &str, file: File) -> Result<()> {
         let silent = || format!("{admin}: no answer within {SILENCE:?}");
-        let broken = || format!("{admin}: the backup broke off; see that node's log");
+        let broken = || format!("{admin}: the backup was interrupted; see that node's log");
         let stream = timeout(CONNECT, TcpStream::connect(admin)).await;
         let stream = stream.with_context(|| format!("{admin}: no connection in {CONNECT:?}"))?;
         let stream = stream.with_context(|| {
@@ -249,8 +249,12 @@ impl Restore {
         };
         // Shown in full, since the service that will use it runs in another working
         // directory.
-        let data_dir = path::absolute(&data_dir)
-            .with_context(|| format!("data directory {}: has no full path", data_dir.display()))?;
+        let data_dir = path::absolute(&data_dir).with_context(|| {
+            format!(
+                "data directory {}: cannot resolve its absolute path",
+                data_dir.display()
+            )
+        })?;
         let backup = Seekable::of(self.from, &data_dir)?;
         let target = match node {
             Some(node) => node,

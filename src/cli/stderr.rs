@@ -135,7 +135,7 @@ impl Queue {
                 // where the dropped ones are missing.
                 tracing::warn!(
                     lost,
-                    "log lines were dropped: whatever reads ferry's stderr is too slow"
+                    "log lines were dropped: the reader of stderr is too slow"
                 );
             }
             // An error means that nobody reads stderr any more, so nobody misses the

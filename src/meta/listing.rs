@@ -145,8 +145,8 @@ fn offer<R: Message>(
     };
     if taken.is_none() {
         return Err(End::Told(Status::aborted(format!(
-            "the listing was ended because none of it was read for {LISTING_STALL:?}, or almost \
-             none for longer; ask again, and read it as it arrives"
+            "the listing was aborted because the client read nothing for {LISTING_STALL:?}, or \
+             read too slowly; retry, and read it as it arrives"
         ))));
     }
     reply.send((Ok(record), taken)).map_err(|_| End::Left)

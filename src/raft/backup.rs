@@ -79,8 +79,8 @@ pub enum Moment {
 pub enum SaveError {
     /// The node could not catch up with the writes acknowledged before now.
     #[error(
-        "group {group}: cannot tell which writes were acknowledged until now: {source}; to save \
-         what this node has applied, ask for a stale backup"
+        "group {group}: cannot determine the last acknowledged write: {source}; to save what this \
+         node has applied, ask for a stale backup"
     )]
     Unordered {
         /// The group.
@@ -97,10 +97,10 @@ pub enum SaveError {
     /// The directory belongs to a node of a cluster, whose other nodes may know
     /// of more writes.
     #[error(
-        "data directory {path}: it belongs to node {node} of cluster {cluster:?}, and one node \
-         alone cannot tell what the cluster acknowledged; save from a running node by its admin \
-         address (if there is no majority any more, start this node alone and ask for a stale \
-         backup)"
+        "data directory {path}: it belongs to node {node} of cluster {cluster:?}, and a single \
+         node cannot determine what the cluster acknowledged; save from a running node by its \
+         admin address (if there is no majority any more, start this node alone and ask for a \
+         stale backup)"
     )]
     Member {
         /// The directory.

@@ -45,7 +45,7 @@ impl FileLabel<'_> {
     /// Describes an error that came up while reading it.
     fn unread(&self, error: io::Error) -> io::Error {
         match error.kind() {
-            ErrorKind::UnexpectedEof => self.corrupt("it is cut off"),
+            ErrorKind::UnexpectedEof => self.corrupt("it is truncated"),
             kind => io::Error::new(
                 kind,
                 format!("{} {}: {error}", self.what, self.path.display()),
@@ -76,10 +76,10 @@ impl<'a, R: Read> Blocks<'a, R> {
     pub(super) fn head<T: serde::de::DeserializeOwned>(&mut self) -> io::Result<T> {
         let head = match self.next()? {
             Next::Block(head) => head,
-            Next::End(_) => return Err(self.label.corrupt("it has no head")),
+            Next::End(_) => return Err(self.label.corrupt("it has no header")),
         };
         let parsed = serde_json::from_slice(&head);
-        parsed.map_err(|_| self.label.corrupt("its head does not parse"))
+        parsed.map_err(|_| self.label.corrupt("its header does not parse"))
     }
 
     /// Reads the position that the records bring a state to.
@@ -109,7 +109,7 @@ impl<'a, R: Read> Blocks<'a, R> {
             while !rest.is_empty() {
                 let record = prefixed(&mut rest).zip(prefixed(&mut rest));
                 let (key, value) =
-                    record.ok_or_else(|| self.label.corrupt("a record is cut off"))?;
+                    record.ok_or_else(|| self.label.corrupt("a record is truncated"))?;
                 batch.put(key, value);
                 count += 1;
             }
@@ -122,7 +122,7 @@ impl<'a, R: Read> Blocks<'a, R> {
     pub(super) fn load(&mut self, db: &DB, is_closing: &AtomicBool) -> io::Result<u64> {
         self.records(|batch| {
             if is_closing.load(Ordering::Relaxed) {
-                let what = "the group is being closed: the snapshot for it was given up";
+                let what = "the group is closing: the snapshot installation was aborted";
                 return Err(io::Error::other(what));
             }
             state::write(db, batch)?;
@@ -150,13 +150,13 @@ impl<'a, R: Read> Blocks<'a, R> {
             return Ok(Next::End(u64::from_be_bytes(count)));
         }
         if len > BLOCK_MAX {
-            return Err(self.label.corrupt("a block is longer than any"));
+            return Err(self.label.corrupt("a block exceeds the maximum length"));
         }
         let mut block = Vec::new();
         let mut part = (&mut self.source).take(u64::from(len));
         let read = part.read_to_end(&mut block);
         if read.map_err(|error| self.label.unread(error))? != len as usize {
-            return Err(self.label.corrupt("it is cut off"));
+            return Err(self.label.corrupt("it is truncated"));
         }
         if u32::from_be_bytes(self.array()?) != crc32fast::hash(&block) {
             return Err(self.label.corrupt("the checksum of a block is wrong"));

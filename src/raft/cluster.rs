@@ -51,7 +51,7 @@ impl ClusterService {
         for (group, asked) in asked.into_iter().enumerate() {
             let why = match asked {
                 Ok(()) => continue,
-                Err(ReadError::NoLeader) => "it has no leader that this node knows of".to_owned(),
+                Err(ReadError::NoLeader) => "it has no leader known to this node".to_owned(),
                 Err(ReadError::Unconfirmed(why)) => why,
             };
             return Err(Status::unavailable(format!(

@@ -36,7 +36,7 @@ pub(super) const RESTORE: &str = "restore a backup into an empty directory (a no
 pub(crate) enum Corrupt {
     #[error("it is {0} bytes, too short for any value")]
     Short(usize),
-    #[error("its checksum is {found:08x} and its content makes {computed:08x}")]
+    #[error("its checksum is {found:08x}, but the computed checksum is {computed:08x}")]
     Checksum { found: u32, computed: u32 },
     #[error("its format is {0}, and this version reads format {VERSION}")]
     Version(u8),

@@ -108,7 +108,7 @@ impl Armed {
                 Some(left.saturating_sub(1))
             });
         if before == Ok(1) {
-            tracing::warn!("{VARIABLE}: {place} has come");
+            tracing::warn!("{VARIABLE}: reached the crash point {place}");
         }
         before.is_ok_and(|before| before <= 1)
     }

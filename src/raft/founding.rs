@@ -64,7 +64,7 @@ impl Founding {
             let taken_in = self.peers.identity().adopted_id();
             if let Some(id) = taken_in.filter(|_| found.is_err() || !belonged) {
                 tracing::info!(
-                    "founded no cluster: another node has taken this one into cluster {id}"
+                    "founded no cluster: another node has added this one to cluster {id}"
                 );
                 return;
             }

@@ -254,7 +254,7 @@ impl Group {
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {
         if let Some(route) = &self.0.route {
-            let unrecovered = "has not yet applied everything that its log held at the start";
+            let unrecovered = "is still replaying its log";
             let recovered = || route.has_recovered();
             let obstacle = route.leader_watch().obstacle();
             return obstacle.or_else(|| (!recovered()).then(|| unrecovered.to_owned()));

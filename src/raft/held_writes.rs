@@ -31,7 +31,7 @@ impl HeldWrites {
     pub(crate) fn admit(&self, command: &Command) -> Result<Command, ProposeError> {
         if self.0.load(Ordering::Relaxed) >= HELD_MAX {
             return Err(ProposeError::Refused(
-                "this node holds too many writes that wait to be applied; try again later".into(),
+                "this node has too many pending writes; try again later".into(),
             ));
         }
         let bytes = command.encoded().clone();

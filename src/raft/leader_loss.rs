@@ -110,7 +110,7 @@ pub(super) async fn unless_released(
         biased;
         answer = answered => answer,
         () = released => Err(ProposeError::Unknown(
-            "the leader lost its majority, or the lead, before it could answer".into(),
+            "the leader lost its majority or its leadership before it could answer".into(),
         )),
     }
 }

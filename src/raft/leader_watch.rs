@@ -50,7 +50,7 @@ const STALLED: u32 = 2;
 pub(crate) enum LeaderError {
     #[error("has stopped: {0}")]
     Stopped(String),
-    #[error("has no members that this node knows of")]
+    #[error("has no members known to this node")]
     NoMembers,
     #[error(
         "does not include this node, which was removed from the cluster or is still being added"
@@ -61,7 +61,8 @@ pub(crate) enum LeaderError {
     #[error("has no leader: this node leads it, but no majority has answered it for {0:?}")]
     NoMajority(Duration),
     #[error(
-        "has no leader: this node leads it, but its disk has taken no committed write for {0:?}"
+        "has no leader: this node leads it, but its disk has completed no committed write for \
+         {0:?}"
     )]
     Stalled(Duration),
     #[error("has no leader: node {0} leads it, but was not heard from for {1:?}")]
@@ -197,7 +198,7 @@ impl LeaderWatch {
         let lasts = |since: Instant| since.elapsed() > self.0.timing.election_max;
         if uncalled.is_some_and(|(node, since)| node == leader && lasts(since)) {
             return Some(format!(
-                "is led by node {leader}, which this node hears but cannot call"
+                "is led by node {leader}, whose heartbeats arrive but which this node cannot reach"
             ));
         }
         let leads_here = leader == *self.0.raft.node_id();
@@ -302,8 +303,8 @@ impl LeaderWatch {
                     MemberEvent::Silent(node) => tracing::warn!(
                         group,
                         node,
-                        "node {node} has not answered this leader for {election_max:?}, or takes \
-                         none of its log{}",
+                        "node {node} has not answered this leader for {election_max:?}, or \
+                         accepts no log entries{}",
                         self.unreached(node)
                     ),
                     MemberEvent::Recovered(node) => {

@@ -165,7 +165,7 @@ impl Member {
                 }
             };
             if let Err(error) = served {
-                tracing::error!("the peers' listener ended: {error}");
+                tracing::error!("the peer listener stopped: {error}");
             }
         });
         let founding = Founding {

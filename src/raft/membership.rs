@@ -235,9 +235,7 @@ impl Group {
                 }
             }
         }
-        tracing::warn!(
-            "leadership is not handed over: no other voter both answers and has caught up"
-        );
+        tracing::warn!("leadership is not transferred: no other voter is reachable and caught up");
         offered
     }
 
@@ -277,8 +275,8 @@ impl Group {
             return Ok(());
         }
         Err(Status::failed_precondition(format!(
-            "node {node} has confirmed nothing of the log yet: it does not answer, or still receives \
-             a snapshot; try again when it is ready (GET /ready)"
+            "node {node} has not acknowledged any log entry yet: it is unreachable, or still \
+             receiving a snapshot; try again when it is ready (GET /ready)"
         )))
     }
 
@@ -329,8 +327,8 @@ impl Group {
         let settled = wait.metrics(is_committed, "the members are settled");
         if settled.await.is_err() {
             return Err(Status::failed_precondition(
-                "another change of the members is under way and may still take effect; check \
-                 `ferry cluster status`",
+                "another membership change is in progress and may still take effect; check `ferry \
+                 cluster status`",
             ));
         }
         let changed = self.raft().change_membership(change, false).await;

@@ -97,12 +97,10 @@ impl InterruptedChange {
         self.0 = None;
         let raft = raft.clone();
         tokio::spawn(async move {
-            tracing::info!(voters=?state.voters,"finishing a change of the members that was interrupted");
+            tracing::info!(voters=?state.voters,"finishing an interrupted membership change");
             let change = ChangeMembers::ReplaceAllVoters(state.voters);
             if let Err(error) = raft.change_membership(change, false).await {
-                tracing::warn!(
-                    "an interrupted change of the members cannot be finished yet: {error}"
-                );
+                tracing::warn!("an interrupted membership change cannot be finished yet: {error}");
             }
         });
     }

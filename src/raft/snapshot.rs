@@ -210,7 +210,7 @@ fn write_moment(
         database::move_into_place(&written?, &path)?;
     }
     SnapshotFile::open(&path)?
-        .ok_or_else(|| io::Error::other("the snapshot is gone as soon as it was written"))
+        .ok_or_else(|| io::Error::other("the snapshot disappeared right after it was written"))
 }
 
 /// Writes the file under the temporary name that it has until it is complete.
@@ -246,11 +246,11 @@ struct CancellableFile<'a> {
 impl Write for CancellableFile<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.store.is_closing.load(Ordering::Relaxed) {
-            let what = "the group is being closed: its snapshot was given up";
+            let what = "the group is closing: its snapshot was aborted";
             return Err(io::Error::other(what));
         }
         if self.db.is_replaced() {
-            let what = "the state was replaced: the snapshot of the old one was given up";
+            let what = "the state was replaced: the snapshot of the old state was aborted";
             return Err(io::Error::other(what));
         }
         self.file.write(bytes)

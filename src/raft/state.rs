@@ -293,7 +293,7 @@ fn current(home: &Path) -> io::Result<u64> {
     let number = told.trim_end().strip_prefix(STATE_PREFIX);
     number.and_then(|n| n.parse().ok()).ok_or_else(|| {
         database::invalid_data(format!(
-            "{}: it says {told:?}, but must say {STATE_PREFIX}<number>; {RESTORE}",
+            "{}: it contains {told:?}, but must contain {STATE_PREFIX}<number>; {RESTORE}",
             path.display()
         ))
     })

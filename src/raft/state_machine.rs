@@ -208,7 +208,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 if snapshot::meta(&position) == meta {
                     Ok(position)
                 } else {
-                    let what = "the snapshot's position is not the one it was sent as";
+                    let what = "the snapshot's log position does not match its metadata";
                     Err(database::invalid_data(what))
                 }
             })?;

@@ -11,7 +11,7 @@ pub(crate) fn transport_error(status: &Status, from: &str) -> Option<String> {
     let causes = || iter::successors(status.source(), |cause| (*cause).source());
     let last = causes().last()?;
     if !causes().any(|cause| cause.is::<ConnectError>()) {
-        return Some(format!("broke off the call{from}: {last}"));
+        return Some(format!("aborted the call{from}: {last}"));
     }
     // hyper has no type for this error.
     let looked_up = !causes().any(|cause| cause.to_string() == "dns error");

@@ -126,7 +126,7 @@ impl View {
             }
             if shown % CLOSE_CHECK == 0 && db.is_replaced() {
                 return Err(io::Error::other(
-                    "a snapshot from the leader has replaced the state meanwhile; ask again",
+                    "a snapshot from the leader replaced the state during the read; try again",
                 ));
             }
             shown += 1;

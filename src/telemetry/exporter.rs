@@ -49,7 +49,7 @@ impl<E: SpanExporter> SpanExporter for LossLoggingExporter<E> {
                     endpoint,
                     lost,
                     %error,
-                    "spans were dropped: the collector did not take them"
+                    "spans were dropped: the collector did not accept them"
                 );
             }
         }

@@ -34,9 +34,9 @@ pub struct ObservedMetrics {
 pub struct ObservedCounts {
     /// Calls, by what would have become of them.
     pub calls: BTreeMap<String, u64>,
-    /// Entries that would have gone alone, by reason.
+    /// Entries that would have been unbatched, by reason.
     pub alone: BTreeMap<String, u64>,
-    /// The metadata key because of which the last one would have gone alone.
+    /// The metadata key because of which the last one would have been unbatched.
     pub last_key: Option<String>,
     /// Batches that would have been sent, by what would have closed their windows.
     pub batches: BTreeMap<String, u64>,
@@ -98,7 +98,7 @@ impl ObservedMetrics {
         counted.inc_by(calls as u64);
     }
 
-    /// Counts a call that would have gone alone, with its reason.
+    /// Counts a call that would have been unbatched, with its reason.
     pub fn on_alone(&self, reason: &str, entries: u32) {
         self.on_calls(ALONE, 1);
         self.on_entries_alone(reason, entries);
@@ -236,7 +236,7 @@ impl ObservedCounts {
             ));
         }
         if of(ALONE) > 0 {
-            add(format_args!("; {} would have gone alone", of(ALONE)));
+            add(format_args!("; {} would have been unbatched", of(ALONE)));
         }
         if !self.alone.is_empty() {
             let reasons = reasons(&self.alone, self.last_key.as_deref());
@@ -244,7 +244,7 @@ impl ObservedCounts {
         }
         for (verdict, what) in [
             (REFUSED, "would have been refused"),
-            (EXPIRED, "would have run out of time"),
+            (EXPIRED, "would have expired"),
             (UNSEEN, "could not be examined completely"),
         ] {
             if of(verdict) > 0 {
@@ -293,8 +293,8 @@ mod tests {
         assert_eq!(
             line,
             "13 calls: 10 would have left as 2 batches of 5.0 entries on average, saving 8 \
-             upstream calls; 1 would have gone alone (entries: metadata 3, the last for x-real-ip; \
-             partitions 1); 1 would have been refused; 1 could not be examined completely"
+             upstream calls; 1 would have been unbatched (entries: metadata 3, the last for \
+             x-real-ip; partitions 1); 1 would have been refused; 1 could not be examined completely"
         );
         assert_eq!(counts.line(), line);
         assert_eq!(counts.sizes, [(1, 1), (16, 1)]);

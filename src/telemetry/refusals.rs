@@ -122,8 +122,8 @@ impl Refusals {
         let what = match refusal {
             Refusal::Tls => "TLS handshakes with clients failed",
             _ => {
-                "clients broke the rules or limits of HTTP/2; if it was by long headers, and the \
-                 clients are legitimate, raise guards.max_header_bytes"
+                "clients violated the HTTP/2 protocol or its limits; if legitimate clients send \
+                 long headers, raise guards.max_header_bytes"
             }
         };
         if let Some(refused) = self.count_one(refusal) {

@@ -75,7 +75,7 @@ fn remedy(error: &io::Error) -> &'static str {
         io::ErrorKind::AddrInUse => "free it or choose another",
         io::ErrorKind::AddrNotAvailable => "choose an address of this machine",
         io::ErrorKind::InvalidInput => "choose a shorter path",
-        io::ErrorKind::NotFound => "make its directory or choose another path",
+        io::ErrorKind::NotFound => "create its directory or choose another path",
         io::ErrorKind::PermissionDenied => {
             "run ferry as a user who may listen there, or choose another"
         }

@@ -74,7 +74,7 @@ pub enum TlsError {
         wanted: &'static str,
     },
     /// The files do not fit together.
-    #[error("tls: {path}: {error}; name a certificate chain and the key that it is for")]
+    #[error("tls: {path}: {error}; name a certificate chain and its matching key")]
     Pair {
         /// The certificate's file.
         path: PathBuf,
@@ -354,7 +354,7 @@ fn machine_authorities() -> RootCertStore {
     if roots.is_empty() {
         // Otherwise it would look as if the servers' certificates were wrong.
         tracing::warn!(
-            "this machine trusts no authority, so no server's certificate is accepted: install \
+            "no system CA certificates found, so no server certificate can be verified: install \
              ca-certificates, or name a file under tls.ca"
         );
     }

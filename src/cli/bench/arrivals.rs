@@ -18,7 +18,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Arrivals {
-    /// As independent clients send them: bunched now, sparse then.
+    /// At random intervals, as independent clients send them.
     Poisson,
     /// At equal intervals.
     Even,

@@ -199,7 +199,7 @@ impl Connection {
         if greeting.is_none_or(|greeting| greeting.as_mut().poll(cx).is_pending()) {
             return Poll::Pending;
         }
-        let silent = format!("the server said nothing for {CONNECT_TIMEOUT:?}");
+        let silent = format!("no response from the server within {CONNECT_TIMEOUT:?}");
         Poll::Ready(Err(lost(&silent)))
     }
 

@@ -46,7 +46,7 @@ pub(super) fn put_word(to: &mut BytesMut, kind: u8, stream: u32, word: u32) {
 pub(super) fn word(payload: &[u8]) -> Result<u32, Broken> {
     let bytes = payload
         .first_chunk()
-        .ok_or_else(|| malformed("a frame was cut"))?;
+        .ok_or_else(|| malformed("truncated frame"))?;
     Ok(u32::from_be_bytes(*bytes))
 }
 
@@ -65,7 +65,7 @@ pub(super) fn unpadded(flags: u8, payload: &[u8]) -> Result<&[u8], Broken> {
 
 pub(super) fn malformed(what: &str) -> Broken {
     Broken(format!(
-        "connection lost: the server broke HTTP/2's rules ({what})"
+        "connection lost: HTTP/2 protocol error from the server ({what})"
     ))
 }
 

@@ -192,7 +192,7 @@ impl Http2 {
             Some(reason) if self.streams.is_empty() => Err(Broken(reason.clone())),
             // Only a new connection has new ones.
             None if self.streams.is_empty() && self.next_stream == LAST_STREAM => {
-                Err(Broken("connection lost: its streams are used up".into()))
+                Err(Broken("connection lost: stream ids are exhausted".into()))
             }
             _ => Ok(()),
         }
@@ -264,7 +264,7 @@ impl Http2 {
                 self.uploads.widen(stream, more, &mut self.outbound);
                 Ok(())
             }
-            PUSH_PROMISE => Err(malformed("PUSH_PROMISE was not asked for")),
+            PUSH_PROMISE => Err(malformed("unexpected PUSH_PROMISE")),
             _ => Ok(()), // of no interest, or unknown, which must be ignored
         }
     }
@@ -309,7 +309,7 @@ impl Http2 {
             .ok_or_else(|| malformed("CONTINUATION continues nothing"))?;
         block.bytes.extend_from_slice(payload);
         if block.bytes.len() > MAX_BLOCK {
-            return Err(malformed("a header block has no end"));
+            return Err(malformed("unterminated header block"));
         }
         let flags = block.flags | flags & END_HEADERS;
         self.headers(flags, stream, &block.bytes, answers)

@@ -37,7 +37,7 @@ pub struct Load;
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The thread has no runtime.
-    #[error("the load generator's runtime does not start")]
+    #[error("cannot start the load generator's runtime")]
     Runtime(#[source] io::Error),
     /// Nobody listens.
     #[error(
@@ -166,7 +166,7 @@ async fn serve(plan: LoadPlan, mut connection: Connection, workload: SharedWorkl
                 cut_short(
                     &workload,
                     &crew,
-                    &format!("had no server at the end (last: {error})"),
+                    &format!("could not reconnect before the end (last: {error})"),
                 );
             }
             if over

@@ -67,7 +67,7 @@ const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero")
 /// What to load.
 #[derive(Debug, clap::Subcommand)]
 pub enum BenchCommand {
-    /// Create sessions, and report throughput and latency; never in front of RobustMQ.
+    /// Create sessions, and report throughput and latency; never run it against RobustMQ.
     ///
     /// Session values are arbitrary bytes. Do not target a server that decodes them:
     /// RobustMQ does, and does not recover from a session that it cannot decode.
@@ -77,16 +77,16 @@ pub enum BenchCommand {
 /// The flags of `ferry bench create-session`.
 #[derive(Debug, clap::Args)]
 pub struct CreateSession {
-    /// Where the server listens
+    /// The server's host
     #[arg(long, default_value = "127.0.0.1")]
     host: String,
-    /// The port it listens on
+    /// The server's port
     #[arg(long, default_value_t = 1229)]
     port: u16,
     /// End after this many sessions
     #[arg(long, value_parser = at_least_one::<u64>)]
     count: Option<u64>,
-    /// Start no call after this long, such as 30s (units: ms, s, m, h)
+    /// Stop sending after this long, such as 30s (units: ms, s, m, h)
     #[arg(long, value_parser = parse_duration)]
     duration: Option<Duration>,
     /// Callers, each with at most one call in flight (default: 100, or 10000 with
@@ -104,7 +104,7 @@ pub struct CreateSession {
     /// Sessions in each call (default: 1, or 100 with --form batch)
     #[arg(long, value_parser = at_least_one::<NonZeroU32>)]
     batch_size: Option<NonZeroU32>,
-    /// Which generation of client to imitate
+    /// The form of request to send
     #[arg(long, value_enum, default_value_t = Form::Legacy)]
     form: Form,
     /// How long a caller waits for an answer before it resets the call
@@ -183,7 +183,7 @@ pub fn run(command: BenchCommand) -> Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("the command's runtime does not start")?;
+        .context("cannot start the runtime")?;
     let (report, interrupted) = runtime.block_on(until_interrupted(plan))?;
     match flags.output {
         Output::Json => print_json(&report)?,

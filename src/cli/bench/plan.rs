@@ -25,7 +25,7 @@ pub(super) const MAX_MESSAGE: u64 = 64 << 20;
 pub enum Form {
     /// One session a call, as clients up to v0.3.2 send it.
     Legacy,
-    /// `batch_size` sessions a call, as clients from v0.3.3 can send it.
+    /// --batch-size sessions a call, as clients from v0.3.3 can send it.
     Batch,
     /// One key a call, as clients of etcd send it (the benchmark's alone).
     #[value(skip)]
@@ -128,7 +128,7 @@ impl LoadPlan {
             return Err(PlanError::new(
                 "--count",
                 "(none)",
-                "a load must end",
+                "the load needs a limit",
                 "give --count, --duration or both",
             ));
         }
@@ -144,7 +144,7 @@ impl LoadPlan {
             return Err(PlanError::new(
                 "--retry",
                 "(set)",
-                "a session that is never answered would be sent for ever",
+                "an unanswered session would be retried forever",
                 "add --duration",
             ));
         }

@@ -50,7 +50,7 @@ impl Running {
                 // Nobody waits for the report of a load that was dropped.
                 let _ = sender.send(Load::run(&plan, &shown));
             })
-            .context("no thread for the load generator")?;
+            .context("cannot start the load generator's thread")?;
         let style = ProgressStyle::with_template("{prefix:>16} {bar:24.cyan/dim} {msg}")
             .expect("the template is well-formed");
         let bar = ProgressBar::new(PER_MILLE)

@@ -489,7 +489,7 @@ async fn a_server_that_accepts_a_connection_and_says_nothing_is_given_up() {
     let ended = tokio::time::timeout(Duration::from_secs(600), connection.run(&workload)).await;
     let ended = ended.expect("it ends by itself");
     assert!(
-        matches!(&ended, Ended::Lost(why) if why.contains("said nothing")),
+        matches!(&ended, Ended::Lost(why) if why.contains("no response")),
         "{ended:?}"
     );
 }

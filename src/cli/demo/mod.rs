@@ -33,10 +33,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The flags of `ferry demo`.
 #[derive(Debug, clap::Args)]
 pub struct Demo {
-    /// End each leg after this many sessions
+    /// End each measurement after this many sessions
     #[arg(long, value_parser = at_least_one::<u64>)]
     count: Option<u64>,
-    /// Seconds that each leg runs; legs with impatient clients run half as long
+    /// Seconds per measurement; those with impatient clients run half as long
     #[arg(long, default_value = "8", value_parser = at_least_one::<u64>)]
     seconds: u64,
     /// How to print the result
@@ -56,15 +56,14 @@ pub fn run(flags: Demo) -> Result<ExitCode> {
         .prefix("ferry-demo-")
         .tempdir()
         .context(
-            "no temporary directory can be made for the groups; set TMPDIR to a directory with \
-             free space",
+            "cannot create a temporary directory; set TMPDIR to a directory with free space",
         )?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("ferry-server")
         .enable_all()
         .build()
-        .context("the servers' runtime does not start")?;
+        .context("cannot start the servers' runtime")?;
     let outcome = runtime.block_on(until_interrupted(&flags, directory.path()));
     stop(runtime);
     let path = directory.path().to_owned();

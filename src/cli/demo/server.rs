@@ -118,6 +118,6 @@ impl DemoServer {
         self.groups
             .shutdown()
             .await
-            .context("the group does not shut down")
+            .context("cannot shut down the Raft group")
     }
 }

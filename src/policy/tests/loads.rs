@@ -446,11 +446,7 @@ fn files_with_which_no_tls_can_be_spoken_are_told_by_their_keys() {
             "name a PEM file with a private key",
         ),
         ("cert: one.pem, key: locked.key", "key", "is encrypted"),
-        (
-            "cert: one.pem, key: other.key",
-            "cert",
-            "the key that it is for",
-        ),
+        ("cert: one.pem, key: other.key", "cert", "its matching key"),
         (
             "cert: one.pem, key: one.key, client_ca: empty",
             "client_ca",

@@ -56,7 +56,7 @@ pub enum Applied {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// Its message does not parse.
-    #[error("the command does not parse: its message is not one of its kind")]
+    #[error("the command does not parse: its message does not match its kind")]
     Malformed,
     /// This version does not know its header.
     #[error(

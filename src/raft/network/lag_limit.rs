@@ -63,7 +63,8 @@ impl LagLimit {
             let answer = loop {
                 if limit.is_exceeded(matching) {
                     drop(answers);
-                    let fault = AnyError::error("it is a whole snapshot behind, and gets one");
+                    let fault =
+                        AnyError::error("it lags too far behind, and will receive a snapshot");
                     return Some((Err(RPCError::Network(NetworkError::new(&fault))), None));
                 }
                 tokio::select! {

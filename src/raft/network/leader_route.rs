@@ -52,14 +52,14 @@ pub(crate) const NO_LEADER: &str = "the Raft group has no leader";
 pub enum ReadError {
     /// No leader is known.
     #[error(
-        "the Raft group has no leader that this node knows of; try again, or read stale data with \
-         the metadata ferry-read: stale"
+        "the Raft group has no leader known to this node; try again, or read stale data with the metadata \
+         ferry-read: stale"
     )]
     NoLeader,
     /// The leader could not be asked, or could not prove that it still leads.
     #[error(
-        "the read cannot be sure to see all earlier writes: {0}; try again, or read stale data \
-         with the metadata ferry-read: stale"
+        "cannot guarantee a linearizable read: {0}; try again, or read stale data with the \
+         metadata ferry-read: stale"
     )]
     Unconfirmed(String),
 }
@@ -322,7 +322,7 @@ impl LeaderRoute {
         match tokio::time::timeout(timeout, client.read_index(request)).await {
             Ok(Ok(reply)) => {
                 let at = reply.into_inner().at;
-                let at = at.ok_or_else(|| Status::internal("an answer without a log id"));
+                let at = at.ok_or_else(|| Status::internal("the response has no log id"));
                 at.and_then(wire::read_log_id).map_err(unconfirmed)
             }
             Ok(Err(status)) => Err(unconfirmed(status)),

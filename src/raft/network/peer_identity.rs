@@ -203,7 +203,7 @@ impl PeerIdentity {
             )),
             (None, _) => Err(format!(
                 "node {node} here has an empty data directory and belongs to no cluster; if it \
-                 lost what it had, remove it with `ferry cluster remove {node}` and add it again \
+                 lost its data, remove it with `ferry cluster remove {node}` and add it again \
                  with `ferry cluster add`"
             )),
         }

@@ -150,7 +150,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         // openraft calls this only where there is no `stream_append`.
-        let never = Unreachable::from_string("appends go by a stream");
+        let never = Unreachable::from_string("appends must use a stream");
         Err(RPCError::Unreachable(never))
     }
 

@@ -90,7 +90,7 @@ impl RaftServer {
 
     fn storage_fault(&self, incoming: &Incoming, error: &io::Error) -> Status {
         let path = incoming.0.display();
-        let fault = format!("the snapshot that it needs cannot be kept in {path}: {error}");
+        let fault = format!("the snapshot that it needs cannot be stored in {path}: {error}");
         if is_transient(error) {
             return Status::unavailable(fault);
         }
@@ -207,7 +207,7 @@ impl raft_server::Raft for RaftServer {
         let rest = appends.scan((), |_, next| {
             let read = next.and_then(wire::read_append);
             let read =
-                read.inspect_err(|status| tracing::debug!("a stream of appends ends: {status}"));
+                read.inspect_err(|status| tracing::debug!("an append stream ended: {status}"));
             std::future::ready(read.ok())
         });
         let appends = futures_util::stream::iter([first]).chain(rest);
@@ -225,7 +225,11 @@ impl raft_server::Raft for RaftServer {
         let mut pieces = request.into_inner();
         let head = match pieces.message().await?.and_then(|first| first.piece) {
             Some(Piece::Head(head)) => head,
-            _ => return Err(Status::invalid_argument("a snapshot begins with its head")),
+            _ => {
+                return Err(Status::invalid_argument(
+                    "a snapshot must begin with its header",
+                ));
+            }
         };
         let group = head.group;
         let raft = self.raft(group)?.clone();
@@ -237,7 +241,7 @@ impl raft_server::Raft for RaftServer {
             Ok((found, file)) if found == meta => file,
             Ok(_) => {
                 return Err(Status::invalid_argument(
-                    "the snapshot is not what its head says",
+                    "the snapshot does not match its header",
                 ));
             }
             // This code tells the sender to check its own snapshot.
@@ -311,7 +315,7 @@ impl raft_server::Raft for RaftServer {
         let group = self.group(request.group)?;
         let change = request
             .change
-            .ok_or_else(|| Status::invalid_argument("a change that changes nothing"))?;
+            .ok_or_else(|| Status::invalid_argument("the membership change is empty"))?;
         group.change_here(change).await?;
         Ok(Response::new(ChangeReply {}))
     }

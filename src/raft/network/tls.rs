@@ -70,7 +70,7 @@ pub(crate) fn secured<E>(
                 match timeout(HANDSHAKE, tls.accept(socket)).await {
                     Ok(Ok(socket)) => Some(Ok(socket)),
                     Ok(Err(error)) => {
-                        tracing::debug!(%error, "a caller without TLS");
+                        tracing::debug!(%error, "the peer did not use TLS");
                         None
                     }
                     Err(_) => None,

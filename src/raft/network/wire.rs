@@ -215,7 +215,7 @@ pub(super) fn read_append(request: AppendRequest) -> Result<AppendEntriesRequest
     let leader = read.vote.leader_id;
     if read.leader_commit.is_some_and(|id| id.leader_id > leader) {
         return Err(Status::invalid_argument(
-            "an append of an old leader names what a later one has committed",
+            "an append from an old leader refers to an entry that a later leader committed",
         ));
     }
     Ok(read)

@@ -271,7 +271,7 @@ async fn a_node_that_hears_its_leader_but_cannot_call_it_is_soon_not_ready() {
     add(&founder, &newcomer).await;
     let group = newcomer.groups().at(0);
     soon(|| group.is_ready()).await;
-    let told = |why: String| why.contains("hears but cannot call");
+    let told = |why: String| why.contains("this node cannot reach");
     // Where the machine stands still, the leader may seem silent, and a later call has to find out.
     let calls = async {
         while !group.obstacle().is_some_and(told) {
@@ -363,10 +363,7 @@ async fn a_learner_that_does_not_answer_is_not_made_the_voter_that_everybody_wai
     // If it were made, the change would wait for the other voter for ever.
     let promoted = tokio::time::timeout(WITHIN, group.change_here(Change::Promote(2))).await;
     let refused = promoted.unwrap().unwrap_err();
-    assert!(
-        refused.message().contains("it does not answer"),
-        "{refused}"
-    );
+    assert!(refused.message().contains("it is unreachable"), "{refused}");
     assert_eq!(configs(group), 1);
     group.propose(create(&[("a", "1")]), 1).await.unwrap();
     founder.shutdown().await.unwrap();

@@ -132,7 +132,7 @@ async fn a_snapshot_that_is_damaged_where_it_comes_from_is_refused_and_its_recei
     let mut bent = whole.clone();
     bent[whole.len() / 2] ^= 0x10;
     let cut = &whole[..whole.len() / 2];
-    for (damaged, fault) in [(&bent[..], "checksum"), (cut, "cut off")] {
+    for (damaged, fault) in [(&bent[..], "checksum"), (cut, "truncated")] {
         fs::write(&path, damaged).unwrap();
         let told = receiver.send(&path).await.unwrap_err();
         for words in [fault, "group 0", "makes a new one"] {

@@ -119,7 +119,7 @@ async fn a_snapshot_that_is_being_written_is_given_up_when_its_group_is_closed()
     store.is_closing.store(true, Ordering::Relaxed);
     let reader = std::thread::spawn(move || fs::read(pipe).unwrap());
     let given_up = builder.unwrap().build_snapshot().await.unwrap_err();
-    assert!(given_up.to_string().contains("given up"), "{given_up}");
+    assert!(given_up.to_string().contains("aborted"), "{given_up}");
     assert_eq!(reader.join().unwrap(), b"");
     // Nothing holds the database any more, so the group can be closed.
     store.database.close().unwrap();
@@ -155,7 +155,7 @@ async fn a_snapshot_that_is_being_installed_is_given_up_when_its_group_is_closed
     store.is_closing.store(true, Ordering::Relaxed);
     let given_up = receiving.install_snapshot(&meta, snapshot).await;
     let given_up = given_up.unwrap_err();
-    assert!(given_up.to_string().contains("given up"), "{given_up}");
+    assert!(given_up.to_string().contains("aborted"), "{given_up}");
     assert_eq!(store.position().applied, Some(log_id(1)));
 }
 
@@ -189,7 +189,7 @@ async fn a_snapshot_is_installed_while_the_old_state_is_still_read() {
     go_on.send(()).unwrap();
     let (seen, listed) = listing.join().unwrap();
     let told = listed.unwrap_err().to_string();
-    assert!(seen < 600 && told.contains("ask again"), "{seen}: {told}");
+    assert!(seen < 600 && told.contains("try again"), "{seen}: {told}");
     assert!(!to.path().join("state-1").exists(), "nobody reads it");
     apply(&mut receiving, 901, "new").await;
 }

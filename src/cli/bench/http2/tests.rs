@@ -163,7 +163,7 @@ fn a_connection_ends_once_the_last_of_its_streams_is_answered() {
     assert!(!http2.can_open());
     let mut answers = Vec::new();
     let ended = http2.receive(&reply(last, b'0'), &mut answers).unwrap_err();
-    assert!(ended.0.contains("used up"), "{ended:?}");
+    assert!(ended.0.contains("exhausted"), "{ended:?}");
     assert_eq!(answers[0].caller, 1);
 }
 
@@ -182,7 +182,7 @@ fn what_breaks_the_rules_breaks_the_connection_with_a_reason() {
             "interrupted",
         ),
         (frame(PUSH_PROMISE, 0, 1, b""), "PUSH_PROMISE"),
-        (frame(RST_STREAM, 0, 1, b"1"), "cut"),
+        (frame(RST_STREAM, 0, 1, b"1"), "truncated"),
     ] {
         let reason = broken(&mut connected(), &bytes);
         assert!(reason.contains(told), "{reason}");
