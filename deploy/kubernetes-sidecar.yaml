@@ -2,8 +2,8 @@
 # container starts, and is stopped after it, so the last calls of a draining application are
 # still answered.
 #
-# The application needs one change: its address for the meta service becomes
-# 127.0.0.1:1229. Replace the names that contain `example` with your own.
+# The application calls the meta service at 127.0.0.1:1229. For a RobustMQ broker, read
+# docs/robustmq.md first. Replace the names that contain `example` with your own.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -24,7 +24,7 @@ data:
         - http://meta-0.meta-service.example.svc:1228
         - http://meta-1.meta-service.example.svc:1228
         - http://meta-2.meta-service.example.svc:1228
-      # Who leads is found in the members' errors (policies/robustmq.yaml).
+      # Who leads is found in the members' errors (docs/robustmq.md).
       leader_hint: 'forward request to: (?:None|.*rpc_addr: "([^"]+)")[^\]]*$|currently the raft[^\]]*$'
       # Methods that only read. If the upstream's connection is lost during such a call,
       # the client gets UNAVAILABLE and may call again. Any other call gets UNKNOWN: it may
@@ -36,7 +36,7 @@ data:
         - meta.service.common.MetaServiceService/Get
         - meta.service.common.MetaServiceService/Exists
         - meta.service.common.MetaServiceService/GetPrefix
-      # Leaves a member whose process stands still (policies/robustmq.yaml).
+      # Leaves a member whose process stands still (docs/robustmq.md).
       connections: {keep_alive: 3s}
     # Unfinished messages and unread answers must fit into the container's memory.
     guards: {max_unfinished_bytes: 32MiB}
@@ -44,11 +44,11 @@ data:
     shed: {status: UNAVAILABLE, pushback: true}
     methods:
       # If the meta service's `data_raft_group_num` is above 1, add `window: {max_entries: 1}`;
-      # policies/robustmq.yaml says why.
+      # docs/robustmq.md says why.
       - selector: meta.service.mqtt.MqttService/CreateSession
         batched_field: sessions
         # For clients up to v0.3.2 in front of ferry's own nodes. An older session can stop
-        # RobustMQ for good: policies/robustmq.yaml says why.
+        # RobustMQ for good: docs/robustmq.md says why.
         # lift:
         #   from: OldCreateSession
         #   fields: {client_id: client_id, session: session}

@@ -464,7 +464,7 @@ fn systemd_shows_ferry_what_the_alert_for_restarts_is_counted_from() {
 #[test]
 fn a_socket_that_systemd_keeps_is_begun_while_ferry_is_stopped_and_outlives_it() {
     let (socket, service) = (read("deploy/ferry.socket"), read("deploy/ferry.service"));
-    let guide = read("docs/operations.md");
+    let guide = read("docs/deployment.md");
     for text in [&socket, &guide] {
         let (before, _) = text
             .split_once("systemctl enable --now ferry.socket")

@@ -4,7 +4,7 @@
 //!
 //! These tests count what the upstream does in vain, and time nothing, since a hundred
 //! other tests run beside them. How much of the upstream's capacity is used is for a
-//! benchmark to say (docs/benchmarks.md).
+//! benchmark to say (docs/performance.md).
 
 use std::{collections::HashSet, net::SocketAddr};
 

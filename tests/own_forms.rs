@@ -23,7 +23,7 @@ use crate::{
     process::Sidecar,
     support::{
         client::{Line, grpc, messages},
-        described, root,
+        described,
         served::patient,
     },
 };
@@ -70,56 +70,6 @@ methods:
     batched_field: cancels.ids
     reply: {subresponse_field: ids}
 ";
-/// What the policies in docs/policies.md name under `descriptors`, in the shape of the services'
-/// own files.
-const PUBLIC: [(&str, &str); 3] = [
-    (
-        "opentelemetry-proto/opentelemetry/proto/collector/trace/v1/trace_service.proto",
-        r#"syntax = "proto3"; package opentelemetry.proto.collector.trace.v1;
-service TraceService { rpc Export(ExportRequest) returns (ExportResponse); }
-message Spans { bytes resource = 1; }
-message ExportRequest { repeated Spans resource_spans = 1; }
-message ExportResponse { Rejected partial_success = 1; }
-message Rejected { int64 rejected_spans = 1; string error_message = 2; }
-"#,
-    ),
-    (
-        "tikv.binpb",
-        r#"syntax = "proto3"; package tikvpb;
-service Tikv {
-  rpc RawPut(Put) returns (Done);
-  rpc RawBatchPut(BatchPut) returns (Done);
-  rpc RawDelete(Delete) returns (Done);
-  rpc RawBatchDelete(BatchDelete) returns (Done);
-}
-message Region { uint64 id = 1; }
-message Pair { string error = 1; bytes key = 2; bytes value = 3; }
-message Put {
-  Region context = 1; bytes key = 2; bytes value = 3; string cf = 4; uint64 ttl = 5; bool for_cas = 6;
-}
-message BatchPut {
-  Region context = 1; repeated Pair pairs = 2; string cf = 3; uint64 ttl = 4; bool for_cas = 5;
-  repeated uint64 ttls = 6;
-}
-message Delete { Region context = 1; bytes key = 2; string cf = 3; bool for_cas = 4; }
-message BatchDelete { Region context = 1; repeated bytes keys = 2; string cf = 3; bool for_cas = 4; }
-message Done { string error = 2; }
-"#,
-    ),
-    (
-        "library.proto",
-        r#"syntax = "proto3"; package example.library.v1;
-service LibraryService {
-  rpc CreateBook(CreateBookRequest) returns (Book);
-  rpc BatchCreateBooks(BatchCreateBooksRequest) returns (BatchCreateBooksResponse);
-}
-message Book { string name = 1; }
-message CreateBookRequest { string parent = 1; Book book = 2; }
-message BatchCreateBooksRequest { string parent = 1; repeated CreateBookRequest requests = 2; }
-message BatchCreateBooksResponse { repeated Book books = 1; }
-"#,
-    ),
-];
 /// Calls that wait at once.
 const CALLS: usize = 200;
 
@@ -300,36 +250,6 @@ async fn strings_of_a_list_inside_another_message_are_batched_and_answered_each_
 }
 
 #[test]
-fn the_documents_policies_for_public_services_load() {
-    let dir = TempDir::new().expect("a temporary directory");
-    for (name, text) in PUBLIC {
-        let file = dir.path().join(name);
-        let folder = file.parent().expect("it lies in a folder");
-        fs::create_dir_all(folder).expect("the directory takes folders");
-        let source = file.with_extension("proto");
-        fs::write(&source, text).expect("the folder takes a file");
-        if source != file {
-            let set = described::compiled(&source).encode_to_vec();
-            fs::write(&file, set).expect("the folder takes a file");
-        }
-    }
-    let document =
-        fs::read_to_string(root().join("docs/policies.md")).expect("it ships with ferry");
-    let blocks = document.split("```yaml\n").skip(1);
-    let policies: Vec<_> = blocks
-        .filter_map(|block| block.split("```").next())
-        .collect();
-    assert_eq!(policies.len(), PUBLIC.len());
-    for text in policies {
-        let file = dir.path().join("policy.yaml");
-        fs::write(&file, text).expect("the directory takes a file");
-        if let Err(faults) = Policy::read(&file) {
-            panic!("{faults}\n{text}");
-        }
-    }
-}
-
-#[test]
 fn messages_of_different_ordering_keys_share_no_publish_request() {
     let dir = TempDir::new().expect("a temporary directory");
     let proto = r#"syntax = "proto3"; package google.pubsub.v1;
@@ -339,18 +259,16 @@ message PubsubMessage { bytes data = 1; string ordering_key = 5; }
 message PublishResponse { repeated string message_ids = 1; }
 "#;
     fs::write(dir.path().join("pubsub.proto"), proto).expect("the directory takes a file");
-    let document =
-        fs::read_to_string(root().join("docs/policies.md")).expect("it ships with ferry");
-    let mut rows = document.lines();
-    let row = rows.find(|line| line.starts_with("| Google Pub/Sub, `Publish`"));
-    // Every second part stands between backticks; the first of those is the method.
-    let keys = row.expect("it is listed").split('`').skip(3).step_by(2);
-    let keys: Vec<_> = keys.filter(|key| !key.starts_with("metadata")).collect();
-    let text = format!(
-        "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [pubsub.proto]\n\
-         methods:\n- {{selector: google.pubsub.v1.Publisher/Publish, {}}}\n",
-        keys.join(", ")
-    );
+    let text = "
+version: 1
+upstream: {endpoints: [http://127.0.0.1:1]}
+descriptors: [pubsub.proto]
+methods:
+  - selector: google.pubsub.v1.Publisher/Publish
+    batched_field: messages
+    discriminator_fields: [messages.ordering_key]
+    reply: {subresponse_field: message_ids}
+";
     let file = dir.path().join("policy.yaml");
     fs::write(&file, text).expect("the directory takes a file");
     let policy = Policy::read(&file).unwrap_or_else(|faults| panic!("{faults}"));

@@ -1,5 +1,5 @@
-//! The README's "Batch your own service in ten lines", word for word: its .proto and its
-//! policy, in front of a service that exists only here. Of that service, ferry knows only
+//! The .proto and the policy of docs/getting-started.md, word for
+//! word, in front of a service that exists only here. Of that service, ferry knows only
 //! what is in the file.
 
 use std::{
@@ -31,36 +31,30 @@ use crate::{
     },
 };
 
-const HEADING: &str = "## Batch your own service in ten lines";
-const PLACE: &str = "/shop.Orders/Place";
+pub(crate) const PLACE: &str = "/shop.Orders/Place";
 /// The id of an order for something that the shop does not have.
 const MISSING: &str = "missing";
 
-/// The block in `language` of the README's section.
-fn block(language: &str) -> String {
-    let path = crate::support::root().join("README.md");
-    let readme = fs::read_to_string(path).expect("the README is there");
-    let (_, section) = readme
-        .split_once(HEADING)
-        .expect("the README has the section");
+/// The page's first block in `language`.
+pub(crate) fn block(language: &str) -> String {
+    let path = crate::support::root().join("docs/getting-started.md");
+    let page = fs::read_to_string(path).expect("the page is there");
     let fence = format!("```{language}\n");
-    let (_, rest) = section
-        .split_once(&fence)
-        .expect("the section has the block");
+    let (_, rest) = page.split_once(&fence).expect("the page has the block");
     let (block, _) = rest.split_once("```").expect("the block ends");
     block.to_owned()
 }
 
 /// A shop that numbers its orders, built at run time from the .proto.
 #[derive(Clone)]
-struct Shop {
+pub(crate) struct Shop {
     pool: DescriptorPool,
     orders: Arc<AtomicU64>,
     calls: Arc<Mutex<Vec<String>>>,
 }
 
 impl Shop {
-    fn of(proto: &Path) -> Self {
+    pub(crate) fn of(proto: &Path) -> Self {
         Self {
             pool: described::compiled(proto),
             orders: Arc::default(),
@@ -68,7 +62,7 @@ impl Shop {
         }
     }
 
-    async fn open(&self) -> SocketAddr {
+    pub(crate) async fn open(&self) -> SocketAddr {
         let shop = self.clone();
         let answer = move |method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage| {
             shop.answer(method, asked, reply);
@@ -84,10 +78,10 @@ impl Shop {
         if method == "Place" {
             return self.receipt(asked, reply);
         }
-        let orders = asked.get_field_by_name("orders").expect("the README's");
+        let orders = asked.get_field_by_name("orders").expect("the page's");
         let orders = orders.as_list().expect("a list").iter().map(|order| {
             let kind = self.pool.get_message_by_name("shop.Receipt");
-            let mut receipt = DynamicMessage::new(kind.expect("the README's"));
+            let mut receipt = DynamicMessage::new(kind.expect("the page's"));
             self.receipt(order.as_message().expect("an order"), &mut receipt);
             Value::Message(receipt)
         });
@@ -98,12 +92,12 @@ impl Shop {
     fn receipt(&self, order: &DynamicMessage, receipt: &mut DynamicMessage) {
         let id = order
             .get_field_by_name("id")
-            .expect("the README's")
+            .expect("the page's")
             .into_owned();
         receipt.set_field_by_name("id", id);
         let number = self.orders.fetch_add(1, Ordering::SeqCst) + 1;
         receipt.set_field_by_name("number", Value::U64(number));
-        if *order.get_field_by_name("id").expect("the README's") == Value::String(MISSING.into()) {
+        if *order.get_field_by_name("id").expect("the page's") == Value::String(MISSING.into()) {
             let kind = self.pool.get_message_by_name("shop.Status");
             let mut status = DynamicMessage::new(kind.expect("a shop that has it is asked for it"));
             status.set_field_by_name("code", Value::I32(Code::NotFound as i32));
@@ -111,14 +105,14 @@ impl Shop {
         }
     }
 
-    fn calls_of(&self, method: &str) -> usize {
+    pub(crate) fn calls_of(&self, method: &str) -> usize {
         let calls = self.calls.lock().expect("nobody panics");
         calls.iter().filter(|call| *call == method).count()
     }
 }
 
 /// Opens the shop that `proto` describes, with ferry in front of it by `policy`. Both are
-/// the README's, or nearly so.
+/// the page's, or nearly so.
 async fn opened(proto: &str, policy: &str) -> (Shop, Sidecar, TempDir) {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let path = home.path().join("orders.proto");
@@ -145,7 +139,7 @@ async fn an_error_of_an_entrys_own_is_its_callers_and_no_failure_of_its_batch() 
     let line = Line::open(sidecar.address).await;
     for (id, code) in [(MISSING, Code::NotFound), ("here", Code::Ok)] {
         let kind = shop.pool.get_message_by_name("shop.Order");
-        let mut order = DynamicMessage::new(kind.expect("the README's"));
+        let mut order = DynamicMessage::new(kind.expect("the page's"));
         order.set_field_by_name("id", Value::String(id.to_owned()));
         let asks = with(PLACE, &[("ferry-explain", "1")]);
         let answer = line.ask(asks, framed(&order.encode_to_vec())).await;
@@ -177,7 +171,7 @@ async fn an_error_of_an_entrys_own_is_its_callers_and_no_failure_of_its_batch() 
 }
 
 #[tokio::test]
-async fn a_service_that_the_code_knows_nothing_of_is_batched_by_the_readmes_ten_lines() {
+async fn an_unknown_service_is_batched_by_a_policy_of_ten_lines() {
     let (proto, policy) = (block("proto"), block("yaml"));
     assert!(
         policy.lines().count() <= 10,
@@ -188,7 +182,7 @@ async fn a_service_that_the_code_knows_nothing_of_is_batched_by_the_readmes_ten_
     let order = shop
         .pool
         .get_message_by_name("shop.Order")
-        .expect("the README's");
+        .expect("the page's");
     let place = async |n: usize, metadata: &[(&str, &str)]| {
         let mut order = DynamicMessage::new(order.clone());
         order.set_field_by_name("id", Value::String(format!("order-{n}")));
@@ -200,13 +194,13 @@ async fn a_service_that_the_code_knows_nothing_of_is_batched_by_the_readmes_ten_
         let kind = shop
             .pool
             .get_message_by_name("shop.Receipt")
-            .expect("the README's");
+            .expect("the page's");
         let receipt = DynamicMessage::decode(kind, messages(answer.body).remove(0));
         let receipt = receipt.expect("a receipt");
         let field = |name| {
             receipt
                 .get_field_by_name(name)
-                .expect("the README's")
+                .expect("the page's")
                 .into_owned()
         };
         assert_eq!(
@@ -241,12 +235,12 @@ async fn a_service_that_the_code_knows_nothing_of_is_batched_by_the_readmes_ten_
 }
 
 #[tokio::test]
-async fn a_leader_is_found_by_the_readmes_pattern_and_callers_hear_of_none() {
-    let readme = fs::read_to_string(crate::support::root().join("README.md"));
-    let readme = readme.expect("the README is there");
-    let (_, hint) = readme
-        .split_once("a pattern for the error of the others, such as `")
-        .expect("the README gives one");
+async fn a_leader_is_found_by_the_manuals_pattern_and_callers_hear_of_none() {
+    let page = fs::read_to_string(crate::support::root().join("docs/deployment.md"));
+    let page = page.expect("the page is there");
+    let (_, hint) = page
+        .split_once("the followers' error, such as `")
+        .expect("the page gives one");
     let (hint, _) = hint.split_once('`').expect("the pattern ends");
     let (follows, leads) = (Upstream::answering().await, Upstream::answering().await);
     let not_leader = format!("not leader, leader is {}", leads.address);

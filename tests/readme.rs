@@ -1,7 +1,7 @@
 //! Tries every command that the README tells a newcomer to type.
 //!
-//! A command that ends by itself is run as printed. `ferry proxy` runs on ports that
-//! variables choose, until it has shown its page and is told to end. The `make` commands
+//! A command that ends by itself is run as printed. `ferry proxy` runs on free ports and
+//! in front of a stand-in, until it has shown its page and is stopped. The `make` commands
 //! take minutes, and have a test of their own, which is the last part of `make test`. A
 //! command of any other kind fails the test, so that none is added untried.
 
@@ -14,7 +14,7 @@ use tokio::{
 
 use crate::{
     process::announced,
-    support::{admin, root, signal, soon},
+    support::{admin, root, signal, soon, upstream::Upstream},
 };
 
 const FERRY: &str = env!("CARGO_BIN_EXE_ferry");
@@ -47,7 +47,18 @@ async fn succeeds(command: &mut Command) {
 /// Runs the README's sidecar. It must say where it listens, show its page and its policy
 /// there, and end well when it is told to.
 async fn serve(flags: &[&str]) {
+    // A copy of its policy at the same relative path, so that no real service is called.
+    let (upstream, home) = (Upstream::answering().await, tempfile::tempdir());
+    let home = home.expect("a temporary directory can be made");
+    let name = flags.last().expect("the command names a policy");
+    let policy = fs::read_to_string(root().join(name)).expect("it ships with ferry");
+    let endpoints = regex::Regex::new(r"endpoints: \[.*\]").expect("a valid pattern");
+    assert!(endpoints.is_match(&policy), "{name}");
+    let policy = endpoints.replace(&policy, format!("endpoints: [http://{}]", upstream.address));
+    fs::create_dir(home.path().join("policies")).expect("it is writable");
+    fs::write(home.path().join(name), &*policy).expect("it is writable");
     let mut process = command(FERRY, flags)
+        .current_dir(home.path())
         .env("FERRY_PROXY_LISTEN", "127.0.0.1:0")
         .env("FERRY_PROXY_ADMIN", "127.0.0.1:0")
         .stdin(Stdio::null())
@@ -61,7 +72,7 @@ async fn serve(flags: &[&str]) {
     let (_, at) = places.expect("it runs until it is told to end");
     for (path, part) in [
         ("/", "<title>ferry</title>"),
-        ("/policy", "CreateSession"),
+        ("/policy", "etcdserverpb.KV/Put"),
         ("/metrics", "ferry_limit"),
     ] {
         let (code, body) = admin::fetch(at, path).await.expect("it answers");
@@ -84,6 +95,8 @@ async fn every_command_of_the_readme_is_one_that_works() {
             ["ferry", "check", ..] => run(FERRY, &words[1..]).await,
             // The test below runs these.
             ["make", ..] => {}
+            // The same release build as `make demo`'s; it is not repeated.
+            ["cargo", "install", "--path", ".", "--locked"] => {}
             _ => panic!("{command}: say in this test how it is tried"),
         }
     }

@@ -6,6 +6,7 @@
 
 mod docs;
 mod floors;
+mod manual;
 mod source;
 mod words;
 
@@ -85,4 +86,14 @@ fn every_test_that_the_makefile_asks_for_exists() {
 #[test]
 fn every_path_that_a_document_names_exists() {
     assert_clean(&docs::paths(&checkout()));
+}
+
+#[test]
+fn the_manual_is_short() {
+    assert_clean(&manual::lengths(&checkout()));
+}
+
+#[test]
+fn the_manual_has_no_dates() {
+    assert_clean(&manual::dates(&checkout()));
 }

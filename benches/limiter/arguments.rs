@@ -26,7 +26,7 @@ cargo bench --no-default-features --bench limiter -- [FLAGS]
   --write DIR         with --random: also write what is drawn as scenario files
   --write-docs        the full evaluation: run all scenarios and rules with seeds 1
                       to 20 (or --seeds N), and write the tables of docs/limiter.md
-                      and the plots in docs/limiter";
+                      and benches/limiter/results.md, and the plots in docs/limiter";
 
 /// How to print the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -70,7 +70,7 @@ mod tests {
 
     use super::{super::scenario::Scenario, *};
 
-    /// What docs/limiter.md promises to programs that read the lines.
+    /// What README.md promises to programs that read the lines.
     const PROMISED: [&str; 6] = [
         "throughput_ratio",
         "latency_ratio",

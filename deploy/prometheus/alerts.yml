@@ -1,4 +1,4 @@
-# Alerts that need a person. docs/operations.md has the cause and the cure of each;
+# Alerts that need a person. docs/operations.md gives the cause and the fix of each;
 # alerts_test.yml tests them with promtool.
 groups:
   - name: ferry

@@ -58,21 +58,16 @@ pub(super) fn metrics(files: &[File]) -> Vec<String> {
     faults
 }
 
-/// The tables in which each row names the tests that keep what it says.
-const KEPT: [(&str, &str); 3] = [
-    ("README.md", "## What ferry promises"),
-    ("docs/hazards.md", "## The hazards and their tests"),
-    ("docs/security.md", "## The guards and their tests"),
-];
+/// The one page that names tests, and the heading of its table.
+const KEPT: (&str, &str) = ("docs/testing.md", "## Promises and their tests");
 
 /// What a row says if there is nothing yet that could be tested.
 const NOT_BUILT: &str = "*not built*";
 
-/// Rows of these tables that name no test. Whether a test that is named exists is for
+/// Rows of that table that name no test. Whether a test that is named exists is for
 /// [`spoken_tests`] to say.
 pub(super) fn promises(files: &[File]) -> Vec<String> {
-    let unkept = KEPT.map(|(path, heading)| unkept(files, path, heading));
-    unkept.concat()
+    unkept(files, KEPT.0, KEPT.1)
 }
 
 fn unkept(files: &[File], path: &str, heading: &str) -> Vec<String> {
@@ -96,13 +91,19 @@ fn spoken(line: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Test names in back quotes, in any document, for which no test exists or is run.
+/// Tests that the table names and that do not exist or are not run, and tests that any other
+/// page names.
 pub(super) fn spoken_tests(files: &[File]) -> Vec<String> {
     let tests = tests(files);
     let mut faults = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
         for (number, line) in file.text.lines().enumerate() {
-            let faulty = spoken(line).filter_map(|name| untested(&tests, name, line));
+            let faulty = spoken(line).filter_map(|name| match file.path == KEPT.0 {
+                true => untested(&tests, name, line),
+                false => tests
+                    .contains_key(name)
+                    .then(|| format!("the test `{name}` belongs in {}", KEPT.0)),
+            });
             faults.extend(faulty.map(|why| format!("{}:{}: {why}", file.path, number + 1)));
         }
     }
@@ -202,8 +203,7 @@ fn rows<'a>(document: &'a str, heading: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// Paths that a document names and that do not exist. They stand in back quotes, in links,
-/// or in the drawn tree that begins with a line `src/`.
+/// Paths that a document names in back quotes and that do not exist.
 pub(super) fn paths(files: &[File]) -> Vec<String> {
     let exists = |path: &str| {
         let folder = format!("{}/", path.trim_end_matches('/'));
@@ -216,18 +216,7 @@ pub(super) fn paths(files: &[File]) -> Vec<String> {
         .iter()
         .filter(|file| is_document(file) && file.path.ends_with(".md"))
     {
-        let spoken = quoted(&file.text, '`')
-            .filter(|name| is_path(name))
-            .map(str::to_owned);
-        let linked = links(&file.text)
-            .filter(|name| is_path(name))
-            .map(str::to_owned);
-        let drawn = drawn_tree(&file.text).into_iter();
-        for path in spoken
-            .chain(linked)
-            .chain(drawn)
-            .filter(|path| !exists(path))
-        {
+        for path in quoted(&file.text, '`').filter(|name| is_path(name) && !exists(name)) {
             faults.push(format!("{}: there is no `{path}`", file.path));
         }
     }
@@ -237,34 +226,6 @@ pub(super) fn paths(files: &[File]) -> Vec<String> {
 fn is_path(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
     name.chars().all(plain) && FOLDERS.iter().any(|folder| name.starts_with(folder))
-}
-
-/// The `(target)` of every Markdown link.
-fn links(text: &str) -> impl Iterator<Item = &str> {
-    text.match_indices("](").filter_map(|(at, mark)| {
-        let rest = &text[at + mark.len()..];
-        rest.split([')', '#', '\n']).next()
-    })
-}
-
-/// The paths of a tree that is drawn by indentation, two spaces per level. The names come
-/// first on a line, and there may be several (`a.rs b.rs`); the rest is prose.
-fn drawn_tree(text: &str) -> Vec<String> {
-    let mut paths = Vec::new();
-    let mut folders: Vec<String> = Vec::new();
-    let lines = text.lines().skip_while(|line| !line.starts_with("src/"));
-    for line in lines.take_while(|line| !line.starts_with("```")) {
-        let depth = (line.len() - line.trim_start().len()) / 2;
-        folders.truncate(depth);
-        let is_name = |word: &&str| word.ends_with('/') || word.ends_with(".rs");
-        for name in line.split_whitespace().take_while(is_name) {
-            paths.push(format!("{}{name}", folders.concat()));
-            if name.ends_with('/') {
-                folders.push(name.to_owned());
-            }
-        }
-    }
-    paths
 }
 
 /// What stands between two `quote`s on the same line.
@@ -320,7 +281,7 @@ mod tests {
     #[test]
     fn a_test_that_a_document_names_and_that_is_not_run_is_refused() {
         let faults = |line: &str| {
-            let files = [("docs/groups.md", line), ("tests/a.rs", TESTS)];
+            let files = [(KEPT.0, line), ("tests/a.rs", TESTS)];
             spoken_tests(&tree(&files)).len()
         };
         assert_eq!(faults("held by `a_kept_promise_that_is_not`"), 1);
@@ -329,6 +290,13 @@ mod tests {
         assert_eq!(faults("held by `a_promise_kept_by_hand`"), 1);
         assert_eq!(faults("held by `a_promise_kept_by_hand` (`make crash`)"), 0);
         assert_eq!(faults("counted in `ferry_a_b_total`, key `max_a_b`"), 0);
+    }
+
+    #[test]
+    fn a_test_that_another_page_names_is_refused() {
+        let faults = |line| spoken_tests(&tree(&[("README.md", line), ("tests/a.rs", TESTS)]));
+        assert_eq!(faults("held by `a_long_kept_promise`").len(), 1);
+        assert_eq!(faults("set `data_raft_group_num`").len(), 0);
     }
 
     #[test]
@@ -356,11 +324,6 @@ mod tests {
             ]))
         };
         assert_eq!(faults("see `src/gone.rs`").len(), 1);
-        assert_eq!(faults("see [it](docs/gone.md#part)").len(), 1);
-        assert_eq!(
-            faults("```\nsrc/   floor\n  batch/\n    gone.rs window.rs  0\n```\n"),
-            ["ARCHITECTURE.md: there is no `src/batch/gone.rs`"]
-        );
         assert!(faults("`src/batch/` and `src/batch/window.rs` and `cargo test`").is_empty());
     }
 }

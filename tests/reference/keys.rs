@@ -1,0 +1,196 @@
+//! The pages for the keys of a policy and of a node file, and checks of their defaults and examples.
+
+use std::{collections::BTreeMap, path::Path};
+
+use ferry::{
+    policy::{self, NodeFile, Policy},
+    wire::frame::STATUS_NAMES,
+};
+use serde_json::{Value, json};
+
+use super::{assert_noted, keep_current, notes, table};
+
+/// The schema of every key, by its path, such as `methods[].window.linger`.
+fn keys(schema: &Value) -> BTreeMap<String, &Value> {
+    let mut keys = BTreeMap::new();
+    walk(schema, "", &mut keys);
+    keys
+}
+
+fn walk<'a>(schema: &'a Value, path: &str, keys: &mut BTreeMap<String, &'a Value>) {
+    for (name, key) in schema["properties"].as_object().into_iter().flatten() {
+        let path = format!("{path}.{name}").trim_start_matches('.').to_owned();
+        walk(key, &path, keys);
+        keys.insert(path, key);
+    }
+    if let Some(items) = schema.get("items") {
+        walk(items, &format!("{path}[]"), keys);
+    }
+    for one in schema["anyOf"].as_array().into_iter().flatten() {
+        walk(one, path, keys);
+    }
+}
+
+fn type_of(schema: &Value) -> String {
+    if let Some(any) = schema["anyOf"].as_array() {
+        return any.iter().map(type_of).collect::<Vec<_>>().join(" or ");
+    }
+    if let Some(names) = schema["enum"].as_array() {
+        if *names == STATUS_NAMES[1..] {
+            return "status".into();
+        }
+        let names = names.iter().filter_map(Value::as_str);
+        let names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
+        return names.join(", ");
+    }
+    let values = &schema["additionalProperties"];
+    match (schema["type"].as_str(), schema["pattern"].as_str()) {
+        (None, _) => format!("`{}`", schema["const"]),
+        (_, Some(units)) if units.contains("MiB") => "size".into(),
+        (_, Some(units)) if units.contains("|ms|") => "duration".into(),
+        (Some("array"), _) => format!("list of {}", type_of(&schema["items"])),
+        (Some("object"), _) if values.is_object() => format!("map to {}", type_of(values)),
+        (Some("object"), _) => "section".into(),
+        (Some(other), _) => other.into(),
+    }
+}
+
+/// Whether `value` has the type that `schema` describes.
+fn fits(value: &Value, schema: &Value) -> bool {
+    if let Some(any) = schema["anyOf"].as_array() {
+        return any.iter().any(|one| fits(value, one));
+    }
+    if let Some(names) = schema["enum"].as_array() {
+        return names.contains(value);
+    }
+    match (schema["type"].as_str(), value) {
+        (None, _) => schema["const"] == *value,
+        (Some("integer" | "number"), Value::Number(_)) | (Some("boolean"), Value::Bool(_)) => true,
+        (Some("string"), Value::String(text)) => schema["pattern"].as_str().is_none_or(|pattern| {
+            let pattern = regex::Regex::new(pattern).expect("a valid pattern");
+            pattern.is_match(text)
+        }),
+        (Some("array"), Value::Array(items)) => items.iter().all(|i| fits(i, &schema["items"])),
+        (Some("object"), Value::Object(map)) => map.iter().all(|(name, value)| {
+            let known = schema["properties"].get(name);
+            fits(value, known.unwrap_or(&schema["additionalProperties"]))
+        }),
+        _ => false,
+    }
+}
+
+/// Parses YAML as the policy's reader does: `on` and `off` are strings.
+fn yaml(text: &str) -> Value {
+    let options = serde_yaml::options! { strict_booleans: true };
+    serde_yaml::from_str_with_options(text, options).expect(text)
+}
+
+/// A table for each section of the file, in the order of the notes.
+fn page(section: &str, schema: &Value) -> String {
+    let keys = keys(schema);
+    assert_noted(section, keys.keys());
+    let mut sections: Vec<(&str, Vec<Vec<String>>)> = Vec::new();
+    for row in notes(section) {
+        let [path, default, example, ref range @ ..] = row[..] else {
+            panic!("{row:?}: needs a default and an example");
+        };
+        let key = keys.get(path);
+        let key = key.unwrap_or_else(|| panic!("{path}: no such key; remove it from notes.txt"));
+        assert!(fits(&yaml(example), key), "{path}: {example}: wrong type");
+        let (parent, name) = path.rsplit_once('.').unwrap_or(("", path));
+        let range = range.first().map(|range| format!(" ({range})"));
+        let description = key["description"].as_str().unwrap_or_default();
+        let cells = vec![
+            format!("`{name}`"),
+            type_of(key) + &range.unwrap_or_default(),
+            default.to_owned(),
+            format!("`{example}`"),
+            description.replace('*', "\\*"),
+        ];
+        match sections.iter_mut().find(|(known, _)| *known == parent) {
+            Some((_, rows)) => rows.push(cells),
+            None => sections.push((parent, vec![cells])),
+        }
+    }
+    let head = ["key", "type", "default", "example", "description"];
+    let sections = sections.into_iter().map(|(path, rows)| match path {
+        "" => format!("## Top level\n\n{}\n", table(&head, rows)),
+        _ => format!("## `{path}`\n\n{}\n", table(&head, rows)),
+    });
+    sections.collect()
+}
+
+/// Fails unless writing each literal default changes nothing, in the first of `files` that accepts it.
+fn assert_defaults(
+    section: &str,
+    files: &[Value],
+    load: impl Fn(&Value) -> Result<String, String>,
+) {
+    let loaded = |file| load(file).unwrap_or_else(|errors| panic!("{errors}"));
+    let without: Vec<_> = files.iter().map(loaded).collect();
+    for row in notes(section) {
+        let (path, default) = (row[0], row[1]);
+        if !default.starts_with('`') {
+            continue;
+        }
+        let same = files.iter().zip(&without).find_map(|(file, without)| {
+            let mut file = file.clone();
+            *slot(&mut file, path)? = yaml(default.trim_matches('`'));
+            Some(load(&file).ok()? == *without)
+        });
+        assert_ne!(same, None, "{path}: no file of this test takes {default}");
+        assert_eq!(same, Some(true), "{path}: {default} is not the default");
+    }
+}
+
+/// The place of the key `path` in `file`; `None` if it is in a list that the file lacks.
+fn slot<'a>(file: &'a mut Value, path: &str) -> Option<&'a mut Value> {
+    path.split('.')
+        .try_fold(file, |at, step| match step.strip_suffix("[]") {
+            Some(list) => at.get_mut(list)?.get_mut(0),
+            None => Some(&mut at[step]),
+        })
+}
+
+#[test]
+fn the_policy_page_is_current() {
+    keep_current("policy.md", &page("policy", &policy::schema()));
+}
+
+#[test]
+fn the_documented_defaults_of_a_policy_are_the_real_ones() {
+    let remote = json!({
+        "version": 1,
+        "upstream": {"endpoints": ["http://127.0.0.1:1"]},
+        "methods": [{
+            "selector": "etcdserverpb.KV/Put",
+            "call": "etcdserverpb.KV/Txn",
+            "batched_field": "success",
+            "wrap": "request_put",
+            "reply": {
+                "subresponse_field": "responses",
+                "unwrap": "response_put",
+                "require": [{"field": "succeeded", "is": true}],
+            },
+            "on_error": {"retry": {"on": ["UNAVAILABLE"], "idempotent": true}},
+        }],
+    });
+    let embedded = json!({"version": 1, "upstream": {"embedded": {}}, "methods": []});
+    assert_defaults("policy", &[remote, embedded], |file| {
+        let policy = Policy::load(&file.to_string(), Path::new("policy.yaml"));
+        let mut policy = policy.map_err(|errors| errors.to_string())?;
+        policy.text = "".into();
+        Ok(format!("{policy:?}"))
+    });
+}
+
+#[test]
+fn the_documented_defaults_of_a_node_are_the_real_ones() {
+    let tls = json!({"cert": "node.pem", "key": "node.key", "ca": "ca.pem"});
+    let node = json!({"version": 1, "cluster": "ferry", "node": 1, "peer": {"tls": tls}});
+    assert_defaults("node", &[node], |file| {
+        let node = NodeFile::load(&file.to_string(), Path::new("node.yaml"));
+        let node = node.map_err(|errors| errors.to_string())?;
+        Ok(format!("{node:?}"))
+    });
+}
