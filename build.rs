@@ -10,6 +10,7 @@ fn main() {}
 
 #[cfg(feature = "full")]
 fn main() -> Result<(), Box<dyn Error>> {
+    find_rocksdb_at_run_time();
     println!("cargo:rerun-if-changed=proto");
     let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_imports(true).open_files([
@@ -29,10 +30,34 @@ fn main() -> Result<(), Box<dyn Error>> {
         .include_imports(true)
         .open_files(["etcd/kv.proto"])?;
     fs::write(out.join("etcd.bin"), described.encode_file_descriptor_set())?;
+    // The same for the services of the other shipped policies.
+    let mut shipped = protox::Compiler::new(["proto"])?;
+    shipped.include_imports(true);
+    for service in ["bazel", "kserve", "milvus", "otlp"] {
+        let files = fs::read_dir(PathBuf::from("proto").join(service))?;
+        let files = files.map(|file| Ok(file?.path()));
+        let mut files = files.collect::<Result<Vec<_>, std::io::Error>>()?;
+        files.sort();
+        shipped.open_files(files)?;
+    }
+    fs::write(
+        out.join("shipped.bin"),
+        shipped.encode_file_descriptor_set(),
+    )?;
     tonic_prost_build::configure()
         .bytes(".")
         .compile_fds(compiler.file_descriptor_set())?;
     interop()
+}
+
+/// Records the folder of a shared RocksDB in the binaries, since the loader may not search it.
+#[cfg(feature = "full")]
+fn find_rocksdb_at_run_time() {
+    println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    println!("cargo:rerun-if-env-changed=ROCKSDB_STATIC");
+    if let (Ok(folder), None) = (env::var("ROCKSDB_LIB_DIR"), env::var_os("ROCKSDB_STATIC")) {
+        println!("cargo:rustc-link-arg=-Wl,-rpath,{folder}");
+    }
 }
 
 /// Compiles gRPC's interoperability service, which only the tests use.

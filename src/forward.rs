@@ -9,6 +9,7 @@
 //! tells a caller nothing.
 
 mod counts;
+mod http1;
 mod idle_stream;
 mod local;
 
@@ -37,7 +38,10 @@ use crate::{
     clock::now,
     policy::Idempotent,
     telemetry::{CertificateExpiry, ForwardedMetrics},
-    upstream::{LeaderCall, LeaderTracker, RemoteClient, ReplyBody, is_connection_lost, status_in},
+    upstream::{
+        LeaderCall, LeaderTracker, RemoteClient, ReplyBody, WaitsForReady, is_connection_lost,
+        status_in,
+    },
 };
 
 /// Where forwarded calls go.
@@ -57,6 +61,8 @@ pub struct Forwarder {
     /// piece, since all threads count the clones.
     to: Arc<(Forward, Idempotent)>,
     counts: Arc<Counts>,
+    /// Calls wait for a connection until their deadline.
+    waits_for_ready: bool,
 }
 
 impl Forwarder {
@@ -67,7 +73,18 @@ impl Forwarder {
         Self {
             to: Arc::new((to, Idempotent::default())),
             counts,
+            waits_for_ready: false,
         }
+    }
+
+    /// Makes calls wait through an outage if `waits`. Returns the upstream to wait for, too.
+    pub(crate) fn waiting_for_ready(mut self, waits: bool) -> (Self, Option<RemoteClient>) {
+        self.waits_for_ready = waits;
+        let upstream = match &self.to.0 {
+            Forward::Remote(client, _) if waits => Some(client.clone()),
+            _ => None,
+        };
+        (self, upstream)
     }
 
     /// Marks the `idempotent` methods as safe to call twice: if a connection is lost, their
@@ -76,6 +93,11 @@ impl Forwarder {
     pub fn idempotent(mut self, idempotent: &Idempotent) -> Self {
         Arc::make_mut(&mut self.to).1 = idempotent.clone();
         self
+    }
+
+    /// Whether calls leave this process.
+    pub(crate) fn is_remote(&self) -> bool {
+        matches!(self.to.0, Forward::Remote(..))
     }
 
     /// Why no call can be passed on now. `None` if one can, or if a lost connection is being
@@ -127,7 +149,10 @@ impl Forwarder {
                 let tracker = tracker.as_ref();
                 let leader_call = tracker.map(|tracker| tracker.pick(request.uri().path()));
                 let unanswered = Unanswered::default();
-                let request = request.map(|body| unanswered.count(body));
+                let mut request = request.map(|body| unanswered.count(body));
+                if self.waits_for_ready && !is_health_check(request.uri().path()) {
+                    request.extensions_mut().insert(WaitsForReady);
+                }
                 let answer = match &leader_call {
                     Some(leader_call) => leader_call.forward(request, deadline).await,
                     None => client.send(request, deadline).await,
@@ -158,6 +183,11 @@ impl Forwarder {
             }
         }
     }
+}
+
+/// A health check asks how things are now, and must not wait until they are better.
+fn is_health_check(path: &str) -> bool {
+    path.starts_with("/grpc.health.v1.Health/")
 }
 
 /// Passes a reply on, which is counted once its status has come.

@@ -118,4 +118,6 @@ pub mod proto {
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
     /// The compiled descriptors of the etcd calls that a policy may batch.
     pub const ETCD: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd.bin"));
+    /// The compiled descriptors that the other shipped policies use.
+    pub(crate) const SHIPPED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shipped.bin"));
 }

@@ -299,12 +299,15 @@ impl Stack {
         let mut servers = Vec::new();
         let refusals = Arc::new(metrics.refusals()?);
         for (listener, tls) in listeners {
-            let dispatcher = Arc::clone(&dispatcher);
+            let (dispatcher, in_force) = (Arc::clone(&dispatcher), Arc::clone(&dispatcher));
+            let http1 = Arc::new(move || in_force.load().metadata.extensions().http1);
             // Loaded once per call: whatever is swapped later, the call stays with this
             // dispatcher.
             let answer = move |request| dispatcher.load_full().answer(request);
             let (guards, refusals) = (Arc::clone(guards), Arc::clone(&refusals));
-            servers.push(Server::on(listener, tls, guards, refusals, answer));
+            servers.push(Server::with_http1(
+                listener, tls, guards, refusals, answer, http1,
+            ));
         }
         Ok(Self {
             servers,

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::{dispatch::Submit, partition::CallRules, shard::Sharded};
 use crate::{
-    batch::{Answer, BatchError, Batcher},
+    batch::{Answer, BatchError, Batcher, Reservation},
     upstream::{BarrierRule, Barriers, Call},
 };
 
@@ -47,6 +47,14 @@ impl BarrierWait {
             rules: rules.into(),
             barriers,
         }
+    }
+
+    /// A place in the queue for a call that waits in front of this.
+    pub(super) fn reserve(
+        &self,
+        call: &Call,
+    ) -> Result<Reservation<Call, CallRules>, BatchError<Status>> {
+        self.below.reserve(call)
     }
 }
 

@@ -1,7 +1,7 @@
 //! One connection: HTTP/2 with prior knowledge, its guards, its drain.
 //!
-//! A client that speaks HTTP/1 is told so in HTTP/1. One that floods the connection, or stops
-//! in the middle of a frame, gets a GOAWAY that says why.
+//! A client that speaks HTTP/1 is served by `http1.rs`, or told in HTTP/1 that it is not. One that
+//! floods the connection, or stops in the middle of a frame, gets a GOAWAY that says why.
 
 use std::{
     convert::Infallible, error::Error, future::Future, io, pin::pin, sync::Arc, time::Duration,
@@ -24,11 +24,13 @@ use super::{
     abuse::Abuse,
     clients::ClientConnection,
     drain::{drain_begins, handshake_grace_ends},
+    http1::{self, SpeaksHttp1},
     incoming_body::{IncomingBody, Requests},
     inline::{Inline, Streams},
     lifecycle::{Closed, Lifecycle},
     monitor::FrameMonitor,
     response::ResponseBody,
+    unix_authority::UnixAuthority,
 };
 use crate::{
     telemetry::Refusal,
@@ -52,14 +54,43 @@ const RESETS_A_TURN: usize = 256;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
 
 /// What a client that speaks HTTP/1 is told, in HTTP/1.
-const HTTP_1: &str = "this port speaks gRPC: use HTTP/2 without TLS, with prior knowledge\n";
+pub(super) const HTTP_1: &str = "this port speaks gRPC: use HTTP/2 without TLS, with prior \
+                                 knowledge, or set upstream.http1 in ferry's policy\n";
 
 /// How long a client may take to read why its connection ends.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What a connection has to know of its listener.
+#[derive(Clone)]
+pub(super) struct Port {
+    pub(super) is_unix: bool,
+    pub(super) speaks_http1: SpeaksHttp1,
+}
+
+/// [`serve_on`] a TCP port without HTTP/1.
+#[cfg(test)]
+pub(super) async fn serve<IO, F, Fut>(
+    socket: IO,
+    certificate: Option<ClientCertificate>,
+    client: Arc<ClientConnection>,
+    drain: watch::Receiver<bool>,
+    answer: F,
+) where
+    IO: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
+    Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
+{
+    let port = Port {
+        is_unix: false,
+        speaks_http1: Arc::new(|| false),
+    };
+    serve_on(&port, socket, certificate, client, drain, answer).await;
+}
+
 /// Serves one accepted socket, of whatever kind, until its client leaves or
 /// the drain is over.
-pub(super) async fn serve<IO, F, Fut>(
+pub(super) async fn serve_on<IO, F, Fut>(
+    port: &Port,
     mut socket: IO,
     certificate: Option<ClientCertificate>,
     client: Arc<ClientConnection>,
@@ -79,6 +110,11 @@ pub(super) async fn serve<IO, F, Fut>(
     };
     match detected {
         Ok(Ok(Protocol::Http2)) => {}
+        Ok(Ok(Protocol::Http1)) if (port.speaks_http1)() => {
+            let socket = ReadAhead::with_prefix(first[..].into(), socket);
+            // Boxed, so that a connection of HTTP/2 does not pay for its size.
+            return Box::pin(http1::serve(socket, &client, &mut drain, answer)).await;
+        }
         Ok(Ok(Protocol::Http1)) => {
             // The client may be gone: then there is nobody to tell.
             let answer = format!(
@@ -94,6 +130,7 @@ pub(super) async fn serve<IO, F, Fut>(
         Ok(Ok(Protocol::Other) | Err(_)) | Err(_) => return client.refuse(Refusal::Handshake),
     }
     let socket = ReadAhead::with_prefix(first[..].into(), socket);
+    let socket = UnixAuthority::new(socket, port.is_unix);
     let served = serve_http2(socket, certificate, &client, &mut drain, answer).await;
     if let Err(error) = served {
         if let Some(error) = http2_refusal(&error) {

@@ -17,20 +17,22 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use http::{HeaderMap, Request, Response, request::Parts};
+use http::{HeaderMap, Request, Response, StatusCode, Version, request::Parts};
 use http_body_util::Full;
 use pin_project_lite::pin_project;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{
     caller::{self, AloneKey, METADATA},
     clients::ClientConnection,
+    connection::HTTP_1,
     incoming_body::{IncomingBody, yield_if_suspect},
     inflate::Encoding,
     inspect::{self, Finding},
     observe::Observer,
     read_body::{BodyReader, ReadError},
     read_budget::ReadBudget,
+    relayed,
     response::{self, ResponseBody},
     route::{Route, Router},
     status::{self, ShedAnswer},
@@ -45,7 +47,7 @@ use crate::{
         AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, MethodMetrics, explained,
         outcome_name,
     },
-    upstream::Call,
+    upstream::{Call, Origin, origin},
     wire::{Form, Plan, frame::HEADER},
 };
 
@@ -100,7 +102,8 @@ pub struct Dispatcher<S> {
 
 /// What the dispatcher decides from a call's body and metadata.
 enum Verdict {
-    Batch(Call),
+    /// With its body, if it is a read that may have to be forwarded after all.
+    Batch(Call, Option<Bytes>),
     /// Cannot share a batch, for this reason, and is forwarded.
     Alone(Bytes, &'static str),
     Refused(Status),
@@ -109,7 +112,10 @@ enum Verdict {
 impl<S: Submit> Dispatcher<S> {
     /// Answers one call.
     pub fn answer(self: Arc<Self>, mut request: Request<IncomingBody>) -> CallFuture<S> {
-        caller::take_host(&mut request);
+        let is_http1 = request.version() < Version::HTTP_2;
+        if !is_http1 {
+            caller::take_host(&mut request);
+        }
         let path = request.uri().path();
         let access = self.access.as_ref();
         let access = access.and_then(|log| log.begin(path, |of| fastrand::u32(..of)));
@@ -117,20 +123,23 @@ impl<S: Submit> Dispatcher<S> {
         let refused = request.body().refused(request.headers());
         let refused = refused.or_else(|| caller::malformed(request.uri()));
         let step = match (refused, self.router.route(path)) {
+            (refused, route) if is_http1 => self.pass_http1(request, refused, route),
             (Some(status), _) => Step::Refused {
                 response: Some(request.into_body().refuse(status)),
             },
             (None, Route::Forward) => self.pass(request, None),
             (None, Route::Observe(method)) => self.observe(method, request),
             (None, Route::Batch(method)) => match caller::not_grpc(&request) {
-                Some(refusal) => Step::Refused {
-                    response: Some(refusal),
-                },
-                None if !caller::is_protobuf(request.headers()) => {
+                Some(refusal) if !self.methods[method].plan.rules().forwards_unreadable => {
+                    Step::Refused {
+                        response: Some(refusal),
+                    }
+                }
+                None if caller::is_protobuf(request.headers()) => self.read(method, request),
+                _ => {
                     self.methods[method].metrics.on_alone(caller::ENCODING, 1);
                     self.pass(request, Some(caller::ENCODING))
                 }
-                None => self.read(method, request),
             },
         };
         CallFuture {
@@ -139,6 +148,41 @@ impl<S: Submit> Dispatcher<S> {
             access,
             step,
         }
+    }
+
+    /// Passes on a request of HTTP/1, unless a guard has `refused` it.
+    fn pass_http1(
+        &self,
+        request: Request<IncomingBody>,
+        refused: Option<Status>,
+        route: Route,
+    ) -> Step<S::Answer> {
+        let (code, why) = match (refused, route) {
+            // The policy has been reloaded since the connection began.
+            _ if !self.metadata.extensions().http1 => {
+                (StatusCode::HTTP_VERSION_NOT_SUPPORTED, HTTP_1.to_owned())
+            }
+            (Some(status), _) => match status.code() {
+                Code::ResourceExhausted => (
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    format!("{}\n", status.message()),
+                ),
+                _ => (StatusCode::BAD_REQUEST, format!("{}\n", status.message())),
+            },
+            // gRPC-Web would carry a call past the checks that the policy declares.
+            (None, Route::Batch(method))
+                if !self.methods[method].plan.rules().forwards_unreadable =>
+            {
+                let why = "the policy checks the calls of this method; use gRPC over HTTP/2\n";
+                (StatusCode::UNSUPPORTED_MEDIA_TYPE, why.to_owned())
+            }
+            (None, _) => {
+                let response = self.forward.clone().forward_http1(request).boxed();
+                return Step::Forwarding { response };
+            }
+        };
+        let response = Some(response::http(code, why));
+        Step::Refused { response }
     }
 
     /// Passes a call on as it came.
@@ -155,8 +199,7 @@ impl<S: Submit> Dispatcher<S> {
         Step::Reading {
             method,
             deadline,
-            parts: Some(parts),
-            reading: BodyReader::new(body, bound, deadline),
+            call: Some((parts, BodyReader::new(body, bound, deadline))),
         }
     }
 
@@ -192,17 +235,20 @@ impl<S: Submit> Dispatcher<S> {
             metrics.on_alone_key(key.as_str());
         }
         match caller {
-            Ok(caller) => Verdict::Batch(Call {
-                method,
-                group: 0, // set when the call's group is found (`shard.rs`)
-                piece,
-                identity: caller.identity,
-                authority: caller.authority,
-                deadline,
-                record: self.record(caller.wants_explain, caller.trace, access),
-                is_unrecorded: caller.is_unrecorded,
-                barrier_guard: None, // set where its method has a barrier
-            }),
+            Ok(caller) => Verdict::Batch(
+                Call {
+                    method,
+                    group: 0, // set when the call's group is found (`shard.rs`)
+                    piece,
+                    identity: caller.identity,
+                    authority: caller.authority,
+                    deadline,
+                    record: self.record(caller.wants_explain, caller.trace, access),
+                    is_unrecorded: caller.is_unrecorded,
+                    barrier_guard: None, // set where its method has a barrier
+                },
+                plan.rules().read.then_some(whole),
+            ),
             // A call of the single form is forwarded in the batch form, the only one that newer
             // services know.
             Err(_) if piece.form() == Form::Single => {
@@ -221,7 +267,15 @@ impl<S: Submit> Dispatcher<S> {
         from: &Arc<ClientConnection>,
     ) -> Step<S::Answer> {
         match verdict {
-            Verdict::Batch(call) => Step::Waiting {
+            Verdict::Batch(call, whole) => Step::Waiting {
+                read: whole.map(|whole| {
+                    let plan = &self.methods[method].plan;
+                    let whole = match call.piece.form() {
+                        Form::Single => inspect::lifted(plan, call.piece.message()),
+                        _ => whole,
+                    };
+                    Box::new((Request::from_parts(parts, Full::new(whole)), deadline))
+                }),
                 method,
                 entries: call.piece.entries(),
                 record: call.record.clone(),
@@ -246,7 +300,7 @@ impl<S: Submit> Dispatcher<S> {
     }
 
     /// Starts a record of the call if anything needs one: a caller that asks what became of its
-    /// call, the span of a traced batch, or the access log.
+    /// call, the span of a traced batch, the access log, or the metadata of a remote reply.
     fn record(
         &self,
         wants_explain: bool,
@@ -256,7 +310,7 @@ impl<S: Submit> Dispatcher<S> {
         let wants_explain = wants_explain && self.explain;
         let trace = trace.filter(|_| self.traced);
         if !wants_explain && trace.is_none() && access.is_none() {
-            return None;
+            return self.forward.is_remote().then(CallRecord::unasked);
         }
         let arrived = access.map_or_else(now, AccessLine::started);
         Some(self.records.start(arrived, wants_explain, trace))
@@ -337,20 +391,29 @@ impl<S: Submit> Dispatcher<S> {
         entries: u32,
         record: Option<&CallRecord>,
         outcome: Result<Bytes, BatchError<Status>>,
+        to: &Arc<ClientConnection>,
     ) -> Response<ResponseBody> {
+        let metadata = record.and_then(CallRecord::metadata);
         let (mut response, outcome, reason) = match outcome {
-            Ok(reply) => (response::message(&reply), "committed", None),
+            Ok(reply) => (relayed::success(&reply, metadata, to), "committed", None),
             Err(error) => {
                 let refused =
                     matches!(&error, BatchError::Upstream(status) if status::is_refusal(status));
                 let metrics = &self.methods[method].metrics;
                 metrics.on_error(&error, refused, entries);
+                if let Some(Origin::Unmatched) = origin_of(&error) {
+                    metrics.on_unmatched(entries);
+                }
                 let outcome = outcome_name(&error, refused);
                 let reason = match &error {
                     BatchError::Shed { reason, .. } => Some(reason.name()),
                     _ => None,
                 };
-                (response::failure(error, self.shed), outcome, reason)
+                (
+                    relayed::failure(error, self.shed, metadata, to),
+                    outcome,
+                    reason,
+                )
             }
         };
         if let Some(record) = record.filter(|record| record.wants_explain()) {
@@ -360,6 +423,19 @@ impl<S: Submit> Dispatcher<S> {
         response
     }
 }
+
+fn origin_of(error: &BatchError<Status>) -> Option<&Origin> {
+    match error {
+        BatchError::Upstream(status) | BatchError::Own(status) => origin(status),
+        _ => None,
+    }
+}
+
+/// A read as it came, and its deadline.
+type Read = (Request<Full<Bytes>>, Option<Instant>);
+
+/// Why a read is forwarded after its batch: the reply did not answer it.
+const UNANSWERED: &str = "unanswered";
 
 pin_project! {
     /// One call on its way. Dropping it means that its caller has left.
@@ -379,13 +455,13 @@ pin_project! {
         Reading {
             method: usize,
             deadline: Option<Instant>,
-            parts: Option<Parts>,
-            reading: BodyReader,
+            call: Option<(Parts, BodyReader)>,
         },
         Waiting {
             method: usize,
             entries: u32,
             record: Option<Arc<CallRecord>>,
+            read: Option<Box<Read>>,
             #[pin]
             answer: A,
         },
@@ -405,27 +481,49 @@ impl<S: Submit> Future for CallFuture<S> {
                     method,
                     entries,
                     record,
+                    read,
                     answer,
                 } => {
                     let outcome = ready!(answer.poll(cx));
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
-                    dispatcher.reply(*method, *entries, record.as_deref(), outcome)
+                    let origin = outcome.as_ref().err().and_then(origin_of);
+                    if let Some(read) = read.take_if(|_| matches!(origin, Some(Origin::SendAlone)))
+                    {
+                        let metrics = &dispatcher.methods[*method].metrics;
+                        metrics.on_alone(UNANSWERED, *entries);
+                        let (request, deadline) = *read;
+                        let next =
+                            dispatcher.forward(request, deadline, Some(UNANSWERED), this.from);
+                        this.step.set(next);
+                        continue;
+                    }
+                    dispatcher.reply(*method, *entries, record.as_deref(), outcome, this.from)
                 }
                 StepProjection::Reading {
                     method,
                     deadline,
-                    parts,
-                    reading,
+                    call,
                 } => {
-                    let head = parts.as_ref().expect("a body is read to its end once");
+                    let (head, reading) = call.as_mut().expect("a body is read to its end once");
                     let whole = ready!(reading.poll_whole(cx, &head.headers));
-                    let parts = parts.take().expect("it was there just now");
+                    let (parts, reading) = call.take().expect("it was there just now");
+                    let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
+                    let rules = &dispatcher.methods[*method];
+                    if matches!(whole, Err(ReadError::TooLarge(_)))
+                        && rules.plan.rules().forwards_oversized
+                    {
+                        rules.metrics.on_alone(inspect::TOO_LARGE, 1);
+                        let request = Request::from_parts(parts, reading.into_body());
+                        let reason = Some(inspect::TOO_LARGE);
+                        let next = dispatcher.forward(request, *deadline, reason, this.from);
+                        this.step.set(next);
+                        continue;
+                    }
                     let access = this.access.as_deref();
                     let budget = reading.budget();
-                    let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
                     let verdict =
                         dispatcher.inspect(*method, &parts, *deadline, access, budget, whole);
-                    if let (Some(line), Verdict::Batch(call)) = (&mut *this.access, &verdict)
+                    if let (Some(line), Verdict::Batch(call, _)) = (&mut *this.access, &verdict)
                         && let Some(record) = &call.record
                     {
                         line.on_batch(Arc::clone(record));

@@ -33,12 +33,24 @@ pub struct IncomingBody {
 #[derive(Debug)]
 pub(super) struct Requests {
     from: Arc<ClientConnection>,
+    is_http1: bool,
 }
 
 impl Requests {
     pub(super) fn of(client: &Arc<ClientConnection>) -> Arc<Self> {
         let from = Arc::clone(client);
-        Arc::new(Self { from })
+        Arc::new(Self {
+            from,
+            is_http1: false,
+        })
+    }
+
+    pub(super) fn of_http1(client: &Arc<ClientConnection>) -> Arc<Self> {
+        let from = Arc::clone(client);
+        Arc::new(Self {
+            from,
+            is_http1: true,
+        })
     }
 
     /// How many bodies are still read, also of calls that have their answer.
@@ -122,7 +134,7 @@ impl HttpBody for IncomingBody {
         Poll::Ready(match frame {
             // hyper takes a reset with NO_ERROR for the end of the body. Envoy passes on every
             // cancellation in this way, and half an upload must not be taken for all of it.
-            None if !self.body.is_end_stream() => {
+            None if !self.body.is_end_stream() && !self.requests.is_http1 => {
                 Some(Err(h2::Error::from(h2::Reason::CANCEL).into()))
             }
             frame => frame.map(|frame| frame.map_err(Into::into)),

@@ -4,7 +4,12 @@
 use bytes::Bytes;
 use tonic::Status;
 
-use super::{decoders::DECODERS, inflate::Encoding, read_budget::ReadBudget, status};
+use super::{
+    decoders::DECODERS,
+    inflate::{Encoding, InflateError},
+    read_budget::ReadBudget,
+    status,
+};
 use crate::{
     clock::now,
     wire::{
@@ -27,6 +32,10 @@ pub(super) enum Finding {
 /// Why a compressed message goes alone: ferry does not know its encoding, and the upstream
 /// may; or too many others wait to be decoded.
 const COMPRESSED: &str = "compressed";
+/// Why a call goes alone if ferry cannot read it: the upstream's parser decides.
+pub(super) const UNREADABLE: &str = "unreadable";
+/// Why a call goes alone if it is larger than ferry reads by default.
+pub(super) const TOO_LARGE: &str = "too_large";
 /// The most compressed bytes that are decoded while the thread's other tasks wait: about ten
 /// milliseconds at worst.
 const SHORT: usize = 8 << 10;
@@ -41,6 +50,11 @@ pub(super) fn inspect(
     budget: &ReadBudget,
     body: &Bytes,
 ) -> Finding {
+    let rules = plan.rules();
+    let unreadable = |status| match rules.forwards_unreadable {
+        true => Finding::Alone(UNREADABLE, None),
+        false => Finding::Refused(status),
+    };
     let message = match frame::unary(body) {
         Ok(Unary::Message(message)) => message,
         Ok(Unary::Compressed(bytes)) => {
@@ -59,18 +73,24 @@ pub(super) fn inspect(
             budget.spend_decoded(inflated.as_ref().map_or(bound, Bytes::len).max(took));
             match inflated {
                 Ok(message) => message,
-                Err(error) => return Finding::Refused(status::of_inflate(&error)),
+                Err(InflateError::TooLarge { .. }) if rules.forwards_oversized => {
+                    return Finding::Alone(TOO_LARGE, None);
+                }
+                Err(error @ InflateError::TooLarge { .. }) => {
+                    return Finding::Refused(status::of_inflate(&error));
+                }
+                Err(error) => return unreadable(status::of_inflate(&error)),
             }
         }
-        Err(error) => return Finding::Refused(status::of_frame(error)),
+        Err(error) => return unreadable(status::of_frame(error)),
     };
     match plan.scan(&message) {
         Ok(Scan::Merge(piece)) => Finding::Merge(piece),
         Ok(Scan::Alone(reason, form)) => {
             let single = (form == Form::Single).then_some(message);
-            Finding::Alone(reason.as_str(), single)
+            Finding::Alone(plan.label(reason), single)
         }
-        Err(error) => Finding::Refused(status::of_scan(&error)),
+        Err(error) => unreadable(status::of_scan(&error)),
     }
 }
 

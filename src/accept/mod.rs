@@ -12,6 +12,7 @@ mod connection;
 mod cooldown;
 mod drain;
 mod guards;
+mod http1;
 mod http2_frames;
 mod inline;
 mod lifecycle;
@@ -19,6 +20,7 @@ mod monitor;
 mod read_budget;
 mod server;
 mod stream_table;
+mod unix_authority;
 
 // One of its calls: where it goes, who makes it, and what its message holds.
 mod caller;
@@ -35,12 +37,14 @@ pub mod route;
 mod barrier;
 mod partition;
 mod shard;
+mod wait_for_ready;
 
 // Instead of the windows: only observed, or a batch of its own.
 mod direct;
 mod observe;
 
 // Back to the caller.
+mod relayed;
 pub mod response;
 pub mod status;
 
@@ -58,3 +62,4 @@ pub use partition::{CallRules, MethodRules, Partition};
 pub use response::ResponseBody;
 pub use server::Server;
 pub use shard::{GroupKey, Sharded};
+pub(crate) use wait_for_ready::{WaitForReady, Waiting};

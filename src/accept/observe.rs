@@ -183,11 +183,15 @@ impl ObservedCall {
         let whole = mem::take(&mut self.kept).whole();
         let (rules, bytes) = (self.rules(), whole.len());
         let bound = rules.max_message_bytes;
-        if !self.grpc {
+        let plan = rules.plan.rules();
+        if !self.grpc && !plan.forwards_unreadable {
             return rules.metrics.on_refused("not a gRPC call");
         }
-        if !self.protobuf {
+        if !self.grpc || !self.protobuf {
             return rules.metrics.on_alone(caller::ENCODING, 1);
+        }
+        if bytes > HEADER + bound && plan.forwards_oversized {
+            return rules.metrics.on_alone(inspect::TOO_LARGE, 1);
         }
         if bytes > HEADER + bound {
             let status = super::status::too_large(bytes - HEADER, bound);
@@ -208,9 +212,10 @@ impl ObservedCall {
                 return rules.metrics.on_alone(caller::METADATA, piece.entries());
             }
         };
-        let keys = match rules.plan.keys() {
-            KeyUse::Distinct => piece.key_hashes().into(),
-            KeyUse::Ignore | KeyUse::Note => Box::default(),
+        let keys = match (piece.match_keys(), rules.plan.keys()) {
+            (Some(keys), _) => keys.into(),
+            (None, KeyUse::Distinct) => piece.key_hashes().into(),
+            (None, KeyUse::Ignore | KeyUse::Note) => Box::default(),
         };
         let call = ShadowCall {
             weight: Weight {

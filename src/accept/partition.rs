@@ -146,10 +146,16 @@ impl Coalesce<Call> for CallRules {
     }
 
     fn keys<'a>(&self, call: &'a Call) -> &'a [u64] {
-        match self.0[call.method].distinct {
-            true => call.piece.key_hashes(),
-            false => &[],
+        match (call.piece.match_keys(), self.0[call.method].distinct) {
+            (Some(keys), _) => keys,
+            (None, true) => call.piece.key_hashes(),
+            (None, false) => &[],
         }
+    }
+
+    fn max_entries(&self, call: &Call) -> u32 {
+        let size = call.piece.reply_size();
+        size.map_or(u32::MAX, |size| size.max_entries())
     }
 
     fn deadline(&self, call: &Call) -> Option<Instant> {

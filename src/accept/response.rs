@@ -11,20 +11,16 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::{Status, body::Body};
 
-use super::{
-    clients::{ClientConnection, SMALL},
-    status::{self, ShedAnswer},
-};
+use super::clients::{ClientConnection, SMALL};
 use crate::{
-    batch::BatchError,
     forward::{LocalReply, RemoteBody},
     telemetry::AccessLine,
     wire::frame,
 };
 
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+pub(super) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain");
-const OK: HeaderValue = HeaderValue::from_static("0");
+pub(super) const OK: HeaderValue = HeaderValue::from_static("0");
 
 /// A reply's body: one message and its trailers, nothing, or what an upstream
 /// streams.
@@ -67,14 +63,8 @@ pub fn status(status: Status) -> Response<ResponseBody> {
     status.into_http()
 }
 
-/// The answer for an entry that got none of its own. A shed caller is told to come again after
-/// a random time, so that callers do not all come at once.
-pub(super) fn failure(error: BatchError<Status>, shed: ShedAnswer) -> Response<ResponseBody> {
-    status(status::of_batch(error, shed, fastrand::f64()))
-}
-
 /// The answer to a request that is not a gRPC call: an HTTP status and a line of text.
-pub(super) fn http(code: StatusCode, line: String) -> Response<ResponseBody> {
+pub(crate) fn http(code: StatusCode, line: String) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::Local(Body::new(line).into()));
     *response.status_mut() = code;
     response.headers_mut().insert(header::CONTENT_TYPE, TEXT);
@@ -87,7 +77,16 @@ pub(super) fn count_unread(
     mut response: Response<ResponseBody>,
     to: &Arc<ClientConnection>,
 ) -> Response<ResponseBody> {
-    for value in response.headers_mut().values_mut() {
+    hold_large(response.headers_mut(), to);
+    response.map(|body| match body {
+        ResponseBody::Message(message) => ResponseBody::Message(to.hold_unread(message)),
+        other => other,
+    })
+}
+
+/// Counts the large values of `headers` until `to` has taken them.
+pub(super) fn hold_large(headers: &mut HeaderMap, to: &Arc<ClientConnection>) {
+    for value in headers.values_mut() {
         if value.len() >= SMALL {
             let counted = to.hold_unread(Bytes::copy_from_slice(value.as_bytes()));
             // This never fails, since the bytes were a header's value.
@@ -97,10 +96,6 @@ pub(super) fn count_unread(
             }
         }
     }
-    response.map(|body| match body {
-        ResponseBody::Message(message) => ResponseBody::Message(to.hold_unread(message)),
-        other => other,
-    })
 }
 
 /// Notes how the call of `line` was answered, if it has one, or arranges for its end to be
@@ -201,12 +196,8 @@ impl HttpBody for ResponseBody {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::HashSet, time::Duration};
-
-    use tonic::Code;
-
     use super::*;
-    use crate::{accept::Guards, batch::ShedReason};
+    use crate::accept::Guards;
 
     #[test]
     fn what_is_long_of_an_answers_head_counts_until_it_is_let_go_of() {
@@ -223,22 +214,5 @@ mod tests {
         assert_eq!(told.message().len(), 2 * SMALL);
         drop((short, long));
         assert!(!from.exceeds_byte_share());
-    }
-
-    #[test]
-    fn callers_that_are_shed_together_are_told_to_come_again_at_different_times() {
-        let told = |_| {
-            let shed = BatchError::Shed {
-                reason: ShedReason::QueueWait,
-                retry_after: Duration::from_secs(1),
-            };
-            let answer = ShedAnswer {
-                code: Code::ResourceExhausted,
-                pushback: true,
-            };
-            failure(shed, answer).headers()[status::PUSHBACK].clone()
-        };
-        let times: HashSet<HeaderValue> = (0..100).map(told).collect();
-        assert!(times.len() > 1, "{times:?}");
     }
 }

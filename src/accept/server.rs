@@ -20,9 +20,10 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::{
     clients::{ClientConnection, Clients},
-    connection,
+    connection::{self, Port},
     drain::{handshake_grace_ends, listener_closes},
     guards::Guards,
+    http1::SpeaksHttp1,
     incoming_body::IncomingBody,
     response::ResponseBody,
 };
@@ -67,10 +68,31 @@ impl Server {
         F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
     {
+        Self::with_http1(listener, tls, guards, refusals, answer, Arc::new(|| false))
+    }
+
+    /// The same, but `answer` also gets the requests of HTTP/1 connections that begin while
+    /// `speaks_http1` holds.
+    pub(crate) fn with_http1<F, Fut>(
+        listener: Listener,
+        tls: Option<ServerTls>,
+        guards: Arc<ArcSwap<Guards>>,
+        refusals: Arc<Refusals>,
+        answer: F,
+        speaks_http1: SpeaksHttp1,
+    ) -> Self
+    where
+        F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
+    {
         let address = listener.address().clone();
+        let port = Port {
+            is_unix: !matches!(address, ListenAddress::Tcp(_)),
+            speaks_http1,
+        };
         let (draining, drain) = watch::channel(false);
         let clients = Clients::new(refusals, drain.clone());
-        let accepting = accept(listener, tls.clone(), guards, clients, drain, answer);
+        let accepting = accept(listener, port, tls.clone(), guards, clients, drain, answer);
         Self {
             address,
             tls,
@@ -117,6 +139,7 @@ impl Server {
 
 async fn accept<F, Fut>(
     listener: Listener,
+    port: Port,
     tls: Option<ServerTls>,
     guards: Arc<ArcSwap<Guards>>,
     clients: Arc<Clients>,
@@ -137,14 +160,19 @@ where
         }
         let socket = GracefulClose::new(socket, guards.frame_timeout);
         let client = clients.admit(peer, guards);
-        let tls = tls.as_ref().map(ServerTls::config);
-        let (mut drain, answer) = (drain.clone(), answer.clone());
+        let mut tls = tls.as_ref().map(ServerTls::config);
+        if let Some(config) = tls.as_mut().filter(|_| (port.speaks_http1)()) {
+            Arc::make_mut(config)
+                .alpn_protocols
+                .push(b"http/1.1".to_vec());
+        }
+        let (mut drain, answer, port) = (drain.clone(), answer.clone(), port.clone());
         connections.spawn(async move {
             let secured = secured(Box::new(socket), tls, &client, &mut drain).await;
             let Some((socket, certificate)) = secured else {
                 return;
             };
-            connection::serve(socket, certificate, client, drain, answer).await;
+            connection::serve_on(&port, socket, certificate, client, drain, answer).await;
         });
     };
     let mut closes = pin!(listener_closes(drain.clone(), listener.is_inherited()));

@@ -110,9 +110,10 @@ pub fn of_batch(error: BatchError<Status>, shed: ShedAnswer, spread: f64) -> Sta
         BatchError::Upstream(mut status) => {
             let told = status.metadata().get(PUSHBACK);
             let told = told.and_then(|told| told.to_str().ok()?.parse().ok());
-            // A negative number, which forbids to come again, stays as it is.
-            if let Some(told) = told {
-                let pushback = pushback_ms(Duration::from_millis(told), spread);
+            // A negative number, which forbids to come again, stays as it is. Jitter only
+            // lengthens the others: the upstream wants no call before that time.
+            if let Some(told) = told.filter(|told| *told > 0) {
+                let pushback = pushback_ms(Duration::from_millis(told), 0.5 + spread / 2.0);
                 status
                     .metadata_mut()
                     .insert(PUSHBACK, MetadataValue::from(pushback));
@@ -120,9 +121,10 @@ pub fn of_batch(error: BatchError<Status>, shed: ShedAnswer, spread: f64) -> Sta
             status
         }
         BatchError::Own(status) => status,
-        BatchError::DeadlineExceeded | BatchError::TimedOut => {
-            Status::new(Code::DeadlineExceeded, error.to_string())
-        }
+        BatchError::DeadlineExceeded => Status::new(Code::DeadlineExceeded, error.to_string()),
+        BatchError::TimedOut => Status::deadline_exceeded(format!(
+            "{error}; a batch ends at its callers' deadlines, or after upstream.batch_timeout"
+        )),
         BatchError::Closed => Status::new(Code::Unavailable, error.to_string()),
         BatchError::Unsplittable { .. } => Status::new(Code::Internal, error.to_string()),
         BatchError::Unanswered => Status::new(Code::Unknown, error.to_string()),

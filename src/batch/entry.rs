@@ -246,6 +246,12 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
         &[]
     }
 
+    /// The most entries of a batch that begins with this request. Unlike the window's own bound,
+    /// which applies too, it may change while requests wait. By default there is none.
+    fn max_entries(&self, _request: &Req) -> u32 {
+        u32::MAX
+    }
+
     /// When the request's caller stops waiting, by tokio's clock: in a test that pauses the
     /// clock, count from `tokio::time::Instant::now().into_std()`. A request that has a
     /// deadline must be submitted within a tokio runtime.

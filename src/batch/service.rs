@@ -57,6 +57,7 @@ use crate::{
 pub struct BatchLayer<Req, C> {
     rules: Arc<C>,
     beside: Option<Arc<Queue>>,
+    keeps_deadlines: bool,
     _request: PhantomData<fn(Req)>,
 }
 
@@ -67,6 +68,7 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
         Self {
             rules,
             beside: None,
+            keeps_deadlines: false,
             _request: PhantomData,
         }
     }
@@ -79,6 +81,14 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
     #[must_use]
     pub fn beside(mut self, queue: &Arc<Queue>) -> Self {
         self.beside = Some(Arc::clone(queue));
+        self
+    }
+
+    /// If `keeps`, [`Coalesce::timeout`] does not end a batch before the deadlines of its requests:
+    /// it bounds only the wait of those that have none.
+    #[must_use]
+    pub fn keeping_deadlines(mut self, keeps: bool) -> Self {
+        self.keeps_deadlines = keeps;
         self
     }
 }
@@ -101,7 +111,8 @@ where
             Some(queue) => queue.beside(rules.kinds()),
             None => Queue::new(rules.kinds()),
         });
-        let worker = Worker::new(below, Arc::clone(&rules), Arc::clone(&queue), entries);
+        let mut worker = Worker::new(below, Arc::clone(&rules), Arc::clone(&queue), entries);
+        worker.keeps_deadlines = self.keeps_deadlines;
         // This panics if there are no timers: now, and not in the worker once calls have to wait.
         drop(tokio::time::sleep(Duration::ZERO));
         tokio::spawn(worker.run());

@@ -123,6 +123,8 @@ impl<T> Sealed<T> {
 #[derive(Debug)]
 pub struct Window<T> {
     settings: WindowSettings,
+    /// The bound of `settings`, or a lower one that holds for now.
+    max_entries: u32,
     scale: Scale,
     line: VecDeque<Held<T>>,
     waits: Amount,
@@ -146,6 +148,7 @@ impl<T> Window<T> {
     pub fn new(settings: WindowSettings) -> Self {
         Self {
             settings,
+            max_entries: settings.max_entries.get(),
             scale: Scale::of(&settings),
             line: VecDeque::new(),
             waits: Amount::default(),
@@ -155,6 +158,15 @@ impl<T> Window<T> {
             cut_short: None,
             in_flight: InFlightBatches::default(),
         }
+    }
+
+    /// Bounds the next batches by what `max_entries` says of the entry that leads them.
+    pub(super) fn bound_by(&mut self, max_entries: impl FnOnce(&T) -> u32) {
+        let bound = self
+            .line
+            .front()
+            .map_or(u32::MAX, |held| max_entries(&held.entry));
+        self.max_entries = bound.clamp(1, self.settings.max_entries.get());
     }
 
     /// Adds an entry at the end of the line.
@@ -194,7 +206,7 @@ impl<T> Window<T> {
     /// its share of the bytes.
     #[must_use]
     pub fn room(&self) -> u64 {
-        let max_entries = u64::from(self.settings.max_entries.get());
+        let max_entries = u64::from(self.max_entries);
         let share = (self.settings.max_bytes as u64).div_ceil(max_entries);
         let bytes = self.settings.max_bytes.saturating_sub(self.bytes) as u64;
         let by_count = max_entries.saturating_sub(self.count());
@@ -295,7 +307,7 @@ impl<T> Window<T> {
         caller: impl Fn(&T) -> Caller,
         keys: impl Fn(&T) -> &[u64],
     ) {
-        let max_entries = self.settings.max_entries.get();
+        let max_entries = self.max_entries;
         let expected = self.line.len().min(max_entries as usize);
         (sealed.count, sealed.bytes) = (0, 0);
         sealed.entries.reserve(expected);
@@ -396,7 +408,7 @@ impl<T> Window<T> {
 
     /// Frees the memory of a line that was long once and is empty now.
     fn shrink(&mut self) {
-        let few = 4 * self.settings.max_entries.get() as usize;
+        let few = 4 * self.max_entries as usize;
         if self.line.is_empty() && self.line.capacity() > few {
             self.line = VecDeque::new();
         }
@@ -411,21 +423,20 @@ impl<T> Window<T> {
     }
 
     fn is_full(&self) -> bool {
-        self.count() >= u64::from(self.settings.max_entries.get())
-            || self.bytes >= self.settings.max_bytes
+        self.count() >= u64::from(self.max_entries) || self.bytes >= self.settings.max_bytes
     }
 
     /// Whether an entry of this weight would take a place in the batch that another could fill.
     fn is_contested(&self, sealed: &Sealed<T>, weight: Weight) -> bool {
         let entries = u64::from(sealed.count) + self.count() - u64::from(weight.entries);
         let bytes = sealed.bytes + self.bytes - weight.bytes;
-        let max_entries = u64::from(self.settings.max_entries.get());
+        let max_entries = u64::from(self.max_entries);
         (entries >= max_entries || bytes >= self.settings.max_bytes) && self.fits(sealed, weight)
     }
 
     fn fits(&self, sealed: &Sealed<T>, weight: Weight) -> bool {
         sealed.entries.is_empty()
-            || (sealed.count.saturating_add(weight.entries) <= self.settings.max_entries.get()
+            || (sealed.count.saturating_add(weight.entries) <= self.max_entries
                 && sealed.bytes.saturating_add(weight.bytes) <= self.settings.max_bytes)
     }
 }

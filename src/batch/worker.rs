@@ -75,6 +75,8 @@ where
     refusals: Refusals,
     /// Whether the last batch came from a busy window (`schedule.rs`).
     after_busy: bool,
+    /// The timeout of a batch applies only to callers without a deadline.
+    pub(super) keeps_deadlines: bool,
     /// Since when at least one window has been due without a break.
     due_since: Option<Instant>,
     /// Whether the service below was asked for readiness and has not answered yet: we then
@@ -114,6 +116,7 @@ where
             pace: Pace::default(),
             refusals: Refusals::default(),
             after_busy: false,
+            keeps_deadlines: false,
             due_since: None,
             awaits_permit: false,
         }
@@ -251,6 +254,7 @@ where
         let estimate = window.in_flight.estimate(now);
         let rules = &self.rules;
         let mut sealed = std::mem::take(&mut self.sealed);
+        window.bound_by(|entry| rules.max_entries(&entry.request));
         window.seal_into(
             &mut sealed,
             now,
@@ -295,9 +299,13 @@ where
             self.sealed = sealed;
             return;
         }
-        let (mut batch, replies) = unzip(&mut sealed, closed_by);
         let given_up = self.rules.timeout(partition);
-        let given_up = given_up.map(|timeout| after(now, timeout));
+        let mut given_up = given_up.map(|timeout| after(now, timeout));
+        if self.keeps_deadlines {
+            let deadlines = sealed.entries.iter().map(|held| held.deadline);
+            given_up = given_up.and_then(|at| deadlines.fold(Some(at), Option::max));
+        }
+        let (mut batch, replies) = unzip(&mut sealed, closed_by);
         batch.deadline = earlier(batch.deadline, given_up);
         batch.backlog = self.queue.backlog();
         let refused = self.queue.has_refused();

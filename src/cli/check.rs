@@ -26,6 +26,9 @@ pub(super) struct Check {
     /// Print the JSON Schema of policy files, for editors, instead of checking any
     #[arg(long, conflicts_with = "files")]
     schema: bool,
+    /// Fail if a policy has warnings
+    #[arg(long)]
+    strict: bool,
     /// How to print the result
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
@@ -47,6 +50,7 @@ struct Checked {
     /// The policy in words; `None` if it was refused.
     plan: Option<String>,
     faults: Vec<FoundFault>,
+    warnings: Vec<String>,
 }
 
 /// A fault and its place; a fault of the file as a whole has none.
@@ -58,13 +62,15 @@ struct FoundFault {
 }
 
 impl Checked {
-    fn of(path: &Path) -> Self {
+    fn of(path: &Path, strict: bool) -> Self {
         let read = read(path);
+        let warnings = read.as_ref().map(policy::warnings).unwrap_or_default();
         let faults = read.as_ref().err().map(|faults| &faults.faults[..]);
         let faults = faults.unwrap_or_default().iter();
         Self {
             file: path.display().to_string(),
-            ok: read.is_ok(),
+            ok: read.is_ok() && (warnings.is_empty() || !strict),
+            warnings,
             faults: faults
                 .map(|fault| FoundFault {
                     line: fault.at.map(|at| at.line),
@@ -116,7 +122,11 @@ impl Check {
             return Ok(ExitCode::SUCCESS);
         }
         if self.format == Format::Json {
-            let checked: Vec<_> = self.files.iter().map(|path| Checked::of(path)).collect();
+            let checked: Vec<_> = self
+                .files
+                .iter()
+                .map(|path| Checked::of(path, self.strict))
+                .collect();
             super::print_json(&checked)?;
             let ok = checked.iter().all(|checked| checked.ok);
             return Ok(if ok {
@@ -130,8 +140,17 @@ impl Check {
             match read(path) {
                 Ok(policy) => {
                     let plan = policy::describe(&policy);
-                    let told = format!("{}: ok\n{plan}", path.display());
+                    let warnings = policy::warnings(&policy);
+                    let fails = self.strict && !warnings.is_empty();
+                    let verdict = if fails { "has warnings" } else { "ok" };
+                    let told = format!("{}: {verdict}\n{plan}", path.display());
                     super::print_result(told.as_bytes())?;
+                    for warning in warnings {
+                        say(format_args!("{}: warning: {warning}", path.display()));
+                    }
+                    if fails {
+                        code = ExitCode::FAILURE;
+                    }
                 }
                 Err(faults) => {
                     say(faults);

@@ -40,6 +40,9 @@ pub(super) struct Proxy {
     /// policy's first listener that has any
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
     listen: Option<SocketAddr>,
+    /// Send calls to this endpoint instead of the policy's; repeat it for several
+    #[arg(long, value_name = "URL", requires = "policy", value_delimiter = ',')]
+    upstream: Vec<String>,
     /// Serve metrics and probes at this address instead of the policy's
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
     admin: Option<SocketAddr>,
@@ -59,6 +62,7 @@ impl Proxy {
             admin: self.admin,
         };
         let source = self.policy.map(|path| Source::new(path, overrides));
+        let source = source.map(|source| source.with_endpoints(self.upstream));
         let policy = match &source {
             Some(source) => source.read()?,
             None => Policy::embedded_with(overrides)?,
@@ -68,6 +72,9 @@ impl Proxy {
             let told = effective(&self.settings, file.as_deref(), &in_force)?;
             super::print_result(told.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
+        }
+        for warning in policy::warnings(&policy) {
+            tracing::warn!("{warning}");
         }
         open_files::raise_limit(policy.listen.len(), &policy.guards);
         let metrics = Metrics::default();

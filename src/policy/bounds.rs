@@ -41,6 +41,10 @@ pub(super) struct MethodBounds {
     pub(super) max_partitions: usize,
     /// The most bytes that the message of one call may have.
     pub(super) max_message_bytes: usize,
+    /// Whether the file has `queue.max_wait`.
+    pub(super) has_max_wait: bool,
+    /// Whether it has `max_message_bytes`.
+    pub(super) has_max_message_bytes: bool,
 }
 
 /// Reads the numbers of `method`. An invalid one is noted and replaced by its default, so that
@@ -89,6 +93,8 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> MethodBounds {
         method.fault::<()>("max_message_bytes", what, found);
     }
     MethodBounds {
+        has_max_wait: queue.node("max_wait").is_some(),
+        has_max_message_bytes: method.node("max_message_bytes").is_some(),
         window: WindowSettings {
             max_entries: max_entries.unwrap_or(MAX_ENTRIES),
             max_bytes: window_bytes,

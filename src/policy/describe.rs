@@ -122,8 +122,16 @@ fn upstream(policy: &Policy) -> String {
         [] => String::new(),
         twice => format!("; safe to call twice: {}", twice.join(", ")),
     };
+    let extensions = policy.extensions();
+    let when = |is: bool, text| if is { text } else { "" };
+    let longer = when(
+        policy.timeout().keeps_deadlines,
+        ", or until its callers' deadlines",
+    );
+    let waits = when(extensions.wait_for_ready, "; calls wait for a connection");
+    let http1 = when(extensions.http1, "; HTTP/1.1 is passed on");
     format!(
-        "{target}{leader}; a batch may take {} at most{twice}",
+        "{target}{leader}; a batch may take {} at most{longer}{twice}{waits}{http1}",
         show_duration(policy.batch_timeout)
     )
 }

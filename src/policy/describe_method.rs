@@ -3,6 +3,7 @@
 use tonic::Code;
 
 use super::{
+    describe_reply,
     on_error::{OnError, name},
     rules::{Method, Mode, Policy, Upstream},
     units::{show_duration, show_size},
@@ -46,13 +47,16 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     let mut others: Vec<_> = others.collect();
     others.sort_unstable();
     others.dedup();
-    if !others.is_empty() {
+    let has_rows = method.plan.rules().table.is_some();
+    if !others.is_empty() && !has_rows {
         text.push((
             "partition",
             format!("{} must be equal within a batch", others.join(", ")),
         ));
     }
-    lists(text, &method.plan);
+    if !has_rows {
+        lists(text, &method.plan);
+    }
     keys(text, &method.plan);
     if !method.barrier.is_empty() {
         text.push(("waits for", waits_for(policy, method)));
@@ -65,9 +69,10 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     };
     let replies = format!("{}{lacks}; at most {max_reply} a batch", reply(method));
     text.push(("reply", replies));
+    text.extend(describe_reply::lines(method));
     if let unread @ [_, ..] = &method.plan.reply().unread[..] {
-        let what = "no caller gets this; if it says that an entry failed, its caller is told that \
-                    it succeeded";
+        let what = "no caller gets this; if it reports failures, name it under reply.status_field \
+                    or reply.errors";
         text.push(("unread", format!("{}: {what}", unread.join(", "))));
     }
     required_of_reply(text, &method.plan);
@@ -196,6 +201,12 @@ fn forms(text: &mut Lines, plan: &Plan) {
         }
         return;
     }
+    if plan.rules().table.is_some() {
+        let what = "are joined row by row; all else in them must be equal within a batch, and a \
+                    call whose sizes disagree with its count is not batched";
+        text.push(("rows", format!("{request}: {batched} {what}")));
+        return;
+    }
     text.push((
         "batch form",
         format!(
@@ -232,6 +243,18 @@ fn lifted(plan: &Plan, lift: &Lift) -> String {
 
 /// The calls that are answered with INVALID_ARGUMENT, each to its caller alone.
 fn refused(method: &Method) -> String {
+    let forwards = method.plan.rules();
+    let too_large = format!(
+        "a message over {}",
+        show_size(method.max_message_bytes as u64)
+    );
+    match (forwards.forwards_unreadable, forwards.forwards_oversized) {
+        (true, true) => {
+            return format!("nothing: what ferry cannot read is forwarded, and so is {too_large}");
+        }
+        (true, false) => return format!("{too_large}; what ferry cannot read is forwarded"),
+        (false, _) => {}
+    }
     let mut rules = vec![
         "not protobuf".to_owned(),
         "strings that are not UTF-8 (of proto2: the call goes alone)".into(),
@@ -246,10 +269,7 @@ fn refused(method: &Method) -> String {
             rules.push(format!("{} over {max} bytes", field.name));
         }
     }
-    rules.push(format!(
-        "a message over {}",
-        show_size(method.max_message_bytes as u64)
-    ));
+    rules.push(too_large);
     rules.join("; ")
 }
 
@@ -359,26 +379,29 @@ fn reply(method: &Method) -> String {
             names.join(", ")
         ),
     };
+    if plan.rules().table.is_some() {
+        return format!("each caller gets its own rows, by count{for_all}");
+    }
     let Some(split) = &plan.reply().split else {
         return format!("copied to every caller{for_all}");
     };
     let (name, reply) = (&split.name, &plan.reply().name);
     if plan.wrap().is_none() {
-        let status = split.status.map(|_| {
+        let status = plan.rules().statuses.first().map(|_| {
             "; a caller of the single form gets a failed one as its status, unless its call \
              goes alone: then it is told OK, and has to look for the failure in the reply"
         });
         return format!(
-            "{reply}: each caller gets its own {name}, by position, and everything else \
+            "{reply}: each caller gets its own {name}, and everything else \
              unchanged{}{for_all}",
             status.unwrap_or_default()
         );
     }
     let mut what = match &split.unwrap {
         Some((_, within)) => {
-            format!("{reply}: each caller gets its own {name}[].{within}, by position")
+            format!("{reply}: each caller gets its own {name}[].{within}")
         }
-        None => format!("{reply}: each caller gets its own {name}[], by position"),
+        None => format!("{reply}: each caller gets its own {name}[]"),
     };
     for fill in &split.fill {
         let (from, to) = (&fill.from_name, &fill.to_name);
@@ -387,7 +410,7 @@ fn reply(method: &Method) -> String {
             false => format!("; if it has no {to}, it gets the reply's {from}"),
         };
     }
-    if split.status.is_some() {
+    if !plan.rules().statuses.is_empty() {
         what += "; if a part has a status of its own, its caller alone gets that status";
     }
     what

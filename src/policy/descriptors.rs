@@ -67,7 +67,11 @@ impl Descriptors {
                 }
             }
         }
-        for built_in in [crate::proto::DESCRIPTORS, crate::proto::ETCD] {
+        for built_in in [
+            crate::proto::DESCRIPTORS,
+            crate::proto::ETCD,
+            crate::proto::SHIPPED,
+        ] {
             let built_in = DescriptorPool::decode(built_in);
             pools.push(built_in.expect("the build script wrote these descriptors"));
         }
@@ -350,15 +354,7 @@ impl Types {
             kind: match field.kind() {
                 _ if field.is_group() => Kind::Group,
                 ProtoKind::Message(message) => Kind::Message(self.shared(&message)),
-                ProtoKind::String => Kind::Text,
-                ProtoKind::Bytes => Kind::Bytes,
-                ProtoKind::Fixed32 | ProtoKind::Sfixed32 | ProtoKind::Float => Kind::Fixed32,
-                ProtoKind::Fixed64 | ProtoKind::Sfixed64 | ProtoKind::Double => Kind::Fixed64,
-                ProtoKind::Int64 | ProtoKind::Uint64 | ProtoKind::Sint64 => Kind::Varint,
-                ProtoKind::Int32 | ProtoKind::Uint32 | ProtoKind::Sint32 | ProtoKind::Enum(_) => {
-                    Kind::Varint32
-                }
-                ProtoKind::Bool => Kind::Flag,
+                scalar => scalar_kind(&scalar),
             },
             repeated: field.is_list() || field.is_map(),
             require: match field.cardinality() {
@@ -389,6 +385,21 @@ impl Types {
     /// All types that were added.
     pub(super) fn into_messages(self) -> Vec<Message> {
         self.messages
+    }
+}
+
+/// How a value of `kind` is encoded. A message counts as bytes.
+pub(super) const fn scalar_kind(kind: &ProtoKind) -> Kind {
+    match kind {
+        ProtoKind::String => Kind::Text,
+        ProtoKind::Bytes | ProtoKind::Message(_) => Kind::Bytes,
+        ProtoKind::Fixed32 | ProtoKind::Sfixed32 | ProtoKind::Float => Kind::Fixed32,
+        ProtoKind::Fixed64 | ProtoKind::Sfixed64 | ProtoKind::Double => Kind::Fixed64,
+        ProtoKind::Int64 | ProtoKind::Uint64 | ProtoKind::Sint64 => Kind::Varint,
+        ProtoKind::Int32 | ProtoKind::Uint32 | ProtoKind::Sint32 | ProtoKind::Enum(_) => {
+            Kind::Varint32
+        }
+        ProtoKind::Bool => Kind::Flag,
     }
 }
 

@@ -25,6 +25,7 @@ pub(super) struct File {
     pub(super) shed_status: Option<At<Code>>,
     pub(super) shed_pushback: Option<At<bool>>,
     pub(super) metadata: MetadataFile,
+    pub(super) extensions: super::extensions::Extensions,
     pub(super) telemetry: Telemetry,
     pub(super) descriptors: Vec<At<String>>,
     pub(super) methods: Vec<MethodFile>,
@@ -98,6 +99,10 @@ pub(super) struct MethodFile {
     pub(super) ordered: bool,
     pub(super) bounds: MethodBounds,
     pub(super) on_error: OnError,
+    /// `on_error.atomic`.
+    pub(super) is_atomic: bool,
+    /// `on_error.bisect_codes`.
+    pub(super) bisect_codes: Vec<i32>,
 }
 
 /// The `lift` key: the single form and where its fields go.

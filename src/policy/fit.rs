@@ -5,7 +5,11 @@
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{descriptors::same, lift::unlike};
+use super::{
+    descriptors::same,
+    lift::{is_choice, unlike},
+    method::alike,
+};
 
 /// How a message stands for a caller's reply.
 #[derive(Debug, Default)]
@@ -17,12 +21,12 @@ pub(super) struct Fit {
 }
 
 impl Fit {
-    /// Fails with a field that callers do not know. They need not know the `status`, which ferry
-    /// reads itself.
+    /// Fails with a field that callers do not know. They need not know those that ferry has `read`
+    /// itself: a status, a key, an index.
     pub(super) fn of(
         part: &MessageDescriptor,
         reply: &MessageDescriptor,
-        status: Option<u32>,
+        read: &[u32],
     ) -> Result<Self, String> {
         if same(part, reply) {
             return Ok(Self::default());
@@ -30,17 +34,22 @@ impl Fit {
         let mut renumber = Vec::new();
         for field in part.fields() {
             let known = reply.get_field_by_name(field.name());
-            let known = known.filter(|known| !field.is_group() && unlike(&field, known).is_none());
+            // A member of a oneof may be written to a field outside one, but not the reverse.
+            let fits = |known: &FieldDescriptor| {
+                let leaves_oneof = is_choice(&field) && !is_choice(known) && alike(&field, known);
+                leaves_oneof || unlike(&field, known).is_none()
+            };
+            let known = known.filter(|known| !field.is_group() && fits(known));
             match known {
                 Some(known) => renumber.push((field.number(), known.number())),
-                None if status == Some(field.number()) => {}
+                None if read.contains(&field.number()) => {}
                 None => {
                     let (reply, field) = (reply.name(), field.full_name());
                     return Err(format!("{reply} has no such field as {field}"));
                 }
             }
         }
-        if renumber.is_empty() && reply.fields().next().is_some() {
+        if renumber.is_empty() && read.is_empty() && reply.fields().next().is_some() {
             return Err(format!("{} has none of its fields", part.name()));
         }
         let is_given =
@@ -57,7 +66,7 @@ impl Fit {
     pub(super) fn remedy(part: &MessageDescriptor, reply: &MessageDescriptor, why: &str) -> String {
         let holds = |kind: Kind| {
             kind.as_message()
-                .is_some_and(|held| Self::of(held, reply, None).is_ok())
+                .is_some_and(|held| Self::of(held, reply, &[]).is_ok())
         };
         let mut fields = part.fields().filter(|field| !field.is_list());
         match fields.any(|field| holds(field.kind())) {

@@ -67,8 +67,8 @@ impl Form {
                 meant.filter(|target| target.full_name() != method.full_name())?
             }
         };
-        if target.is_client_streaming() || target.is_server_streaming() {
-            return fault("streams: must have one request and one reply", found);
+        if target.is_client_streaming() {
+            return fault("streams its requests: must have one request", found);
         }
         let (around, batched, element) = batched(file, &target.input(), found)?;
         if !around.is_empty() {

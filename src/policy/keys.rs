@@ -40,6 +40,8 @@ pub(super) enum Takes {
     /// A duration, with its unit.
     Duration,
     Texts,
+    /// A list of a service's codes: numbers, or names of an enum.
+    Codes,
     /// A map from names to names.
     Pairs,
     /// A map from names to sizes.
@@ -249,8 +251,20 @@ pub(super) static UPSTREAM: Keys = Keys {
         key(
             "batch_timeout",
             Duration,
-            "The longest that a batch may take, unless its callers' deadlines end it earlier; 10s \
-             by default.",
+            "The longest that a batch may take, whatever its callers' deadlines. By default a \
+             batch lasts until those deadlines, and 10s for callers without one.",
+        ),
+        key(
+            "wait_for_ready",
+            Flag,
+            "true: while the upstream cannot be reached, calls wait for a connection until their \
+             deadline. By default they fail at once with UNAVAILABLE.",
+        ),
+        key(
+            "http1",
+            Flag,
+            "true: HTTP/1.1 requests to ferry's listeners are passed to the upstream; false by \
+             default.",
         ),
         key(
             "leader_hint",
@@ -368,6 +382,12 @@ pub(super) static METADATA: Keys = Keys::any_of(&[
         OneOf(&["alone", "identity"]),
         "What to do with a call that has any other metadata: send it alone, or treat that metadata \
          as identity.",
+    ),
+    key(
+        "drop_from_replies",
+        Texts,
+        "Headers and trailers of a reply that the callers of a shared batch do not get. A name may \
+         end in *. A batch of one call passes all of them on.",
     ),
 ]);
 

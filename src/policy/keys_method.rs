@@ -3,10 +3,12 @@
 use super::keys::{
     Keys,
     Takes::{
-        Count, Duration, Either, Flag, Map, Maps, OneOf, Pairs, Size, Sizes, SomeOf, Text, Texts,
+        Codes, Count, Duration, Either, Flag, Map, Maps, OneOf, Pairs, Size, Sizes, SomeOf, Text,
+        Texts,
     },
     key,
 };
+use super::keys_reply::{COLUMNS, ERROR, MATCH, MISSING, REPLY_COLUMNS, STATUS};
 use crate::wire::frame::STATUS_NAMES;
 
 pub(super) static METHOD: Keys = Keys::with(
@@ -32,6 +34,23 @@ pub(super) static METHOD: Keys = Keys::with(
             Text,
             "The repeated field that holds the entries in the request that ferry sends: messages, \
              strings or bytes. A dotted path if it lies in another message.",
+        ),
+        key(
+            "columns",
+            Map(&COLUMNS),
+            "Where a request has its rows, if batched_field lists columns and not entries.",
+        ),
+        key(
+            "tensors",
+            OneOf(&["kserve"]),
+            "kserve: batched_field lists the tensors of KServe v2's ModelInfer, whose first \
+             dimension is the batch.",
+        ),
+        key(
+            "read",
+            Flag,
+            "true: the method changes nothing. Equal entries are sent once, and ferry may send a \
+             call again, alone or in a smaller batch.",
         ),
         key(
             "wrap",
@@ -153,7 +172,20 @@ pub(super) static REPLY: Keys = Keys::any_of(&[
     key(
         "subresponse_field",
         Text,
-        "The repeated field of the reply that has one part for each entry, in the same order.",
+        "The list or map of the reply that holds the entries' parts; a dot if each message of a \
+         streamed reply is a part.",
+    ),
+    key(
+        "match",
+        Either(&[OneOf(&["position"]), Map(&MATCH)]),
+        "How parts are matched with entries. By default by position, verified by the fields that \
+         both have; position trusts the order alone.",
+    ),
+    key(
+        "missing",
+        OneOf(&MISSING),
+        "What the caller of an entry without a part gets: a status, an empty reply, or (alone) the \
+         answer to its own call.",
     ),
     key(
         "unwrap",
@@ -169,7 +201,23 @@ pub(super) static REPLY: Keys = Keys::any_of(&[
     key(
         "status_field",
         Text,
-        "The field of a part that holds a status for this entry alone.",
+        "The status of a single entry: a field of its part, a dot for the part itself, or a list \
+         of the reply beside the parts.",
+    ),
+    key(
+        "status",
+        Map(&STATUS),
+        "How to read status_field, if it is not like google.rpc.Status.",
+    ),
+    key(
+        "errors",
+        Maps(&ERROR),
+        "Fields by which a reply with status OK reports an error of the whole batch.",
+    ),
+    key(
+        "columns",
+        Map(&REPLY_COLUMNS),
+        "Where the reply to a request with columns has its rows.",
     ),
     key(
         "require",
@@ -179,8 +227,8 @@ pub(super) static REPLY: Keys = Keys::any_of(&[
     key(
         "max_bytes",
         Size,
-        "The largest reply to a batch that ferry takes from a remote upstream; by default 4MiB, or \
-         64MiB if the reply is split.",
+        "The largest reply to a batch that ferry takes from a remote upstream; by default 4MiB. \
+         For a reply that is split, 4MiB for each call, from 64MiB to 512MiB.",
     ),
 ]);
 
@@ -215,6 +263,11 @@ pub(super) static ON_ERROR: Keys = Keys::any_of(&[
         SomeOf(STATUSES),
         "Statuses with which the upstream definitely rejects a batch. ferry cuts such a batch in \
          halves until the entry at fault is alone.",
+    ),
+    key(
+        "bisect_codes",
+        Codes,
+        "The same for numbers of grpc-status that are the service's own, above 16.",
     ),
     key(
         "retry",

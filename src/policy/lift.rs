@@ -276,7 +276,7 @@ fn other_default(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<Strin
 }
 
 /// Whether another field's value can replace that of `field`.
-fn is_choice(field: &FieldDescriptor) -> bool {
+pub(super) fn is_choice(field: &FieldDescriptor) -> bool {
     let choice = field.containing_oneof();
     choice.is_some_and(|choice| !choice.is_synthetic())
 }

@@ -7,7 +7,7 @@
 
 use std::cmp::Ordering;
 
-use super::{fault::Found, file::MetadataFile, section::At};
+use super::{extensions::Extensions, fault::Found, file::MetadataFile, section::At};
 
 /// What to do with a metadata key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +82,7 @@ pub struct MetadataRules {
     other: OtherMetadata,
     certificate: bool,
     authority: bool,
+    pub(super) extensions: Extensions,
 }
 
 impl MetadataRules {
@@ -108,6 +109,7 @@ impl MetadataRules {
             other,
             certificate: true,
             authority: false,
+            extensions: Extensions::default(),
         }
     }
 

@@ -6,7 +6,8 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, Metho
 
 use super::{
     barrier,
-    bounds::REPLY_BYTES,
+    bounds::{REPLY_BYTES, SPLIT_BYTES},
+    columns,
     descriptors::{Descriptors, Types, field},
     fault::Found,
     file::MethodFile,
@@ -14,6 +15,7 @@ use super::{
     lift, reply,
     rules::{Method, Mode},
     section::At,
+    value_path::Place,
 };
 use crate::{
     raft::command::Kind as Write,
@@ -98,6 +100,15 @@ fn check(
         let what = "the embedded group takes each write by its own path; leave the key out";
         return call.fault(format_args!("{}.call", file.path), what, found);
     }
+    if let (true, Some(at)) = (embedded, file.form.read) {
+        let what = "the embedded group batches only writes; leave the key out";
+        return found.add(at, format!("{}.read: {what}", file.path));
+    }
+    let plan = plan(&file, &method, &form, (descriptors, write), found)?;
+    let default_bytes = match plan.reply().split.is_some() || plan.rules().table.is_some() {
+        true => SPLIT_BYTES,
+        false => REPLY_BYTES,
+    };
     let method = Method {
         path: format!("/{}", selector.value),
         target: format!(
@@ -106,14 +117,14 @@ fn check(
             form.target.name()
         ),
         mode: file.mode.as_ref().map_or(Mode::Enforce, |mode| mode.value),
-        plan: Arc::new(plan(&file, &method, &form, (descriptors, write), found)?),
+        plan: Arc::new(plan),
         window: file.bounds.window,
         queue: file.bounds.queue,
         max_partitions: file.bounds.max_partitions,
         barrier: Vec::new(),
         on_error: file.on_error,
         max_message_bytes: file.bounds.max_message_bytes,
-        max_reply_bytes: file.form.reply.max_bytes.unwrap_or(REPLY_BYTES as usize),
+        max_reply_bytes: file.form.reply.max_bytes.unwrap_or(default_bytes as usize),
     };
     Some((method, barrier::key_types(&form.entry, &file.entry_key)))
 }
@@ -178,8 +189,7 @@ fn plan(
         .call
         .as_ref()
         .map_or(file.selector.at, |call| call.at);
-    let place = (&*file.path, at);
-    let reply = reply::check(place, &file.form.reply, method, &form.target, found);
+    let reply = reply::check(file, at, method, form, found);
     let use_of_keys = key_use(file, found);
     let bounds = max_field_bytes(file, entry, found);
     let (keys, required) = (scalar(keys?, file, found)?, required?);
@@ -243,6 +253,12 @@ fn plan(
         is: FieldState::Present,
     });
     alone_if.extend(condition.filter(|condition| !alone_if.contains(condition)));
+    let (reply, mut rules) = reply?;
+    alone_if.extend(columns::guard(form, &mut rules));
+    // A check that the policy declares must not be passed by a call that it cannot read.
+    let has_checks = !required.is_empty() || !file.form.max_field_bytes.is_empty();
+    rules.forwards_unreadable = write.is_none() && !has_checks;
+    rules.forwards_oversized = rules.forwards_unreadable && !file.bounds.has_max_message_bytes;
     let shape = Shape {
         messages: types.into_messages(),
         request: request_type,
@@ -254,9 +270,9 @@ fn plan(
         keys: use_of_keys?,
         discriminators,
         alone_if,
-        reply: reply?,
+        reply,
     };
-    match Plan::new(shape) {
+    match Plan::with_rules(shape, rules) {
         Ok(plan) => Some(plan),
         Err(why) => {
             let (key, name) = form::blame(file, &why);
@@ -358,24 +374,33 @@ fn own(
     required.into_iter().zip(&file.require).map(own).collect()
 }
 
-/// Checks that none of `keys` is a message: one message has several encodings, which would
-/// count as different keys.
+/// The scalars that `keys` consist of. A message stands for its fields, since its encodings differ
+/// and would count as different keys.
 fn scalar(
     keys: Vec<Vec<FieldDescriptor>>,
     file: &MethodFile,
     found: &mut Found,
 ) -> Option<Vec<Vec<FieldDescriptor>>> {
     let path = format!("{}.entry_key", file.path);
-    for (steps, written) in keys.iter().zip(&file.entry_key) {
-        for step in steps {
-            form::zero_if_absent(step, written, &path, found)?;
-        }
-        if let Some(Kind::Message(_)) = steps.last().map(FieldDescriptor::kind) {
-            let what = "is a message: must be text, bytes or a number";
+    let mut scalars = Vec::new();
+    for (steps, written) in keys.into_iter().zip(&file.entry_key) {
+        let kind = steps.last()?.kind();
+        let mut rest = vec![Place { steps, kind }];
+        if rest[0].key().is_none() {
+            let what = "has lists or too many fields for a key; name the fields that identify it";
             return written.fault(path, what, found);
         }
+        while let Some(place) = rest.pop() {
+            if let Some(what) = place.steps.iter().find_map(form::own_default) {
+                return written.fault(path, what, found);
+            }
+            match place.message() {
+                Some(_) => rest.extend(place.children().into_iter().rev()),
+                None => scalars.push(place.steps),
+            }
+        }
     }
-    Some(keys)
+    Some(scalars)
 }
 
 /// Whether values of `one` are encoded like values of `other`.

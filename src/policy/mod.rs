@@ -13,6 +13,7 @@ mod fault;
 mod file;
 mod read;
 mod read_form;
+mod read_reply;
 mod regular_file;
 mod section;
 mod tree;
@@ -23,12 +24,14 @@ mod keys;
 mod keys_guards;
 mod keys_method;
 mod keys_node;
+mod keys_reply;
 mod schema;
 
 // From the shape to the rules: the file as a whole, and each of its sections.
 mod bounds;
 mod client_tls;
 mod connections;
+mod extensions;
 mod guards;
 mod idempotent;
 mod listen;
@@ -42,16 +45,22 @@ mod upstream;
 
 // One method: its names are resolved by descriptors, and become a plan.
 mod barrier;
+mod columns;
 mod descriptors;
 mod editions;
 mod entry;
 mod fit;
 mod form;
 mod lift;
+mod matching;
 mod method;
 mod on_error;
+mod parts;
 mod reply;
 mod share;
+mod status_type;
+mod statuses;
+mod value_path;
 
 // The file of a node of a cluster.
 mod node;
@@ -60,6 +69,7 @@ mod node;
 mod describe;
 mod describe_method;
 mod describe_node;
+mod describe_reply;
 mod set_keys;
 
 // Another policy takes the place of the one in force.
@@ -71,6 +81,7 @@ pub use connections::Connections;
 pub use describe::describe;
 pub use describe_method::plan;
 pub use describe_node::describe_node;
+pub(crate) use describe_reply::warnings;
 pub use fault::{Fault, Faults, Position};
 pub use idempotent::Idempotent;
 pub use listen::{AddressOverrides, Listen};

@@ -61,8 +61,13 @@ impl OnError {
     }
 }
 
-/// Reads the rules of `method`. A batch ends after `batch_timeout`, whatever they say.
-pub(super) fn read(method: &Section<'_>, batch_timeout: Duration, found: &mut Found) -> OnError {
+/// Reads the rules of `method`. A batch ends after `batch_timeout`, whatever they say. Also
+/// returns whether a rejected batch applies nothing, and the service's own codes to bisect on.
+pub(super) fn read(
+    method: &Section<'_>,
+    batch_timeout: Duration,
+    found: &mut Found,
+) -> (OnError, bool, Vec<i32>) {
     let on_error = method.part("on_error", &ON_ERROR, found);
     let atomic = on_error.flag("atomic", found);
     let atomic = atomic.is_some_and(|atomic| atomic.value);
@@ -82,7 +87,17 @@ pub(super) fn read(method: &Section<'_>, batch_timeout: Duration, found: &mut Fo
     let bisect: Vec<_> = bisect.iter().map(|code| code.value).collect();
     let retry = on_error.section("retry", &RETRY, found);
     let retry = retry.and_then(|section| self::retry(&section, &bisect, batch_timeout, found));
-    OnError { bisect, retry }
+    let own = on_error.codes("bisect_codes", found).into_iter().flatten();
+    let own = own.filter_map(|code| {
+        let number = code.value.parse::<u16>().ok();
+        let what = match number.filter(|number| usize::from(*number) >= STATUS_NAMES.len()) {
+            Some(number) if atomic => return Some(i32::from(number)),
+            Some(_) => "must have atomic: true beside it",
+            None => "must be a number from 17 to 65535; list standard statuses under bisect",
+        };
+        code.fault(on_error.path_of("bisect_codes"), what, found)
+    });
+    (OnError { bisect, retry }, atomic, own.collect())
 }
 
 fn retry(

@@ -6,6 +6,7 @@ use tonic::Code;
 
 use super::{
     bounds, client_tls, connections,
+    extensions::Extensions,
     fault::Found,
     file::{
         AdminFile, File, LiftFile, ListenFile, MetadataFile, MethodFile, ServerTlsFile, TargetFile,
@@ -35,7 +36,8 @@ impl File {
         let (admin, admin_token) = admin(&top, found).unwrap_or_default();
         let remedy = "name embedded: {data_dir: …} or endpoints: […]";
         let upstream = top.require("upstream", remedy, found);
-        let upstream = upstream.and_then(|()| self::upstream(&top, found));
+        let mut extensions = Extensions::default();
+        let upstream = upstream.and_then(|()| self::upstream(&top, &mut extensions, found));
         let batch_timeout = upstream.as_ref().map(|upstream| upstream.batch_timeout);
         let mut file = Self {
             listen: listen(&top, found),
@@ -47,6 +49,7 @@ impl File {
             methods: methods(&top, batch_timeout.unwrap_or(Duration::MAX), found),
             telemetry: telemetry::read(&top, folder, found),
             upstream,
+            extensions,
             ..Self::default()
         };
         if let Some(shed) = top.section("shed", &SHED, found) {
@@ -60,6 +63,21 @@ impl File {
         if let Some(metadata) = top.section("metadata", &METADATA, found) {
             use super::OtherMetadata::{Alone, Identity};
             let others = [("alone", Alone), ("identity", Identity)];
+            let dropped = metadata
+                .texts("drop_from_replies", found)
+                .into_iter()
+                .flatten();
+            let dropped = dropped.filter_map(|key| {
+                let name = key.value.strip_suffix('*').unwrap_or(&key.value);
+                let what = "must be a metadata key, which may end in *";
+                match name.is_empty() && key.value == "*"
+                    || name.parse::<http::HeaderName>().is_ok()
+                {
+                    true => Some(key.value.to_ascii_lowercase()),
+                    false => key.fault("metadata.drop_from_replies", what, found),
+                }
+            });
+            file.extensions.dropped.0 = dropped.collect();
             file.metadata = MetadataFile {
                 identity: metadata.texts("identity", found),
                 ignore: metadata.texts("ignore", found).unwrap_or_default(),
@@ -169,8 +187,22 @@ fn health(top: &Section<'_>, found: &mut Found) -> Option<At<super::Health>> {
     top.choice("health", &who, found)
 }
 
-fn upstream(top: &Section<'_>, found: &mut Found) -> Option<UpstreamFile> {
+fn upstream(
+    top: &Section<'_>,
+    extensions: &mut Extensions,
+    found: &mut Found,
+) -> Option<UpstreamFile> {
     let upstream = top.section("upstream", &UPSTREAM, found)?;
+    extensions.has_batch_timeout = upstream.node("batch_timeout").is_some();
+    let mut of_remote = |key| match upstream.flag(key, found) {
+        Some(At { value: true, .. }) if upstream.node("embedded").is_some() => {
+            let what = "is for endpoints, not for embedded groups; leave it out";
+            upstream.fault(key, what, found).unwrap_or(false)
+        }
+        flag => flag.is_some_and(|flag| flag.value),
+    };
+    extensions.wait_for_ready = of_remote("wait_for_ready");
+    extensions.http1 = of_remote("http1");
     let (limit, batch_timeout) = (limit(&upstream, found), batch_timeout(&upstream, found));
     let section = upstream.section("embedded", &EMBEDDED, found);
     let target = match (section, upstream.node("endpoints")) {
@@ -225,6 +257,7 @@ fn method(
     let mode = method.choice("mode", &super::Mode::ALL, found);
     let selector = method.require("selector", "write selector: package.Service/Method", found);
     let batched = method.require("batched_field", "name the repeated field of entries", found);
+    let (on_error, is_atomic, bisect_codes) = on_error::read(&method, batch_timeout, found);
     let shape = MethodFile {
         path: path.to_owned(),
         mode,
@@ -235,7 +268,9 @@ fn method(
         barrier: method.texts("barrier", found).unwrap_or_default(),
         ordered: false,
         bounds: bounds::read(&method, found),
-        on_error: on_error::read(&method, batch_timeout, found),
+        on_error,
+        is_atomic,
+        bisect_codes,
         selector: selector.and_then(|()| method.text("selector", found))?,
         batched_field: batched.and_then(|()| method.text("batched_field", found))?,
     };

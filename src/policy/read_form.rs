@@ -2,15 +2,17 @@
 //! reply is split.
 
 use super::{
-    bounds::{REPLY_BYTES, REPLY_BYTES_BOUNDS, SPLIT_BYTES},
+    bounds::{REPLY_BYTES, REPLY_BYTES_BOUNDS},
     fault::{Found, Position},
     keys_method::{CONDITION, HELD, REPLY},
+    keys_reply::{COLUMNS, REPLY_COLUMNS},
     on_error::codes,
+    read_reply::{self, ColumnsFile, ErrorFile, MatchFile, StatusFile},
     section::{At, Section},
     tree::{Node, Value},
     units,
 };
-use crate::wire::{Expected, FieldState, KeyUse};
+use crate::wire::{Expected, FieldState, KeyUse, rules::Missing};
 
 /// How requests merge and replies split, as written in the file.
 #[derive(Debug, Default)]
@@ -22,6 +24,10 @@ pub(super) struct FormFile {
     pub(super) alone_if: Vec<(At<String>, FieldState)>,
     pub(super) keys: Option<At<KeyUse>>,
     pub(super) max_field_bytes: Vec<(At<String>, usize)>,
+    /// Where the file says that the method is a read.
+    pub(super) read: Option<Position>,
+    pub(super) columns: Option<ColumnsFile>,
+    pub(super) tensors: Option<Position>,
     pub(super) reply: ReplyFile,
 }
 
@@ -34,6 +40,11 @@ pub(super) struct ReplyFile {
     pub(super) unwrap: Option<At<String>>,
     pub(super) fill: Vec<(At<String>, At<String>)>,
     pub(super) status: Option<At<String>>,
+    pub(super) status_type: StatusFile,
+    pub(super) matching: Option<At<MatchFile>>,
+    pub(super) missing: Option<At<Missing>>,
+    pub(super) errors: Vec<ErrorFile>,
+    pub(super) columns: Option<ColumnsFile>,
     pub(super) require: Vec<HeldFile>,
     /// The most bytes that it may have; `None` for the default.
     pub(super) max_bytes: Option<usize>,
@@ -51,7 +62,12 @@ impl FormFile {
     /// Reads these keys from one of `methods`.
     pub(super) fn read(method: &Section<'_>, found: &mut Found) -> Self {
         let keys = [("keep", KeyUse::Ignore), ("next_batch", KeyUse::Distinct)];
+        let read = method.flag("read", found).filter(|read| read.value);
+        let tensors = method.choice("tensors", &[("kserve", ())], found);
         Self {
+            read: read.map(|read| read.at),
+            columns: read_reply::columns(method, &COLUMNS, found),
+            tensors: tensors.map(|tensors| tensors.at),
             call: method.text("call", found),
             wrap: method.text("wrap", found),
             share: method.pairs("share", found).unwrap_or_default(),
@@ -126,16 +142,20 @@ fn reply(method: &Section<'_>, found: &mut Found) -> ReplyFile {
     let require = require.iter().enumerate().filter_map(held).collect();
     let replicate = reply.flag("replicate", found);
     let subresponse = reply.text("subresponse_field", found);
-    let default = subresponse.as_ref().map_or(REPLY_BYTES, |_| SPLIT_BYTES);
-    let max_bytes = reply.size_in("max_bytes", (default, REPLY_BYTES_BOUNDS), found);
+    let max_bytes = reply.size_in("max_bytes", (REPLY_BYTES, REPLY_BYTES_BOUNDS), found);
     ReplyFile {
         replicate: replicate.and_then(|replicate| replicate.value.then_some(replicate.at)),
         subresponse,
         unwrap: reply.text("unwrap", found),
         fill: reply.pairs("fill", found).unwrap_or_default(),
         status: reply.text("status_field", found),
+        status_type: read_reply::status(&reply, found),
+        matching: read_reply::matching(&reply, found),
+        missing: read_reply::missing(&reply, found),
+        errors: read_reply::errors(&reply, found),
+        columns: read_reply::columns(&reply, &REPLY_COLUMNS, found),
         require,
-        max_bytes: Some(max_bytes),
+        max_bytes: reply.node("max_bytes").map(|_| max_bytes),
     }
 }
 

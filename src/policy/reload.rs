@@ -37,13 +37,23 @@ const REMEMBERED: usize = 32;
 pub struct Source {
     path: PathBuf,
     overrides: AddressOverrides,
+    endpoints: Vec<String>,
 }
 
 impl Source {
     /// The file at `path`, with `overrides` in the place of what it says.
     #[must_use]
     pub const fn new(path: PathBuf, overrides: AddressOverrides) -> Self {
-        Self { path, overrides }
+        Self {
+            path,
+            overrides,
+            endpoints: Vec::new(),
+        }
+    }
+
+    /// The same with these `endpoints` in the place of the file's upstream, unless there are none.
+    pub(crate) fn with_endpoints(self, endpoints: Vec<String>) -> Self {
+        Self { endpoints, ..self }
     }
 
     /// Reads the policy as it is now.
@@ -51,7 +61,7 @@ impl Source {
     /// # Errors
     /// Every fault of the file at once.
     pub fn read(&self) -> Result<Policy, Faults> {
-        Policy::read_with(&self.path, self.overrides)
+        Policy::read_for(&self.path, self.overrides, &self.endpoints)
     }
 
     /// The path of the policy file.

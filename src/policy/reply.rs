@@ -6,70 +6,96 @@ use std::collections::HashSet;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
+    columns,
     descriptors::field,
     fault::{Found, Position},
+    file::MethodFile,
     fit::Fit,
-    form::{self, own_default},
-    method::{alike, kind},
+    form::{Form, own_default},
+    method::kind,
+    parts::{Parts, Splitting},
     read_form::{HeldFile, ReplyFile},
     section::At,
+    statuses,
 };
-use crate::wire::{Expected, Fill, ReplyCheck, ReplyShape, SplitShape, StatusShape};
+use crate::wire::{
+    Expected, ReplyCheck, ReplyShape,
+    rules::{Missing, Rules, Stream},
+};
 
 /// What callers are told if the reply lacks what it must have and the policy names no other
 /// status.
 const INTERNAL: i32 = 13;
-/// The type of the details in `google.rpc.Status`.
-const ANY: &str = "google.protobuf.Any";
-/// The enumeration of gRPC's codes. In any other, the same numbers mean something else.
-const CODES: &str = "google.rpc.Code";
 
-/// Resolves `file`. `target` is the method that batches call, which differs from `method` if
-/// the policy says so.
+/// Resolves the `reply` of `method`, whose batches have this `form`. Faults of the reply as a whole
+/// are reported `at`.
 pub(super) fn check(
-    (path, at): (&str, Position),
-    file: &ReplyFile,
+    whole: &MethodFile,
+    at: Position,
     method: &MethodDescriptor,
-    target: &MethodDescriptor,
+    form: &Form,
     found: &mut Found,
-) -> Option<ReplyShape> {
-    let reply = target.output();
+) -> Option<(ReplyShape, Rules)> {
+    let (path, file, target) = (&*whole.path, &whole.form.reply, &form.target);
+    let (reply, is_same) = (target.output(), form.wrap.is_none());
     let held: Vec<_> = file
         .require
         .iter()
         .enumerate()
         .map(|(i, held)| self::held(&format!("{path}.reply.require[{i}]"), held, &reply, found))
         .collect();
-    let (split, lacks) = match &file.subresponse {
-        Some(_) if let (Some(at), false) = (file.replicate, same_method(method, target)) => {
+    let mut rules = Rules {
+        read: whole.form.read.is_some(),
+        missing: missing(whole, found)?,
+        bisect_codes: whole.bisect_codes.clone(),
+        table: columns::table(whole, form, found)?,
+        has_default_bound: file.max_bytes.is_none(),
+        ..Rules::default()
+    };
+    let (split, lacks, mut unread) = match &file.subresponse {
+        Some(_) if let (Some(at), false) = (file.replicate, is_same) => {
             let what = "cannot be combined with subresponse_field: keep one of them";
             return found.add(at, format!("{path}.reply.replicate: {what}"));
         }
         Some(name) => {
             let splitting = Splitting {
-                path,
-                file,
+                whole,
+                form,
                 reply: &reply,
+                parts: Parts::of(path, name, target, found)?,
             };
-            let (split, lacks) = splitting.check(name, method, target, found)?;
-            (Some(split), lacks)
+            let (split, lacks, unread) = splitting.check(method, &mut rules, found)?;
+            (Some(split), lacks, unread)
         }
         None => {
-            let keys = ["unwrap", "fill", "status_field"];
+            let keys = [
+                "unwrap",
+                "fill",
+                "status_field",
+                "status",
+                "match",
+                "missing",
+            ];
             let what = "needs sub-responses: name their field with subresponse_field";
             none_of(&keys, (path, file), what, found)?;
+            if target.is_server_streaming() {
+                let what = "the reply is streamed: name its parts with subresponse_field";
+                return found.add(at, format!("{path}.reply: {what}"));
+            }
             // A copy goes to callers as it came, so its fields must have their numbers.
-            let fit = Fit::of(&reply, &method.output(), None);
+            let fit = Fit::of(&reply, &method.output(), &[]);
             let Some(fit) = fit
                 .ok()
                 .filter(|fit| fit.renumber.iter().flatten().all(|(from, to)| from == to))
             else {
                 return found.add(at, unsplit(path, method, target));
             };
-            let remedy = "name the field of its parts with subresponse_field, or write reply: \
-                          {replicate: true} if that is right";
-            no_list_for_all((path, at), file, &reply, None, remedy, found)?;
-            (None, fit.lacks)
+            if whole.form.tensors.is_none() && file.columns.is_none() {
+                let remedy = "name the field of its parts with subresponse_field, or write reply: \
+                              {replicate: true} if that is right";
+                no_list_for_all((path, at), file, &reply, &[], remedy, found)?;
+            }
+            (None, fit.lacks, Vec::new())
         }
     };
     let own = method.output();
@@ -82,49 +108,78 @@ pub(super) fn check(
         let what = format!("{name} is required, and callers would not get it");
         return found.add(at, format!("{path}.reply: {what}"));
     }
-    // Callers of another method get nothing but their parts.
-    let parts = split.as_ref().map(|split| split.subresponse);
-    let for_all = reply.fields().filter(|field| match parts {
-        Some(parts) => same_method(method, target) && field.number() != parts,
-        None => true,
-    });
     let require: Vec<ReplyCheck> = held.into_iter().collect::<Option<_>>()?;
-    let filled = split.iter().flat_map(|split| &split.fill);
-    let read = filled.map(|fill| fill.from).chain(parts);
-    let read: Vec<u32> = read.chain(require.iter().map(|held| held.number)).collect();
-    let is_split = parts.is_some() && !same_method(method, target);
-    let unread = reply
-        .fields()
-        .filter(|field| is_split && !read.contains(&field.number()));
-    let unread = unread.map(|field| field.name().to_owned());
-    let beside = split
-        .iter()
-        .filter_map(|split| unread_beside(&reply, split));
-    let unread = unread.chain(beside.flatten()).collect();
-    Some(ReplyShape {
+    // Callers of another method get nothing but their parts, and what fills them.
+    let filled: Vec<_> = split.iter().flat_map(|s| &s.fill).map(|f| f.from).collect();
+    let gets = |number| is_same || split.is_none() || filled.contains(&number);
+    statuses::errors(whole, &reply, gets, &mut rules, found)?;
+    let mut for_all = Vec::new();
+    let has_own_fields = rules.stream != Some(Stream::Parts);
+    for field in reply.fields().filter(|_| has_own_fields) {
+        let (number, name) = (field.number(), field.name().to_owned());
+        let mut rows = rules.table.iter().flat_map(|table| &table.reply);
+        if split
+            .as_ref()
+            .is_some_and(|split| split.subresponse == number)
+            || rules.status_lists.iter().any(|list| list.number == number)
+            || rows.any(|(own, _)| *own == number)
+        {
+            continue;
+        }
+        let is_read = require.iter().any(|held| held.number == number)
+            || rules.errors.iter().any(|error| error.name == name);
+        let is_list = field.cardinality() == Cardinality::Repeated;
+        // A copy of a list of statuses would give a caller those of the others.
+        let may_hide = split.is_some() && !is_read && (is_list || !gets(number));
+        if may_hide && statuses::guess_in_reply(&field, &mut rules) {
+            continue;
+        }
+        match (is_same || split.is_none(), is_read || gets(number)) {
+            (true, _) => for_all.push(name),
+            (false, false) => unread.insert(0, name),
+            (false, true) => {}
+        }
+    }
+    warn(whole, &mut rules);
+    let shape = ReplyShape {
         name: reply.full_name().into(),
-        for_all: for_all.map(|field| field.name().into()).collect(),
+        for_all,
         unread,
         require,
         split,
         lacks,
-    })
+    };
+    Some((shape, rules))
 }
 
-/// What a part of `reply` has beside the field that is unwrapped, if ferry does not read it. The
-/// other members of that field's oneof are no danger: a part that has one of them is an error.
-fn unread_beside(reply: &MessageDescriptor, split: &SplitShape) -> Option<Vec<String>> {
-    let part = reply.get_field(split.subresponse)?.kind();
-    let part = part.as_message()?;
-    let own = part.get_field(split.unwrap.as_ref()?.0)?;
-    let choice = own.containing_oneof();
-    let status = split.status.map(|status| status.field);
-    let unread = part.fields().filter(|field| {
-        let is_other_choice = choice.is_some() && field.containing_oneof() == choice;
-        *field != own && !is_other_choice && status != Some(field.number())
-    });
-    let names = unread.map(|field| format!("{}[].{}", split.name, field.name()));
-    Some(names.collect())
+fn missing(file: &MethodFile, found: &mut Found) -> Option<Option<Missing>> {
+    match &file.form.reply.missing {
+        Some(At {
+            value: Missing::Alone,
+            at,
+        }) if file.form.read.is_none() => {
+            let what = "alone: needs read: true, since a write would be sent twice";
+            found.add(*at, format!("{}.reply.missing: {what}", file.path))
+        }
+        missing => Some(missing.as_ref().map(|missing| missing.value)),
+    }
+}
+
+/// Warns if one caller's mistake can fail the others: a batch method without statuses for single
+/// entries rejects the whole batch.
+fn warn(file: &MethodFile, rules: &mut Rules) {
+    let isolates = rules.read
+        || !(rules.statuses.is_empty() && rules.status_lists.is_empty())
+        || !(file.on_error.bisect.is_empty() && rules.bisect_codes.is_empty())
+        || rules.errors.iter().any(|error| error.bisect.is_some());
+    if let (Some(call), false) = (&file.form.call, isolates) {
+        rules.warnings.push(format!(
+            "if {} rejects a batch because of one call, all calls of that batch fail; write \
+             on_error: {{atomic: true, bisect: [INVALID_ARGUMENT]}} if it applies nothing then, or \
+             read: true",
+            call.value
+        ));
+    }
 }
 
 fn unsplit(path: &str, method: &MethodDescriptor, target: &MethodDescriptor) -> String {
@@ -141,17 +196,13 @@ fn unsplit(path: &str, method: &MethodDescriptor, target: &MethodDescriptor) -> 
     )
 }
 
-fn same_method(method: &MethodDescriptor, target: &MethodDescriptor) -> bool {
-    method.full_name() == target.full_name()
-}
-
 /// Refuses lists in `reply` outside of its `parts`, unless the policy allows them: each caller
 /// gets a copy of all that is not a part.
-fn no_list_for_all(
+pub(super) fn no_list_for_all(
     (path, at): (&str, Position),
     file: &ReplyFile,
     reply: &MessageDescriptor,
-    parts: Option<&FieldDescriptor>,
+    parts: &[u32],
     remedy: &str,
     found: &mut Found,
 ) -> Option<()> {
@@ -165,15 +216,15 @@ fn no_list_for_all(
     }
 }
 
-/// Finds a list in `reply`, at any depth, except for its field `parts`. A list may hold
+/// Finds a list in `reply`, at any depth, except for its fields `parts`. A list may hold
 /// something for each entry, which would then reach the wrong callers.
-fn list_in(reply: &MessageDescriptor, parts: Option<&FieldDescriptor>) -> Option<FieldDescriptor> {
+fn list_in(reply: &MessageDescriptor, parts: &[u32]) -> Option<FieldDescriptor> {
     let mut seen = HashSet::from([reply.full_name().to_owned()]);
     let mut rest = vec![reply.clone()];
     while let Some(message) = rest.pop() {
         for field in message.fields() {
             match field.kind() {
-                _ if Some(&field) == parts => {}
+                _ if message == *reply && parts.contains(&field.number()) => {}
                 _ if field.cardinality() == Cardinality::Repeated => return Some(field),
                 Kind::Message(within) if seen.insert(within.full_name().into()) => {
                     rest.push(within);
@@ -186,19 +237,24 @@ fn list_in(reply: &MessageDescriptor, parts: Option<&FieldDescriptor>) -> Option
 }
 
 /// Refuses the first of these `keys` that is set. All of them are about the parts of a reply.
-fn none_of(
+pub(super) fn none_of(
     keys: &[&str],
     (path, file): (&str, &ReplyFile),
     what: &str,
     found: &mut Found,
 ) -> Option<()> {
     let names = [
-        ("unwrap", file.unwrap.as_ref()),
-        ("fill", file.fill.first().map(|(from, _)| from)),
-        ("status_field", file.status.as_ref()),
+        ("unwrap", file.unwrap.as_ref().map(|name| name.at)),
+        ("fill", file.fill.first().map(|(from, _)| from.at)),
+        ("status_field", file.status.as_ref().map(|name| name.at)),
+        ("status", file.status_type.place.as_ref().map(|key| key.at)),
+        ("match", file.matching.as_ref().map(|key| key.at)),
+        ("missing", file.missing.as_ref().map(|key| key.at)),
+        ("require", file.require.first().map(|held| held.field.at)),
+        ("errors", file.errors.first().map(|error| error.field.at)),
     ];
     let mut refused = names.into_iter().filter(|(key, _)| keys.contains(key));
-    match refused.find_map(|(key, name)| Some((key, name?.at))) {
+    match refused.find_map(|(key, at)| Some((key, at?))) {
         None => Some(()),
         Some((key, at)) => found.add(at, format!("{path}.reply.{key}: {what}")),
     }
@@ -227,7 +283,7 @@ fn held(
     })
 }
 
-fn named(
+pub(super) fn named(
     message: &MessageDescriptor,
     name: &At<String>,
     path: &str,
@@ -237,199 +293,4 @@ fn named(
         Ok(field) => Some(field),
         Err(why) => name.fault(path, why, found),
     }
-}
-
-/// A reply that is split into parts.
-struct Splitting<'a> {
-    path: &'a str,
-    file: &'a ReplyFile,
-    reply: &'a MessageDescriptor,
-}
-
-impl Splitting<'_> {
-    fn check(
-        &self,
-        name: &At<String>,
-        method: &MethodDescriptor,
-        target: &MethodDescriptor,
-        found: &mut Found,
-    ) -> Option<(SplitShape, Vec<String>)> {
-        let path = format!("{}.reply.subresponse_field", self.path);
-        let meant = || form::meant(self.reply, &name.value).filter(FieldDescriptor::is_list);
-        let subresponse = named(self.reply, name, &path, found).or_else(meant)?;
-        let own = same_method(method, target) && self.file.status.is_none();
-        let element = match subresponse.kind() {
-            Kind::Message(element) if subresponse.is_list() && !subresponse.is_group() => {
-                Some(element)
-            }
-            // Each caller gets its own, and nothing is looked for in them.
-            Kind::String | Kind::Bytes if subresponse.is_list() && own => None,
-            _ => {
-                let what = "must be a repeated message, one for each entry";
-                return name.fault(path, what, found);
-            }
-        };
-        let status = match self.file.status.as_ref().zip(element.as_ref()) {
-            Some((name, element)) => Some(self.status(element, name, found)?),
-            None => None,
-        };
-        if same_method(method, target) {
-            let what = "is for batches that call another method: without call, each caller gets \
-                        the reply with its own sub-responses; leave it out";
-            none_of(&["unwrap", "fill"], (self.path, self.file), what, found)?;
-            let remedy = "write replicate: true beside subresponse_field if that is right; else \
-                          its calls cannot share a batch";
-            let place = (self.path, name.at);
-            no_list_for_all(
-                place,
-                self.file,
-                self.reply,
-                Some(&subresponse),
-                remedy,
-                found,
-            )?;
-            let split = SplitShape {
-                subresponse: subresponse.number(),
-                name: name.value.clone(),
-                status,
-                ..SplitShape::default()
-            };
-            return Some((split, Vec::new()));
-        }
-        let (unwrap, part) = self.part(&element?, found)?;
-        let reply = method.output();
-        // Inside a part, the status is beside the caller's reply.
-        let beside = status.filter(|_| unwrap.is_none());
-        let fit = Fit::of(&part, &reply, beside.map(|status| status.field));
-        let Fit { renumber, lacks } = match fit {
-            Ok(fit) => fit,
-            Err(why) => {
-                let at = self.file.unwrap.as_ref().unwrap_or(name).at;
-                let what = format!(
-                    "is {}, and callers of {} get {}: {}",
-                    part.full_name(),
-                    method.name(),
-                    reply.full_name(),
-                    Fit::remedy(&part, &reply, &why)
-                );
-                return found.add(at, format!("{}.reply: a part {what}", self.path));
-            }
-        };
-        let fill = self.file.fill.iter();
-        let fill: Vec<_> = fill
-            .map(|(from, to)| self.fill(&reply, from, to, found))
-            .collect();
-        let fill: Vec<Fill> = fill.into_iter().collect::<Option<_>>()?;
-        let unfilled = |name: &String| fill.iter().all(|fill| fill.to_name != *name);
-        let lacks = lacks.into_iter().filter(unfilled).collect();
-        let split = SplitShape {
-            subresponse: subresponse.number(),
-            name: name.value.clone(),
-            unwrap,
-            renumber,
-            fill,
-            status,
-        };
-        Some((split, lacks))
-    }
-
-    /// The part of a sub-response that is the caller's reply, and its type.
-    #[allow(clippy::type_complexity)]
-    fn part(
-        &self,
-        element: &MessageDescriptor,
-        found: &mut Found,
-    ) -> Option<(Option<(u32, String)>, MessageDescriptor)> {
-        let Some(name) = &self.file.unwrap else {
-            return Some((None, element.clone()));
-        };
-        let path = format!("{}.reply.unwrap", self.path);
-        let meant = || form::meant(element, &name.value).filter(single);
-        let inner = named(element, name, &path, found).or_else(meant)?;
-        match inner.kind() {
-            Kind::Message(part) if single(&inner) => {
-                Some((Some((inner.number(), inner.name().into())), part))
-            }
-            _ => {
-                let what =
-                    "must be a single message and not a list, since it is one caller's reply";
-                name.fault(path, what, found)
-            }
-        }
-    }
-
-    fn fill(
-        &self,
-        part: &MessageDescriptor,
-        from: &At<String>,
-        to: &At<String>,
-        found: &mut Found,
-    ) -> Option<Fill> {
-        let path = format!("{}.reply.fill.{}", self.path, from.value);
-        let (outer, inner) = (
-            named(self.reply, from, &path, found),
-            named(part, to, &path, found),
-        );
-        let (outer, inner) = (outer?, inner?);
-        if !single(&outer) || !single(&inner) || !alike(&outer, &inner) {
-            let what = format!(
-                "is {}, {} is {}: both must be single values of the same type",
-                kind(&outer),
-                to.value,
-                kind(&inner)
-            );
-            return found.add(to.at, format!("{path}: {what}"));
-        }
-        Some(Fill {
-            from: outer.number(),
-            from_name: outer.name().into(),
-            to: inner.number(),
-            to_name: inner.name().into(),
-            message: matches!(outer.kind(), Kind::Message(_)),
-        })
-    }
-
-    /// Resolves a field that looks like `google.rpc.Status`. Callers get its details only if it
-    /// also has the same field numbers, because clients decode them as that type.
-    fn status(
-        &self,
-        element: &MessageDescriptor,
-        name: &At<String>,
-        found: &mut Found,
-    ) -> Option<StatusShape> {
-        let path = format!("{}.reply.status_field", self.path);
-        let field = named(element, name, &path, found)?;
-        let shape = match field.kind() {
-            Kind::Message(status) if single(&field) => {
-                let number = |name: &str, fits: fn(&FieldDescriptor) -> bool| {
-                    let field = status.get_field_by_name(name);
-                    field.filter(fits).map(|field| field.number())
-                };
-                let code = number("code", |field| match field.kind() {
-                    Kind::Enum(codes) => single(field) && codes.full_name() == CODES,
-                    kind => single(field) && kind == Kind::Int32,
-                });
-                let message = number("message", |field| {
-                    single(field) && field.kind() == Kind::String
-                });
-                let details = number("details", |field| {
-                    let is_any = |held: &MessageDescriptor| held.full_name() == ANY;
-                    field.is_list() && field.kind().as_message().is_some_and(is_any)
-                });
-                code.zip(message).map(|(code, message)| StatusShape {
-                    field: field.number(),
-                    code,
-                    message,
-                    details: details.filter(|details| (code, message, *details) == (1, 2, 3)),
-                })
-            }
-            _ => None,
-        };
-        let what = "must be a message like google.rpc.Status: int32 code and string message";
-        shape.or_else(|| name.fault(path, what, found))
-    }
-}
-
-fn single(field: &FieldDescriptor) -> bool {
-    field.cardinality() != Cardinality::Repeated && !field.is_group()
 }

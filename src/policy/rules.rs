@@ -212,7 +212,20 @@ impl Policy {
     }
 
     fn load_with(yaml: &str, origin: &Path, overrides: AddressOverrides) -> Result<Self, Faults> {
-        let root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
+        Self::load_for(yaml, origin, overrides, &[])
+    }
+
+    /// Unless `endpoints` is empty, they replace the policy's upstream.
+    fn load_for(
+        yaml: &str,
+        origin: &Path,
+        overrides: AddressOverrides,
+        endpoints: &[String],
+    ) -> Result<Self, Faults> {
+        let mut root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
+        if !endpoints.is_empty() {
+            upstream::replace_endpoints(&mut root, endpoints);
+        }
         let mut found = Found::default();
         tree::find_twice(&root, &mut found);
         let folder = origin.parent().unwrap_or(Path::new(""));
@@ -238,9 +251,18 @@ impl Policy {
     /// # Errors
     /// The same as for [`Policy::read`].
     pub fn read_with(path: &Path, overrides: AddressOverrides) -> Result<Self, Faults> {
+        Self::read_for(path, overrides, &[])
+    }
+
+    /// [`Policy::read_with`] for an upstream at these `endpoints`, unless there are none.
+    pub(super) fn read_for(
+        path: &Path,
+        overrides: AddressOverrides,
+        endpoints: &[String],
+    ) -> Result<Self, Faults> {
         let stamp = FileStamp::of(path);
         let yaml = regular_file::text(path)?;
-        let mut policy = Self::load_with(&yaml, path, overrides)?;
+        let mut policy = Self::load_for(&yaml, path, overrides, endpoints)?;
         policy.files.push(stamp);
         Ok(policy)
     }
@@ -286,11 +308,18 @@ fn check(
     let settings = settings.map(|upstream| (upstream.limit, upstream.batch_timeout));
     let upstream = file.upstream;
     let upstream = upstream.and_then(|to| upstream::check(to, &listen, folder, found));
-    let metadata = metadata::check(
+    let mut metadata = metadata::check(
         &file.metadata,
         upstream.as_ref().is_some_and(Upstream::is_told_authority),
         found,
     );
+    metadata.extensions = file.extensions;
+    let bounded = file
+        .methods
+        .iter()
+        .filter(|method| method.bounds.has_max_wait);
+    let bounded = bounded.map(|method| format!("/{}", method.selector.value));
+    metadata.extensions.with_max_wait = bounded.collect();
     let descriptions = file.descriptors.iter();
     let descriptions = descriptions.map(|file| folder.join(&file.value));
     // A folder changes with every file in it, whether that is imported or not.

@@ -57,6 +57,7 @@ fn of_value(takes: &Takes) -> Value {
         Takes::Size => with_unit(units::SIZES.iter().map(|(unit, _)| *unit)),
         Takes::Duration => with_unit(units::DURATIONS.iter().map(|(unit, _)| *unit)),
         Takes::Texts => json!({"type": "array", "items": {"type": "string"}}),
+        Takes::Codes => json!({"type": "array", "items": {"type": ["integer", "string"]}}),
         Takes::Pairs => json!({"type": "object", "additionalProperties": {"type": "string"}}),
         Takes::Sizes => json!({
             "type": "object",

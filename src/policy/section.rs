@@ -268,10 +268,31 @@ impl<'a> Section<'a> {
         Some(texts)
     }
 
+    /// Reads a list of numbers or names, each as text.
+    pub(super) fn codes(&self, key: &str, found: &mut Found) -> Option<Vec<At<String>>> {
+        let list = self.list(key, found)?.iter().enumerate();
+        let codes = list.filter_map(|(i, node)| {
+            let value = match &node.value {
+                Value::Whole(number) => number.to_string(),
+                Value::Text(name) => name.clone(),
+                other => {
+                    let (path, value) = (self.path_of(key), other.kind());
+                    let what = format!("{path}[{i}]: {value}: must be a number or a name");
+                    return found.add(node.at, what);
+                }
+            };
+            Some(At { value, at: node.at })
+        });
+        Some(codes.collect())
+    }
+
     /// Reads a list.
     pub(super) fn list(&self, key: &str, found: &mut Found) -> Option<&'a [Node]> {
         self.asks(key, |takes| {
-            matches!(takes, Takes::Maps(_) | Takes::Texts | Takes::SomeOf(_))
+            matches!(
+                takes,
+                Takes::Maps(_) | Takes::Texts | Takes::SomeOf(_) | Takes::Codes
+            )
         });
         let node = self.node(key)?;
         match &node.value {

@@ -16,6 +16,7 @@ use super::{
     listen::Listen,
     rules::Upstream,
     section::{At, Section},
+    tree::{Node, Value},
 };
 use crate::{
     limit::{Algorithm, LimitSettings},
@@ -24,7 +25,7 @@ use crate::{
 };
 
 const DATA_DIR: &str = "ferry-data";
-const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 const LIMIT_MIN: u64 = 1;
 const LIMIT_MAX: u64 = 256;
 /// No upstream gains from more batches in flight, and far more of them would exhaust the
@@ -229,4 +230,28 @@ pub(super) fn limit(upstream: &Section<'_>, found: &mut Found) -> Option<LimitSe
         min: bounded(min),
         max: bounded(max),
     })
+}
+
+/// Puts `endpoints` in the place of the upstream that the file at `root` names, so that they are
+/// checked like its own.
+pub(super) fn replace_endpoints(root: &mut Node, endpoints: &[String]) {
+    let at = root.at;
+    let Value::Map(top) = &mut root.value else {
+        return;
+    };
+    let key = |name: &str| At {
+        value: name.to_owned(),
+        at,
+    };
+    let node = |value| At { value, at };
+    if top.iter().all(|(key, _)| key.value != "upstream") {
+        top.push((key("upstream"), node(Value::Map(Vec::new()))));
+    }
+    for (_, upstream) in top.iter_mut().filter(|(key, _)| key.value == "upstream") {
+        if let Value::Map(keys) = &mut upstream.value {
+            keys.retain(|(key, _)| !matches!(&*key.value, "endpoints" | "embedded"));
+            let list = endpoints.iter().map(|url| node(Value::Text(url.clone())));
+            keys.push((key("endpoints"), node(Value::List(list.collect()))));
+        }
+    }
 }

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     accept::{
         BarrierWait, CallRules, DispatchMethod, Dispatcher, MethodRules, Observer, Sharded,
-        route::Router,
+        WaitForReady, Waiting, route::Router,
     },
     admin::MethodCounts,
     batch::{BatchLayer, Queue},
@@ -118,7 +118,7 @@ impl Assembly {
     pub(super) fn dispatcher(
         &self,
         policy: &Policy,
-    ) -> Result<Dispatcher<BarrierWait>, StackError> {
+    ) -> Result<Dispatcher<WaitForReady>, StackError> {
         let methods = in_mode(policy, Mode::Enforce);
         let observed = in_mode(policy, Mode::Observe);
         let counters = self.counters.methods(&methods)?;
@@ -126,12 +126,8 @@ impl Assembly {
         let exporter = self.exporter(policy)?;
         let (lanes, forward) = (self.upstreams)(policy)?;
         let Lanes { services, keys, .. } = lanes;
-        let on_error = methods.iter().map(|method| method.on_error.clone());
-        let retry = RetryLayer::new(
-            on_error.collect(),
-            policy.batch_timeout,
-            self.retries.clone(),
-        );
+        let timeout = policy.timeout();
+        let retry = RetryLayer::of_methods(&methods, timeout, self.retries.clone());
         let rules = Arc::new(call_rules(policy, &methods, &counters));
         lock(&self.traces).clone_from(&exporter);
         let traces = exporter.map(|(_, traces)| traces);
@@ -143,7 +139,8 @@ impl Assembly {
                 lane.limit.renew();
             }
             let mut queue = lock(&lane.queue);
-            let mut batch = BatchLayer::new(Arc::clone(&rules));
+            let mut batch =
+                BatchLayer::new(Arc::clone(&rules)).keeping_deadlines(timeout.keeps_deadlines);
             if let Some(queue) = &*queue {
                 batch = batch.beside(queue);
             }
@@ -179,6 +176,14 @@ impl Assembly {
         // In front of that: makes calls wait where the policy has barriers.
         let rules = barrier_rules(&methods);
         let batched = BarrierWait::new(batched, rules, Arc::clone(&self.barriers));
+        // In front of all: holds calls through an outage, where the policy says so.
+        let forward =
+            Forwarder::new(forward, self.forwarded.clone()).idempotent(&policy.idempotent);
+        let (forward, upstream) = forward.waiting_for_ready(policy.extensions().wait_for_ready);
+        let batched = WaitForReady {
+            below: batched,
+            waiting: upstream.map(|upstream| Arc::new(Waiting::new(upstream, policy, &methods))),
+        };
         let looked_at = observed.iter().map(|method| &*method.path);
         Ok(Dispatcher {
             router: router(&methods).observing(looked_at),
@@ -191,7 +196,7 @@ impl Assembly {
             access: policy.telemetry.access_log.map(AccessLog::one_in),
             observer: self.observer(policy, &observed)?,
             batched,
-            forward: Forwarder::new(forward, self.forwarded.clone()).idempotent(&policy.idempotent),
+            forward,
             health: (policy.health == Health::Own).then(|| {
                 let own = own_health(&self.readiness, &self.services, &policy.methods);
                 Forwarder::new(own, self.forwarded.clone())

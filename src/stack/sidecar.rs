@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use super::{StackError, assembly::Assembly, open_files};
 use crate::{
-    accept::{BarrierWait, Dispatcher, Guards},
+    accept::{Dispatcher, Guards, WaitForReady},
     admin::Controls,
     policy::{Policy, ReloadablePolicy, Source},
     telemetry::{CertificateExpiry, Metrics},
@@ -17,7 +17,7 @@ use crate::{
 
 /// What callers meet first, and what a reload replaces.
 pub(super) struct Frontend {
-    pub(super) dispatcher: Arc<ArcSwap<Dispatcher<BarrierWait>>>,
+    pub(super) dispatcher: Arc<ArcSwap<Dispatcher<WaitForReady>>>,
     pub(super) guards: Arc<ArcSwap<Guards>>,
     /// The TLS configuration of each listener, if it has one.
     pub(super) tls: Vec<Option<ServerTls>>,

@@ -1,7 +1,7 @@
 //! Where a policy's batches and its other calls go: to the Raft groups in this process, or to a
 //! service elsewhere.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use tonic::{codec::CompressionEncoding, service::Routes};
 
@@ -16,7 +16,7 @@ use crate::{
         mqtt::mqtt_service_server::MqttServiceServer,
     },
     raft::command::Kind,
-    upstream::{BatchMethod, LeaderTracker, RemoteClient, embedded_upstream, remote_upstream},
+    upstream::{BatchMethod, LeaderTracker, RemoteBatches, RemoteClient, embedded_batches},
 };
 
 /// The service behind each lane (`accept/shard.rs`): one for each Raft group, or a single one if
@@ -76,7 +76,7 @@ pub(super) fn of(
                 },
                 None => None,
             };
-            let (mut lanes, forward) = remote(client, tracker, &methods, policy.batch_timeout);
+            let (mut lanes, forward) = remote(client, tracker, &methods, policy);
             lanes.lead_elsewhere = lead_elsewhere;
             Ok((lanes, forward))
         }
@@ -107,7 +107,7 @@ pub(super) fn embedded(
             fields: kind.group_key().to_vec(),
         });
     }
-    let upstream = embedded_upstream(groups.clone(), batch_methods, policy.batch_timeout);
+    let upstream = embedded_batches(groups.clone(), batch_methods, policy.timeout());
     let lanes = Lanes {
         services: vec![upstream; groups.all().len()],
         keys,
@@ -132,10 +132,16 @@ fn remote(
     client: RemoteClient,
     tracker: Option<LeaderTracker>,
     methods: &[&Method],
-    timeout: Duration,
+    policy: &Policy,
 ) -> (Lanes, Forward) {
-    let batch_methods = methods.iter().map(|method| batch_method(method)).collect();
-    let upstream = remote_upstream(client.clone(), tracker.clone(), batch_methods, timeout);
+    let batches = RemoteBatches {
+        client: client.clone(),
+        tracker: tracker.clone(),
+        methods: methods.iter().map(|method| batch_method(method)).collect(),
+        timeout: policy.timeout(),
+        dropped: policy.extensions().dropped.clone(),
+    };
+    let upstream = batches.into_service();
     (Lanes::single(upstream), Forward::Remote(client, tracker))
 }
 

@@ -1,8 +1,8 @@
 //! Records of what became of single calls, for whoever wants to know. That may be the
 //! caller, with a `ferry-explain` header; the traces; or the access log.
 //!
-//! A call that nobody asks about has no record, and costs only a null pointer. The number of
-//! records is counted, so that batches are searched for them only while there may be
+//! The record also carries the metadata of the upstream's reply back to the caller. Records that
+//! somebody asked for are counted, so that batches are searched for them only while there may be
 //! any.
 
 use std::{
@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 
 use super::metrics::closed_by_name;
 use crate::batch::{ClosedBy, TraceContext};
@@ -45,12 +45,15 @@ impl CallRecords {
         // this.
         self.0.fetch_add(1, Ordering::Relaxed);
         Arc::new(CallRecord {
-            arrived,
-            wants_explain,
-            trace,
-            sent: OnceLock::new(),
-            upstream: OnceLock::new(),
-            all: self.clone(),
+            asked: Some(Box::new(Asked {
+                arrived,
+                wants_explain,
+                trace,
+                sent: OnceLock::new(),
+                upstream: OnceLock::new(),
+                all: self.clone(),
+            })),
+            metadata: OnceLock::new(),
         })
     }
 
@@ -82,6 +85,13 @@ pub struct Sent {
 /// was answered, first.
 #[derive(Debug)]
 pub struct CallRecord {
+    /// `None` if nobody asked what becomes of the call.
+    asked: Option<Box<Asked>>,
+    metadata: OnceLock<Arc<ReplyMetadata>>,
+}
+
+#[derive(Debug)]
+struct Asked {
     arrived: Instant,
     wants_explain: bool,
     trace: Option<TraceContext>,
@@ -90,47 +100,73 @@ pub struct CallRecord {
     all: CallRecords,
 }
 
+/// The headers and trailers of an upstream's answer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReplyMetadata {
+    /// `None` if the answer was Trailers-Only, which clients may retry (gRFC A6).
+    pub(crate) headers: Option<HeaderMap>,
+    pub(crate) trailers: HeaderMap,
+}
+
 impl CallRecord {
+    /// The record of a call that nobody asks about.
+    pub(crate) fn unasked() -> Arc<Self> {
+        Arc::new(Self {
+            asked: None,
+            metadata: OnceLock::new(),
+        })
+    }
+
+    /// Records the metadata of the reply to the call's batch.
+    pub(crate) fn on_metadata(&self, metadata: &Arc<ReplyMetadata>) {
+        self.metadata.get_or_init(|| Arc::clone(metadata));
+    }
+
+    /// That metadata, if the reply had any.
+    pub(crate) fn metadata(&self) -> Option<&ReplyMetadata> {
+        self.metadata.get().map(|metadata| &**metadata)
+    }
+
     /// Records that the call's batch was sealed.
     pub fn on_sent(&self, sent: Sent) {
         // Another part of a split call may have been first.
-        let _ = self.sent.set(sent);
+        let _ = self.asked.as_ref().map(|asked| asked.sent.set(sent));
     }
 
     /// Records that the call's batch was answered, `upstream` after it was sealed.
     pub fn on_answered(&self, upstream: Duration) {
-        let _ = self.upstream.set(upstream);
+        let _ = self.asked.as_ref().map(|own| own.upstream.set(upstream));
     }
 
     /// Whether the caller wants to be told.
     #[must_use]
     pub fn wants_explain(&self) -> bool {
-        self.wants_explain
+        self.asked.as_ref().is_some_and(|asked| asked.wants_explain)
     }
 
     /// The caller's span, if the batch is to be linked to it.
     #[must_use]
     pub fn trace(&self) -> Option<TraceContext> {
-        self.trace
+        self.asked.as_ref()?.trace
     }
 
     /// The batch that the call left with, if it left with one.
     #[must_use]
     pub fn sent(&self) -> Option<Sent> {
-        self.sent.get().copied()
+        self.asked.as_ref()?.sent.get().copied()
     }
 
     /// The time from the call's arrival to the sealing of its batch.
     #[must_use]
     pub fn waited(&self) -> Option<Duration> {
-        let sent = self.sent.get()?;
-        Some(sent.at.saturating_duration_since(self.arrived))
+        let arrived = self.asked.as_ref()?.arrived;
+        Some(self.sent()?.at.saturating_duration_since(arrived))
     }
 
     /// The time from the sealing of its batch to the upstream's answer.
     #[must_use]
     pub fn upstream(&self) -> Option<Duration> {
-        self.upstream.get().copied()
+        self.asked.as_ref()?.upstream.get().copied()
     }
 
     /// Everything, as the header for the caller: [`explained`], then what is known of its
@@ -161,7 +197,7 @@ impl CallRecord {
     }
 }
 
-impl Drop for CallRecord {
+impl Drop for Asked {
     fn drop(&mut self) {
         self.all.0.fetch_sub(1, Ordering::Relaxed);
     }

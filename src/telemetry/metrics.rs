@@ -31,6 +31,7 @@ pub struct MethodMetrics {
     expired: IntCounter,
     ghosts: IntCounter,
     abandoned: IntCounter,
+    unmatched: IntCounter,
     batches: IntCounterVec,
     batch_entries: Histogram,
     batch_bytes: Histogram,
@@ -131,6 +132,7 @@ impl Metrics {
             expired: cancelled.with_label_values(&["expired"]),
             ghosts: counter(names::GHOSTS)?,
             abandoned: counter(names::ENTRIES_ABANDONED)?,
+            unmatched: counter(names::ENTRIES_UNMATCHED)?,
             batches: vec(names::BATCHES, "closed_by")?,
             batch_entries: histogram(names::BATCH_ENTRIES, sizes(1.0, 18))?,
             batch_bytes: histogram(names::BATCH_BYTES, sizes(64.0, 23))?,
@@ -297,6 +299,11 @@ impl MethodMetrics {
         observe_since(&self.entry_seconds, answering.arrivals, answering.now);
         self.committed.inc_by(u64::from(answering.committed));
         self.recent.on_answered(&self.path, answering);
+    }
+
+    /// Counts entries whose part of a reply could not be found.
+    pub(crate) fn on_unmatched(&self, entries: u32) {
+        self.unmatched.inc_by(u64::from(entries));
     }
 
     /// Counts a call whose caller left before the answer came.

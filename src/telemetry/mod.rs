@@ -19,6 +19,7 @@ mod refusals;
 mod traces;
 
 pub use access_log::{AccessLine, AccessLog};
+pub(crate) use call_record::ReplyMetadata;
 pub use call_record::{CallRecord, CallRecords, EXPLAIN, Sent, TRACEPARENT, explained};
 pub(crate) use certificates::CertificateExpiry;
 pub use endpoints::EndpointMetrics;

@@ -31,6 +31,8 @@ names! {
          passed.";
     ENTRIES_ALONE = "ferry_entries_alone_total",
         "Entries that could not share a batch and went alone, by reason.";
+    ENTRIES_UNMATCHED = "ferry_entries_unmatched_total",
+        "Entries whose callers got an error because the upstream's reply fit no rule.";
     /// `verdict` is batched, alone, refused, expired or unseen.
     OBSERVED_CALLS = "ferry_observed_calls_total",
         "Calls of observed methods, by what batching would have done with them.";

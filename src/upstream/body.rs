@@ -32,6 +32,7 @@ use super::{
     dial::Target,
     late_end::{ReplyStream, read_late_end},
     passive_health::{HealthSignal, PickedEndpoint},
+    replay::{Recording, Replayable},
 };
 
 /// Frames smaller than `SMALL` are joined with the next, up to about `JOINED` bytes.
@@ -47,8 +48,16 @@ pub(super) struct RequestBody<B> {
     /// Came after `first`, and goes before `rest`.
     second: Option<Bytes>,
     /// What is still to come.
-    pub(super) rest: Option<B>,
+    pub(super) rest: Option<Box<Replayable<B>>>,
     whole: bool,
+    /// The rest while a task passes it on.
+    lent: Option<Lent<B>>,
+}
+
+/// The means to get the rest of a body back from its task.
+struct Lent<B> {
+    recording: Arc<Recording>,
+    ask: oneshot::Sender<oneshot::Sender<Box<Replayable<B>>>>,
 }
 
 impl<B> RequestBody<B>
@@ -62,6 +71,7 @@ where
             second: None,
             rest: None,
             whole: true,
+            lent: None,
         };
         loop {
             if body.is_end_stream() {
@@ -80,7 +90,7 @@ where
                 },
             }
         }
-        taken.rest = Some(body);
+        taken.rest = Some(Box::new(Replayable::new(body)));
         taken.whole = false;
         Ok(taken)
     }
@@ -104,6 +114,7 @@ impl<B> RequestBody<B> {
             second: None,
             rest: None,
             whole: true,
+            lent: None,
         }
     }
 
@@ -116,6 +127,20 @@ impl<B> RequestBody<B> {
     /// either all of it has come, or nobody has begun to pass on the rest.
     pub(super) fn is_here(&self) -> bool {
         self.whole || self.rest.is_some()
+    }
+
+    /// Takes the body back from the task that passes it on, whose [`Pump`] has been dropped.
+    /// Afterwards it is here, unless more has been sent than could be kept.
+    pub(super) async fn take_back(&mut self) {
+        let Some(Lent { recording, ask }) = self.lent.take() else {
+            return;
+        };
+        let (back, comes) = oneshot::channel();
+        let _ = ask.send(back);
+        self.rest = comes
+            .await
+            .ok()
+            .and_then(|mut rest| rest.rewind(&recording).then_some(rest));
     }
 }
 
@@ -139,6 +164,9 @@ where
         if let Some(mut rest) = self.rest.take() {
             let connection = Arc::clone(connection);
             let (alive, dropped) = oneshot::channel();
+            let (ask, asked) = oneshot::channel();
+            let recording = rest.record();
+            self.lent = Some(Lent { recording, ask });
             tokio::spawn(async move {
                 let body = &mut rest;
                 let pass_on = async move {
@@ -154,7 +182,10 @@ where
                     () = pass_on => {}
                     _ = dropped => {}
                 }
-                read_late_end(rest).await;
+                match asked.await {
+                    Ok(back) => drop(back.send(rest)),
+                    Err(_) => read_late_end(rest).await,
+                }
             });
             return Ok(Some(alive));
         }

@@ -13,6 +13,7 @@ use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode;
 use tonic::{Code, Status, metadata::MetadataMap};
 
+use super::Origin;
 use crate::wire::frame::status_of_http;
 
 /// Why a call has no answer, or only part of one.
@@ -36,8 +37,9 @@ pub(crate) fn is_connection_lost(status: &Status) -> bool {
 impl CallError {
     /// There was no connection to be had.
     pub(super) fn unreachable(upstream: &str, cause: &str) -> Self {
+        let status = Status::unavailable(format!("upstream {upstream} cannot be reached: {cause}"));
         Self {
-            status: Status::unavailable(format!("upstream {upstream} cannot be reached: {cause}")),
+            status: Origin::Unreachable.of(status),
             unprocessed: true,
         }
     }

@@ -1,15 +1,18 @@
 //! Calls to the addresses of an upstream. `endpoint_picker.rs` chooses the pool for each; a call
 //! that certainly was not taken is sent again.
 
-use std::{collections::BTreeMap, future::Future, sync::Arc};
+use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use h2::{
     SendStream,
     client::{ResponseFuture, SendRequest},
 };
-use http::{HeaderMap, HeaderValue, Request, Response, Uri, request::Parts, uri::PathAndQuery};
+use http::{
+    HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, request::Parts, uri::PathAndQuery,
+};
 use http_body::Body;
+use hyper::body::Incoming;
 use rustls::ClientConfig;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -37,6 +40,8 @@ const ATTEMPTS: usize = 3;
 /// The most closed connections that one call may come across, beyond as many as a pool
 /// may have: a few may have been made since.
 const MORE_CLOSED: usize = 6;
+/// How often a call that waits for the upstream asks for another attempt to connect.
+const RECONNECT_POLL: Duration = Duration::from_millis(20);
 /// The header in which a call says how long it will wait.
 pub(super) const GRPC_TIMEOUT: &str = "grpc-timeout";
 
@@ -51,7 +56,13 @@ pub struct RemoteClient {
     /// Made from these files, if an endpoint is of `https`.
     secured: Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
     connections: Connections,
+    /// The calls that wait for the end of an outage.
+    line: Arc<tokio::sync::Mutex<()>>,
 }
+
+/// An extension of a request: it waits for a connection until its deadline.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WaitsForReady;
 
 impl RemoteClient {
     /// A client of `endpoints`, with `tls` for those of `https`.
@@ -101,6 +112,7 @@ impl RemoteClient {
             tls,
             secured,
             connections,
+            line: Arc::default(),
         })
     }
 
@@ -214,6 +226,9 @@ impl RemoteClient {
         loop {
             let sent = self.attempt(&head, &mut body, deadline, &mut before_send);
             let answer = sent.await;
+            if attempt < ATTEMPTS && answer.as_ref().is_err_and(|error| error.unprocessed) {
+                body.take_back().await;
+            }
             let is_last = !body.is_here() || attempt == ATTEMPTS;
             match answer {
                 Ok(response) if is_last || !goes_on(&response) => return Ok(response),
@@ -226,6 +241,63 @@ impl RemoteClient {
                 _ => attempt += 1,
             }
         }
+    }
+
+    /// Whether some endpoint has a connection now.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.picker.is_connected()
+    }
+
+    /// Waits until some endpoint has a connection. Only the first in line looks, and the others
+    /// follow in their order. One that `has_failed` in spite of a connection pauses first.
+    pub(crate) async fn until_connected(&self, has_failed: bool) {
+        if has_failed {
+            tokio::time::sleep(RECONNECT_POLL).await;
+        }
+        let _first = self.line.lock().await;
+        while self.picker.connected("").await.is_err() {
+            tokio::time::sleep(RECONNECT_POLL).await;
+        }
+    }
+
+    /// A connection for the call with this `head`, which may wait for one through an outage.
+    async fn connected(
+        &self,
+        head: &Parts,
+    ) -> Result<(PickedEndpoint, Arc<Connection>), CallError> {
+        let waits = head.extensions.get::<WaitsForReady>().is_some();
+        loop {
+            match self.picker.connected(head.uri.path()).await {
+                Err(_) if waits => self.until_connected(true).await,
+                connected => return connected,
+            }
+        }
+    }
+
+    /// Sends an HTTP/1 request to an address at which gRPC can be spoken.
+    ///
+    /// # Errors
+    /// 503 if it was not sent, and 502 if it got no response; each with the reason.
+    pub(crate) async fn send_http1(
+        &self,
+        request: Request<tonic::body::Body>,
+    ) -> Result<Response<Incoming>, (StatusCode, String)> {
+        let unsent = StatusCode::SERVICE_UNAVAILABLE;
+        let connected = self.picker.connected("").await;
+        let (picked, _) = connected.map_err(|error| (unsent, error.status.message().into()))?;
+        picked.pool.http1().send(request).await.map_err(|error| {
+            let code = if error.is_connect() {
+                unsent
+            } else {
+                StatusCode::BAD_GATEWAY
+            };
+            let cause = std::error::Error::source(&error).map(ToString::to_string);
+            let cause = cause.unwrap_or_else(|| error.to_string());
+            (
+                code,
+                format!("upstream {}: {cause}", picked.pool.target.name),
+            )
+        })
     }
 
     /// Begins the call on the first connection that takes it. A connection that does not
@@ -245,7 +317,7 @@ impl RemoteClient {
             let (picked, mut connection) = match ready {
                 Some(ready) => ready,
                 None => {
-                    let connected = self.picker.connected(head.uri.path());
+                    let connected = self.connected(head);
                     // Boxed: few calls wait, and every call pays for the size of its future.
                     Box::pin(before_deadline(deadline, connected)).await??
                 }

@@ -13,12 +13,11 @@ use std::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::Poll,
-    time::Duration,
 };
 
 use bytes::Bytes;
 use h2::{
-    Ping, PingPong, Reason,
+    Ping, PingPong,
     client::{Builder, Connection as H2Connection, SendRequest},
 };
 use tokio::{
@@ -27,6 +26,7 @@ use tokio::{
 };
 
 use super::{
+    keep_alive::KeepAlive,
     recent_calls::{Began, RecentCalls},
     reset_pacing::ResetPacer,
 };
@@ -119,7 +119,7 @@ impl Connection {
     /// Why there is no connection, in words for an operator.
     pub(super) async fn open(
         socket: Box<dyn Stream>,
-        keep_alive: Option<Duration>,
+        keep_alive: Option<Arc<KeepAlive>>,
         ended: impl FnOnce() + Send + 'static,
     ) -> Result<Self, String> {
         let socket = WriteBuffered::new(ReadAhead::new(socket));
@@ -242,18 +242,22 @@ fn no_http2(error: h2::Error) -> String {
 async fn drive(
     mut driven: FlushAfterPoll<H2Connection<WriteBuffered<Socket>, Bytes>, Socket>,
     mut pings: PingPong,
-    keep_alive: Option<Duration>,
+    keep_alive: Option<Arc<KeepAlive>>,
     carries: &AtomicUsize,
 ) {
-    let Some(patience) = keep_alive else {
-        ended(driven.await, false);
+    let Some(keep_alive) = keep_alive else {
+        ended(&driven.await);
         return;
     };
+    // The time after which the last ping was sent.
+    let mut patience = keep_alive.time();
     let silence = async {
         let mut next = Instant::now() + patience;
         loop {
             sleep_until(next).await;
-            if carries.load(Ordering::Relaxed) == 0 {
+            // Another connection may have been closed for its pings meanwhile.
+            let before = std::mem::replace(&mut patience, keep_alive.time());
+            if carries.load(Ordering::Relaxed) == 0 || patience > before {
                 next = Instant::now() + patience;
                 continue;
             }
@@ -272,24 +276,22 @@ async fn drive(
             }
         }
     };
-    tokio::select! {
-        done = &mut driven => ended(done, true),
-        () = silence => tracing::warn!(
-            ?patience,
-            "an upstream connection no longer answers PINGs and is closed"
-        ),
+    let done = tokio::select! {
+        done = &mut driven => Some(done),
+        () = silence => None,
+    };
+    let Some(done) = done else {
+        let what = "an upstream connection no longer answers PINGs and is closed";
+        return tracing::warn!(?patience, "{what}");
+    };
+    ended(&done);
+    if let Err(error) = done {
+        keep_alive.on_closed(patience, &error);
     }
 }
 
-fn ended(done: Result<(), h2::Error>, was_asked: bool) {
-    let Err(error) = done else { return };
-    let is_calmed = error.is_go_away() && error.reason() == Some(Reason::ENHANCE_YOUR_CALM);
-    match was_asked && is_calmed && error.is_remote() {
-        true => tracing::warn!(
-            %error,
-            "an upstream closed a connection because PINGs came too often: raise \
-             upstream.connections.keep_alive"
-        ),
-        false => tracing::debug!(%error, "an upstream connection ended with an error"),
+fn ended(done: &Result<(), h2::Error>) {
+    if let Err(error) = done {
+        tracing::debug!(%error, "an upstream connection ended with an error");
     }
 }

@@ -15,7 +15,7 @@ mod uploads;
 
 use std::{
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -31,6 +31,8 @@ use super::{
     balance::{Ejection, Load, Ready},
     connection::{CallCount, Connection},
     dial::Target,
+    http1::Http1Client,
+    keep_alive::KeepAlive,
     passive_health::{Failures, HealthSignal},
 };
 use crate::{clock::now, policy::Connections, telemetry::LogLimit};
@@ -120,6 +122,8 @@ pub(super) struct ConnectionPool {
     failures: Failures,
     events: PoolEvents,
     pub(super) call_count: Arc<CallCount>,
+    keep_alive: Option<Arc<KeepAlive>>,
+    http1: OnceLock<Http1Client>,
 }
 
 impl ConnectionPool {
@@ -136,7 +140,14 @@ impl ConnectionPool {
             failures: Failures::default(),
             events,
             call_count: Arc::default(),
+            keep_alive: settings.keep_alive.map(KeepAlive::new).map(Arc::new),
+            http1: OnceLock::new(),
         })
+    }
+
+    /// The HTTP/1.1 connections to the same address.
+    pub(super) fn http1(&self) -> &Http1Client {
+        self.http1.get_or_init(|| Http1Client::new(&self.target))
     }
 
     pub(super) fn load(&self) -> Load {
@@ -443,7 +454,7 @@ async fn connect(pool: &Arc<ConnectionPool>) -> Result<Connection, String> {
             pool.lost_one();
         }
     };
-    Connection::open(socket, pool.settings.keep_alive, ended).await
+    Connection::open(socket, pool.keep_alive.clone(), ended).await
 }
 
 #[cfg(test)]

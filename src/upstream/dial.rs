@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use http::uri::{Authority, Scheme};
+use http::{
+    Version,
+    uri::{Authority, Scheme},
+};
 use rustls::{ClientConfig, pki_types::ServerName};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, UnixStream};
@@ -129,6 +132,11 @@ impl Target {
     }
 
     pub(super) async fn dial(&self) -> Result<Box<dyn Stream>, String> {
+        self.dial_for(Version::HTTP_2).await
+    }
+
+    /// A socket over which this `version` of HTTP is to be spoken.
+    pub(super) async fn dial_for(&self, version: Version) -> Result<Box<dyn Stream>, String> {
         let failed = |error: std::io::Error| error.to_string();
         let socket = match &self.address {
             Address::Tcp(address) => {
@@ -145,7 +153,11 @@ impl Target {
         match &self.tls {
             None => Ok(Box::new(socket)),
             Some((config, name)) => {
-                let connector = TlsConnector::from(config.config());
+                let mut config = config.config();
+                if version < Version::HTTP_2 {
+                    Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];
+                }
+                let connector = TlsConnector::from(config);
                 let socket = connector.connect(name.clone(), socket).await;
                 Ok(Box::new(
                     socket.map_err(|error| format!("no TLS: {error}"))?,

@@ -11,7 +11,7 @@ use tonic::Status;
 use tower::service_fn;
 
 use super::{
-    BatchMethod, BatchReply, Batches, Call, answer_within, prune::Pruned, reply::from_upstream,
+    BatchMethod, BatchReply, BatchTimeout, Batches, Call, origin::from_upstream, prune::Pruned,
 };
 use crate::{
     batch::Batch,
@@ -33,6 +33,15 @@ pub fn embedded_upstream(
     methods: Vec<(Kind, BatchMethod)>,
     timeout: Duration,
 ) -> Batches {
+    embedded_batches(groups, methods, timeout.into())
+}
+
+/// [`embedded_upstream`] with a `timeout` that may keep the callers' deadlines.
+pub(crate) fn embedded_batches(
+    groups: Groups,
+    methods: Vec<(Kind, BatchMethod)>,
+    timeout: BatchTimeout,
+) -> Batches {
     let methods: Arc<[(Kind, BatchMethod)]> = methods.into();
     // Always ready: the limiter in front keeps the group's queue short.
     Batches::new(service_fn(move |batch: Batch<Call>| {
@@ -50,7 +59,7 @@ pub fn embedded_upstream(
             let command = command(*kind, method, calls);
             batch.handed_over.on(now());
             let applied = group.propose(command, calls.entries);
-            let reply = answer_within(timeout, async {
+            let reply = timeout.wait(&batch, async {
                 match applied.await {
                     Ok(Applied::Done) => Ok(BatchReply::Same(Bytes::from_static(kind.reply()))),
                     // A conditional write is never batched, by the rule of its kind.

@@ -299,6 +299,10 @@ impl EndpointPicker {
         }
     }
 
+    pub(super) fn is_connected(&self) -> bool {
+        self.address_sets.iter().any(|set| set.is_open())
+    }
+
     /// Counts as reachable until its attempts to connect have failed.
     pub(super) fn expect_connection(&self) {
         self.reached.store(true, Ordering::Relaxed);

@@ -5,33 +5,28 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{
-    HeaderValue, Request, Response, Uri, header,
+    HeaderValue, Request, Uri, header,
     uri::{Authority, PathAndQuery, Scheme},
 };
-use http_body::Body;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use tonic::Status;
-use tower::{BoxError, service_fn};
+use http_body_util::Full;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+use tower::service_fn;
 
 use super::{
-    BatchMethod, BatchReply, Batches, Call, LeaderTracker, RemoteClient, answer_within,
+    BatchMethod, BatchReply, BatchTimeout, Batches, Call, DroppedKeys, LeaderTracker, RemoteClient,
     body::RequestBody,
-    call_error::{not_grpc, status_in, unless_lost},
     client::GRPC_TIMEOUT,
+    deliver::{Delivery, reply_bound},
     endpoint_picker::RECENT,
     leader::{LeaderHint, MAX_REDIRECTS, lost_leader, no_leader},
+    origin::is_from_upstream,
     prune::Pruned,
+    received,
     record_calls::traceparent,
-    reply::{from_upstream, is_from_upstream, of_split},
     unanswered,
 };
-use crate::{
-    accept::status::PUSHBACK,
-    batch::Batch,
-    clock::now,
-    telemetry::TRACEPARENT,
-    wire::frame::{self, HEADER, Unary},
-};
+use crate::{batch::Batch, clock::now, telemetry::TRACEPARENT, wire::frame::HEADER};
 
 /// By how much less time the upstream may be told than a batch has: `grpc-timeout` is a whole
 /// number of microseconds, or of milliseconds if it is long.
@@ -49,68 +44,85 @@ pub fn remote_upstream(
     methods: Vec<BatchMethod>,
     timeout: Duration,
 ) -> Batches {
-    let methods: Arc<[BatchMethod]> = methods.into();
-    // Always ready: the limiter decides how much may be in flight.
-    Batches::new(service_fn(move |batch: Batch<Call>| {
-        let (client, tracker) = (client.clone(), tracker.clone());
-        let methods = Arc::clone(&methods);
-        async move {
-            let method = &methods[batch.requests[0].method];
-            // The upstream is told when the last caller stops waiting; whether it can
-            // stop working then is its own business.
-            let begun = tokio::time::Instant::now();
-            let given_up = begun + timeout;
-            let deadline = batch
-                .deadline
-                .map_or(given_up, |at| given_up.min(at.into()));
-            let answer = async {
-                match &tracker {
-                    Some(tracker) => {
-                        // After this time without an answer, the endpoint counts as stalled.
-                        // The answer is still awaited, but at the deadline the upstream may
-                        // end the call by itself.
-                        let time = deadline.saturating_duration_since(begun);
-                        let attempt = method.attempt_timeout.unwrap_or(time);
-                        let stall_timeout = attempt.min(time).max(2 * RECENT);
-                        send_to_leader(tracker, method, &batch, deadline, stall_timeout).await
-                    }
-                    None => send(&client, method, &batch, deadline).await,
+    let remote = RemoteBatches {
+        client,
+        tracker,
+        methods,
+        timeout: timeout.into(),
+        dropped: DroppedKeys::default(),
+    };
+    remote.into_service()
+}
+
+/// What [`remote_upstream`] is made of.
+pub(crate) struct RemoteBatches {
+    pub(crate) client: RemoteClient,
+    pub(crate) tracker: Option<LeaderTracker>,
+    pub(crate) methods: Vec<BatchMethod>,
+    pub(crate) timeout: BatchTimeout,
+    pub(crate) dropped: DroppedKeys,
+}
+
+impl RemoteBatches {
+    pub(crate) fn into_service(self) -> Batches {
+        let remote = Arc::new(self);
+        // Always ready: the limiter decides how much may be in flight.
+        Batches::new(service_fn(move |batch| Arc::clone(&remote).answer(batch)))
+    }
+
+    async fn answer(self: Arc<Self>, batch: Batch<Call>) -> Result<BatchReply, Status> {
+        let method = &self.methods[batch.requests[0].method];
+        // The upstream is told when the last caller stops waiting; whether it can
+        // stop working then is its own business.
+        let begun = Instant::now();
+        let given_up = begun + self.timeout.of(&batch, begun);
+        let deadline = batch
+            .deadline
+            .map_or(given_up, |at| given_up.min(at.into()));
+        let all = Delivery {
+            method,
+            batch: &batch,
+            dropped: &self.dropped,
+        };
+        let answer = async {
+            match &self.tracker {
+                Some(tracker) => {
+                    // After this time without an answer, the endpoint counts as stalled.
+                    // The answer is still awaited, but at the deadline the upstream may
+                    // end the call by itself.
+                    let time = deadline.saturating_duration_since(begun);
+                    let time = time.min(self.timeout.after);
+                    let attempt = method.attempt_timeout.unwrap_or(time);
+                    let stall_timeout = attempt.min(time).max(2 * RECENT);
+                    send_to_leader(tracker, all, deadline, stall_timeout).await
                 }
-            };
-            let answer = answer_within(timeout, answer).await;
-            let (reply, pruned) = answer.map_err(|status| unless_expired(status, deadline))?;
-            match pruned {
-                None => split(method, &batch, &reply),
-                Some(pruned) => split(method, &pruned.calls, &reply)
-                    .map(|reply| pruned.expand_reply(&batch, reply)),
+                None => send(&self.client, all, deadline).await,
             }
-        }
-    }))
+        };
+        let reply = self.timeout.wait(&batch, answer).await;
+        reply.map_err(|status| unless_expired(status, deadline))
+    }
 }
 
 /// The `status` of a failed batch, unless it only says that the batch's time is up. Servers in
 /// tonic and Java call that CANCELLED. No caller has cancelled anything, and the limit would take
-/// it for an answer.
-fn unless_expired(status: Status, deadline: tokio::time::Instant) -> Status {
-    let is_over = deadline <= tokio::time::Instant::now() + ROUNDED;
-    match is_over && status.code() == tonic::Code::Cancelled {
-        true => unanswered(),
-        false => status,
+/// it for an answer. Nor does the upstream know that the time may be the policy's.
+fn unless_expired(status: Status, deadline: Instant) -> Status {
+    let is_over = deadline <= Instant::now() + ROUNDED;
+    match is_over && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) {
+        true if is_from_upstream(&status) || status.code() == Code::Cancelled => unanswered(),
+        _ => status,
     }
 }
-
-/// The reply to a batch, and the part of the batch that was sent, if it was not all of
-/// it.
-type Reply = (Bytes, Option<Pruned>);
 
 /// Sends a batch without the calls whose callers have left since it was sealed, also if
 /// they left while it waited for a connection or to be sent again.
 async fn send(
     client: &RemoteClient,
-    method: &BatchMethod,
-    batch: &Batch<Call>,
-    deadline: tokio::time::Instant,
-) -> Result<Reply, Status> {
+    all: Delivery<'_>,
+    deadline: Instant,
+) -> Result<BatchReply, Status> {
+    let Delivery { method, batch, .. } = all;
     let mut pruned = None;
     let before_send = |waited: bool, body: &mut RequestBody<_>| {
         if waited || batch.handed_over.at().is_some() || batch.handed_over.has_ghosts() {
@@ -125,10 +137,19 @@ async fn send(
     let request = request(method, batch);
     let sent = client.send_as(request, Some(deadline), before_send, |_| false);
     let mut response = sent.await?;
-    let reply = read_reply(&mut response, method.max_reply_bytes).await;
+    let sent = pruned.as_ref().map_or(batch, |pruned| &pruned.calls);
+    let (bound, stream) = (
+        reply_bound(method, &sent.requests),
+        method.plan.rules().stream,
+    );
+    let reply = received::read(&mut response, bound, stream).await;
     // Its end wakes the connection's task.
     batch.handed_over.keep(response);
-    Ok((reply?, pruned))
+    let reply = Delivery { batch: sent, ..all }.of(reply)?;
+    Ok(match &pruned {
+        None => reply,
+        Some(pruned) => pruned.expand_reply(batch, reply),
+    })
 }
 
 /// Asks the endpoint that is thought to lead, then whichever one its answer names.
@@ -138,15 +159,14 @@ async fn send(
 /// goes elsewhere.
 async fn send_to_leader(
     tracker: &LeaderTracker,
-    method: &BatchMethod,
-    batch: &Batch<Call>,
-    deadline: tokio::time::Instant,
+    all: Delivery<'_>,
+    deadline: Instant,
     stall_timeout: Duration,
-) -> Result<Reply, Status> {
+) -> Result<BatchReply, Status> {
     for _ in 0..MAX_REDIRECTS {
-        let until = tokio::time::Instant::now() + stall_timeout;
-        let leader_call = tracker.pick_for_batch(&method.path);
-        let answer = leader_call.make(Some(until), |client| send(client, method, batch, deadline));
+        let until = Instant::now() + stall_timeout;
+        let leader_call = tracker.pick_for_batch(&all.method.path);
+        let answer = leader_call.make(Some(until), |client| send(client, all, deadline));
         let answer = answer.await;
         if answer.is_ok() {
             leader_call.took();
@@ -165,23 +185,15 @@ async fn send_to_leader(
     Err(no_leader())
 }
 
-/// Splits the reply into what each of the batch's callers is answered.
-fn split(method: &BatchMethod, batch: &Batch<Call>, reply: &Bytes) -> Result<BatchReply, Status> {
-    let pieces = batch.requests.iter().map(|call| &call.piece);
-    let parts = method.plan.split(reply, pieces);
-    parts
-        .map(BatchReply::from)
-        .map_err(|error| of_split(&error))
-}
-
 /// The merged message of all calls of a batch, in a gRPC frame.
 fn merged(method: &BatchMethod, batch: &Batch<Call>) -> Bytes {
-    let pieces = || batch.requests.iter().map(|call| &call.piece);
-    let len = method.plan.merged_len(pieces());
-    let mut framed = BytesMut::with_capacity(HEADER + len);
-    framed.put_u8(0);
-    framed.put_u32(u32::try_from(len).expect("a batch is bounded far below 4 GiB"));
-    method.plan.merge(pieces(), &mut framed);
+    let pieces = batch.requests.iter().map(|call| &call.piece);
+    let mut framed =
+        BytesMut::with_capacity(HEADER + batch.bytes + batch.requests[0].piece.partition().len());
+    framed.put_bytes(0, HEADER);
+    method.plan.merge(pieces, &mut framed);
+    let len = u32::try_from(framed.len() - HEADER).expect("a batch is bounded far below 4 GiB");
+    framed[1..HEADER].copy_from_slice(&len.to_be_bytes());
     framed.freeze()
 }
 
@@ -219,56 +231,6 @@ fn addressed(method: &BatchMethod, host: Option<&Authority>) -> Uri {
         uri.authority = host.cloned();
     }
     Uri::from_parts(uri).expect("scheme, authority and path make a URI")
-}
-
-/// Reads the reply's one message. The status is in the trailers, or in the headers of a
-/// reply that has nothing else; there it counts more than HTTP's own, if no proxy lost the batch.
-async fn read_reply<B>(response: &mut Response<B>, max_bytes: usize) -> Result<Bytes, Status>
-where
-    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
-{
-    if let Some(status) = status_in(response.headers()) {
-        return finish(unless_lost(response.status(), status)?, None);
-    }
-    if response.status() != http::StatusCode::OK {
-        return Err(not_grpc(response.status()));
-    }
-    let body = Limited::new(response.body_mut(), max_bytes.saturating_add(HEADER))
-        .collect()
-        .await;
-    let body = body.map_err(|error| {
-        let what = match error.is::<LengthLimitError>() {
-            true => format!("is larger than {max_bytes} bytes, the policy's reply.max_bytes"),
-            false => format!("broke off: {error}"),
-        };
-        Status::unknown(format!(
-            "the upstream's reply {what}; the batch may have taken effect"
-        ))
-    })?;
-    let status = body.trailers().and_then(status_in);
-    let status =
-        status.ok_or_else(|| Status::unknown("the upstream's reply has no grpc-status"))?;
-    finish(status, Some(body.to_bytes()))
-}
-
-fn finish(mut status: Status, body: Option<Bytes>) -> Result<Bytes, Status> {
-    if status.code() != tonic::Code::Ok {
-        // The trailers belong to the batch as a whole, not to any single caller. But each of them
-        // has to know when to come again.
-        let mut kept = tonic::metadata::MetadataMap::new();
-        if let Some(pushback) = status.metadata().get(PUSHBACK) {
-            kept.insert(PUSHBACK, pushback.clone());
-        }
-        *status.metadata_mut() = kept;
-        return Err(from_upstream(status));
-    }
-    match frame::unary(&body.unwrap_or_default()) {
-        Ok(Unary::Message(message)) => Ok(message),
-        Ok(Unary::Compressed(_)) => Err(Status::internal(
-            "the upstream compressed its reply, although ferry did not offer to accept that",
-        )),
-        Err(error) => Err(Status::internal(format!("the upstream's reply: {error}"))),
-    }
 }
 
 #[cfg(test)]

@@ -4,20 +4,29 @@
 // front of the windows, and the others between the windows and the limit.
 mod barrier;
 mod record_calls;
+mod rejection;
 mod retry;
 mod retry_budget;
 
 // A batch: merged, sent to one of the two, and its reply.
+mod deliver;
 mod embedded;
 mod grpc;
+mod origin;
 mod prune;
+mod received;
+mod relay;
 mod reply;
+mod rpc_status;
+mod timeout;
 
 // A call to a service elsewhere, whether a batch or forwarded.
 mod body;
 mod call_error;
 mod client;
+mod http1;
 mod late_end;
+mod replay;
 mod reset_pacing;
 
 // The endpoint that takes it.
@@ -32,6 +41,7 @@ mod balance;
 mod connection;
 mod connection_pool;
 mod dial;
+mod keep_alive;
 mod log_on_change;
 mod recent_calls;
 
@@ -39,7 +49,6 @@ mod recent_calls;
 mod stub;
 
 use std::{
-    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -53,17 +62,23 @@ pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
 pub use body::ReplyBody;
 pub(crate) use call_error::{is_connection_lost, status_in};
 pub use client::RemoteClient;
+pub(crate) use client::WaitsForReady;
+pub(crate) use embedded::embedded_batches;
 pub use embedded::embedded_upstream;
+pub(crate) use grpc::RemoteBatches;
 pub use grpc::remote_upstream;
 pub(crate) use late_end::read_late_end;
 pub use leader::{LeaderCall, LeaderTracker};
+pub(crate) use origin::{Origin, origin};
 pub use record_calls::{RecordCalls, RecordCallsLayer, RecordedAnswer};
+pub(crate) use relay::{DroppedKeys, write_status};
 pub use reply::BatchReply;
 pub use retry::{RetryLayer, RetryService};
+pub(crate) use timeout::BatchTimeout;
+use timeout::{given_up, unanswered};
 
 use crate::{
     batch::Batch,
-    clock::answered_by,
     limit::{Classify, Outcome},
     telemetry::CallRecord,
     wire::{Piece, Plan},
@@ -165,74 +180,9 @@ impl<R> Classify<R, Status> for ByStatus {
     }
 }
 
-/// Waits for a batch's answer, which counts only if it comes within `timeout`.
-///
-/// The callers are answered at `timeout`, but the call goes on for as long again:
-/// dropping it would free a permit while the upstream is still at work on the batch.
-async fn answer_within<T>(
-    timeout: Duration,
-    answer: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    let deadline = tokio::time::Instant::now() + timeout;
-    let mut answer = pin!(answer);
-    if let Some(answer) = answered_by(deadline, &mut answer).await {
-        return answer;
-    }
-    match tokio::time::timeout_at(deadline + timeout, answer).await {
-        Ok(Err(status)) => Err(status),
-        Ok(Ok(_)) | Err(_) => Err(unanswered()),
-    }
-}
-
-fn unanswered() -> Status {
-    Status::deadline_exceeded(
-        "the batch was sent but not answered in time: whether it took effect is unknown",
-    )
-}
-
-/// The same for callers who have time left. Some clients (etcd's for Go) would take DEADLINE_EXCEEDED
-/// as leave to make the call again, although it may have taken effect.
-fn given_up() -> Status {
-    Status::unknown(unanswered().message())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_late_answer_is_awaited_as_long_again_and_counts_as_none() {
-        let second = Duration::from_secs(1);
-        let after = async |wait: u32| {
-            let started = tokio::time::Instant::now();
-            let answer = async {
-                tokio::time::sleep(second * wait / 10).await;
-                Ok(())
-            };
-            let code = answer_within(second, answer)
-                .await
-                .map_err(|status| status.code());
-            (code, started.elapsed())
-        };
-        assert_eq!(after(9).await, (Ok(()), second * 9 / 10));
-        let none = Err(Code::DeadlineExceeded);
-        assert_eq!(after(15).await, (none, second * 15 / 10));
-        assert_eq!(after(100).await, (none, second * 2));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn what_was_answered_while_this_process_stood_still_was_answered_in_time() {
-        let (answer, came) = tokio::sync::oneshot::channel();
-        let reads = async move { came.await.map_err(|_| unanswered()) };
-        let answered = tokio::spawn(answer_within(Duration::from_secs(10), reads));
-        tokio::task::yield_now().await;
-        tokio::time::advance(Duration::from_secs(20)).await;
-        // The timers have fired. Only then has the connection's task its turn.
-        tokio::task::yield_now().await;
-        answer.send(()).expect("it is still awaited");
-        let answered = answered.await.expect("no panic");
-        assert_eq!(answered.map_err(|status| status.code()), Ok(()));
-    }
 
     fn identity(pairs: &[(&'static str, &'static str)]) -> Bytes {
         let mut headers = HeaderMap::new();

@@ -1,10 +1,9 @@
 //! The answer to a batch, in the form in which its callers receive it.
 
-use std::{error::Error, sync::Arc};
-
 use bytes::Bytes;
 use tonic::{Code, Status};
 
+use super::origin::{Origin, is_from_upstream};
 use crate::{
     batch::{BatchError, Split},
     wire::{EntryStatus, Parts, SplitError},
@@ -80,40 +79,27 @@ pub(super) fn of_split(error: &SplitError) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// Marks a status as the upstream's own. Any other status is ferry's description of what it
-/// saw of the upstream, and does not tell what was done there.
-#[derive(Debug, thiserror::Error)]
-#[error("the upstream's own status")]
-struct FromUpstream;
-
-/// Marks `status` as given by the upstream.
-pub(super) fn from_upstream(mut status: Status) -> Status {
-    status.set_source(Arc::new(FromUpstream));
-    status
-}
-
-/// Whether the upstream gave `status`.
-pub(super) fn is_from_upstream(status: &Status) -> bool {
-    status
-        .source()
-        .is_some_and(|source| source.is::<FromUpstream>())
-}
-
 /// The status of one entry, as the upstream's reply has it. A code that gRPC does not know
 /// becomes UNKNOWN, and the details are dropped: they would still contain the old code, and
-/// clients reject such a contradiction.
-fn of_entry(status: EntryStatus) -> Status {
+/// clients reject such a contradiction. The caller is sent the code as it was.
+pub(super) fn of_entry(status: EntryStatus) -> Status {
     let code = Code::from(status.code);
     let details = match code as i32 == status.code {
         true => status.details,
         false => Bytes::new(),
     };
-    Status::with_details(code, status.message, details)
+    let number = if status.code < 0 {
+        code as i32
+    } else {
+        status.code
+    };
+    Origin::Entry(number).of(Status::with_details(code, status.message, details))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::upstream::origin::from_upstream;
 
     fn parts(reply: BatchReply, requests: usize) -> Result<Vec<Result<Bytes, Code>>, String> {
         let parts = reply.split(requests).map_err(|error| error.to_string())?;

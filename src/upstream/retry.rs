@@ -30,23 +30,27 @@ use tonic::{Code, Status};
 use tower::{Layer, Service, ServiceExt};
 
 use super::{
-    BatchReply, Call, given_up,
+    BatchReply, BatchTimeout, Call, given_up,
     prune::{expand_reply, split_reply, still_waiting, subset},
     record_calls::answer_early,
-    reply::is_from_upstream,
+    rejection::MethodErrors,
     retry_budget::RetryBudget,
+    rpc_status::Throttle,
     unanswered,
 };
 use crate::{
     batch::{Batch, BatchError, HandedOver},
     clock::answered_by,
-    policy::{OnError, Retry},
+    policy::{Method, OnError, Retry},
 };
 
 /// How long other batches wait for the result of one that is sent again in turn.
 const TURN: Duration = Duration::from_millis(500);
 /// The longest mean pause between two attempts, unless the policy begins with a longer one.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The fraction by which a pause that the upstream asks for may be lengthened.
+const THROTTLE_JITTER: f64 = 0.2;
 
 /// Adds [`RetryService`] to a service: it sends failed batches again where the policy allows that.
 #[derive(Clone, Debug)]
@@ -55,11 +59,11 @@ pub struct RetryLayer(Arc<Rules>);
 #[derive(Debug)]
 struct Rules {
     /// By method.
-    on_error: Vec<OnError>,
+    errors: Vec<MethodErrors>,
     /// By method too, since an upstream may serve one method and fail another.
     budgets: Vec<RetryBudget>,
     /// No attempt begins later than this after the first.
-    timeout: Duration,
+    timeout: BatchTimeout,
 }
 
 impl RetryLayer {
@@ -69,11 +73,32 @@ impl RetryLayer {
     /// reason.
     #[must_use]
     pub fn new(on_error: Vec<OnError>, timeout: Duration, counted: IntCounterVec) -> Self {
-        let methods = on_error.iter().filter(|rules| !rules.is_final()).count();
+        let errors = on_error.into_iter().map(|on_error| MethodErrors {
+            on_error,
+            plan: None,
+        });
+        Self::of(errors.collect(), timeout.into(), counted)
+    }
+
+    /// A layer for these `methods`, whose plans may ask for bisection too.
+    pub(crate) fn of_methods(
+        methods: &[&Method],
+        timeout: BatchTimeout,
+        counted: IntCounterVec,
+    ) -> Self {
+        let errors = methods.iter().map(|method| MethodErrors {
+            on_error: method.on_error.clone(),
+            plan: Some(Arc::clone(&method.plan)),
+        });
+        Self::of(errors.collect(), timeout, counted)
+    }
+
+    fn of(errors: Vec<MethodErrors>, timeout: BatchTimeout, counted: IntCounterVec) -> Self {
+        let methods = errors.iter().filter(|rules| !rules.is_final()).count();
         let new = |_| RetryBudget::new(methods, counted.clone());
         Self(Arc::new(Rules {
-            budgets: on_error.iter().map(new).collect(),
-            on_error,
+            budgets: errors.iter().map(new).collect(),
+            errors,
             timeout,
         }))
     }
@@ -116,16 +141,20 @@ where
     }
 
     fn call(&mut self, mut batch: Batch<Call>) -> Self::Future {
-        if self.rules.on_error[batch.requests[0].method].is_final() {
+        if self.rules.errors[batch.requests[0].method].is_final() {
             return Either::Left(self.below.call(batch));
         }
-        let end = Instant::now() + self.rules.timeout;
+        let now = Instant::now();
+        let end = now + self.rules.timeout.of(&batch, now);
         let end = batch
             .deadline
             .map_or(end, |callers| end.min(callers.into()));
         batch.deadline = Some(end.into());
         let first = self.below.call(batch.clone());
-        let retry = self.rules.on_error[batch.requests[0].method].retry.clone();
+        let retry = self.rules.errors[batch.requests[0].method]
+            .on_error
+            .retry
+            .clone();
         let mut retries = Retries {
             // A clone holds no permit.
             below: self.below.clone(),
@@ -147,6 +176,7 @@ where
                     // who come after it are never told that nothing was done for them.
                     let left = retries.end.saturating_duration_since(Instant::now());
                     retries.end -= left / 16;
+                    retries.obey(&status).await;
                     let parts = retries.halve(&batch, end.unknown).await;
                     Ok(BatchReply::Each(parts))
                 }
@@ -273,7 +303,10 @@ where
 
     /// The policy's rule for sending `batch` again unchanged.
     fn retry(&self, batch: &Batch<Call>) -> Option<&Retry> {
-        self.rules.on_error[batch.requests[0].method].retry.as_ref()
+        self.rules.errors[batch.requests[0].method]
+            .on_error
+            .retry
+            .as_ref()
     }
 
     /// What bounds the resends of the batch's method.
@@ -298,7 +331,20 @@ where
             let mean = (retry.backoff * 2_u32.saturating_pow(attempt - 1)).min(longest);
             // With jitter, or all batches that one failure hit would come back at once.
             let wait = mean.mul_f64(0.5 + fastrand::f64());
-            if Instant::now() + wait >= self.end {
+            let asked = match &last.answer {
+                Some(Err(status)) => Throttle::of(status),
+                _ => Throttle::After(Duration::ZERO),
+            };
+            let remains = self.end.saturating_duration_since(Instant::now());
+            let wait = match asked {
+                // Jitter only lengthens what the upstream asks for.
+                Throttle::After(asked) if asked < remains => {
+                    let jitter = asked.mul_f64(THROTTLE_JITTER).min((remains - asked) / 2);
+                    wait.max(asked + jitter.mul_f64(fastrand::f64()))
+                }
+                Throttle::After(_) | Throttle::Never => break,
+            };
+            if wait >= remains {
                 break;
             }
             tokio::time::sleep(wait).await;
@@ -355,12 +401,19 @@ where
         sent == 1 && unknown.is_none() && self.rejects(status, batch)
     }
 
-    /// Whether `status` rejects `batch` because of some of its calls. A status that ferry
-    /// made itself, for a reply that it cannot read or a call that broke off, does not
-    /// count, whatever its code: the batch may have taken effect.
+    /// Whether `status` rejects `batch` because of some of its calls.
     fn rejects(&self, status: &Status, batch: &Batch<Call>) -> bool {
-        let rules = &self.rules.on_error[batch.requests[0].method];
-        rules.bisect.contains(&status.code()) && is_from_upstream(status)
+        self.rules.errors[batch.requests[0].method].rejects(status)
+    }
+
+    /// Waits as long as the `status` that rejects a batch asks for, before its halves are sent.
+    /// One that forbids a retry is about the same request, which no half is.
+    async fn obey(&self, status: &Status) {
+        if let Throttle::After(delay) = Throttle::of(status)
+            && !delay.is_zero()
+        {
+            tokio::time::sleep(delay.min(self.end.saturating_duration_since(Instant::now()))).await;
+        }
     }
 
     /// Finds each caller's own answer by halving the batch: k entries at fault among n cost
@@ -392,6 +445,7 @@ where
             match end.answer {
                 Ok(reply) => parts.extend(split_reply(reply, range.len())),
                 Err(status) if self.bisects(&status, end.sent, batch, &range) => {
+                    self.obey(&status).await;
                     split(&mut left, range, &end.unknown);
                 }
                 Err(status) if self.is_own(&status, end.sent, &end.unknown, batch) => {

@@ -29,6 +29,11 @@ const HEAD: usize = 10;
 impl Plan {
     /// Bytes that [`Plan::merge`] appends for these pieces.
     pub fn merged_len<'a>(&self, pieces: impl IntoIterator<Item = &'a Piece>) -> usize {
+        if self.rules.table.is_some() || self.rewrites_entries() {
+            return self
+                .rewritten(&pieces.into_iter().collect::<Vec<_>>())
+                .len();
+        }
         let mut pieces = pieces.into_iter().peekable();
         let first = pieces.peek().map_or(&[][..], |piece| piece.shared());
         let entries = pieces.fold(0, |len, piece| len + piece.merged_len);
@@ -48,6 +53,9 @@ impl Plan {
         I::IntoIter: Clone,
     {
         let pieces = pieces.into_iter();
+        if self.rules.table.is_some() || self.rewrites_entries() {
+            return out.extend_from_slice(&self.rewritten(&pieces.collect::<Vec<_>>()));
+        }
         let start = out.len();
         let first = pieces
             .clone()
@@ -59,6 +67,34 @@ impl Plan {
         out.resize(start + head.len() + entries, 0);
         let mut rest = &mut out[start..];
         rest.put_slice(&head);
+        let unused = self.write_entries(pieces, rest);
+        debug_assert_eq!(unused, 0, "the scans counted these bytes");
+    }
+
+    /// The message of a batch that has rows, or other entries than its calls have.
+    #[inline(never)]
+    fn rewritten(&self, pieces: &[&Piece]) -> Vec<u8> {
+        let Some(first) = pieces.first() else {
+            return Vec::new();
+        };
+        if let Some(table) = &self.rules.table {
+            assert!(
+                pieces.iter().all(|p| same(&p.partition, &first.partition)),
+                "pieces of one batch are of one partition"
+            );
+            return table.join(pieces);
+        }
+        let entries = self.entries(pieces).encoded;
+        [&self.head(first.shared(), entries.len())[..], &entries].concat()
+    }
+
+    /// Writes the entries of `pieces` to `rest`, and returns how many of its bytes are left.
+    #[inline]
+    pub(super) fn write_entries<'a>(
+        &self,
+        pieces: impl Iterator<Item = &'a Piece>,
+        mut rest: &mut [u8],
+    ) -> usize {
         let mut partition: Option<&Bytes> = None;
         for piece in pieces {
             let first = *partition.get_or_insert(&piece.partition);
@@ -76,7 +112,7 @@ impl Plan {
                 Form::Nested => self.merge_nested(0, &piece.message, &mut rest),
             }
         }
-        debug_assert!(rest.is_empty(), "the scans counted these bytes");
+        rest.len()
     }
 
     /// Rewrites a message of the single form that shares no batch into one of the batch form:

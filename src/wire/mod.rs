@@ -18,6 +18,7 @@
 //! descriptors (the policy loader, or a library's user by hand) fills a [`Shape`], and nothing
 //! here depends on where it came from.
 
+mod entries;
 mod error;
 pub mod frame;
 mod key;
@@ -25,14 +26,23 @@ mod maps;
 mod marks;
 mod merge;
 mod message_type;
+mod opened;
+mod pairing;
+mod part;
 mod partition;
 mod piece;
 mod plan;
 mod record;
+mod reply_size;
+mod rows;
+#[doc(hidden)]
+pub mod rules;
 mod scan;
 mod shape;
 mod shard;
 mod split;
+mod status;
+mod value;
 
 pub use error::{PlanError, ScanError, SplitError};
 pub use key::key_hash;

@@ -1,8 +1,10 @@
 //! What a scan finds out about a message.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::key::Keys;
+use super::{key::Keys, rules::ReplySize};
 
 /// What a scan says of a valid message.
 #[derive(Clone, Debug)]
@@ -88,6 +90,9 @@ pub struct Piece {
     pub(super) entries: u32,
     pub(super) form: Form,
     pub(super) keys: Keys,
+    /// The hashes that must not occur twice in a batch, if they are not just `keys`.
+    pub(super) apart: Option<Box<Keys>>,
+    pub(super) reply_size: Option<Arc<ReplySize>>,
 }
 
 impl Piece {
@@ -122,6 +127,21 @@ impl Piece {
     #[must_use]
     pub fn key_hashes(&self) -> &[u64] {
         self.keys.as_slice()
+    }
+
+    /// The hashes of the keys that no other entry of its batch may have, if its parts are found
+    /// by key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn match_keys(&self) -> Option<&[u64]> {
+        self.apart.as_deref().map(Keys::as_slice)
+    }
+
+    /// What is known of the size of its method's replies, if they have parts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reply_size(&self) -> Option<&ReplySize> {
+        self.reply_size.as_deref()
     }
 
     /// How many entries it holds; at least one.

@@ -4,12 +4,16 @@
 //! neither scan, merge nor split can meet a shape that contradicts itself. Names are kept for
 //! error messages and descriptions.
 
+use std::sync::Arc;
+
 use super::{
     error::PlanError,
     maps::Maps,
     marks::{KeyPart, Marked},
     message_type::{MessageType, Table},
+    pairing::Observed,
     record::varint_len,
+    rules::{ReplySize, Rules},
     shape::{Field, FieldState, KeyUse, Kind, Lift, ReplyShape, Shape, Wrap},
 };
 
@@ -39,6 +43,10 @@ pub struct Plan {
     /// The maps outside the entries, if there are any.
     pub(super) maps: Option<Maps>,
     pub(super) reply: ReplyShape,
+    pub(super) rules: Rules,
+    pub(super) observed: Observed,
+    /// How large the parts of replies are, if there are parts.
+    pub(super) reply_size: Option<Arc<ReplySize>>,
     lift: Option<Lift>,
     key_names: Vec<String>,
     discriminator_names: Vec<String>,
@@ -96,6 +104,21 @@ impl Plan {
     /// # Errors
     /// If parts of the shape contradict each other.
     pub fn new(shape: Shape) -> Result<Self, PlanError> {
+        Self::with_rules(shape, Rules::default())
+    }
+
+    /// [`Plan::new`] for a method that has further `rules`.
+    ///
+    /// # Errors
+    /// The same.
+    #[doc(hidden)]
+    pub fn with_rules(shape: Shape, mut rules: Rules) -> Result<Self, PlanError> {
+        let split = shape.reply.split.as_ref();
+        let status = split.and_then(|split| split.status);
+        if rules.statuses.is_empty() {
+            rules.statuses.extend(status.map(Into::into));
+        }
+        let has_parts = split.is_some() || rules.table.is_some();
         if let (Some(lift), Some(wrap @ Wrap { entry: None, .. })) = (&shape.lift, &shape.wrap) {
             return Err(PlanError::LiftAndWrap {
                 from: lift.from.clone(),
@@ -173,6 +196,9 @@ impl Plan {
             remembers,
             maps,
             reply: shape.reply,
+            observed: Observed::new(&rules.matching),
+            reply_size: has_parts.then(Arc::default),
+            rules,
             lift: shape.lift,
             key_names,
             discriminator_names,
@@ -264,6 +290,13 @@ impl Plan {
     #[must_use]
     pub fn wrap(&self) -> Option<&Wrap> {
         self.wrap.as_ref()
+    }
+
+    /// Its rules beyond the shape.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rules(&self) -> &Rules {
+        &self.rules
     }
 
     /// What is done with a reply.

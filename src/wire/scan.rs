@@ -86,6 +86,9 @@ impl Plan {
         }
         let buf = &message[..];
         let mut tally = Tally::default();
+        if let Some(table) = &self.rules.table {
+            return self.rows(table, message, tally);
+        }
         let form = match self.takes {
             Takes::Entries | Takes::Fields => self.top(buf, &mut tally),
             Takes::Whole | Takes::WholeAndShared => self.whole(buf, &mut tally),
@@ -111,7 +114,7 @@ impl Plan {
         if partition.len() > MAX_PARTITION {
             return Ok(Scan::Alone(Reason::ManyFields, form));
         }
-        Ok(Scan::Merge(Piece {
+        let piece = Piece {
             message: message.clone(),
             partition,
             shared_at,
@@ -120,7 +123,13 @@ impl Plan {
             entries,
             form,
             keys: tally.keys,
-        }))
+            apart: None,
+            reply_size: None,
+        };
+        Ok(match self.reply_size {
+            None => Scan::Merge(piece),
+            Some(_) => self.with_parts(piece),
+        })
     }
 
     /// Reads a request that holds entries, or has the single form.

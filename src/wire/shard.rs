@@ -79,6 +79,8 @@ impl Plan {
                     entries,
                     form: Form::Batch,
                     keys,
+                    apart: None,
+                    reply_size: None,
                 };
                 (group, part)
             })

@@ -1,27 +1,30 @@
-//! Splits one reply into a part for each caller.
+//! Splits one reply into an answer for each caller.
 //!
-//! Parts go by position, since that is what batch methods promise: the first sub-response
-//! answers the first entry. If anything does not add up (a count, a condition that does not
-//! hold), every caller gets an error, because from there on nobody can say whose answer is whose.
-//! A sub-response without what its caller waits for is an error to that caller alone: the places
-//! of the others are not in doubt.
+//! A caller gets a part only if it is known to be its own (`pairing.rs`). If that is open for one
+//! entry, its caller alone gets an error; if the reply does not add up at all, every caller does.
 //!
 //! All parts of a reply lie in one buffer, so a batch costs one allocation.
 
-use std::{borrow::Cow, ops::Range};
+use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{
     error::SplitError,
+    opened::Opened,
+    pairing::Owned,
     piece::{Form, Piece},
     plan::Plan,
-    record::{Malformed, Record, WireType, records},
-    shape::{Expected, Fill, ReplyCheck, SplitShape, StatusShape},
+    record::{Malformed, WireType, records},
+    rules::{ErrorRule, Missing},
+    shape::{Expected, ReplyCheck, SplitShape},
+    value::{Step, ValueType},
 };
 
-/// The gRPC code for a caller whose sub-response does not hold its reply.
+/// The gRPC code for a caller whose part cannot be found.
 const INTERNAL: i32 = 13;
+/// The number of the value in an entry of a map.
+const MAP_VALUE: u32 = 2;
 
 /// What a batch's callers get.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,8 +46,30 @@ pub struct EntryStatus {
     pub details: Bytes,
 }
 
+/// What becomes of a reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Divided {
+    /// Every caller gets the whole reply.
+    Same(Bytes),
+    /// Each caller gets its own part, or does not, in the order of the pieces.
+    Each(Vec<Result<Bytes, Failure>>),
+    /// The reply rejects the batch because of some of its entries, so it is to be bisected.
+    Rejected(EntryStatus),
+}
+
+/// Why a caller gets no part.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// Its entry failed.
+    Status(EntryStatus),
+    /// The reply fits no rule, for this reason.
+    Unmatched(String),
+    /// The policy has its own call sent instead.
+    Alone,
+}
+
 /// A part, while others are still being written to the same buffer.
-type Draft = Result<Range<usize>, EntryStatus>;
+type Draft = Result<Range<usize>, Failure>;
 
 impl Plan {
     /// Splits the `reply` to a batch that was merged from `pieces`.
@@ -57,40 +82,91 @@ impl Plan {
         reply: &Bytes,
         pieces: impl IntoIterator<Item = &'a Piece>,
     ) -> Result<Parts, SplitError> {
+        let pieces: Vec<_> = pieces.into_iter().collect();
+        let status = |failure| match failure {
+            Failure::Status(status) => status,
+            Failure::Unmatched(why) => plain(INTERNAL, why),
+            Failure::Alone => plain(INTERNAL, NO_PART.into()),
+        };
+        Ok(match self.divide(reply, &pieces, true)? {
+            Divided::Same(reply) => Parts::Same(reply),
+            Divided::Each(parts) => {
+                Parts::Each(parts.into_iter().map(|p| p.map_err(status)).collect())
+            }
+            Divided::Rejected(status) => Parts::Each(vec![Err(status); pieces.len()]),
+        })
+    }
+
+    /// [`Plan::split`], with all that its [`Rules`](super::rules::Rules) can ask for. Unless the
+    /// reply `is_whole`, the lack of a part means nothing: its stream broke off.
+    ///
+    /// # Errors
+    /// The same.
+    #[doc(hidden)]
+    pub fn divide(
+        &self,
+        reply: &Bytes,
+        pieces: &[&Piece],
+        is_whole: bool,
+    ) -> Result<Divided, SplitError> {
+        let failed = self.error_in(reply)?;
+        if let Some((rule, code, status)) = &failed {
+            let listed = |codes: &Vec<i64>| codes.is_empty() || codes.contains(code);
+            if pieces.len() > 1 && (self.rules.read || rule.bisect.as_ref().is_some_and(listed)) {
+                return Ok(Divided::Rejected(status.clone()));
+            }
+            if !rule.is_copied {
+                let failure = match self.rules.read {
+                    true => Failure::Alone,
+                    false => Failure::Status(status.clone()),
+                };
+                return Ok(Divided::Each(vec![Err(failure); pieces.len()]));
+            }
+        }
         for held in &self.reply.require {
             self.check(held, reply)?;
         }
-        let Some(shape) = &self.reply.split else {
-            return Ok(Parts::Same(reply.clone()));
-        };
-        let pieces = pieces.into_iter();
-        let mut drafts: Vec<Draft> = Vec::with_capacity(pieces.size_hint().0);
-        let mut out = BytesMut::with_capacity(2 * reply.len());
-        let Opened { elements, others } = self.open(shape, reply)?;
-        let (mut next, mut entries) = (0, 0);
-        for piece in pieces {
-            entries += piece.entries();
-            let own = elements.get(next..next + piece.entries() as usize);
-            // The count is wrong then, which is judged once all pieces are counted.
-            let Some(own) = own else { continue };
-            drafts.push(match piece.form() {
-                Form::Whole | Form::Fields | Form::Value => {
-                    self.unwrapped(shape, reply, &own[0], &others, &mut out)?
-                }
-                form => self.alike(shape, reply, form, own, &others, &mut out)?,
-            });
-            next += own.len();
+        if let Some(table) = &self.rules.table {
+            return Ok(table.split(reply, pieces, failed.map(|(rule, ..)| rule)));
         }
-        if elements.len() as u64 != u64::from(entries) {
-            return Err(SplitError::Count {
-                field: shape.name.clone(),
-                entries,
-                parts: elements.len(),
-            });
+        let Some(shape) = &self.reply.split else {
+            return Ok(Divided::Same(reply.clone()));
+        };
+        let mut out = BytesMut::with_capacity(2 * reply.len());
+        let opened = Opened::of(self, shape, reply, pieces, failed.is_some())?;
+        let missing = match (failed, is_whole) {
+            (_, false) => Err(()),
+            (Some(_), true) => Ok(Some(Missing::Empty)),
+            (None, true) => Ok(self.rules.missing),
+        };
+        let mut drafts: Vec<Draft> = Vec::with_capacity(pieces.len());
+        let mut next = 0;
+        for piece in pieces {
+            let own = next..next + piece.entries() as usize;
+            next = own.end;
+            let start = out.len();
+            let written = match piece.form() {
+                Form::Whole | Form::Fields | Form::Value => {
+                    self.unwrapped(shape, &opened, own.start, missing, &mut out)?
+                }
+                form => self.alike(&opened, form, own, missing, &mut out)?,
+            };
+            drafts.push(written.map(|()| start..out.len()));
         }
         let out = out.freeze();
         let part = |draft: Draft| draft.map(|range| out.slice(range));
-        Ok(Parts::Each(drafts.into_iter().map(part).collect()))
+        Ok(Divided::Each(drafts.into_iter().map(part).collect()))
+    }
+
+    /// The error of the whole batch that `reply` reports: its rule, its own code and its status.
+    fn error_in(&self, reply: &[u8]) -> Result<Option<(&ErrorRule, i64, EntryStatus)>, SplitError> {
+        for rule in &self.rules.errors {
+            let failure = rule.status.failure(reply);
+            if let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? {
+                return Ok(Some((rule, code, status)));
+            }
+        }
+        Ok(None)
     }
 
     /// Checks that a field of the reply is what it must be.
@@ -119,241 +195,98 @@ impl Plan {
         }
     }
 
-    /// Finds the sub-responses, and everything else at the top level.
-    fn open(&self, shape: &SplitShape, reply: &[u8]) -> Result<Opened, SplitError> {
-        let mut opened = Opened::default();
-        for record in records(reply) {
-            let record = record.map_err(|why| self.no_reply(why))?;
-            if record.number != shape.subresponse {
-                opened.others.push(record);
-            } else if record.wire == WireType::Len {
-                opened.elements.push(record);
-            } else {
-                return Err(SplitError::NotAMessage {
-                    field: shape.name.clone(),
-                });
-            }
-        }
-        Ok(opened)
-    }
-
-    /// The part of a caller whose method answers with one sub-response.
+    /// Writes the reply of a caller whose method answers with the part of its one `entry`.
     fn unwrapped(
         &self,
         shape: &SplitShape,
-        reply: &[u8],
-        element: &Record,
-        others: &[Record],
+        opened: &Opened<'_>,
+        entry: usize,
+        missing: IfMissing,
         out: &mut BytesMut,
-    ) -> Result<Draft, SplitError> {
-        let content = element.payload(reply);
-        if let Some(status) = &shape.status
-            && let Some(failed) = self.failed(status, content)?
-        {
-            return Ok(Err(failed));
+    ) -> Result<Result<(), Failure>, SplitError> {
+        if let Some(failure) = opened.failure(self, entry)? {
+            return Ok(Err(failure));
         }
-        let start = out.len();
-        let Some((number, name)) = &shape.unwrap else {
-            self.fill(shape, reply, content, others, out)?;
-            return Ok(Ok(start..out.len()));
+        let element = match opened.owned(entry).as_ref() {
+            Owned::Part(part) => Some(opened.parts[*part]),
+            Owned::Nothing => None,
+            Owned::Parts(_) | Owned::Unclear => return Ok(Err(unclear())),
         };
-        let mut found: Option<Cow<'_, [u8]>> = None;
-        for record in records(content) {
-            let record = record.map_err(|why| self.no_reply(why))?;
-            if record.number == *number && record.wire == WireType::Len {
-                found = Some(match found {
-                    None => Cow::Borrowed(record.payload(content)),
-                    // A message field that occurs twice is one message in two parts.
-                    Some(first) => Cow::Owned([&first[..], record.payload(content)].concat()),
-                });
+        let message = ValueType::Message(Vec::new());
+        let inner = |number, within| {
+            let rivals = Vec::new();
+            let found = Step { number, rivals }.find(within, &message);
+            found.map_err(|why| self.no_reply(why))
+        };
+        let value;
+        let mut part = element;
+        if let (Some(element), true) = (element, self.rules.is_map) {
+            value = inner(MAP_VALUE, element)?.unwrap_or_default();
+            part = Some(&value);
+        }
+        let unwrapped;
+        if let (Some(element), Some((number, name))) = (part, &shape.unwrap) {
+            unwrapped = inner(*number, element)?;
+            part = unwrapped.as_deref();
+            if part.is_none() && missing == Ok(None) {
+                return Ok(Err(Failure::Unmatched(format!(
+                    "the upstream's reply has no {name} for this call: it answers something else"
+                ))));
             }
         }
-        let Some(part) = found else {
-            return Ok(Err(EntryStatus {
-                code: INTERNAL,
-                message: format!(
-                    "the upstream's reply has no {name} for this call: it answers something else"
-                ),
-                details: Bytes::new(),
-            }));
+        let part = match (part, missing) {
+            (Some(part), _) => part,
+            (None, Ok(Some(Missing::Empty))) => &[],
+            (None, missing) => return Ok(Err(absent(missing))),
         };
-        self.fill(shape, reply, &part, others, out)?;
-        Ok(Ok(start..out.len()))
+        self.fill(shape, opened.reply, part, &opened.others, out)
+            .map(Ok)
     }
 
-    /// The part of a caller whose method answers with the same type as the batch: the reply,
-    /// without the sub-responses of others.
+    /// Writes the reply of a caller whose method answers with the same type as the batch: the
+    /// reply, without what belongs to other entries than its `own`.
     fn alike(
         &self,
-        shape: &SplitShape,
-        reply: &[u8],
+        opened: &Opened<'_>,
         form: Form,
-        own: &[Record],
-        others: &[Record],
+        own: Range<usize>,
+        missing: IfMissing,
         out: &mut BytesMut,
-    ) -> Result<Draft, SplitError> {
-        // A caller that knows only the older single form would not look for a status in the
-        // reply, so its call ends with that status. One that knows the batch form finds it
-        // there.
-        if let (Some(status), Form::Single, [one]) = (&shape.status, form, own)
-            && let Some(failed) = self.failed(status, one.payload(reply))?
-        {
-            return Ok(Err(failed));
-        }
-        let start = out.len();
-        for record in others.iter().chain(own) {
-            out.extend_from_slice(&reply[record.start..record.end]);
-        }
-        Ok(Ok(start..out.len()))
-    }
-
-    /// Writes `part`, and those fields of the reply that it lacks.
-    fn fill(
-        &self,
-        shape: &SplitShape,
-        reply: &[u8],
-        part: &[u8],
-        others: &[Record],
-        out: &mut BytesMut,
-    ) -> Result<(), SplitError> {
-        let part = &self.as_the_caller_knows_it(shape, part)?[..];
-        for fill in &shape.fill {
-            let outer = others.iter().filter(|record| record.number == fill.from);
-            match fill.message {
-                true => self.fill_message(fill, reply, part, outer, out)?,
-                false if self.has(part, fill.to)? => {}
-                false => {
-                    for record in outer {
-                        put_tag(out, fill.to, record.wire);
-                        out.extend_from_slice(&reply[record.value..record.end]);
-                    }
+    ) -> Result<Result<(), Failure>, SplitError> {
+        for entry in own.clone() {
+            // A caller that knows only the older single form would not look for a status in the
+            // reply, so its call ends with that status. One that knows the batch form finds it
+            // there.
+            let has_failed = match opened.failure(self, entry)? {
+                Some(Failure::Status(_)) if form != Form::Single => true,
+                Some(failure) => return Ok(Err(failure)),
+                None => false,
+            };
+            match (opened.owned(entry).as_ref(), missing) {
+                (Owned::Unclear, _) => return Ok(Err(unclear())),
+                (Owned::Nothing, Ok(Some(Missing::Status(_) | Missing::Alone))) if !has_failed => {
+                    return Ok(Err(absent(missing)));
                 }
-            }
-        }
-        if shape.fill.iter().all(|fill| !fill.message) {
-            out.extend_from_slice(part);
-            return Ok(());
-        }
-        for record in records(part) {
-            let record = record.map_err(|why| self.no_reply(why))?;
-            let written = |fill: &Fill| fill.message && fill.to == record.number;
-            if !shape.fill.iter().any(written) {
-                out.extend_from_slice(&part[record.start..record.end]);
-            }
-        }
-        Ok(())
-    }
-
-    /// The `part` with the numbers that its fields have in the caller's reply.
-    fn as_the_caller_knows_it<'a>(
-        &self,
-        shape: &SplitShape,
-        part: &'a [u8],
-    ) -> Result<Cow<'a, [u8]>, SplitError> {
-        let Some(numbers) = &shape.renumber else {
-            return Ok(Cow::Borrowed(part));
-        };
-        let mut renumbered = Vec::with_capacity(part.len());
-        for record in records(part) {
-            let record = record.map_err(|why| self.no_reply(why))?;
-            // A field that the descriptors do not know has no number there.
-            let known = numbers.iter().find(|(from, _)| *from == record.number);
-            if let Some(&(_, to)) = known {
-                put_tag(&mut renumbered, to, record.wire);
-                renumbered.extend_from_slice(&part[record.value..record.end]);
-            }
-        }
-        Ok(Cow::Owned(renumbered))
-    }
-
-    /// Writes one message, made of the fields that the part has and, where it lacks one, that
-    /// of the reply.
-    fn fill_message<'a>(
-        &self,
-        fill: &Fill,
-        reply: &[u8],
-        part: &[u8],
-        outer: impl Iterator<Item = &'a Record>,
-        out: &mut BytesMut,
-    ) -> Result<(), SplitError> {
-        let mut own: Vec<&[u8]> = Vec::new();
-        for record in records(part) {
-            let record = record.map_err(|why| self.no_reply(why))?;
-            if record.number == fill.to && record.wire == WireType::Len {
-                own.push(record.payload(part));
-            }
-        }
-        let mut said: Vec<u32> = Vec::new();
-        for record in own.iter().flat_map(|own| records(own)) {
-            said.push(record.map_err(|why| self.no_reply(why))?.number);
-        }
-        let (mut content, mut present) = (Vec::new(), !own.is_empty());
-        for message in outer.map(|record| record.payload(reply)) {
-            present = true;
-            for record in records(message) {
-                let record = record.map_err(|why| self.no_reply(why))?;
-                if !said.contains(&record.number) {
-                    content.extend_from_slice(&message[record.start..record.end]);
-                }
-            }
-        }
-        own.iter().for_each(|own| content.extend_from_slice(own));
-        if present {
-            put_tag(out, fill.to, WireType::Len);
-            put_len(out, content.len());
-            out.extend_from_slice(&content);
-        }
-        Ok(())
-    }
-
-    fn has(&self, message: &[u8], number: u32) -> Result<bool, SplitError> {
-        for record in records(message) {
-            if record.map_err(|why| self.no_reply(why))?.number == number {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// The status of a sub-response, unless it is a success.
-    fn failed(
-        &self,
-        shape: &StatusShape,
-        element: &[u8],
-    ) -> Result<Option<EntryStatus>, SplitError> {
-        let mut status = Vec::new();
-        for record in records(element) {
-            let record = record.map_err(|why| self.no_reply(why))?;
-            if record.number == shape.field && record.wire == WireType::Len {
-                status.extend_from_slice(record.payload(element));
-            }
-        }
-        let (mut code, mut message, mut details) = (0, &b""[..], false);
-        for record in records(&status) {
-            let record = record.map_err(|why| self.no_reply(why))?;
-            match (record.number, record.wire) {
-                (number, WireType::Varint) if number == shape.code => {
-                    code = record.varint(&status) as i32; // cut to an int32, as by every decoder
-                }
-                (number, WireType::Len) if number == shape.message => {
-                    message = record.payload(&status);
-                }
-                (number, _) if Some(number) == shape.details => details = true,
                 _ => {}
             }
         }
-        Ok((code != 0).then(|| EntryStatus {
-            code,
-            message: String::from_utf8_lossy(message).into_owned(),
-            details: match details {
-                true => Bytes::copy_from_slice(&status),
-                false => Bytes::new(),
-            },
-        }))
+        opened.write_own(own, out);
+        Ok(Ok(()))
+    }
+
+    /// Whether a batch of these `pieces` is the caller's own call, so that its reply is what a
+    /// direct call gets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_direct(&self, pieces: &[&Piece]) -> bool {
+        let [piece] = pieces else { return false };
+        let is_whole = || self.entries(pieces).len() == piece.entries() as usize;
+        matches!(piece.form(), Form::Batch | Form::Nested)
+            && (self.rules.table.is_some() || !self.rules.read || is_whole())
     }
 
     #[cold]
-    fn no_reply(&self, why: Malformed) -> SplitError {
+    pub(super) fn no_reply(&self, why: Malformed) -> SplitError {
         SplitError::Malformed {
             message: self.reply.name.clone(),
             why,
@@ -361,11 +294,35 @@ impl Plan {
     }
 }
 
-/// The top level of a reply.
-#[derive(Default)]
-struct Opened {
-    elements: Vec<Record>,
-    others: Vec<Record>,
+/// The rule for an entry without a part; `Err` if the reply broke off.
+type IfMissing = Result<Option<Missing>, ()>;
+
+const NO_PART: &str = "the upstream's reply has nothing for this call";
+
+fn absent(missing: IfMissing) -> Failure {
+    match missing {
+        Ok(Some(Missing::Status(code))) => Failure::Status(plain(code, NO_PART.into())),
+        Ok(Some(Missing::Alone)) => Failure::Alone,
+        _ => Failure::Unmatched(format!(
+            "{NO_PART}; reply.missing in the policy says what that means"
+        )),
+    }
+}
+
+pub(super) fn unclear() -> Failure {
+    Failure::Unmatched(
+        "ferry cannot tell which part of the upstream's reply answers this call, which may have \
+         taken effect; see reply.match in the policy"
+            .into(),
+    )
+}
+
+const fn plain(code: i32, message: String) -> EntryStatus {
+    EntryStatus {
+        code,
+        message,
+        details: Bytes::new(),
+    }
 }
 
 #[inline]

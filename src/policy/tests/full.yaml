@@ -24,10 +24,12 @@ upstream:
   connections: {max: 64, keep_alive: 30s}
   limit: {algorithm: little, min: 1, max: 256}
   batch_timeout: 10s
+  wait_for_ready: true
+  http1: true
   leader_hint: 'leader is (\S+)'
   idempotent: [etcdserverpb.KV/Range, etcdserverpb.Watch/*]
 shed: {status: UNAVAILABLE, pushback: true}
-metadata: {identity: [authorization], ignore: [x-request-id], other: alone}
+metadata: {identity: [authorization], ignore: [x-request-id], other: alone, drop_from_replies: [x-cost-*]}
 telemetry:
   explain: true
   slow_batch: 500ms
@@ -49,6 +51,7 @@ methods:
     reply:
       replicate: false
       subresponse_field: responses
+      match: position
       unwrap: response_put
       fill: {header: header}
       require: [{field: succeeded, is: true, else: INTERNAL}]
@@ -65,3 +68,26 @@ methods:
     batched_field: sessions
     lift: {from: OldCreateSession, fields: {client_id: client_id, session: session}}
     reply: replicate
+  - selector: build.bazel.remote.execution.v2.ContentAddressableStorage/BatchReadBlobs
+    read: true
+    batched_field: digests
+    reply:
+      subresponse_field: responses
+      match: {key: {.: digest}}
+      missing: alone
+      status_field: status
+      status: {code: [code], message: message, ok: [0], codes: {2000: INVALID_ARGUMENT}, else: same}
+    on_error: {atomic: true, bisect_codes: [2000]}
+  - selector: milvus.proto.milvus.MilvusService/Insert
+    batched_field: fields_data
+    columns:
+      count: [num_rows]
+      valid: fields_data.valid_data
+      values: [{field: fields_data.vectors.binary_vector, width: fields_data.vectors.dim, bits: 1}]
+    reply:
+      columns: {count: [insert_cnt], values: [{field: IDs.int_id.data}], indexes: [succ_index]}
+      errors: [{field: status, code: [code], message: reason, bisect: true}]
+    on_error: {atomic: true}
+  - selector: inference.GRPCInferenceService/ModelInfer
+    batched_field: inputs
+    tensors: kserve

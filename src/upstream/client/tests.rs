@@ -65,6 +65,7 @@ fn client_of(stubs: &[&Stub]) -> RemoteClient {
         endpoints: endpoints.into(),
         tls: ClientFiles::default(),
         secured: None,
+        line: Arc::default(),
         connections,
     }
 }

@@ -5,8 +5,9 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use http::HeaderMap;
-use http_body_util::StreamBody;
+use http::{HeaderMap, Response};
+use http_body::Body;
+use http_body_util::{BodyExt, StreamBody};
 use tower::ServiceExt;
 
 use super::*;
@@ -20,7 +21,29 @@ use crate::{
         retry::tests::batch,
         stub::{Came, Stub, fail, succeed},
     },
+    wire::frame,
 };
+
+/// What the caller of a batch of one gets for `response`.
+async fn read_reply<B>(response: &mut Response<B>, bound: usize) -> Result<Bytes, Status>
+where
+    B: Body<Data = Bytes, Error: Into<tower::BoxError>> + Unpin,
+{
+    let delivery = Delivery {
+        method: &BatchMethod {
+            path: "/s.S/Set".into(),
+            plan: Arc::clone(&Policy::embedded().methods[0].plan),
+            max_reply_bytes: bound,
+            attempt_timeout: None,
+        },
+        batch: &batch(&["client".into()]),
+        dropped: &DroppedKeys::default(),
+    };
+    match delivery.of(received::read(response, bound, None).await)? {
+        BatchReply::Same(reply) => Ok(reply),
+        parts => panic!("{parts:?}"),
+    }
+}
 
 /// Answers batches, and records their bytes.
 fn noting(came: &Arc<Mutex<Vec<Bytes>>>) -> impl Fn(Came) + Clone + use<> {

@@ -20,8 +20,9 @@ use crate::{
     telemetry::CallRecords,
     transport::{ClientFiles, Endpoint},
     upstream::{
-        BatchMethod, RecordCallsLayer, RemoteClient, remote_upstream,
-        reply::from_upstream,
+        BatchMethod, RecordCallsLayer, RemoteClient,
+        origin::from_upstream,
+        remote_upstream,
         stub::{Came, Stub},
     },
     wire::Scan,

@@ -1,16 +1,22 @@
 //! The rarer forms of a request: entries in a list that lies in another message, entries that
-//! are strings or bytes, and requests that share fields with the other method that is called.
+//! are strings or bytes, rows in columns, and requests that share fields with the other method
+//! that is called.
 //!
 //! They are apart from the usual forms, which cost nothing more for them.
 
+use bytes::Bytes;
+
 use super::{
-    KnownField, MAX_OTHERS, Plan, Reason, Record, Refusal, ScanError, Tally, WireType, hold,
-    record, unknown, wire_type,
+    KnownField, MAX_OTHERS, MAX_PARTITION, Plan, Reason, Record, Refusal, ScanError, Tally,
+    WireType, hold, record, unknown, wire_type,
 };
 use crate::wire::{
-    piece::Form,
+    entries::ID_BYTES,
+    key::Keys,
+    piece::{Form, Piece, Scan},
     plan::{Level, Role},
-    shape::{Field, Kind, Made},
+    rules::Table,
+    shape::{Field, KeyUse, Kind, Made},
 };
 
 /// How many bits a field's number has. The three above them say at which level the field is.
@@ -30,6 +36,74 @@ fn number_at(level: usize, other: u32) -> Option<u32> {
 }
 
 impl Plan {
+    /// Reads a request whose entries are rows in columns or tensors.
+    #[inline(never)]
+    pub(super) fn rows(
+        &self,
+        table: &Table,
+        message: &Bytes,
+        mut tally: Tally,
+    ) -> Result<Scan, ScanError> {
+        self.message(self.request, message, 0, message.len(), 1, &mut tally)
+            .map_err(|refusal| *refusal)?;
+        let alone = |reason| Ok(Scan::Alone(reason, Form::Batch));
+        if let Some(reason) = tally.alone {
+            return alone(reason);
+        }
+        let Some((entries, partition)) = table.measure(message) else {
+            return alone(Reason::MixedDiscriminator);
+        };
+        if partition.len() > MAX_PARTITION {
+            return alone(Reason::ManyFields);
+        }
+        Ok(Scan::Merge(Piece {
+            message: message.clone(),
+            shared_at: partition.len(),
+            partition,
+            merged_len: message.len(),
+            lifted_len: 0,
+            entries,
+            form: Form::Batch,
+            keys: Keys::None,
+            apart: None,
+            reply_size: self.reply_size.clone(),
+        }))
+    }
+
+    /// The metric label for a call that goes alone for `reason`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn label(&self, reason: Reason) -> &'static str {
+        match (reason, &self.rules.table) {
+            (Reason::MixedDiscriminator, Some(_)) => "row_count",
+            _ => reason.as_str(),
+        }
+    }
+
+    /// Adds what a `piece` needs if its caller gets a part of the reply.
+    #[inline(never)]
+    pub(super) fn with_parts(&self, mut piece: Piece) -> Scan {
+        piece.reply_size.clone_from(&self.reply_size);
+        if self.rules.generated_id.is_some() {
+            piece.merged_len += ID_BYTES * piece.entries as usize;
+        }
+        // Equal reads become one entry, and a read whose part is in doubt is sent again.
+        if self.rules.read && piece.entries == 1 {
+            return Scan::Merge(piece);
+        }
+        if let Some(mut keys) = self.match_keys(&piece) {
+            // Only the upstream knows how it answers a key that one call has twice.
+            if keys.repeat() {
+                return Scan::Alone(Reason::DuplicateKey, piece.form);
+            }
+            if self.keys == KeyUse::Distinct {
+                piece.key_hashes().iter().for_each(|key| keys.push(!*key));
+            }
+            piece.apart = (!self.rules.read).then(|| Box::new(keys));
+        }
+        Scan::Merge(piece)
+    }
+
     /// Reads a request whose entries are in a list that lies in another message.
     pub(super) fn nested(&self, buf: &[u8], tally: &mut Tally) -> Result<Form, Refusal> {
         self.level(0, buf, (0, buf.len()), tally)?;

@@ -1,0 +1,119 @@
+//! The entries of a batch as the upstream gets them: equal reads once, and each with its
+//! generated id.
+
+use std::{collections::HashMap, ops::Range};
+
+use bytes::BytesMut;
+
+use super::{
+    key::{Keys, key_hash},
+    piece::Piece,
+    plan::Plan,
+    record::{WireType, records},
+    rules::Matching,
+    split::{put_len, put_tag},
+    value::composite,
+};
+
+/// The most bytes that a generated id adds to an entry: a tag, a length and six digits, and one
+/// more for the entry's own length.
+pub(super) const ID_BYTES: usize = 13;
+
+/// The entries that are sent.
+#[derive(Debug, Default)]
+pub(super) struct Entries {
+    /// Their records, one after the other.
+    pub(super) encoded: BytesMut,
+    /// Where each one's payload is.
+    spans: Vec<Range<usize>>,
+    /// For each entry of each call, which of those that are sent it is.
+    pub(super) places: Vec<usize>,
+}
+
+impl Entries {
+    pub(super) fn len(&self) -> usize {
+        self.spans.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.spans.iter().map(|span| &self.encoded[span.clone()])
+    }
+}
+
+impl Plan {
+    /// Whether a batch has other entries than those of its calls.
+    #[inline]
+    pub(super) fn rewrites_entries(&self) -> bool {
+        self.rules.read || self.rules.generated_id.is_some()
+    }
+
+    pub(super) fn entries(&self, pieces: &[&Piece]) -> Entries {
+        let len = pieces.iter().map(|piece| piece.merged_len).sum();
+        let mut all = vec![0; len];
+        let unused = self.write_entries(pieces.iter().copied(), &mut all);
+        all.truncate(len - unused);
+        let mut entries = Entries::default();
+        entries.encoded.reserve(len);
+        let mut seen = HashMap::new();
+        for record in records(&all).flatten() {
+            let (entry, next) = (record.payload(&all), entries.len());
+            let place = match self.rules.read {
+                true => *seen.entry(entry).or_insert(next),
+                false => next,
+            };
+            entries.places.push(place);
+            if place == next {
+                let (id, out) = (self.id_field(place), &mut entries.encoded);
+                put_tag(out, self.batched, WireType::Len);
+                put_len(out, entry.len() + id.len());
+                let start = out.len();
+                out.extend_from_slice(entry);
+                out.extend_from_slice(&id);
+                entries.spans.push(start..out.len());
+            }
+        }
+        entries
+    }
+
+    /// The record with the id of the entry at `place`. Ids begin at 1, since 0 reads as absent.
+    fn id_field(&self, place: usize) -> Vec<u8> {
+        let mut record = Vec::new();
+        if let Some((number, wire)) = self.rules.generated_id {
+            put_tag(&mut record, number, wire);
+            if wire == WireType::Len {
+                let digits = (place + 1).to_string();
+                put_len(&mut record, digits.len());
+                record.extend_from_slice(digits.as_bytes());
+            } else {
+                put_len(&mut record, place + 1);
+            }
+        }
+        record
+    }
+
+    /// The hashes of the keys by which the parts of `piece` will be found, if a batch must not
+    /// have one of them twice: the reply could not tell such entries apart.
+    pub(super) fn match_keys(&self, piece: &Piece) -> Option<Keys> {
+        let (fields, is_guessed): (Vec<_>, _) = match &self.rules.matching {
+            Matching::Key(_) if self.rules.generated_id.is_some() => return None,
+            Matching::Key(pairs) => (pairs.iter().map(|pair| &pair.entry).collect(), false),
+            Matching::Position(clues) if self.observed.reorders() => {
+                let clues = clues.iter().filter(|clue| clue.identifies);
+                let clues = clues.filter(|clue| !clue.is_whole_entry);
+                (clues.map(|clue| &clue.key.entry).collect(), true)
+            }
+            Matching::Position(_) | Matching::Index(_) => return None,
+        };
+        let entries = self.entries(&[piece]);
+        let sent: Vec<_> = entries.iter().collect();
+        let mut keys = Keys::default();
+        for &place in &entries.places {
+            // The scan has found the entry well-formed.
+            let key = composite(fields.iter().copied(), sent[place]).unwrap_or_default();
+            if !(is_guessed && key.is_empty()) {
+                keys.push(key_hash([&key[..]]));
+            }
+        }
+        Some(keys)
+    }
+}

@@ -1,0 +1,340 @@
+//! A reply taken apart: its lists of parts and statuses, and which entry each element belongs to.
+
+use std::{borrow::Cow, cell::OnceCell, ops::Range};
+
+use bytes::BytesMut;
+
+use super::{
+    entries::Entries,
+    error::SplitError,
+    pairing::{Owned, by_clues, by_index, by_key},
+    piece::Piece,
+    plan::Plan,
+    record::{Malformed, Record, WireType, records, varint},
+    rules::{Matching, StatusList},
+    shape::SplitShape,
+    split::{EntryStatus, Failure, put_len, put_tag, unclear},
+};
+
+/// A reply, and who owns what in it.
+pub(super) struct Opened<'a> {
+    pub(super) reply: &'a [u8],
+    pub(super) parts: Vec<&'a [u8]>,
+    /// The top-level fields that belong to no entry.
+    pub(super) others: Vec<Record>,
+    number: u32,
+    matching: &'a Matching,
+    /// The parts of each entry that was sent; `None` if they go by position.
+    owned: Option<Vec<Owned>>,
+    statuses: Vec<Statuses<'a>>,
+    /// Which entry was sent for each of the callers'; `None` if all of them were.
+    places: Option<Vec<usize>>,
+}
+
+/// The elements of one list of statuses.
+struct Statuses<'a> {
+    list: &'a StatusList,
+    elements: Vec<&'a [u8]>,
+    /// The failure that each element reports.
+    failures: Vec<Option<EntryStatus>>,
+    /// The elements of each entry that was sent.
+    owned: Vec<Owned>,
+}
+
+impl<'a> Opened<'a> {
+    /// Opens the `reply` to `pieces`. If it `has_failed` as a whole, it may lack all parts.
+    pub(super) fn of(
+        plan: &'a Plan,
+        shape: &SplitShape,
+        reply: &'a [u8],
+        pieces: &[&Piece],
+        has_failed: bool,
+    ) -> Result<Self, SplitError> {
+        let malformed = |why| plan.no_reply(why);
+        let mut opened = Self::lists(plan, shape, reply)?;
+        let rebuilt = OnceCell::new();
+        let entries = || -> &Entries { rebuilt.get_or_init(|| plan.entries(pieces)) };
+        let sent = match plan.rules.read {
+            true => entries().len(),
+            false => pieces.iter().map(|piece| piece.entries() as usize).sum(),
+        };
+        let all = || entries().iter().collect::<Vec<_>>();
+        for statuses in &mut opened.statuses {
+            statuses.read(sent, all).map_err(malformed)?;
+        }
+        let parts = &opened.parts;
+        opened.owned = match opened.matching {
+            Matching::Index(index) => Some(by_index(index, sent, parts).map_err(malformed)?),
+            Matching::Key(key) => {
+                let may_fail = !plan.rules.statuses.is_empty();
+                Some(by_key(key, &all(), parts, may_fail).map_err(malformed)?)
+            }
+            Matching::Position(_) if has_failed && parts.is_empty() => {
+                Some(vec![Owned::Nothing; sent])
+            }
+            Matching::Position(clues) => {
+                // Some services leave out the parts of entries that a list of statuses reports.
+                let survivors = opened.survivors(sent).filter(|s| s.len() == parts.len());
+                let answered = || match &survivors {
+                    None => all(),
+                    Some(survivors) => {
+                        let all = all();
+                        survivors.iter().map(|entry| all[*entry]).collect()
+                    }
+                };
+                let owned = by_clues(clues, &plan.observed, answered, parts).map_err(malformed)?;
+                match (survivors, owned) {
+                    (None, None) if parts.len() != sent => {
+                        return Err(SplitError::Count {
+                            field: shape.name.clone(),
+                            entries: u32::try_from(sent).unwrap_or(u32::MAX),
+                            parts: parts.len(),
+                        });
+                    }
+                    (None, owned) => owned,
+                    (Some(survivors), owned) => {
+                        let mut all = vec![Owned::Nothing; sent];
+                        for (place, entry) in survivors.into_iter().enumerate() {
+                            let own = owned.as_ref().map(|owned| owned[place].clone());
+                            all[entry] = own.unwrap_or(Owned::Part(place));
+                        }
+                        Some(all)
+                    }
+                }
+            }
+        };
+        for statuses in &mut opened.statuses {
+            if let (Matching::Position(_), Some(owned)) = (&statuses.list.matching, &opened.owned)
+                && statuses.elements.len() == opened.parts.len()
+                && !opened.parts.is_empty()
+            {
+                // As long as the list of parts, it is parallel to that, wherever they have moved.
+                statuses.owned.clone_from(owned);
+            }
+        }
+        opened.places = (rebuilt.into_inner()).and_then(|e| plan.rules.read.then_some(e.places));
+        Ok(opened)
+    }
+
+    /// Sorts the top-level fields of `reply` into its lists.
+    fn lists(plan: &'a Plan, shape: &SplitShape, reply: &'a [u8]) -> Result<Self, SplitError> {
+        let statuses = plan.rules.status_lists.iter().map(|list| Statuses {
+            list,
+            elements: Vec::new(),
+            failures: Vec::new(),
+            owned: Vec::new(),
+        });
+        let mut opened = Self {
+            reply,
+            parts: Vec::new(),
+            others: Vec::new(),
+            number: shape.subresponse,
+            matching: &plan.rules.matching,
+            owned: None,
+            statuses: statuses.collect(),
+            places: None,
+        };
+        let not_a_message = |name: &String| SplitError::NotAMessage {
+            field: name.clone(),
+        };
+        for record in records(reply) {
+            let record = record.map_err(|why| plan.no_reply(why))?;
+            let payload = record.payload(reply);
+            if record.number == shape.subresponse {
+                if record.wire != WireType::Len {
+                    return Err(not_a_message(&shape.name));
+                }
+                opened.parts.push(payload);
+                continue;
+            }
+            let mut lists = opened.statuses.iter_mut();
+            match lists.find(|statuses| statuses.list.number == record.number) {
+                None => opened.others.push(record),
+                Some(own) if own.list.wire == record.wire => own.elements.push(payload),
+                Some(own) if (own.list.wire, record.wire) == (WireType::Varint, WireType::Len) => {
+                    unpack(payload, &mut own.elements).map_err(|why| plan.no_reply(why))?;
+                }
+                Some(own) => return Err(not_a_message(&own.list.name)),
+            }
+        }
+        Ok(opened)
+    }
+
+    /// The entries that no list of statuses reports as failed, unless that is all of them.
+    fn survivors(&self, sent: usize) -> Option<Vec<usize>> {
+        if self.statuses.is_empty() {
+            return None;
+        }
+        let has_failed = |entry| self.statuses.iter().any(|s| s.failure(entry).is_some());
+        let survivors: Vec<_> = (0..sent).filter(|entry| !has_failed(*entry)).collect();
+        (survivors.len() < sent).then_some(survivors)
+    }
+
+    /// The entry that was sent for the callers' `entry`.
+    #[inline]
+    fn sent(&self, entry: usize) -> usize {
+        self.places.as_ref().map_or(entry, |places| places[entry])
+    }
+
+    /// The parts of the callers' `entry`.
+    #[inline]
+    pub(super) fn owned(&self, entry: usize) -> Cow<'_, Owned> {
+        let sent = self.sent(entry);
+        match &self.owned {
+            None => Cow::Owned(Owned::Part(sent)),
+            Some(owned) => Cow::Borrowed(&owned[sent]),
+        }
+    }
+
+    /// How the callers' `entry` failed, if a status says that it did or may have.
+    #[inline]
+    pub(super) fn failure(&self, plan: &Plan, entry: usize) -> Result<Option<Failure>, SplitError> {
+        let sent = self.sent(entry);
+        for statuses in &self.statuses {
+            if statuses.owned[sent] == Owned::Unclear {
+                return Ok(Some(unclear()));
+            }
+            if let Some(status) = statuses.failure(sent) {
+                return Ok(Some(Failure::Status(status.clone())));
+            }
+        }
+        for rule in &plan.rules.statuses {
+            for part in self.owned(entry).parts() {
+                let failure = rule.failure(self.parts[*part]);
+                if let Some((_, status)) = failure.map_err(|why| plan.no_reply(why))? {
+                    return Ok(Some(Failure::Status(status)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Writes the reply with the elements of the callers' entries `own`, and no others.
+    pub(super) fn write_own(&self, own: Range<usize>, out: &mut BytesMut) {
+        for record in &self.others {
+            out.extend_from_slice(&self.reply[record.start..record.end]);
+        }
+        let parts = List {
+            number: self.number,
+            wire: WireType::Len,
+            matching: self.matching,
+            elements: &self.parts,
+        };
+        let sent = own.map(|entry| self.sent(entry));
+        match &self.owned {
+            None => sent.clone().for_each(|part| parts.write(part, 0, out)),
+            Some(owned) => parts.write_all(sent.clone(), owned, out),
+        }
+        for statuses in &self.statuses {
+            let list = List {
+                number: statuses.list.number,
+                wire: statuses.list.wire,
+                matching: &statuses.list.matching,
+                elements: &statuses.elements,
+            };
+            list.write_all(sent.clone(), &statuses.owned, out);
+        }
+    }
+}
+
+impl Statuses<'_> {
+    /// Reads the elements, and finds out which of the `sent` entries they belong to.
+    fn read<'a>(
+        &mut self,
+        sent: usize,
+        entries: impl FnOnce() -> Vec<&'a [u8]>,
+    ) -> Result<(), Malformed> {
+        for element in &self.elements {
+            let failure = self.list.status.failure(element)?;
+            self.failures.push(failure.map(|(_, status)| status));
+        }
+        self.owned = match &self.list.matching {
+            Matching::Index(index) => by_index(index, sent, &self.elements)?,
+            Matching::Key(key) => by_key(key, &entries(), &self.elements, true)?,
+            Matching::Position(_) if self.elements.len() == sent => {
+                (0..sent).map(Owned::Part).collect()
+            }
+            Matching::Position(_) if self.failures.iter().all(Option::is_none) => {
+                vec![Owned::Nothing; sent]
+            }
+            Matching::Position(_) if sent == 1 => {
+                vec![Owned::Parts((0..self.elements.len()).collect())]
+            }
+            Matching::Position(_) => vec![Owned::Unclear; sent],
+        };
+        Ok(())
+    }
+
+    fn failure(&self, sent: usize) -> Option<&EntryStatus> {
+        let mut own = self.owned[sent].parts().iter();
+        own.find_map(|element| self.failures[*element].as_ref())
+    }
+}
+
+/// A list of the reply, from which callers get their elements.
+struct List<'a> {
+    number: u32,
+    wire: WireType,
+    matching: &'a Matching,
+    elements: &'a [&'a [u8]],
+}
+
+impl List<'_> {
+    /// Writes the elements of one caller's entries.
+    fn write_all(&self, sent: impl Iterator<Item = usize>, owned: &[Owned], out: &mut BytesMut) {
+        let own = sent.enumerate().flat_map(|(index, entry)| {
+            let elements = owned[entry].parts().iter();
+            elements.map(move |element| (*element, index))
+        });
+        let mut own: Vec<_> = own.collect();
+        // The upstream's order, as in a direct call. It has answered a repeated key once.
+        own.sort_unstable();
+        if !matches!(self.matching, Matching::Index(_)) {
+            own.dedup_by_key(|(element, _)| *element);
+        }
+        for (element, index) in own {
+            self.write(element, index, out);
+        }
+    }
+
+    /// Writes an element that belongs to its caller's entry at `index`.
+    #[inline]
+    fn write(&self, element: usize, index: usize, out: &mut BytesMut) {
+        let mut element = Cow::Borrowed(self.elements[element]);
+        if let Matching::Index(path) = self.matching {
+            element = Cow::Owned(match &path.steps[..] {
+                [step] => reindexed(&element, step.number, index),
+                _ => reindexed(&[], 0, index),
+            });
+        }
+        put_tag(out, self.number, self.wire);
+        if self.wire == WireType::Len {
+            put_len(out, element.len());
+        }
+        out.extend_from_slice(&element);
+    }
+}
+
+/// `element` with `index` in its field `number`; the bare index if `number` is 0.
+fn reindexed(element: &[u8], number: u32, index: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(element.len() + 4);
+    if number > 0 {
+        put_tag(&mut out, number, WireType::Varint);
+    }
+    put_len(&mut out, index);
+    for record in records(element).flatten().filter(|r| r.number != number) {
+        out.extend_from_slice(&element[record.start..record.end]);
+    }
+    out
+}
+
+/// Appends the varints of a packed list to `elements`.
+pub(super) fn unpack<'a>(packed: &'a [u8], elements: &mut Vec<&'a [u8]>) -> Result<(), Malformed> {
+    let mut at = 0;
+    while at < packed.len() {
+        let (_, end) = varint(packed, at, at)?;
+        elements.push(&packed[at..end]);
+        at = end;
+    }
+    Ok(())
+}

@@ -1,0 +1,438 @@
+//! Decides which part of a reply belongs to which entry.
+//!
+//! A policy that matches by key or index says how. Without that, parts go by position, and the
+//! fields that entries and parts have in common are clues: a part that repeats the key of another
+//! entry shows that the upstream reorders, and then the keys decide. Whatever they leave open is
+//! [`Owned::Unclear`], never a guess.
+
+use std::{
+    borrow::Cow,
+    collections::{HashMap, HashSet},
+    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+};
+
+use super::{
+    record::Malformed,
+    rules::{Clue, KeyPair, Matching},
+    value::{Path, ValueType, composite},
+};
+
+/// A field that held a result, and not its entry's value, counts as a clue again after this many
+/// replies that only repeat it. Results such as a previous value can look like a reordering.
+const DOUBTED_REPLIES: u32 = 64;
+
+/// Which parts an entry has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Owned {
+    Part(usize),
+    Parts(Vec<usize>),
+    Nothing,
+    Unclear,
+}
+
+impl Owned {
+    pub(super) fn parts(&self) -> &[usize] {
+        match self {
+            Self::Part(part) => std::slice::from_ref(part),
+            Self::Parts(parts) => parts,
+            Self::Nothing | Self::Unclear => &[],
+        }
+    }
+}
+
+/// What earlier replies have shown of the clues.
+#[derive(Debug, Default)]
+pub(super) struct Observed {
+    reorders: AtomicBool,
+    /// For each clue, for how many more replies it is ignored.
+    doubts: Vec<AtomicU32>,
+}
+
+impl Observed {
+    pub(super) fn new(matching: &Matching) -> Self {
+        let Matching::Position(clues) = matching else {
+            return Self::default();
+        };
+        // A key that is a message, such as a digest, exists so that order need not be kept.
+        let is_message = |clue: &Clue| matches!(clue.key.entry.value, ValueType::Message(_));
+        let reorders = clues.iter().any(|clue| clue.identifies && is_message(clue));
+        Self {
+            reorders: reorders.into(),
+            doubts: clues.iter().map(|_| AtomicU32::default()).collect(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn reorders(&self) -> bool {
+        self.reorders.load(Relaxed)
+    }
+}
+
+/// The parts of each of `entries`, by the position that their field `index` names.
+pub(super) fn by_index(
+    index: &Path,
+    entries: usize,
+    parts: &[&[u8]],
+) -> Result<Vec<Owned>, Malformed> {
+    let mut owned = vec![Owned::Nothing; entries];
+    for (place, part) in parts.iter().enumerate() {
+        let named = usize::try_from(index.number(part)?).ok();
+        // The upstream counts in another way, so no index can be trusted.
+        let Some(own) = named.and_then(|named| owned.get_mut(named)) else {
+            return Ok(vec![Owned::Unclear; entries]);
+        };
+        *own = match own.parts() {
+            [] => Owned::Part(place),
+            earlier => Owned::Parts([earlier, &[place]].concat()),
+        };
+    }
+    Ok(owned)
+}
+
+/// The parts of each of `entries`, by the key that the policy names. `may_fail` says whether a
+/// part can report a failure, which must not be overlooked for lack of a key.
+pub(super) fn by_key(
+    key: &[KeyPair],
+    entries: &[&[u8]],
+    parts: &[&[u8]],
+    may_fail: bool,
+) -> Result<Vec<Owned>, Malformed> {
+    let column = match key {
+        [pair] => Column::of(pair, entries, parts)?,
+        pairs => {
+            let of = |side: fn(&KeyPair) -> &Path, messages: &[&[u8]]| {
+                let key = |message| composite(pairs.iter().map(side), message).map(Cow::Owned);
+                messages.iter().copied().map(key).collect::<Result<_, _>>()
+            };
+            Column {
+                entries: of(|pair| &pair.entry, entries)?,
+                parts: of(|pair| &pair.part, parts)?,
+                value: &ValueType::Bytes,
+            }
+        }
+    };
+    // Parts without a key that stand in the places of their entries are placeholders.
+    let in_place = |(entry, part): (&Key<'_>, &Key<'_>)| part.is_empty() || entry == part;
+    if entries.len() == parts.len()
+        && column.pairs().all(in_place)
+        && (column.parts.iter().all(|key| !key.is_empty()) || column.has_one_match())
+        && column.is_distinct()
+    {
+        return Ok((0..entries.len()).map(Owned::Part).collect());
+    }
+    let keyless = |part: &usize| column.parts[*part].is_empty();
+    let parts_to_match = (0..parts.len()).filter(|part| may_fail || !keyless(part));
+    let mut pairing = Pairing::new(entries, parts);
+    let all = (0..entries.len()).collect();
+    pairing.refine(all, parts_to_match.collect(), &[&column], false);
+    // Of two entries with one key, an upstream may look at only one. Only reads can get here.
+    let mut first = HashMap::new();
+    for (entry, key) in column.entries.iter().enumerate() {
+        if let Some(other) = first.insert(key, entry) {
+            (pairing.owned[entry], pairing.owned[other]) = (Owned::Unclear, Owned::Unclear);
+        }
+    }
+    Ok(pairing.owned)
+}
+
+/// The parts of each entry, if the `clues` say more than the positions do. `entries` is called
+/// only if a part has a clue.
+pub(super) fn by_clues<'a>(
+    clues: &[Clue],
+    observed: &Observed,
+    entries: impl FnOnce() -> Vec<&'a [u8]>,
+    parts: &[&[u8]],
+) -> Result<Option<Vec<Owned>>, Malformed> {
+    let mut has_clue = false;
+    for (part, clue) in parts.iter().flat_map(|p| clues.iter().map(move |c| (p, c))) {
+        has_clue = clue.key.part.find(part)?.is_some();
+        if has_clue {
+            break;
+        }
+    }
+    let is_subset = parts.is_empty() && clues.iter().any(|clue| clue.identifies);
+    if !has_clue && !is_subset {
+        return Ok(None);
+    }
+    let entries = entries();
+    let same_count = entries.len() == parts.len();
+    let (mut columns, mut is_proven) = (Vec::new(), false);
+    for (clue, doubt) in clues.iter().zip(&observed.doubts) {
+        let column = Column::of(&clue.key, &entries, parts)?;
+        let is_number = matches!(column.value, ValueType::Number(_));
+        is_proven |= same_count
+            && (clue.identifies || !is_number)
+            && column.pairs().all(|(one, other)| one == other)
+            && column.is_distinct();
+        if clue.identifies || column.only_repeats(doubt) {
+            columns.push(column);
+        }
+    }
+    if is_proven {
+        return Ok(None);
+    }
+    if is_subset {
+        return Ok(Some(vec![Owned::Nothing; entries.len()]));
+    }
+    columns.retain(Column::has_one_match);
+    let moved: Vec<_> = columns.iter().filter(|c| c.has_moved_part()).collect();
+    // An upstream that reorders may also swap the parts of two entries with one key.
+    let has_ties = observed.reorders() && columns.iter().all(Column::has_ties);
+    if columns.is_empty() || same_count && moved.is_empty() && !has_ties {
+        return Ok(None);
+    }
+    if moved.iter().any(|column| column.has_assigned_number()) {
+        return Ok(Some(vec![Owned::Unclear; entries.len()]));
+    }
+    observed.reorders.store(true, Relaxed);
+    let mut pairing = Pairing::new(&entries, parts);
+    let all = |len| (0..len).collect();
+    let columns: Vec<_> = columns.iter().collect();
+    pairing.refine(all(entries.len()), all(parts.len()), &columns, false);
+    Ok(Some(pairing.owned))
+}
+
+type Key<'a> = Cow<'a, [u8]>;
+
+/// How alike two keys must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Likeness {
+    Equal,
+    /// Equal but for case and surrounding spaces, as servers normalise them.
+    Normalised,
+    /// The part's key is a resource name that ends with the entry's.
+    LastSegment,
+}
+
+/// The values that one key has in all entries and in all parts.
+struct Column<'a> {
+    entries: Vec<Key<'a>>,
+    parts: Vec<Key<'a>>,
+    value: &'a ValueType,
+}
+
+impl<'a> Column<'a> {
+    fn of(key: &'a KeyPair, entries: &[&'a [u8]], parts: &[&'a [u8]]) -> Result<Self, Malformed> {
+        let of = |path: &Path, messages: &[&'a [u8]]| -> Result<_, _> {
+            messages.iter().map(|message| path.key(message)).collect()
+        };
+        Ok(Self {
+            entries: of(&key.entry, entries)?,
+            parts: of(&key.part, parts)?,
+            value: &key.entry.value,
+        })
+    }
+
+    fn pairs(&self) -> impl Iterator<Item = (&Key<'a>, &Key<'a>)> {
+        self.entries.iter().zip(&self.parts)
+    }
+
+    fn likenesses(&self) -> &'static [Likeness] {
+        match self.value {
+            ValueType::Text => &[Likeness::Equal, Likeness::Normalised, Likeness::LastSegment],
+            _ => &[Likeness::Equal],
+        }
+    }
+
+    fn entry(&self, entry: usize, likeness: Likeness) -> Key<'_> {
+        match likeness {
+            Likeness::Equal => Cow::Borrowed(&self.entries[entry]),
+            _ => normalised(&self.entries[entry]),
+        }
+    }
+
+    fn part(&self, part: usize, likeness: Likeness) -> Key<'_> {
+        let key = &self.parts[part][..];
+        match likeness {
+            Likeness::Equal => Cow::Borrowed(key),
+            Likeness::Normalised => normalised(key),
+            Likeness::LastSegment => normalised(key.rsplit(|b| *b == b'/').next().unwrap_or(key)),
+        }
+    }
+
+    /// For each part that has a key, whether some entry has a like one.
+    fn matches(&self) -> Vec<(usize, bool)> {
+        let keyed = (0..self.parts.len()).filter(|part| !self.parts[*part].is_empty());
+        let mut matches: Vec<_> = keyed.map(|part| (part, false)).collect();
+        for &likeness in self.likenesses() {
+            let keys = (0..self.entries.len()).map(|entry| self.entry(entry, likeness));
+            let keys: HashSet<_> = keys.filter(|key| !key.is_empty()).collect();
+            for (part, matched) in matches.iter_mut().filter(|(_, matched)| !matched) {
+                *matched = !keys.is_empty() && keys.contains(&self.part(*part, likeness));
+            }
+            if matches.iter().all(|(_, matched)| *matched) {
+                break;
+            }
+        }
+        matches
+    }
+
+    fn has_one_match(&self) -> bool {
+        self.matches().iter().any(|(_, matched)| *matched)
+    }
+
+    fn is_distinct(&self) -> bool {
+        let mut seen = HashSet::with_capacity(self.entries.len());
+        self.entries.iter().all(|key| seen.insert(key))
+    }
+
+    /// Whether two entries have the same key, other than the empty one.
+    fn has_ties(&self) -> bool {
+        let mut seen = HashSet::with_capacity(self.entries.len());
+        (self.entries.iter()).any(|key| !key.is_empty() && !seen.insert(key))
+    }
+
+    /// Whether this reply, like the last ones, has no value more often than the entries have it.
+    fn only_repeats(&self, doubt: &AtomicU32) -> bool {
+        let repeats = self.likenesses().iter().any(|&likeness| {
+            let mut left: HashMap<_, usize> = HashMap::new();
+            for entry in 0..self.entries.len() {
+                *left.entry(self.entry(entry, likeness)).or_default() += 1;
+            }
+            let mut keyed = (0..self.parts.len()).filter(|part| !self.parts[*part].is_empty());
+            keyed.all(|part| {
+                let count = left.get_mut(&self.part(part, likeness)).filter(|n| **n > 0);
+                count.map(|count| *count -= 1).is_some()
+            })
+        });
+        let doubted = match repeats {
+            true => doubt.load(Relaxed).saturating_sub(1),
+            false => DOUBTED_REPLIES,
+        };
+        doubt.store(doubted, Relaxed);
+        doubted == 0
+    }
+
+    /// Whether a part has the key of an entry in another place.
+    fn has_moved_part(&self) -> bool {
+        // The keys of entries that do not find them in their own places.
+        let wanted = self.pairs().filter(|(entry, part)| entry != part);
+        let wanted: HashSet<_> = wanted.map(|(entry, _)| entry).collect();
+        self.matches().into_iter().any(|(part, matched)| {
+            let like_own = |likeness: &Likeness| {
+                part < self.entries.len()
+                    && self.entry(part, *likeness) == self.part(part, *likeness)
+            };
+            let is_own = self.likenesses().iter().any(like_own);
+            let is_wanted = !like_own(&Likeness::Equal) && wanted.contains(&self.parts[part]);
+            matched && !is_own || is_wanted
+        })
+    }
+
+    /// Whether the upstream has replaced a key by a number of its own. Such numbers may equal the
+    /// keys of other entries by chance.
+    fn has_assigned_number(&self) -> bool {
+        let is_number = |part: usize| match self.value {
+            ValueType::Number(_) => true,
+            _ => self.parts[part].iter().all(u8::is_ascii_digit),
+        };
+        let matches = self.matches().into_iter();
+        let assigned = matches.filter(|(part, matched)| !matched && is_number(*part));
+        assigned.count() > self.entries.iter().filter(|key| key.is_empty()).count()
+    }
+}
+
+fn normalised(key: &[u8]) -> Key<'_> {
+    let key = key.trim_ascii();
+    match key.iter().all(|b| b.is_ascii() && !b.is_ascii_uppercase()) {
+        true => key.into(),
+        false => (String::from_utf8_lossy(key).to_lowercase().into_bytes()).into(),
+    }
+}
+
+/// Entries and parts while they are being paired.
+struct Pairing<'a> {
+    entries: &'a [&'a [u8]],
+    parts: &'a [&'a [u8]],
+    owned: Vec<Owned>,
+}
+
+impl<'a> Pairing<'a> {
+    fn new(entries: &'a [&'a [u8]], parts: &'a [&'a [u8]]) -> Self {
+        Self {
+            entries,
+            parts,
+            owned: vec![Owned::Unclear; entries.len()],
+        }
+    }
+
+    /// Divides `parts` among `entries` by the first of `columns`, and what is left open by the
+    /// others. `share_key` says whether an earlier column has put them together.
+    fn refine(
+        &mut self,
+        mut entries: Vec<usize>,
+        mut parts: Vec<usize>,
+        columns: &[&Column<'_>],
+        share_key: bool,
+    ) {
+        let are_equal =
+            |all: &[&[u8]], some: &[usize]| some.iter().all(|i| all[*i] == all[some[0]]);
+        let one_each = entries.len() == parts.len();
+        match (&entries[..], &parts[..], columns) {
+            (_, [], _) => entries.iter().for_each(|e| self.owned[*e] = Owned::Nothing),
+            ([], ..) => {}
+            ([entry], [_, _, ..], _) if share_key => self.owned[*entry] = Owned::Parts(parts),
+            (_, [part], _) if share_key && are_equal(self.entries, &entries) => {
+                (entries.iter()).for_each(|entry| self.owned[*entry] = Owned::Part(*part));
+            }
+            _ if share_key
+                && one_each
+                && (are_equal(self.entries, &entries) || are_equal(self.parts, &parts)) =>
+            {
+                for (entry, part) in entries.into_iter().zip(parts) {
+                    self.owned[entry] = Owned::Part(part);
+                }
+            }
+            // All others have found their parts.
+            ([entry], [part], []) if self.entries.len() == self.parts.len() => {
+                self.owned[*entry] = Owned::Part(*part);
+            }
+            (_, _, []) => {}
+            (_, _, [column, rest @ ..]) => {
+                for &likeness in column.likenesses() {
+                    let mut groups: HashMap<_, (Vec<_>, Vec<_>)> = HashMap::new();
+                    for entry in entries.drain(..) {
+                        let key = column.entry(entry, likeness);
+                        groups.entry(key).or_default().0.push(entry);
+                    }
+                    for part in parts.drain(..) {
+                        let key = column.part(part, likeness);
+                        groups.entry(key).or_default().1.push(part);
+                    }
+                    for (key, (own_entries, own_parts)) in groups {
+                        if key.is_empty() || own_entries.is_empty() || own_parts.is_empty() {
+                            entries.extend(own_entries);
+                            parts.extend(own_parts);
+                        } else {
+                            self.refine(own_entries, own_parts, rest, true);
+                        }
+                    }
+                    entries.sort_unstable();
+                    parts.sort_unstable();
+                }
+                self.refine_rest(entries, parts, (column, rest), share_key);
+            }
+        }
+    }
+
+    /// Pairs what `column` has left: entries and parts without a key, or with one that the other
+    /// side lacks.
+    fn refine_rest(
+        &mut self,
+        entries: Vec<usize>,
+        parts: Vec<usize>,
+        (column, rest): (&Column<'_>, &[&Column<'_>]),
+        share_key: bool,
+    ) {
+        // An entry whose key is the default, such as 0, is answered with that key too.
+        let (keyless, keyed): (Vec<_>, Vec<_>) =
+            entries.iter().partition(|e| column.entries[**e].is_empty());
+        if let ([entry], [part]) = (&keyless[..], &parts[..])
+            && column.parts[*part].is_empty()
+        {
+            self.owned[*entry] = Owned::Part(*part);
+            return self.refine(keyed, Vec::new(), rest, share_key);
+        }
+        self.refine(entries, parts, rest, false);
+    }
+}

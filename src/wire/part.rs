@@ -1,0 +1,124 @@
+//! Writes the reply of a caller whose batch called another method: its part, unwrapped, under the
+//! field numbers that it knows, and filled in from the rest of the batch's reply.
+
+use std::borrow::Cow;
+
+use bytes::BytesMut;
+
+use super::{
+    error::SplitError,
+    plan::Plan,
+    record::{Record, WireType, records},
+    shape::{Fill, SplitShape},
+    split::{put_len, put_tag},
+};
+
+impl Plan {
+    /// Writes `part`, and those fields of the reply that it lacks.
+    pub(super) fn fill(
+        &self,
+        shape: &SplitShape,
+        reply: &[u8],
+        part: &[u8],
+        others: &[Record],
+        out: &mut BytesMut,
+    ) -> Result<(), SplitError> {
+        let part = &self.as_the_caller_knows_it(shape, part)?[..];
+        for fill in &shape.fill {
+            let outer = others.iter().filter(|record| record.number == fill.from);
+            match fill.message {
+                true => self.fill_message(fill, reply, part, outer, out)?,
+                false if self.has(part, fill.to)? => {}
+                false => {
+                    for record in outer {
+                        put_tag(out, fill.to, record.wire);
+                        out.extend_from_slice(&reply[record.value..record.end]);
+                    }
+                }
+            }
+        }
+        if shape.fill.iter().all(|fill| !fill.message) {
+            out.extend_from_slice(part);
+            return Ok(());
+        }
+        for record in records(part) {
+            let record = record.map_err(|why| self.no_reply(why))?;
+            let written = |fill: &Fill| fill.message && fill.to == record.number;
+            if !shape.fill.iter().any(written) {
+                out.extend_from_slice(&part[record.start..record.end]);
+            }
+        }
+        Ok(())
+    }
+
+    /// The `part` with the numbers that its fields have in the caller's reply.
+    fn as_the_caller_knows_it<'a>(
+        &self,
+        shape: &SplitShape,
+        part: &'a [u8],
+    ) -> Result<Cow<'a, [u8]>, SplitError> {
+        let Some(numbers) = &shape.renumber else {
+            return Ok(Cow::Borrowed(part));
+        };
+        let mut renumbered = Vec::with_capacity(part.len());
+        for record in records(part) {
+            let record = record.map_err(|why| self.no_reply(why))?;
+            // A field that the descriptors do not know has no number there.
+            let known = numbers.iter().find(|(from, _)| *from == record.number);
+            if let Some(&(_, to)) = known {
+                put_tag(&mut renumbered, to, record.wire);
+                renumbered.extend_from_slice(&part[record.value..record.end]);
+            }
+        }
+        Ok(Cow::Owned(renumbered))
+    }
+
+    /// Writes one message, made of the fields that the part has and, where it lacks one, that
+    /// of the reply.
+    fn fill_message<'a>(
+        &self,
+        fill: &Fill,
+        reply: &[u8],
+        part: &[u8],
+        outer: impl Iterator<Item = &'a Record>,
+        out: &mut BytesMut,
+    ) -> Result<(), SplitError> {
+        let mut own: Vec<&[u8]> = Vec::new();
+        for record in records(part) {
+            let record = record.map_err(|why| self.no_reply(why))?;
+            if record.number == fill.to && record.wire == WireType::Len {
+                own.push(record.payload(part));
+            }
+        }
+        let mut said: Vec<u32> = Vec::new();
+        for record in own.iter().flat_map(|own| records(own)) {
+            said.push(record.map_err(|why| self.no_reply(why))?.number);
+        }
+        let (mut content, mut present) = (Vec::new(), !own.is_empty());
+        for message in outer.map(|record| record.payload(reply)) {
+            present = true;
+            for record in records(message) {
+                let record = record.map_err(|why| self.no_reply(why))?;
+                if !said.contains(&record.number) {
+                    content.extend_from_slice(&message[record.start..record.end]);
+                }
+            }
+        }
+        own.iter().for_each(|own| content.extend_from_slice(own));
+        if present {
+            put_tag(out, fill.to, WireType::Len);
+            put_len(out, content.len());
+            out.extend_from_slice(&content);
+        }
+        Ok(())
+    }
+
+    fn has(&self, message: &[u8], number: u32) -> Result<bool, SplitError> {
+        for record in records(message) {
+            if record.map_err(|why| self.no_reply(why))?.number == number {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,351 @@
+//! Joins requests whose rows lie in parallel columns or in tensors, and splits their replies by
+//! counts.
+//!
+//! A [`Layout`] says which fields hold rows, and which count them. A message is read into a tree
+//! of [`Node`]s. Everything in the tree but the rows is its skeleton, which is the call's
+//! partition: calls share a batch only if their names, types and other dimensions are equal. A
+//! message whose sizes disagree with its count has no tree, and shares no batch.
+
+mod read;
+
+use std::borrow::Cow;
+
+use bytes::{BufMut, Bytes};
+
+use super::{
+    piece::Piece,
+    record::{WireType, records},
+    rules::ErrorRule,
+    split::{Divided, Failure, put_len, put_tag},
+};
+
+/// Where the requests and the replies of a method have their rows.
+#[derive(Clone, Debug)]
+pub struct Table {
+    /// The request's.
+    pub request: Layout,
+    /// The reply's.
+    pub reply: Layout,
+}
+
+/// What the fields of a message have to do with rows. A field that is not listed must be equal
+/// in all calls of a batch, and is copied to all callers.
+pub type Layout = Vec<(u32, Role)>;
+
+/// What one field has to do with rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// The number of rows.
+    Count,
+    /// A tensor's dimensions, of which the first is the number of rows.
+    Shape,
+    /// A tensor's element type, by its name in KServe's protocol.
+    Datatype,
+    /// How many values one row has in the fields beside and below this one.
+    Width,
+    /// One flag for each row. The fields beside and below it have values for the true ones only.
+    Valid,
+    /// The values of all rows.
+    Values {
+        /// How they are encoded.
+        element: Element,
+        /// Whether a row has as many as the width says, and not one.
+        is_wide: bool,
+    },
+    /// The raw contents of the tensors: one field for each of them, in their order.
+    Raw,
+    /// Positions of rows.
+    Indexes,
+    /// Names one call. It is not sent with others, and comes back in the reply's field of this role.
+    CallId,
+    /// A map, whose order does not matter.
+    Map,
+    /// A list that may hold rows and that the policy does not describe.
+    Unknown,
+    /// A message that leads to fields with roles.
+    Message(Layout),
+    /// A list of columns or tensors, each of which must hold rows.
+    Columns(Layout),
+}
+
+/// How the values of a column are encoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Element {
+    /// A list of varints.
+    Varint,
+    /// A list of numbers of this many bytes.
+    Fixed(usize),
+    /// A list of strings, bytes or messages.
+    Record,
+    /// One field of bytes, with this many bits for each value.
+    Bits(usize),
+    /// One field of bytes, in which each value follows its length in four bytes, little-endian.
+    Prefixed,
+}
+
+impl Element {
+    /// Where the first `count` values of `encoded` end; `None` if it has fewer.
+    fn end_of(self, encoded: &[u8], count: usize) -> Option<usize> {
+        let end = match self {
+            _ if count == 0 => 0,
+            Self::Fixed(size) => count.checked_mul(size)?,
+            Self::Bits(bits) => count.checked_mul(bits)? / 8,
+            Self::Varint => {
+                let ends = encoded.iter().enumerate().filter(|(_, byte)| **byte < 0x80);
+                ends.map(|(at, _)| at + 1).nth(count - 1)?
+            }
+            Self::Record => records(encoded).nth(count - 1)?.ok()?.end,
+            Self::Prefixed => (0..count).try_fold(0_usize, |at, _| {
+                let len = u32::from_le_bytes(*encoded.get(at..)?.first_chunk()?);
+                (at + 4).checked_add(len as usize)
+            })?,
+        };
+        (end <= encoded.len()).then_some(end)
+    }
+}
+
+/// One field of a message that has rows.
+#[derive(Clone, Debug)]
+enum Node<'a> {
+    /// A whole record that does not depend on the rows.
+    Same(&'a [u8]),
+    /// The same for an entry of a map.
+    MapEntry(&'a [u8]),
+    CallId(u32, &'a [u8]),
+    Count(u32),
+    /// The dimensions after the first.
+    Shape(u32, Vec<usize>),
+    Values {
+        number: u32,
+        element: Element,
+        /// Values in one row.
+        width: usize,
+        encoded: Cow<'a, [u8]>,
+    },
+    Indexes(u32, Vec<usize>),
+    Message(u32, Vec<Self>),
+}
+
+impl Table {
+    /// The number of rows and the skeleton of a request; `None` if its sizes disagree.
+    pub(super) fn measure(&self, request: &[u8]) -> Option<(u32, Bytes)> {
+        let (rows, tree) = read::tree(&self.request, request, None)?;
+        let mut partition = Vec::new();
+        skeleton(&tree, &mut partition);
+        Some((u32::try_from(rows).ok()?, partition.into()))
+    }
+
+    /// One request with the rows of all `pieces`, which have one skeleton.
+    pub(super) fn join(&self, pieces: &[&Piece]) -> Vec<u8> {
+        if let [piece] = pieces {
+            return piece.message.to_vec();
+        }
+        let trees = pieces.iter().map(|piece| {
+            let read = read::tree(&self.request, &piece.message, None);
+            let (_, mut tree) = read.expect("the scan has read it");
+            tree.retain(|node| !matches!(node, Node::CallId(..)));
+            tree
+        });
+        let trees: Vec<_> = trees.collect();
+        let trees: Vec<_> = trees.iter().map(Vec::as_slice).collect();
+        let mut joined = Vec::new();
+        write(&trees, rows_of(pieces), &mut joined);
+        joined
+    }
+
+    /// Gives each of `pieces` its rows of the `reply`. A reply that reports an `error` need not
+    /// have any.
+    pub(super) fn split(
+        &self,
+        reply: &Bytes,
+        pieces: &[&Piece],
+        error: Option<&ErrorRule>,
+    ) -> Divided {
+        let rows = rows_of(pieces);
+        let Some((_, tree)) = read::tree(&self.reply, reply, Some(rows)) else {
+            if let Some(step) = error.and_then(|rule| rule.status.field()) {
+                let own = records(reply).flatten().filter(|r| r.number == step);
+                let own: Vec<_> = own.map(|r| &reply[r.start..r.end]).collect();
+                return Divided::Same(own.concat().into());
+            }
+            let why = format!(
+                "the upstream's reply does not have one result for each of the batch's {rows} \
+                 rows; the call may have taken effect"
+            );
+            return Divided::Each(vec![Err(Failure::Unmatched(why)); pieces.len()]);
+        };
+        let call_id = |layout: &Layout| {
+            let mut fields = layout.iter();
+            fields.find_map(|(number, role)| (*role == Role::CallId).then_some(*number))
+        };
+        let ids = call_id(&self.request).zip(call_id(&self.reply));
+        let (mut read_up_to, mut first) = (Vec::new(), 0);
+        let parts = pieces.iter().map(|piece| {
+            let own = first..first + piece.entries as usize;
+            first = own.end;
+            let mut part = take(&tree, &own, &mut read_up_to, &mut 0);
+            let id = ids.and_then(|(from, to)| {
+                let fields = records(&piece.message).flatten();
+                let id = fields.filter(|record| record.number == from).last()?;
+                Some(Node::CallId(to, id.payload(&piece.message)))
+            });
+            if let Some(id) = id {
+                part.retain(|node| !matches!(node, Node::CallId(..)));
+                part.push(id);
+            }
+            let mut out = Vec::new();
+            write(&[&part], own.len(), &mut out);
+            Ok(out.into())
+        });
+        Divided::Each(parts.collect())
+    }
+}
+
+fn rows_of(pieces: &[&Piece]) -> usize {
+    pieces.iter().map(|piece| piece.entries as usize).sum()
+}
+
+/// Writes bytes that are equal for two trees exactly if they differ in nothing but their rows.
+fn skeleton(tree: &[Node<'_>], out: &mut Vec<u8>) {
+    let mut maps = Vec::new();
+    for node in tree {
+        let mut mark = |kind: u8, number: u32, sizes: &[usize]| {
+            out.put_u8(kind);
+            put_len(out, number as usize);
+            put_len(out, sizes.len());
+            sizes.iter().for_each(|size| put_len(out, *size));
+        };
+        match node {
+            Node::CallId(..) => {}
+            Node::MapEntry(record) => maps.push(*record),
+            Node::Same(record) => {
+                out.put_u8(0);
+                out.extend_from_slice(record);
+            }
+            Node::Count(number) | Node::Indexes(number, _) => mark(1, *number, &[]),
+            Node::Shape(number, rest) => mark(2, *number, rest),
+            Node::Values { number, width, .. } => mark(3, *number, &[*width]),
+            Node::Message(number, within) => {
+                mark(4, *number, &[]);
+                skeleton(within, out);
+            }
+        }
+    }
+    // Stable, since the later of two entries with one key counts.
+    maps.sort_by_key(|record| map_key(record));
+    for record in maps {
+        out.put_u8(0);
+        out.extend_from_slice(record);
+    }
+    out.put_u8(5);
+}
+
+/// The number of a map, and the key of this entry of it.
+fn map_key(record: &[u8]) -> Option<(u32, &[u8])> {
+    let outer = records(record).next()?.ok()?;
+    let entry = outer.payload(record);
+    let key = records(entry).flatten().filter(|r| r.number == 1).last();
+    Some((outer.number, key.map_or(&[], |key| key.payload(entry))))
+}
+
+/// Writes the first of `trees` with the values of all of them, which have `rows` together.
+fn write(trees: &[&[Node<'_>]], rows: usize, out: &mut Vec<u8>) {
+    // The nodes that the skeleton has in order are at the same places in all trees.
+    let is_ordered = |node: &&Node<'_>| !matches!(node, Node::MapEntry(_));
+    let mut others: Vec<_> = trees.iter().map(|t| t.iter().filter(is_ordered)).collect();
+    for node in trees[0] {
+        let peers = others.iter_mut().filter(|_| is_ordered(&node));
+        let peers: Vec<_> = peers.filter_map(Iterator::next).collect();
+        let mut content = Vec::new();
+        let number = match node {
+            Node::Same(record) | Node::MapEntry(record) => {
+                out.extend_from_slice(record);
+                continue;
+            }
+            Node::Count(number) => {
+                put_tag(out, *number, WireType::Varint);
+                put_len(out, rows);
+                continue;
+            }
+            Node::CallId(number, id) => {
+                content.extend_from_slice(id);
+                number
+            }
+            Node::Shape(number, rest) => {
+                put_len(&mut content, rows);
+                rest.iter().for_each(|size| put_len(&mut content, *size));
+                number
+            }
+            Node::Indexes(_, indexes) if indexes.is_empty() => continue,
+            Node::Indexes(number, indexes) => {
+                indexes.iter().for_each(|row| put_len(&mut content, *row));
+                number
+            }
+            Node::Values {
+                number, element, ..
+            } => {
+                let values = peers.iter().filter_map(|peer| match peer {
+                    Node::Values { encoded, .. } => Some(encoded),
+                    _ => None,
+                });
+                if *element != Element::Record {
+                    put_tag(out, *number, WireType::Len);
+                    put_len(out, values.clone().map(|encoded| encoded.len()).sum());
+                }
+                values.for_each(|encoded| out.extend_from_slice(encoded));
+                continue;
+            }
+            Node::Message(number, _) => {
+                let within = peers.iter().filter_map(|peer| match peer {
+                    Node::Message(_, within) => Some(&within[..]),
+                    _ => None,
+                });
+                write(&within.collect::<Vec<_>>(), rows, &mut content);
+                number
+            }
+        };
+        put_tag(out, *number, WireType::Len);
+        put_len(out, content.len());
+        out.extend_from_slice(&content);
+    }
+}
+
+/// The `tree` with only these `rows`, which are the next ones. `read_up_to` has the offset of
+/// the next row in each column, and `column` is the place of the next column in it.
+fn take<'a>(
+    tree: &'a [Node<'a>],
+    rows: &std::ops::Range<usize>,
+    read_up_to: &mut Vec<usize>,
+    column: &mut usize,
+) -> Vec<Node<'a>> {
+    let own = tree.iter().map(|node| match node {
+        Node::Values {
+            number,
+            element,
+            width,
+            encoded,
+        } => {
+            read_up_to.resize(read_up_to.len().max(*column + 1), 0);
+            let rest = &encoded[read_up_to[*column]..];
+            let end = element.end_of(rest, rows.len() * width);
+            let end = end.expect("its values were counted");
+            read_up_to[*column] += end;
+            *column += 1;
+            Node::Values {
+                number: *number,
+                element: *element,
+                width: *width,
+                encoded: rest[..end].into(),
+            }
+        }
+        Node::Indexes(number, indexes) => {
+            let own = indexes.iter().filter(|row| rows.contains(row));
+            Node::Indexes(*number, own.map(|row| row - rows.start).collect())
+        }
+        Node::Message(number, within) => {
+            Node::Message(*number, take(within, rows, read_up_to, column))
+        }
+        other => other.clone(),
+    });
+    own.collect()
+}

@@ -1,0 +1,264 @@
+//! Reads a message into a tree of rows, and checks that all of its sizes agree.
+
+use std::borrow::Cow;
+
+use super::{Element, Layout, Node, Role};
+use crate::wire::{
+    opened::unpack,
+    record::{Record, WireType, records, varint},
+};
+
+/// The number of rows and the tree of `message`; `None` if its sizes disagree with each other, or
+/// with the number of `rows` that it must have.
+pub(super) fn tree<'a>(
+    layout: &Layout,
+    message: &'a [u8],
+    rows: Option<usize>,
+) -> Option<(usize, Vec<Node<'a>>)> {
+    let mut reader = Reader {
+        rows,
+        filled: 0,
+        unfilled: Vec::new(),
+    };
+    let mut tree = reader.message(layout, message, Scope::default())?;
+    reader.raw(layout, message, &mut tree)?;
+    Some((reader.rows.filter(|rows| *rows > 0)?, tree))
+}
+
+/// What the fields around a column say of it.
+#[derive(Clone, Copy, Default)]
+struct Scope {
+    width: Option<usize>,
+    /// How many rows have values, if not all do.
+    valid: Option<usize>,
+    /// How raw contents are encoded.
+    raw: Option<Element>,
+}
+
+struct Reader {
+    rows: Option<usize>,
+    /// How many fields of values have been read.
+    filled: usize,
+    /// The tensors that have no values of their own, and need raw contents.
+    unfilled: Vec<Scope>,
+}
+
+impl Reader {
+    fn message<'a>(
+        &mut self,
+        layout: &Layout,
+        message: &'a [u8],
+        scope: Scope,
+    ) -> Option<Vec<Node<'a>>> {
+        let fields: Vec<Record> = records(message).collect::<Result<_, _>>().ok()?;
+        let scope = self.scope(layout, message, &fields, scope)?;
+        let (mut tree, mut seen) = (Vec::with_capacity(fields.len()), Vec::new());
+        for record in &fields {
+            let (number, whole) = (record.number, &message[record.start..record.end]);
+            let role = layout.iter().find(|(own, _)| *own == number);
+            let Some((_, role)) = role else {
+                tree.push(Node::Same(whole));
+                continue;
+            };
+            let is_again = seen.contains(&number);
+            if !is_again {
+                seen.push(number);
+            }
+            let is_len = record.wire == WireType::Len;
+            let list = |element| list(message, &fields, number, element);
+            tree.push(match role {
+                Role::Raw => continue,
+                Role::Map => Node::MapEntry(whole),
+                Role::Columns(layout) if is_len => {
+                    Node::Message(number, self.column(layout, record.payload(message), scope)?)
+                }
+                Role::Shape | Role::Valid | Role::Indexes | Role::Values { .. } if is_again => {
+                    continue;
+                }
+                _ if is_again => return None,
+                Role::Width | Role::Datatype => Node::Same(whole),
+                Role::Count if record.varint(message) == 0 => Node::Same(whole),
+                Role::Count => Node::Count(number),
+                Role::CallId if is_len => Node::CallId(number, record.payload(message)),
+                Role::Shape => Node::Shape(number, numbers(&list(Element::Varint)?)?.split_off(1)),
+                Role::Indexes => {
+                    let (indexes, rows) = (numbers(&list(Element::Varint)?)?, self.rows?);
+                    let are_rows = indexes.iter().all(|index| *index < rows);
+                    are_rows.then_some(Node::Indexes(number, indexes))?
+                }
+                Role::Valid => {
+                    let flags = list(Element::Varint)?;
+                    values(number, Element::Varint, flags, self.rows?, 1)?
+                }
+                Role::Values { element, is_wide } => {
+                    self.filled += 1;
+                    let width = if *is_wide { scope.width? } else { 1 };
+                    let rows = scope.valid.or(self.rows)?;
+                    values(number, *element, list(*element)?, rows, width)?
+                }
+                Role::Message(layout) if is_len => Node::Message(
+                    number,
+                    self.message(layout, record.payload(message), scope)?,
+                ),
+                Role::Unknown | Role::CallId | Role::Message(_) | Role::Columns(_) => return None,
+            });
+        }
+        // A column whose rows are all null has an empty list, which is not on the wire.
+        if let ([(number, Role::Values { element, is_wide })], true, Some(0)) =
+            (&layout[..], tree.is_empty(), scope.valid)
+        {
+            let width = if *is_wide { scope.width? } else { 1 };
+            tree.push(values(*number, *element, Cow::Borrowed(&[]), 0, width)?);
+        }
+        Some(tree)
+    }
+
+    /// Reads one column or tensor, which must have values for its rows.
+    fn column<'a>(
+        &mut self,
+        layout: &Layout,
+        column: &'a [u8],
+        scope: Scope,
+    ) -> Option<Vec<Node<'a>>> {
+        let before = self.filled;
+        let tree = self.message(layout, column, scope)?;
+        let fields: Vec<_> = records(column).flatten().collect();
+        let scope = self.scope(layout, column, &fields, scope)?;
+        match self.filled - before {
+            0 if scope.valid == Some(0) => {}
+            0 => self.unfilled.push(scope),
+            1 => {}
+            _ => return None,
+        }
+        Some(tree)
+    }
+
+    /// Reads the fields of a message that give the sizes of its others.
+    fn scope(
+        &mut self,
+        layout: &Layout,
+        message: &[u8],
+        fields: &[Record],
+        mut scope: Scope,
+    ) -> Option<Scope> {
+        for (number, role) in layout {
+            let Some(record) = fields.iter().rfind(|record| record.number == *number) else {
+                continue;
+            };
+            let size = || match record.wire {
+                WireType::Varint => usize::try_from(record.varint(message)).ok(),
+                _ => None,
+            };
+            let list = || numbers(&list(message, fields, *number, Element::Varint)?);
+            match role {
+                Role::Count if size()? > 0 => self.agree(size()?)?,
+                Role::Width => scope.width = Some(size()?),
+                Role::Datatype => scope.raw = raw_element(record.payload(message)),
+                Role::Valid => scope.valid = Some(list()?.iter().filter(|f| **f != 0).count()),
+                Role::Shape => {
+                    let shape = list()?;
+                    let (rows, rest) = shape.split_first()?;
+                    self.agree(*rows)?;
+                    let width = rest
+                        .iter()
+                        .try_fold(1_usize, |n, size| n.checked_mul(*size));
+                    scope.width = Some(width?);
+                }
+                _ => {}
+            }
+        }
+        Some(scope)
+    }
+
+    fn agree(&mut self, rows: usize) -> Option<()> {
+        (*self.rows.get_or_insert(rows) == rows).then_some(())
+    }
+
+    /// Adds the raw contents, which stand for the values of all tensors or of none.
+    fn raw<'a>(&self, layout: &Layout, message: &'a [u8], tree: &mut Vec<Node<'a>>) -> Option<()> {
+        let is_raw = |record: &Record| layout.contains(&(record.number, Role::Raw));
+        let raw: Vec<_> = records(message).flatten().filter(is_raw).collect();
+        if raw.len() != self.unfilled.len() || !raw.is_empty() && self.filled > 0 {
+            return None;
+        }
+        for (record, tensor) in raw.iter().zip(&self.unfilled) {
+            let contents = (record.wire == WireType::Len).then(|| record.payload(message).into());
+            let (element, width) = (tensor.raw?, tensor.width?);
+            tree.push(values(
+                record.number,
+                element,
+                contents?,
+                self.rows?,
+                width,
+            )?);
+        }
+        Some(())
+    }
+}
+
+/// A node of values, if `encoded` has `width` of them for each of `rows`.
+fn values(
+    number: u32,
+    element: Element,
+    encoded: Cow<'_, [u8]>,
+    rows: usize,
+    width: usize,
+) -> Option<Node<'_>> {
+    let is_whole_bytes = match element {
+        Element::Bits(bits) => width.checked_mul(bits)?.is_multiple_of(8),
+        _ => true,
+    };
+    let end = element.end_of(&encoded, rows.checked_mul(width)?)?;
+    (width > 0 && is_whole_bytes && end == encoded.len()).then_some(Node::Values {
+        number,
+        element,
+        width,
+        encoded,
+    })
+}
+
+/// The values of the field `number`, one after the other: packed, if they are numbers.
+fn list<'a>(
+    message: &'a [u8],
+    fields: &[Record],
+    number: u32,
+    element: Element,
+) -> Option<Cow<'a, [u8]>> {
+    let mut all: Option<Cow<'a, [u8]>> = None;
+    for record in fields.iter().filter(|record| record.number == number) {
+        let more = match (element, record.wire) {
+            (Element::Record, WireType::Len) => &message[record.start..record.end],
+            // A later field of bytes would replace the earlier one.
+            (Element::Bits(_) | Element::Prefixed, _) if all.is_some() => return None,
+            (_, WireType::Len)
+            | (Element::Varint, WireType::Varint)
+            | (Element::Fixed(4), WireType::Fixed32)
+            | (Element::Fixed(8), WireType::Fixed64) => record.payload(message),
+            _ => return None,
+        };
+        match &mut all {
+            None => all = Some(more.into()),
+            Some(all) => all.to_mut().extend_from_slice(more),
+        }
+    }
+    all
+}
+
+fn numbers(packed: &[u8]) -> Option<Vec<usize>> {
+    let mut elements = Vec::new();
+    unpack(packed, &mut elements).ok()?;
+    let number = |element| usize::try_from(varint(element, 0, 0).ok()?.0).ok();
+    elements.into_iter().map(number).collect()
+}
+
+/// How raw contents of a datatype are encoded, by KServe's "Tensor Data Types".
+fn raw_element(datatype: &[u8]) -> Option<Element> {
+    Some(match datatype {
+        b"BOOL" | b"UINT8" | b"INT8" => Element::Bits(8),
+        b"UINT16" | b"INT16" | b"FP16" | b"BF16" => Element::Bits(16),
+        b"UINT32" | b"INT32" | b"FP32" => Element::Bits(32),
+        b"UINT64" | b"INT64" | b"FP64" => Element::Bits(64),
+        b"BYTES" => Element::Prefixed,
+        _ => return None,
+    })
+}

@@ -1,0 +1,187 @@
+//! Rules beyond a [`Shape`](super::Shape): how parts are matched with entries, where a reply
+//! reports errors, and where a request holds rows. The policy loader fills them; they are not a
+//! stable interface.
+
+use bytes::BytesMut;
+
+use super::{
+    WireType,
+    split::{put_len, put_tag},
+};
+pub use super::{
+    reply_size::ReplySize,
+    rows::{Element, Layout, Role, Table},
+    split::{Divided, Failure},
+    value::{Path, Step, ValueType},
+};
+
+/// What [`Plan::with_rules`](super::Plan::with_rules) adds to a plan.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    /// The method changes nothing, so equal entries are sent once and a call may be sent again.
+    pub read: bool,
+    /// How parts are matched with entries.
+    pub matching: Matching,
+    /// The entry's field that ferry fills with an id, and its wire type.
+    pub generated_id: Option<(u32, WireType)>,
+    /// What the caller of an entry without a part gets; `None` for the default.
+    pub missing: Option<Missing>,
+    /// The parts are the values of a map.
+    pub is_map: bool,
+    /// How the reply is streamed, if it is.
+    pub stream: Option<Stream>,
+    /// Where a part reports that its entry failed.
+    pub statuses: Vec<StatusRule>,
+    /// Lists of statuses beside the parts.
+    pub status_lists: Vec<StatusList>,
+    /// Where a reply reports that the whole batch failed.
+    pub errors: Vec<ErrorRule>,
+    /// Numbers of `grpc-status` beyond the standard ones after which a batch is bisected.
+    pub bisect_codes: Vec<i32>,
+    /// The rows of requests and replies, if they lie in columns or tensors.
+    pub table: Option<Table>,
+    /// The bound of a reply is the default, which grows with the number of calls.
+    pub has_default_bound: bool,
+    /// A request that cannot be read is forwarded, and not refused.
+    pub forwards_unreadable: bool,
+    /// So is one that is larger than the method's bound.
+    pub forwards_oversized: bool,
+    /// What `ferry check` warns of.
+    pub warnings: Vec<String>,
+}
+
+/// How the elements of a list in the reply are matched with entries.
+#[derive(Clone, Debug)]
+pub enum Matching {
+    /// By position, unless one of these keys shows that a part belongs to another entry.
+    Position(Vec<Clue>),
+    /// By these fields together.
+    Key(Vec<KeyPair>),
+    /// By this field of an element, which holds the position of its entry.
+    Index(Path),
+}
+
+impl Default for Matching {
+    fn default() -> Self {
+        Self::Position(Vec::new())
+    }
+}
+
+/// A value that an entry and its part both have.
+#[derive(Clone, Debug)]
+pub struct KeyPair {
+    /// Where the entry has it.
+    pub entry: Path,
+    /// Where the part has it.
+    pub part: Path,
+}
+
+/// A field that entry and part have in common, although the policy does not match by it.
+#[derive(Clone, Debug)]
+pub struct Clue {
+    /// The field.
+    pub key: KeyPair,
+    /// Whether it is known to identify an entry. Any other field may hold a result, and counts
+    /// only while replies do nothing but repeat it.
+    pub identifies: bool,
+    /// Whether it is all that an entry has, so that entries with equal keys are equal.
+    pub is_whole_entry: bool,
+}
+
+/// What the caller of an entry without a part gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missing {
+    /// This gRPC status.
+    Status(i32),
+    /// A reply without the part.
+    Empty,
+    /// The upstream's answer to the caller's own call.
+    Alone,
+}
+
+/// How the messages of a streamed reply make one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stream {
+    /// Each message has a list of parts.
+    Lists,
+    /// Each message is a part.
+    Parts,
+}
+
+impl Stream {
+    /// The field in which the messages of a stream of parts are gathered.
+    pub const PARTS: u32 = 1;
+
+    /// Appends a `message` of the stream to those before it. Encoded messages that follow each
+    /// other are one message, whose lists have the elements of all.
+    pub fn append(self, message: &[u8], all: &mut BytesMut) {
+        if self == Self::Parts {
+            put_tag(all, Self::PARTS, WireType::Len);
+            put_len(all, message.len());
+        }
+        all.extend_from_slice(message);
+    }
+}
+
+/// How to read a status of the service's own type.
+#[derive(Clone, Debug, Default)]
+pub struct StatusRule {
+    /// The message that holds the other paths. If it is absent, nothing failed.
+    pub at: Path,
+    /// Its codes. The first one that is not in `ok` is the status's code.
+    pub codes: Vec<Path>,
+    /// Its text.
+    pub message: Option<Path>,
+    /// The number of its details, if it is encoded like `google.rpc.Status`.
+    pub details: Option<u32>,
+    /// The codes that mean success.
+    pub ok: Vec<i64>,
+    /// What shows a failure, apart from its codes.
+    pub fails: Fails,
+    /// The gRPC code for each of the service's.
+    pub mapped: Vec<(i64, i32)>,
+    /// The gRPC code for any other; `None` to keep the number.
+    pub otherwise: Option<i32>,
+}
+
+/// What shows that a status is a failure, if none of its codes does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fails {
+    /// Nothing else.
+    #[default]
+    ByCode,
+    /// It is a text with a word such as "error".
+    ByWords,
+    /// It is not empty.
+    IfFilled,
+    /// It is there.
+    IfPresent,
+}
+
+/// A list of statuses beside the list of parts.
+#[derive(Clone, Debug)]
+pub struct StatusList {
+    /// Its number in the reply.
+    pub number: u32,
+    /// Its name, for errors and descriptions.
+    pub name: String,
+    /// How its elements are encoded.
+    pub wire: WireType,
+    /// Whose status an element is. By position, there must be one for each entry or part.
+    pub matching: Matching,
+    /// How to read an element.
+    pub status: StatusRule,
+}
+
+/// An error of the whole batch inside an OK reply.
+#[derive(Clone, Debug, Default)]
+pub struct ErrorRule {
+    /// The field's name, for descriptions.
+    pub name: String,
+    /// How to read it from the reply.
+    pub status: StatusRule,
+    /// Callers get the field in their replies, as in a direct call, and not a gRPC status.
+    pub is_copied: bool,
+    /// The service's codes after which the batch is bisected: all of them if the list is empty.
+    pub bisect: Option<Vec<i64>>,
+}
