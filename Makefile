@@ -1,9 +1,9 @@
 # The commands that the documents name. Each installs what it needs (scripts/setup).
 #
 # What people run and what is measured is built with cargo's release profile. Tests, clippy and
-# doc use the dev profile through scripts/dev, with the release build's RocksDB: its C++ takes a
-# quarter of an hour to compile. No target sets RUSTFLAGS, or it would be compiled again; `fuzz`
-# does, in a folder of its own.
+# doc use the dev profile through scripts/dev, with the same RocksDB: unless it is prebuilt, its C++
+# takes up to half an hour to compile. No target sets RUSTFLAGS, or it would be compiled again;
+# `fuzz` does, in a folder of its own.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -15,6 +15,14 @@ SHELL := /bin/bash
 CACHE ?= $(HOME)/.cache/ferry
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 VENV ?= $(CACHE)/venv
+
+# A prebuilt RocksDB, where there is one or micromamba can fetch it (scripts/rocksdb).
+ifneq ($(filter-out help clean lint-files,$(MAKECMDGOALS)),)
+PREBUILT := $(shell CACHE='$(CACHE)' scripts/rocksdb)
+ifneq ($(PREBUILT),)
+export ROCKSDB_LIB_DIR := $(PREBUILT)
+endif
+endif
 
 # Downloads from the registry are repeated when they fail.
 export CARGO_NET_RETRY ?= 10
