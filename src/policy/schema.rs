@@ -24,7 +24,7 @@ pub fn schema() -> Value {
     schema
 }
 
-fn of_map(keys: &Keys) -> Value {
+pub(super) fn of_map(keys: &Keys) -> Value {
     let properties = keys.known.iter().map(|key| {
         let mut schema = of_value(&key.takes);
         let described = schema.as_object_mut();

@@ -158,6 +158,11 @@ fn the_policy_page_is_current() {
 }
 
 #[test]
+fn the_node_page_is_current() {
+    keep_current("node.md", &page("node", &NodeFile::schema()));
+}
+
+#[test]
 fn the_documented_defaults_of_a_policy_are_the_real_ones() {
     let remote = json!({
         "version": 1,
