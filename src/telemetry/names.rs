@@ -25,19 +25,19 @@ names! {
     /// expired, shed or invalid.
     ENTRIES = "ferry_entries_total", "Entries answered, by outcome.";
     ENTRIES_SHED = "ferry_entries_shed_total",
-        "Entries refused for load before they were proposed, by reason.";
+        "Entries shed before they were sent, by reason.";
     ENTRIES_CANCELLED = "ferry_entries_cancelled_total",
         "Entries dropped before they were proposed: the caller had left or its deadline had \
          passed.";
     ENTRIES_ALONE = "ferry_entries_alone_total",
-        "Entries that could not share a batch and went alone, by reason.";
+        "Entries forwarded unbatched, by reason.";
     ENTRIES_UNMATCHED = "ferry_entries_unmatched_total",
         "Entries whose callers got an error because the upstream's reply fit no rule.";
     /// `verdict` is batched, alone, refused, expired or unseen.
     OBSERVED_CALLS = "ferry_observed_calls_total",
         "Calls of observed methods, by what batching would have done with them.";
     OBSERVED_ALONE = "ferry_observed_alone_total",
-        "Entries of observed methods that would have gone alone, by reason.";
+        "Entries of observed methods that would have been unbatched, by reason.";
     OBSERVED_BATCHES = "ferry_observed_batches_total",
         "Batches that would have been sent, by what would have closed their window.";
     OBSERVED_BATCH_ENTRIES = "ferry_observed_batch_entries",
@@ -67,28 +67,27 @@ names! {
         "The ratio of the present latency to the unloaded latency.";
     BUILD_INFO = "ferry_build_info", "1; its label is the version of ferry.";
     UPSTREAM_UP = "ferry_upstream_up",
-        "1 while an endpoint of the upstream can be reached, as far as is known.";
+        "1 while an upstream endpoint is considered reachable.";
     CERTIFICATE_EXPIRY = "ferry_certificate_expiry_timestamp_seconds",
-        "When the first certificate in a file that ferry uses expires, in seconds since 1970.";
+        "The earliest expiry in a certificate file in use, as Unix time.";
     READY = "ferry_ready", "1 while ferry can serve calls, as /ready reports.";
     FORWARDED = "ferry_forwarded_total",
         "Calls forwarded without batching, by gRPC status code (none: the reply had none; \
-         cancelled includes calls that their callers left).";
+         cancelled includes calls that the client abandoned).";
     FORWARDED_SECONDS = "ferry_forwarded_seconds",
-        "Time from a forwarded call's arrival to the head of its reply, in seconds.";
+        "Time from a forwarded call's arrival to its response headers, in seconds.";
     GUARD_REFUSALS = "ferry_guard_refusals_total",
         "Connections closed and calls refused by a guard, by reason.";
     ACCEPT_ERRORS = "ferry_accept_errors_total",
         "Connections that could not be accepted, for example because too many files were open.";
     BATCHES_AGAIN = "ferry_batches_again_total",
-        "Batches and halves of batches sent again after a failure, by reason (no_budget: those \
-         that first had to wait because too many were being sent again).";
+        "Batches and half batches resent after a failure, by reason (no_budget: delayed by the \
+         retry budget).";
     /// `result` is accepted or refused.
     POLICY_RELOADS = "ferry_policy_reloads_total",
         "Reloads of the policy, by whether it took effect.";
     POLICY_REFUSED = "ferry_policy_refused",
-        "1 while the policy's file is not in force; the log says whether it has a fault or needs a \
-         restart.";
+        "1 while the policy file is not in force, because it is invalid or needs a restart.";
     RAFT_WRITE_REQUESTS = "ferry_raft_write_requests_total", "Proposals handed to the Raft group.";
     RAFT_WRITE_SUCCESS = "ferry_raft_write_success_total", "Proposals applied.";
     RAFT_WRITE_FAILURES = "ferry_raft_write_failures_total",
@@ -104,10 +103,10 @@ names! {
     RAFT_APPLY_BATCH_SECONDS = "ferry_raft_apply_batch_seconds",
         "Time of one apply call of the state machine, in seconds.";
     RAFT_HAS_LEADER = "ferry_raft_has_leader",
-        "1 while the group has a leader with a majority behind it, as far as this node can tell.";
+        "1 while this node sees a leader that has a majority.";
     RAFT_SILENT_MEMBERS = "ferry_raft_silent_members",
-        "Members that have not answered this node for longer than the longest election, or take \
-         none of its log; always 0 unless this node leads the group.";
+        "Members that have not answered within election.max, or accept no log entries; always 0 \
+         unless this node leads the group.";
     RAFT_APPLY_LAG = "ferry_raft_apply_lag", "Log entries committed and not yet applied.";
     RAFT_PROPOSALS_PER_SYNC = "ferry_raft_proposals_per_sync",
         "Log entries, of all groups, made durable by one sync.";
