@@ -36,12 +36,17 @@ fn type_of(schema: &Value) -> String {
         return any.iter().map(type_of).collect::<Vec<_>>().join(" or ");
     }
     if let Some(names) = schema["enum"].as_array() {
-        if *names == STATUS_NAMES[1..] {
-            return "status".into();
-        }
-        let names = names.iter().filter_map(Value::as_str);
-        let names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
-        return names.join(", ");
+        let names: Vec<_> = names.iter().filter_map(Value::as_str).collect();
+        let (names, status) = match names.strip_suffix(&STATUS_NAMES[1..]) {
+            Some(others) => (others, Some("status".to_owned())),
+            None => (&names[..], None),
+        };
+        let names = names.iter().map(|name| format!("`{name}`"));
+        return names.chain(status).collect::<Vec<_>>().join(", ");
+    }
+    if let Some(types) = schema["type"].as_array() {
+        let types: Vec<_> = types.iter().filter_map(Value::as_str).collect();
+        return types.join(" or ");
     }
     let values = &schema["additionalProperties"];
     match (schema["type"].as_str(), schema["pattern"].as_str()) {
@@ -62,6 +67,9 @@ fn fits(value: &Value, schema: &Value) -> bool {
     }
     if let Some(names) = schema["enum"].as_array() {
         return names.contains(value);
+    }
+    if let Some(types) = schema["type"].as_array() {
+        return types.iter().any(|one| fits(value, &json!({"type": one})));
     }
     match (schema["type"].as_str(), value) {
         (None, _) => schema["const"] == *value,
