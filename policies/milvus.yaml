@@ -30,7 +30,7 @@ methods:
     # partition, and the name, type and dimension of each column.
     columns: &columns
       count: [num_rows]
-      valid: fields_data.valid_data
+      valid: [fields_data.valid_data]
       values:
         - {field: hash_keys}
         - {field: fields_data.scalars.bool_data.data}

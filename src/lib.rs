@@ -1,4 +1,4 @@
-//! ferry: single calls go in, batches go to Raft, each caller gets its own answer.
+//! ferry: merges concurrent gRPC calls into batches, and returns each caller's own reply.
 //!
 //! In a service that is built on Raft, a write costs one proposal, whether it carries one record
 //! or a hundred. ferry gathers the single calls of many clients into batches, and keeps only as

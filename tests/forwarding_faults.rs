@@ -185,7 +185,7 @@ async fn an_upstream_that_refuses_every_time_is_unavailable() {
 }
 
 #[tokio::test]
-async fn an_upload_that_is_refused_under_way_is_not_sent_again_as_if_its_beginning_were_all() {
+async fn an_upload_that_is_refused_under_way_is_sent_again() {
     let refuse: u32 = Reason::REFUSED_STREAM.into();
     let upstream = Odd::start(move |before, stream| match before {
         0 => Act::Say(reset(stream, refuse)),
@@ -197,8 +197,8 @@ async fn an_upload_that_is_refused_under_way_is_not_sent_again_as_if_its_beginni
     let mut upload = line.begin(grpc(ANY)).await;
     upload.write(framed(b"the first part"), false);
     let status = upload.answer().await.expect("an answer").status();
-    assert_eq!(status.code(), Code::Unavailable, "{status}");
-    assert_eq!(upstream.calls(), 1);
+    assert_eq!(status.code(), Code::Ok, "{status}");
+    assert_eq!(upstream.calls(), 2);
 }
 
 #[tokio::test]

@@ -43,6 +43,7 @@ mod python_client;
 mod readme;
 mod reference;
 mod reload;
+mod replies;
 mod restart;
 mod robustmq;
 mod schema;

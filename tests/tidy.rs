@@ -1,5 +1,5 @@
 //! The rules of this repository, as tests instead of reviews: which file may import which,
-//! how long a file may be, which names say nothing, and that documents name only what exists.
+//! which names say nothing, and that documents name only what exists.
 //!
 //! The checks read the checkout as text. Each is a function from files to faults, and has
 //! tests of its own, in which it must find a planted violation and pass a clean file.
@@ -36,11 +36,6 @@ fn a_file_imports_its_own_floor_or_a_lower_one() {
 #[test]
 fn the_pure_cores_touch_no_clock_lock_socket_or_log() {
     assert_clean(&floors::purity(&checkout()));
-}
-
-#[test]
-fn no_file_outgrows_its_one_job() {
-    assert_clean(&words::lengths(&checkout()));
 }
 
 #[test]

@@ -6,6 +6,8 @@
 
 #![no_main]
 
+mod rules;
+
 use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
@@ -16,9 +18,10 @@ use ferry::wire::{
 };
 use libfuzzer_sys::fuzz_target;
 
-static PLANS: LazyLock<[Plan; 5]> = LazyLock::new(|| {
+static PLANS: LazyLock<Vec<Plan>> = LazyLock::new(|| {
     let shapes = [sessions(), puts(), offsets(), tuples(), pairs()];
-    shapes.map(|shape| Plan::new(shape).expect("sound"))
+    let plain = shapes.map(|shape| Plan::new(shape).expect("sound"));
+    plain.into_iter().chain(rules::plans()).collect()
 });
 
 fuzz_target!(|input: &[u8]| {
@@ -44,7 +47,19 @@ fuzz_target!(|input: &[u8]| {
     plan.merge(alike.iter().copied(), &mut merged);
     assert_eq!(merged.len(), plan.merged_len(alike.iter().copied()));
     let entries: u32 = alike.iter().map(|piece| piece.entries()).sum();
-    found_again(plan, &alike, merged.freeze(), entries);
+    found_again(plan, &alike, merged.clone().freeze(), entries);
+    // A reply that repeats a request of rows gives each caller its own rows back.
+    if plan.rules().table.is_some()
+        && let Ok(Parts::Each(parts)) = plan.split(&merged.freeze(), alike.iter().copied())
+    {
+        for (piece, part) in alike.iter().zip(parts) {
+            match part.map(|part| plan.scan(&part)) {
+                Ok(Ok(Scan::Merge(own))) => assert_eq!(own.entries(), piece.entries()),
+                // Rows with nulls are joined, but no reply has them.
+                other => assert!(other.is_err(), "{other:?}"),
+            }
+        }
+    }
     if let Ok(Parts::Each(parts)) = plan.split(&reply, alike.iter().copied()) {
         assert_eq!(parts.len(), alike.len());
     }
@@ -52,10 +67,12 @@ fuzz_target!(|input: &[u8]| {
 
 /// Checks that the merged message holds every entry of its pieces.
 fn found_again(plan: &Plan, pieces: &[&Piece], merged: Bytes, entries: u32) {
-    if plan.wrap().is_some() {
+    if plan.wrap().is_some() || plan.rules().read {
         let records = ferry::wire::records(&merged).map(|record| record.expect("it was written"));
         let written = records.filter(|record| record.number == plan.batched_field());
-        assert_eq!(written.count(), entries as usize);
+        // Equal reads are sent once.
+        let least = if plan.rules().read { 1 } else { entries };
+        assert!((least as usize..=entries as usize).contains(&written.count()));
         return;
     }
     match plan.scan(&merged) {

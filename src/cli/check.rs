@@ -36,7 +36,7 @@ pub(super) struct Check {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Format {
-    /// Plans to stdout and faults to stderr, for people.
+    /// Plans on stdout, errors on stderr.
     Text,
     /// One list to stdout, for editors and CI.
     Json,

@@ -198,7 +198,7 @@ pub(super) async fn drain(stack: Stack, asked_by: AskedBy) -> Result<ExitCode> {
         tokio::select! {
             // If this process stood still, the answers that came meanwhile are read first.
             _ = answered_by(Instant::now() + DRAIN_TIMEOUT, pending::<()>()) => {}
-            () = insisted => say("another signal: closing what is left"),
+            () = insisted => say("second signal: closing the remaining connections"),
         }
     };
     Ok(ended(&stack.finish_until(over).await))

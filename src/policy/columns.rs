@@ -169,7 +169,7 @@ fn layout(file: &ColumnsFile, message: &MessageDescriptor, found: &mut Found) ->
             add("values", width, must, &role);
         }
     }
-    if let Some(valid) = &file.valid {
+    for valid in &file.valid {
         let role =
             |f: &FieldDescriptor| (f.is_list() && f.kind() == Kind::Bool).then_some(Role::Valid);
         add("valid", valid, "must be a list of bools", &role);

@@ -48,7 +48,7 @@ pub fn describe(policy: &Policy) -> String {
         false => "",
     };
     let other = match rules.other() {
-        OtherMetadata::Alone => "a call with any other key goes alone",
+        OtherMetadata::Alone => "a call with any other key is forwarded unbatched",
         OtherMetadata::Identity => "any other key must be equal too",
     };
     line(
@@ -116,11 +116,11 @@ fn upstream(policy: &Policy) -> String {
         }
     };
     let leader = policy.leader_hint.as_ref();
-    let leader = leader.map_or("", |_| "; its errors say who leads (leader_hint)");
+    let leader = leader.map_or("", |_| "; follows the leader named in errors (leader_hint)");
     let twice: Vec<_> = policy.idempotent.named().collect();
     let twice = match &twice[..] {
         [] => String::new(),
-        twice => format!("; safe to call twice: {}", twice.join(", ")),
+        twice => format!("; idempotent: {}", twice.join(", ")),
     };
     let extensions = policy.extensions();
     let when = |is: bool, text| if is { text } else { "" };
@@ -157,5 +157,5 @@ fn shed(policy: &Policy) -> String {
     } else {
         "without"
     };
-    format!("{status}, {pushback} a hint when to try again")
+    format!("{status}, {pushback} retry pushback")
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     batch::Close,
-    wire::{Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField},
+    wire::{Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField, rules::Matching},
 };
 
 /// What `policy` does with one of its methods, as pairs of a topic and a description.
@@ -76,7 +76,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         text.push(("unread", format!("{}: {what}", unread.join(", "))));
     }
     required_of_reply(text, &method.plan);
-    text.push(("on error", on_error(&method.on_error)));
+    text.push(("on error", on_error(&method.on_error, &method.plan)));
     let window = method.window;
     let close = match window.close {
         Close::Adaptive => "at once while the upstream is idle, otherwise at its pace",
@@ -96,7 +96,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     text.push((
         "queue",
         format!(
-            "at most {bytes}, and {} partitions{}, beyond which calls go alone; an entry waits \
+            "at most {bytes}, and {} partitions{}, beyond which each call is its own batch; an entry waits \
              {wait} at most, then it is shed",
             method.max_partitions,
             policy.upstream.each()
@@ -125,8 +125,8 @@ fn waits_for(policy: &Policy, method: &Method) -> String {
     });
     let passing: String = passing.collect();
     format!(
-        "earlier calls of {others} on the same key; calls that go alone neither wait nor are \
-         waited for{passing}"
+        "earlier calls of {others} on the same key; unbatched calls bypass the \
+         barrier{passing}"
     )
 }
 
@@ -134,14 +134,19 @@ fn waits_for(policy: &Policy, method: &Method) -> String {
 type Lines = Vec<(&'static str, String)>;
 
 /// What happens to a batch that fails.
-fn on_error(rules: &OnError) -> String {
+fn on_error(rules: &OnError, plan: &Plan) -> String {
     let names = |codes: &[Code]| {
         let names: Vec<_> = codes.iter().map(|code| name(*code)).collect();
         names.join(", ")
     };
-    let bisected = match &rules.bisect[..] {
-        [] => "never bisected".to_owned(),
-        codes => format!("bisected on {}", names(codes)),
+    let own = plan.rules().bisect_codes.iter().map(i32::to_string);
+    let standard = rules.bisect.iter().map(|code| name(*code).to_owned());
+    let mut errors = plan.rules().errors.iter();
+    let bisected = match standard.chain(own).collect::<Vec<_>>() {
+        _ if plan.rules().read => "bisected".to_owned(),
+        codes if !codes.is_empty() => format!("bisected on {}", codes.join(", ")),
+        _ if errors.any(|error| error.bisect.is_some()) => "bisected on no status".to_owned(),
+        _ => "never bisected".to_owned(),
     };
     let retried = match &rules.retry {
         None => "never sent again".to_owned(),
@@ -187,15 +192,20 @@ fn forms(text: &mut Lines, plan: &Plan) {
         if !shared.is_empty() {
             text.push(("shared", format!("{}, once a batch", shared.join(", "))));
         }
-        if !wrap.empty.is_empty() {
-            let empty = wrap.empty.join(", ");
-            text.push(("left empty", empty));
+        let generated = match (&plan.rules().matching, plan.rules().generated_id) {
+            (Matching::Key(id), Some(_)) => format!("{batched}[].{}", id[0].entry.name),
+            _ => String::new(),
+        };
+        let empty = wrap.empty.iter().filter(|name| **name != generated);
+        let empty: Vec<_> = empty.map(String::as_str).collect();
+        if !empty.is_empty() {
+            text.push(("left empty", empty.join(", ")));
         }
         let is_alone = |name: &String| plan.alone_if().iter().any(|(field, _)| field == name);
         for (name, to) in wrap.unlike.iter().filter(|(name, _)| !is_alone(name)) {
             let what = format!(
-                "{name} becomes {batched}[].{to}, and only one of them tells 0 or empty from \
-                 absent; if the service does, add unbatchable_if: [{{field: {name}, is: empty}}]"
+                "{name} becomes {batched}[].{to}, and only one of them has explicit \
+                 presence; if the service does, add unbatchable_if: [{{field: {name}, is: empty}}]"
             );
             text.push(("absent", what));
         }
@@ -257,7 +267,7 @@ fn refused(method: &Method) -> String {
     }
     let mut rules = vec![
         "not protobuf".to_owned(),
-        "strings that are not UTF-8 (of proto2: the call goes alone)".into(),
+        "strings that are not UTF-8 (in proto2: forwarded unbatched)".into(),
     ];
     for field in method.plan.entry_fields() {
         match field.require {
@@ -296,8 +306,8 @@ fn lists(text: &mut Lines, plan: &Plan) {
     };
     for name in plan.shared_names().filter(names_a_call) {
         let what = format!(
-            "{name} seems to name a single call; a copy of the call that comes while it waits \
-             would be sent in one request with it, and both applied: add unbatchable_if: \
+            "{name} seems to name a single call; a retry could share a batch with the original, \
+             and both would be applied: add unbatchable_if: \
              [{{field: {name}, is: present}}]"
         );
         text.push(("one call", what));
@@ -334,7 +344,7 @@ fn alone_if(plan: &Plan) -> String {
         let within = |field: &&String| field.starts_with(&*list);
         let mixed = plan.discriminators().iter().filter(within);
         rules.extend(mixed.map(|field| format!("its entries differ in {field}")));
-        if plan.keys() == KeyUse::Distinct {
+        if plan.keys() == KeyUse::Distinct || matches!(plan.rules().matching, Matching::Key(_)) {
             rules.push("it has one key twice".into());
         }
         if plan.other_fields().any(|field| field.choice.is_some()) {
@@ -359,7 +369,7 @@ fn alone_if(plan: &Plan) -> String {
         && fields.all(|field| field.require == Require::Nothing)
     {
         let fields: Vec<_> = lift.fields.iter().map(|field| &*field.name).collect();
-        rules.push(format!("it has nothing of {}", fields.join(", ")));
+        rules.push(format!("it has no field of {}", fields.join(", ")));
     }
     rules.push(
         "it has a field that the descriptors do not have, or a protobuf group, or is larger than a \
@@ -385,23 +395,32 @@ fn reply(method: &Method) -> String {
     let Some(split) = &plan.reply().split else {
         return format!("copied to every caller{for_all}");
     };
-    let (name, reply) = (&split.name, &plan.reply().name);
+    let name = if split.name == "." {
+        "messages"
+    } else {
+        &split.name
+    };
+    let reply = &plan.reply().name;
+    let by = match plan.rules().matching {
+        Matching::Position(_) => ", by position",
+        Matching::Key(_) | Matching::Index(_) => "",
+    };
     if plan.wrap().is_none() {
         let status = plan.rules().statuses.first().map(|_| {
-            "; a caller of the single form gets a failed one as its status, unless its call \
-             goes alone: then it is told OK, and has to look for the failure in the reply"
+            "; a caller of the single form gets a failed one as its status, unless the call is \
+             unbatched: then the status is OK and the failure is in the reply"
         });
         return format!(
-            "{reply}: each caller gets its own {name}, and everything else \
+            "{reply}: each caller gets its own {name}{by}, and everything else \
              unchanged{}{for_all}",
             status.unwrap_or_default()
         );
     }
     let mut what = match &split.unwrap {
         Some((_, within)) => {
-            format!("{reply}: each caller gets its own {name}[].{within}")
+            format!("{reply}: each caller gets its own {name}[].{within}{by}")
         }
-        None => format!("{reply}: each caller gets its own {name}[]"),
+        None => format!("{reply}: each caller gets its own {name}[]{by}"),
     };
     for fill in &split.fill {
         let (from, to) = (&fill.from_name, &fill.to_name);

@@ -72,8 +72,8 @@ fn matched(plan: &Plan) -> String {
         (Some(Missing::Status(code)), _) => name(code.into()),
         (Some(Missing::Empty), _) | (None, None) => "a reply without it",
         (Some(Missing::Alone), _) => "the answer to its own call",
-        (None, _) if rules.read => "the answer to its own call",
-        (None, _) => "INTERNAL",
+        (None | Some(Missing::Unmatched), _) if rules.read => "the answer to its own call",
+        (None | Some(Missing::Unmatched), _) => "INTERNAL",
     };
     format!("{how}; a caller whose entry has no part gets {missing}")
 }

@@ -31,7 +31,7 @@ use crate::wire::{Field, Kind, Message, NonPortable, Require};
 /// The most bytes that a descriptor file may have.
 const MAX_BYTES: u64 = 32 << 20;
 /// The fault of a .proto file of an edition.
-const EDITION: &str = "an edition is read from a compiled set alone: make one with protoc \
+const EDITION: &str = "editions are supported only in a compiled descriptor set: make one with protoc \
                        --include_imports --descriptor_set_out, and list that";
 /// How many folders above a .proto file are tried as the root of its imports.
 const MAX_ROOTS: usize = 16;

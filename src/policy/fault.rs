@@ -78,7 +78,7 @@ impl Found {
                 what: what.into(),
             });
         } else if self.0.len() == MAX_FAULTS {
-            let what = "and more faults than are shown here; fix these first".into();
+            let what = "and more errors than are shown here; fix these first".into();
             self.0.push(Fault { at: None, what });
         }
         None

@@ -33,15 +33,8 @@ impl Fit {
         }
         let mut renumber = Vec::new();
         for field in part.fields() {
-            let known = reply.get_field_by_name(field.name());
-            // A member of a oneof may be written to a field outside one, but not the reverse.
-            let fits = |known: &FieldDescriptor| {
-                let leaves_oneof = is_choice(&field) && !is_choice(known) && alike(&field, known);
-                leaves_oneof || unlike(&field, known).is_none()
-            };
-            let known = known.filter(|known| !field.is_group() && fits(known));
-            match known {
-                Some(known) => renumber.push((field.number(), known.number())),
+            match Self::number(&field, reply) {
+                Some(known) => renumber.push((field.number(), known)),
                 None if read.contains(&field.number()) => {}
                 None => {
                     let (reply, field) = (reply.name(), field.full_name());
@@ -60,6 +53,15 @@ impl Fit {
             renumber: Some(renumber),
             lacks,
         })
+    }
+
+    /// The number under which callers know `field` in their `reply`, if they do.
+    pub(super) fn number(field: &FieldDescriptor, reply: &MessageDescriptor) -> Option<u32> {
+        let known = reply.get_field_by_name(field.name())?;
+        // A member of a oneof may be written to a field outside one, but not the reverse.
+        let leaves_oneof = is_choice(field) && !is_choice(&known) && alike(field, &known);
+        let fits = !field.is_group() && (leaves_oneof || unlike(field, &known).is_none());
+        fits.then(|| known.number())
     }
 
     /// What to do about a `part` that does not stand for `reply`, for the reason `why`.

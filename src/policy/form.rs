@@ -150,7 +150,7 @@ fn batched(
     for step in &around {
         one_of_none(step, name, &at, found)?;
         if step.cardinality() == Cardinality::Repeated || step.is_group() {
-            let what = format!("{} must be a message that stands once", step.full_name());
+            let what = format!("{} must be a singular message field", step.full_name());
             return name.fault(at, what, found);
         }
     }

@@ -96,8 +96,8 @@ pub(super) fn describe(guards: &Guards) -> String {
     format!(
         "per listener: {max_connections} connections, {max_streams_total} open calls, {} of \
          unfinished messages; per connection: {max_streams} open calls, and in a second \
-         {max_control_frames} frames without content and {max_resets} calls reset right after they \
-         were made; per call: {} of headers, {max_headers} headers; time: {handshake} for a \
+         {max_control_frames} control frames and {max_resets} rapid \
+         resets; per call: {} of headers, {max_headers} headers; time: {handshake} for a \
          handshake, {frame} for a frame, {message} for a message, {idle} without a call",
         show_size(*max_unfinished_bytes as u64),
         show_size(u64::from(*max_header_bytes)),

@@ -246,7 +246,7 @@ pub(super) static UPSTREAM: Keys = Keys {
         key(
             "limit",
             Map(&LIMIT),
-            "The bounds within which ferry finds out how many batches may be in flight.",
+            "The concurrency limit's algorithm and bounds.",
         ),
         key(
             "batch_timeout",
@@ -270,8 +270,9 @@ pub(super) static UPSTREAM: Keys = Keys {
             "leader_hint",
             Text,
             "A regular expression for the upstream's error that names its leader; the first group \
-             captures the leader's HOST:PORT. What is refused so is sent to that leader: the error \
-             must mean that nothing was done, or writes may be made twice.",
+             captures the leader's HOST:PORT. When an error matches, ferry resends the call to \
+             that leader. The error must mean that nothing was applied, or writes \
+             may apply twice.",
         ),
         key(
             "idempotent",
@@ -367,20 +368,21 @@ pub(super) static METADATA: Keys = Keys::any_of(&[
     key(
         "identity",
         Texts,
-        "Keys whose values must be equal within a batch; authorization and token by default. The \
-         headers in which a mesh names the caller always count as such, unless ignore lists them.",
+        "Keys whose values must be equal within a batch; authorization and token by default. \
+         x-forwarded-client-cert and l5d-client-id always count too, unless \
+         ignored.",
     ),
     key(
         "ignore",
         Texts,
-        "Keys that keep no calls apart and are not passed on with a batch. A name may end in *. \
-         client_certificate may be listed too, and :authority, which is then passed on with no \
-         call.",
+        "Keys that do not affect batching and are not sent with a batch. A name may end in *. \
+         The list may include client_certificate, and :authority, which makes \
+         all calls use the endpoint's name.",
     ),
     key(
         "other",
         OneOf(&["alone", "identity"]),
-        "What to do with a call that has any other metadata: send it alone, or treat that metadata \
+        "What to do with a call that has any other metadata: forward it unbatched (alone), or treat that metadata \
          as identity.",
     ),
     key(
@@ -395,7 +397,7 @@ pub(super) static TELEMETRY: Keys = Keys::any_of(&[
     key(
         "explain",
         Flag,
-        "Whether ferry tells callers that send ferry-explain what became of their call; true by \
+        "Whether ferry answers the ferry-explain request header; true by \
          default.",
     ),
     key(

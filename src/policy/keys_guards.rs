@@ -37,7 +37,7 @@ pub(super) static GUARDS: Keys = Keys::any_of(&[
     key(
         "max_control_frames",
         Count,
-        "The most frames without content that a connection may send in a second.",
+        "The most control frames that a connection may send in a second.",
     ),
     key(
         "max_resets",

@@ -61,14 +61,14 @@ pub(super) static METHOD: Keys = Keys::with(
         key(
             "share",
             Pairs,
-            "Where call names another method: fields of a call that the batch's request has too, \
-             and that must be equal within a batch. The call's name, the batch's name.",
+            "With call: fields that must be equal within a batch and are copied to the batch \
+             request. Maps the call's field to the batch's.",
         ),
         key(
             "lift",
             Map(&LIFT),
-            "The single form of the request, if clients send it to the same method as the batch \
-             form; or, if `call` names another method, the fields of a call that make an entry.",
+            "Converts a single-form request into an entry, either on the same method or for the \
+             method named by call.",
         ),
         key(
             "discriminator_fields",
@@ -90,7 +90,7 @@ pub(super) static METHOD: Keys = Keys::with(
             "barrier",
             Texts,
             "Methods of this policy whose earlier calls on the same entry_key a call waits for. \
-             Calls that go alone neither wait nor are waited for.",
+             Unbatched calls bypass the barrier.",
         ),
         key(
             "require",
@@ -100,7 +100,7 @@ pub(super) static METHOD: Keys = Keys::with(
         key(
             "unbatchable_if",
             Maps(&CONDITION),
-            "A call that meets any of these conditions goes alone.",
+            "A call that meets any of these conditions is forwarded unbatched.",
         ),
         key(
             "reply",
@@ -144,8 +144,8 @@ pub(super) static LIFT: Keys = Keys::with(
         key(
             "fields",
             Pairs,
-            "Which field of the entry takes each field of the single form: the single form's name, \
-             then the entry's.",
+            "Maps each field of the single form to a field of the \
+             entry.",
         ),
     ],
     &["fields"],
@@ -195,8 +195,8 @@ pub(super) static REPLY: Keys = Keys::any_of(&[
     key(
         "fill",
         Pairs,
-        "Fields to copy from the reply into a part that lacks them: the reply's name, then the \
-         part's.",
+        "Maps fields of the batch reply to fields of a part, which are filled if the part lacks \
+         them.",
     ),
     key(
         "status_field",
@@ -256,13 +256,13 @@ pub(super) static ON_ERROR: Keys = Keys::any_of(&[
     key(
         "atomic",
         Flag,
-        "Says that the upstream applies nothing of a batch that it rejects.",
+        "Declares that the upstream applies nothing of a batch that it rejects.",
     ),
     key(
         "bisect",
         SomeOf(STATUSES),
-        "Statuses with which the upstream definitely rejects a batch. ferry cuts such a batch in \
-         halves until the entry at fault is alone.",
+        "Statuses with which the upstream definitely rejects a batch. ferry bisects such a batch \
+         until it isolates the failing entry.",
     ),
     key(
         "bisect_codes",
@@ -280,7 +280,7 @@ pub(super) static RETRY: Keys = Keys::any_of(&[
     key(
         "attempts",
         Count,
-        "How often a batch is sent at most, the first time included; 3 by default.",
+        "The maximum number of attempts, including the first; 3 by default.",
     ),
     key(
         "on",
@@ -344,7 +344,7 @@ pub(super) static QUEUE: Keys = Keys::any_of(&[
     key(
         "max_partitions",
         Count,
-        "The most partitions that may have entries waiting at once; 1024 by default. A call of \
-         any further one is a batch of its own.",
+        "The most partitions that may have entries waiting at once; 1024 by default. Beyond that, each \
+         call is a batch of its own.",
     ),
 ]);

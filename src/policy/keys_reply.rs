@@ -99,8 +99,8 @@ pub(super) static COLUMNS: Keys = Keys::with(
         key("values", Maps(&VALUES_OF), VALUES),
         key(
             "valid",
-            Text,
-            "A column's list of flags, one for each row: it has values only for the true ones.",
+            Texts,
+            "A column's lists of flags, one for each row: it has values only for the true ones.",
         ),
     ],
     &["count", "values"],

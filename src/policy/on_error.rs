@@ -74,7 +74,7 @@ pub(super) fn read(
     let bisect = on_error.choices("bisect", &codes(), found);
     for code in &bisect {
         let what = if NO_REJECTION.contains(&code.value) {
-            "does not say that an entry is at fault; take it off the list"
+            "does not identify a bad entry; take it off the list"
         } else if !atomic {
             "must have atomic: true beside it, which confirms that the upstream applies nothing of \
              a batch that it rejects; add it, or take the status off the list"

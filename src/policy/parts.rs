@@ -18,7 +18,7 @@ use super::{
 };
 use crate::wire::{
     Fill, SplitShape, StatusShape,
-    rules::{Path, Rules, Stream},
+    rules::{Missing, Path, Rules, Stream},
 };
 
 /// Where a reply has its parts.
@@ -133,6 +133,11 @@ impl Splitting<'_> {
                 remedy,
                 found,
             )?;
+            // Where each part has a status, a caller would take the lack of one for a success.
+            let has_statuses = has_status || fields.iter().any(|f| statuses::is_one(parts, f));
+            if has_statuses && file.matching.is_none() && !parts.is_map() {
+                rules.missing.get_or_insert(Missing::Unmatched);
+            }
             // A caller of the single form does not look for a status in the parts.
             for field in fields
                 .iter()
@@ -149,22 +154,31 @@ impl Splitting<'_> {
         read.extend(read_fields(&rules.matching, parts.is_map()));
         let (unwrap, part) = self.part(element, found)?;
         let mut unread = Vec::new();
-        if let Some(own) = unwrap.as_ref().and_then(|(own, _)| element.get_field(*own)) {
+        let reply = method.output();
+        let own = unwrap.as_ref().and_then(|(own, _)| element.get_field(*own));
+        let is_given = |field: &FieldDescriptor| match &own {
+            Some(own) => field == own,
+            None => Fit::number(field, &reply).is_some(),
+        };
+        // A part that is found by a key may have more than a direct call gets, such as that key.
+        if own.is_some() || file.matching.is_some() && fields.iter().any(is_given) {
             // The other members of its oneof are no danger: a part with one of them is an error.
-            let choice = own.containing_oneof();
-            for field in fields
-                .iter()
-                .filter(|f| **f != own && !read.contains(&f.number()))
-            {
+            let choice = own.as_ref().and_then(FieldDescriptor::containing_oneof);
+            for field in fields.iter().filter(|field| !is_given(field)) {
                 let is_other_choice = choice.is_some() && field.containing_oneof() == choice;
-                if !statuses::guess_in_part(parts, field, rules) && !is_other_choice {
+                if !read.contains(&field.number())
+                    && !statuses::guess_in_part(parts, field, rules)
+                    && !is_other_choice
+                {
                     unread.push(format!("{}[].{}", split.name, field.name()));
                 }
+                read.push(field.number());
             }
+        }
+        if own.is_some() {
             // They are beside the caller's reply, not in it.
             read.clear();
         }
-        let reply = method.output();
         let Fit { renumber, lacks } = match Fit::of(&part, &reply, &read) {
             Ok(fit) => fit,
             Err(why) => {

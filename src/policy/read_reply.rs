@@ -50,7 +50,7 @@ pub(super) struct ColumnsFile {
     pub(super) at: Position,
     pub(super) count: Vec<At<String>>,
     pub(super) values: Vec<ValuesFile>,
-    pub(super) valid: Option<At<String>>,
+    pub(super) valid: Vec<At<String>>,
     pub(super) indexes: Vec<At<String>>,
 }
 
@@ -157,12 +157,12 @@ pub(super) fn columns(
             field: field.and_then(|()| values.text("field", found))?,
         })
     });
-    let valid = has("valid").then(|| columns.text("valid", found));
+    let valid = has("valid").then(|| columns.texts("valid", found));
     let indexes = has("indexes").then(|| columns.texts("indexes", found));
     Some(ColumnsFile {
         count: columns.texts("count", found).unwrap_or_default(),
         values,
-        valid: valid.flatten(),
+        valid: valid.flatten().unwrap_or_default(),
         indexes: indexes.flatten().unwrap_or_default(),
         at: columns.at,
         path: columns.path,

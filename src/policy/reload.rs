@@ -254,13 +254,13 @@ impl ReloadablePolicy {
         let stamps = move || files.iter().map(FileStamp::refreshed).collect::<Vec<_>>();
         match tokio::task::spawn_blocking(stamps).await {
             Ok(seen) => *lock(&self.read) = seen,
-            Err(error) => return Err(vec![format!("the policy's reader failed: {error}")]),
+            Err(error) => return Err(vec![format!("the policy loader failed: {error}")]),
         }
         let read = tokio::task::spawn_blocking(move || source.read()).await;
         let mut new = match read {
             Ok(Ok(new)) => new,
             Ok(Err(faults)) => return Err(faults.to_string().lines().map(String::from).collect()),
-            Err(error) => return Err(vec![format!("the policy's reader failed: {error}")]),
+            Err(error) => return Err(vec![format!("the policy loader failed: {error}")]),
         };
         let fixed = restart_only::differences(&old, &new);
         if !fixed.is_empty() {

@@ -52,7 +52,7 @@ pub(super) fn check(
         has_default_bound: file.max_bytes.is_none(),
         ..Rules::default()
     };
-    let (split, lacks, mut unread) = match &file.subresponse {
+    let (split, lacks, unread) = match &file.subresponse {
         Some(_) if let (Some(at), false) = (file.replicate, is_same) => {
             let what = "cannot be combined with subresponse_field: keep one of them";
             return found.add(at, format!("{path}.reply.replicate: {what}"));
@@ -113,9 +113,11 @@ pub(super) fn check(
     let filled: Vec<_> = split.iter().flat_map(|s| &s.fill).map(|f| f.from).collect();
     let gets = |number| is_same || split.is_none() || filled.contains(&number);
     statuses::errors(whole, &reply, gets, &mut rules, found)?;
-    let mut for_all = Vec::new();
+    let (mut for_all, mut unread_of_reply) = (Vec::new(), Vec::new());
     let has_own_fields = rules.stream != Some(Stream::Parts);
-    for field in reply.fields().filter(|_| has_own_fields) {
+    let mut fields: Vec<_> = reply.fields().filter(|_| has_own_fields).collect();
+    fields.sort_by_key(|field| field.cardinality() != Cardinality::Repeated);
+    for field in fields {
         let (number, name) = (field.number(), field.name().to_owned());
         let mut rows = rules.table.iter().flat_map(|table| &table.reply);
         if split
@@ -129,14 +131,23 @@ pub(super) fn check(
         let is_read = require.iter().any(|held| held.number == number)
             || rules.errors.iter().any(|error| error.name == name);
         let is_list = field.cardinality() == Cardinality::Repeated;
-        // A copy of a list of statuses would give a caller those of the others.
-        let may_hide = split.is_some() && !is_read && (is_list || !gets(number));
+        // A copy of a list of statuses would give a caller those of the others. Beside statuses
+        // for single entries, a flag or a count of errors only sums them up.
+        let has_statuses = !(rules.statuses.is_empty() && rules.status_lists.is_empty());
+        let may_hide = split.is_some() && !is_read && (is_list || !gets(number) && !has_statuses);
         if may_hide && statuses::guess_in_reply(&field, &mut rules) {
             continue;
         }
         match (is_same || split.is_none(), is_read || gets(number)) {
+            (true, _) if is_list && split.is_none() => {
+                rules.warnings.push(format!(
+                    "every caller gets all of {name}; if that has a result for each entry, name it \
+                     with reply.subresponse_field"
+                ));
+                for_all.push(name);
+            }
             (true, _) => for_all.push(name),
-            (false, false) => unread.insert(0, name),
+            (false, false) => unread_of_reply.push(name),
             (false, true) => {}
         }
     }
@@ -144,7 +155,7 @@ pub(super) fn check(
     let shape = ReplyShape {
         name: reply.full_name().into(),
         for_all,
-        unread,
+        unread: [unread_of_reply, unread].concat(),
         require,
         split,
         lacks,

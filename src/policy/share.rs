@@ -52,7 +52,7 @@ pub(super) fn resolve(
         if other == *batched {
             fault(to.at, &format!("{}: holds the entries", to.value));
         } else if lifted.into_iter().any(|(name, _)| name.value == from.value) {
-            fault(from.at, "stands under lift too: keep one of them");
+            fault(from.at, "is also listed under lift: keep one of them");
         } else if shared.iter().any(|held| held.to == other.number()) {
             fault(
                 to.at,

@@ -230,7 +230,9 @@ impl Candidate<'_> {
                     let is_unset = has_word(&name, &["unspecified", "none"]);
                     match success_of(own) {
                         Some(_) => is_success(&name) || is_unset && Some(value.number()) == first,
-                        None if self.is_error() => value.number() == 0,
+                        None if self.is_error() || has_word(code.name(), &["code"]) => {
+                            value.number() == 0
+                        }
                         // States such as CREATED and UPDATED.
                         None => !is_failure(&name),
                     }

@@ -134,6 +134,11 @@ pub(super) fn errors(
     Some(())
 }
 
+/// Whether the part's `field` looks like a status.
+pub(super) fn is_one(parts: &Parts, field: &FieldDescriptor) -> bool {
+    guess_in_part(parts, field, &mut Rules::default())
+}
+
 /// Reads the part's `field` as a status if it looks like one, and says whether it does.
 pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rules: &mut Rules) -> bool {
     // A list of errors is a failure as soon as it has an element, like a message in two halves.

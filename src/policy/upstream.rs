@@ -67,8 +67,8 @@ pub(super) fn check(
                     && endpoint.server_name().is_none()
                 {
                     let at = format_args!("upstream.endpoints[{i}]");
-                    let what = "must name a host that a certificate can prove, which is a DNS \
-                                name or an IP address; or name it as upstream.tls.server_name";
+                    let what = "must name a DNS name or an IP address, for certificate \
+                                verification; or name it as upstream.tls.server_name";
                     return text.fault(at, what, found);
                 }
                 Some(endpoint)
@@ -162,7 +162,7 @@ fn endpoint(
     let mut fault = |what: &str| text.fault(format_args!("upstream.endpoints[{i}]"), what, found);
     if listen.iter().any(|own| own.value.is_at(value)) {
         return fault(
-            "is where ferry itself listens: calls would go in circles; name the upstream's address",
+            "is where ferry itself listens: calls would loop; name the upstream's address",
         );
     }
     if let Some(path) = value.strip_prefix("unix:") {

@@ -105,11 +105,10 @@ impl Plan {
             Matching::Position(_) | Matching::Index(_) => return None,
         };
         let entries = self.entries(&[piece]);
-        let sent: Vec<_> = entries.iter().collect();
         let mut keys = Keys::default();
-        for &place in &entries.places {
+        for entry in entries.iter() {
             // The scan has found the entry well-formed.
-            let key = composite(fields.iter().copied(), sent[place]).unwrap_or_default();
+            let key = composite(fields.iter().copied(), entry).unwrap_or_default();
             if !(is_guessed && key.is_empty()) {
                 keys.push(key_hash([&key[..]]));
             }

@@ -247,7 +247,7 @@ pub enum PlanError {
         field: String,
     },
     /// A message in which the batched field lies may stand more than once.
-    #[error("{message}.{field}: is a list: each message around the entries must stand once")]
+    #[error("{message}.{field}: is a list: each enclosing message must be singular")]
     ListAround {
         /// The type's name.
         message: String,
@@ -309,7 +309,7 @@ pub enum PlanError {
         field: String,
     },
     /// Only the fields of entries can be checked for being empty.
-    #[error("{field}: only a field of an entry can keep a call alone by being empty")]
+    #[error("{field}: 'is: empty' applies only to fields of an entry")]
     EmptyElsewhere {
         /// The field's path.
         field: String,

@@ -26,6 +26,7 @@ pub(super) struct Opened<'a> {
     matching: &'a Matching,
     /// The parts of each entry that was sent; `None` if they go by position.
     owned: Option<Vec<Owned>>,
+    keeps_order: bool,
     statuses: Vec<Statuses<'a>>,
     /// Which entry was sent for each of the callers'; `None` if all of them were.
     places: Option<Vec<usize>>,
@@ -39,6 +40,7 @@ struct Statuses<'a> {
     failures: Vec<Option<EntryStatus>>,
     /// The elements of each entry that was sent.
     owned: Vec<Owned>,
+    keeps_order: bool,
 }
 
 impl<'a> Opened<'a> {
@@ -111,7 +113,9 @@ impl<'a> Opened<'a> {
                 // As long as the list of parts, it is parallel to that, wherever they have moved.
                 statuses.owned.clone_from(owned);
             }
+            statuses.keeps_order = keeps_order(&statuses.owned);
         }
+        opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
         opened.places = (rebuilt.into_inner()).and_then(|e| plan.rules.read.then_some(e.places));
         Ok(opened)
     }
@@ -123,6 +127,7 @@ impl<'a> Opened<'a> {
             elements: Vec::new(),
             failures: Vec::new(),
             owned: Vec::new(),
+            keeps_order: true,
         });
         let mut opened = Self {
             reply,
@@ -131,6 +136,7 @@ impl<'a> Opened<'a> {
             number: shape.subresponse,
             matching: &plan.rules.matching,
             owned: None,
+            keeps_order: true,
             statuses: statuses.collect(),
             places: None,
         };
@@ -219,6 +225,7 @@ impl<'a> Opened<'a> {
             wire: WireType::Len,
             matching: self.matching,
             elements: &self.parts,
+            keeps_order: self.keeps_order,
         };
         let sent = own.map(|entry| self.sent(entry));
         match &self.owned {
@@ -231,6 +238,7 @@ impl<'a> Opened<'a> {
                 wire: statuses.list.wire,
                 matching: &statuses.list.matching,
                 elements: &statuses.elements,
+                keeps_order: statuses.keeps_order,
             };
             list.write_all(sent.clone(), &statuses.owned, out);
         }
@@ -277,6 +285,13 @@ struct List<'a> {
     wire: WireType,
     matching: &'a Matching,
     elements: &'a [&'a [u8]],
+    keeps_order: bool,
+}
+
+/// Whether the elements of a list are in the order of their entries, each with one entry.
+fn keeps_order(owned: &[Owned]) -> bool {
+    let elements = owned.iter().flat_map(Owned::parts);
+    elements.is_sorted_by(|one, next| one < next)
 }
 
 impl List<'_> {
@@ -287,9 +302,10 @@ impl List<'_> {
             elements.map(move |element| (*element, index))
         });
         let mut own: Vec<_> = own.collect();
-        // The upstream's order, as in a direct call. It has answered a repeated key once.
-        own.sort_unstable();
-        if !matches!(self.matching, Matching::Index(_)) {
+        // As in a direct call: the order of the caller's entries if the upstream keeps that of the
+        // batch, and else the upstream's own, in which it may have answered a repeated key once.
+        if !self.keeps_order {
+            own.sort_unstable();
             own.dedup_by_key(|(element, _)| *element);
         }
         for (element, index) in own {

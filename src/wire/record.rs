@@ -78,7 +78,7 @@ pub enum Malformed {
         at: usize,
     },
     /// Field number zero, or one beyond 2^29 - 1, or a wire type that does not exist.
-    #[error("there is no field tag at byte {at}")]
+    #[error("invalid field tag at byte {at}")]
     Tag {
         /// Where the tag should be.
         at: usize,

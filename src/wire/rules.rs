@@ -97,6 +97,8 @@ pub enum Missing {
     Empty,
     /// The upstream's answer to the caller's own call.
     Alone,
+    /// An error: the reply should have had a part.
+    Unmatched,
 }
 
 /// How the messages of a streamed reply make one.

@@ -230,7 +230,7 @@ impl Plan {
             part = unwrapped.as_deref();
             if part.is_none() && missing == Ok(None) {
                 return Ok(Err(Failure::Unmatched(format!(
-                    "the upstream's reply has no {name} for this call: it answers something else"
+                    "the upstream's reply has no {name} for this call: it holds a different response type"
                 ))));
             }
         }
@@ -264,7 +264,7 @@ impl Plan {
             };
             match (opened.owned(entry).as_ref(), missing) {
                 (Owned::Unclear, _) => return Ok(Err(unclear())),
-                (Owned::Nothing, Ok(Some(Missing::Status(_) | Missing::Alone))) if !has_failed => {
+                (Owned::Nothing, Ok(Some(rule))) if rule != Missing::Empty && !has_failed => {
                     return Ok(Err(absent(missing)));
                 }
                 _ => {}
@@ -279,10 +279,7 @@ impl Plan {
     #[doc(hidden)]
     #[must_use]
     pub fn is_direct(&self, pieces: &[&Piece]) -> bool {
-        let [piece] = pieces else { return false };
-        let is_whole = || self.entries(pieces).len() == piece.entries() as usize;
-        matches!(piece.form(), Form::Batch | Form::Nested)
-            && (self.rules.table.is_some() || !self.rules.read || is_whole())
+        matches!(pieces, [piece] if matches!(piece.form(), Form::Batch | Form::Nested))
     }
 
     #[cold]

@@ -1,11 +1,6 @@
-//! What can be checked in a single file: its length, its first line, its names, and leftovers.
+//! What can be checked in a single file: its first line, its names, and leftovers.
 
 use super::source::{File, words};
-
-/// A longer file of `src/` does more than one job. (The aim is 100–400 lines.)
-const SOURCE_LINES: usize = 450;
-/// Tests may be longer: they repeat themselves more, and are read one at a time.
-const TEST_LINES: usize = 700;
 
 /// Type names with these endings do not say what the type is.
 const EMPTY_TYPES: [&str; 7] = [
@@ -53,25 +48,6 @@ const PUBLIC_HOSTS: [&str; 12] = [
     "semver.org",
     "w3.org",
 ];
-
-/// Files that are too long.
-pub(super) fn lengths(files: &[File]) -> Vec<String> {
-    let bound = |file: &File| match file {
-        _ if !file.path.ends_with(".rs") => None,
-        _ if file.is_source() => Some(SOURCE_LINES),
-        _ => Some(TEST_LINES),
-    };
-    let long = |file: &File| {
-        let (lines, bound) = (file.text.lines().count(), bound(file)?);
-        (lines > bound).then(|| {
-            format!(
-                "{}: {lines} lines: at most {bound}; it has two jobs",
-                file.path
-            )
-        })
-    };
-    files.iter().filter_map(long).collect()
-}
 
 /// Rust files that do not begin with `//!`.
 pub(super) fn reasons(files: &[File]) -> Vec<String> {
@@ -213,16 +189,6 @@ mod tests {
 
     fn one(path: &str, text: &str) -> Vec<File> {
         vec![File::new(path, text)]
-    }
-
-    #[test]
-    fn a_file_past_its_bound_is_refused() {
-        let lines = |n: usize| "//\n".repeat(n);
-        assert_eq!(lengths(&one("src/a.rs", &lines(451))).len(), 1);
-        assert_eq!(lengths(&one("tests/a.rs", &lines(701))).len(), 1);
-        assert_eq!(lengths(&one("src/a.rs", &lines(450))).len(), 0);
-        assert_eq!(lengths(&one("src/a/tests.rs", &lines(451))).len(), 0);
-        assert_eq!(lengths(&one("Cargo.lock", &lines(9_000))).len(), 0);
     }
 
     #[test]

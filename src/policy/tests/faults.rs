@@ -247,12 +247,12 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "- address: 127.0.0.1:0",
         "- address: 127.0.0.1:1228",
-        "line 6, column 15: upstream.endpoints[0]: http://127.0.0.1:1228: is where ferry itself listens: calls would go in circles; name the upstream's address",
+        "line 6, column 15: upstream.endpoints[0]: http://127.0.0.1:1228: is where ferry itself listens: calls would loop; name the upstream's address",
     ),
     (
         "- address: 127.0.0.1:0",
         "- address: 0.0.0.0:1228",
-        "line 6, column 15: upstream.endpoints[0]: http://127.0.0.1:1228: is where ferry itself listens: calls would go in circles; name the upstream's address",
+        "line 6, column 15: upstream.endpoints[0]: http://127.0.0.1:1228: is where ferry itself listens: calls would loop; name the upstream's address",
     ),
     (
         "batch_timeout: 10s",
@@ -277,7 +277,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "http://127.0.0.1:1228",
         "https://db-:1228",
-        "line 6, column 15: upstream.endpoints[0]: https://db-:1228: must name a host that a certificate can prove, which is a DNS name or an IP address; or name it as upstream.tls.server_name",
+        "line 6, column 15: upstream.endpoints[0]: https://db-:1228: must name a DNS name or an IP address, for certificate verification; or name it as upstream.tls.server_name",
     ),
     (
         "http://127.0.0.1:1228",

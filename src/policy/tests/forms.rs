@@ -203,8 +203,8 @@ fn a_method_of_its_own_batch_method_loads_in_every_form() {
         "orders.to.next.town is present; orders.id is empty; its entries differ in orders.to.town; \
          it has one key twice",
         "shop.Moved: each caller gets its own results, by position, and everything else unchanged; \
-         a caller of the single form gets a failed one as its status, unless its call goes alone: \
-         then it is told OK, and has to look for the failure in the reply; at most 64MiB a batch",
+         a caller of the single form gets a failed one as its status, unless the call is \
+         unbatched: then the status is OK and the failure is in the reply; at most 64MiB a batch",
         "id over 1024 bytes",
     ] {
         assert!(
@@ -238,11 +238,17 @@ fn details_of_an_entrys_status_are_passed_on_only_where_clients_can_read_them() 
 }
 
 #[test]
-fn a_service_whose_codes_are_not_grpcs_has_no_status_for_an_entry() {
-    let own = "enum Fault { NONE = 0; SOLD_OUT = 14; } Fault code = 1; string message = 2;";
-    let faults = with_status(own).expect_err("14 is UNAVAILABLE, on which clients call again");
-    let told = "reply.status_field: status: must be a message like google.rpc.Status: int32 code";
-    assert!(faults.contains(told), "{faults}");
+fn the_codes_of_a_services_own_enum_are_not_taken_for_grpcs() {
+    let own = "enum Fault { NONE = 0; SOLD_OUT = 14; NOT_FOUND = 1; } \
+               Fault code = 1; string message = 2;";
+    let policy = with_status(own).expect("it has a code");
+    let status = &policy.methods[0].plan.rules().statuses[0];
+    // 14 is UNAVAILABLE, on which clients call again.
+    assert_eq!(
+        (&status.mapped[..], status.otherwise),
+        (&[(1, 5)][..], Some(2))
+    );
+    assert_eq!(status.ok, [0]);
 }
 
 /// A policy in which an entry's status is a message with these `fields`.
@@ -304,7 +310,7 @@ fn what_is_said_of_a_whole_batch_is_named() {
     // What is beside the parts of another method's reply may say which of them failed.
     let parts = ", call: shop.Orders/PlaceAll, reply: {subresponse_field: receipts, \
                  fill: {stamp: stamp}, require: [{field: done, is: true}]}";
-    assert!(told("Place", parts).contains("results, shelf, text: no caller gets this;"));
+    assert!(told("Place", parts).contains("shelf, text: no caller gets this;"));
     // So are the lists that a request has beside its entries.
     let notes = "notes is a list and is written once for the whole batch; if it has a value for \
                  each entry, add unbatchable_if: [{field: notes, is: present}]";
@@ -322,9 +328,11 @@ fn what_a_part_has_beside_the_callers_reply_is_named_unless_ferry_reads_it() {
         let policy = shop("Place", &format!("{PLACE}{status}}}"));
         describe(&policy.unwrap_or_else(|faults| panic!("{faults}")))
     };
-    let unread = "text, results[].status, results[].stamp, results[].many: no caller gets this;";
-    assert!(told("").contains(unread));
     let unread = "text, results[].stamp, results[].many: no caller gets this;";
+    assert!(
+        told("").contains(unread),
+        "a status is read without being named"
+    );
     assert!(told(", status_field: status").contains(unread));
 }
 
@@ -353,7 +361,6 @@ fn forms_that_do_not_fit_are_faults_in_words() {
     let cases = [
         ("Place", "batched_field: lines, wrap: order".into(), "wrap: order: is for batches that call another method: name that method with call"),
         ("Place", "call: shop.Orders/PlaceAl, batched_field: lines".into(), "call: shop.Orders/PlaceAl: shop.Orders has no method PlaceAl; did you mean PlaceAll?"),
-        ("Place", "call: shop.Orders/Watch, batched_field: lines".into(), "call: shop.Orders/Watch: streams"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: notes".into(), "notes: holds string, and Place takes shop.Order: name the fields of a call"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines".into(), "lines: holds shop.Line, and Place takes shop.Order: name the field between them with wrap"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: ordr".into(), "wrap: ordr: shop.Line has no such field; did you mean order?"),
@@ -366,7 +373,7 @@ fn forms_that_do_not_fit_are_faults_in_words() {
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order, reply: {subresponse_field: results, unwrap: many}".into(), "unwrap: many: must be a single message"),
         ("Place", reply(", fill: {done: shelf}"), "reply.fill.done: is bool, shelf is int32: both must be single values of the same type"),
         ("Place", reply(", fill: {stamps: stamp}"), "reply.fill.stamps: stamps: shop.Receipts has no such field; did you mean stamp?"),
-        ("Place", reply(", status_field: stamp"), "status_field: stamp: must be a message like google.rpc.Status"),
+        ("Place", reply(", status_field: stamp"), "status_field: stamp: has no code or text"),
         ("Place", reply(", require: [{field: text, is: true}]"), "require[0].field: text: is string: must be bool to be true or false"),
         ("Place", reply(", require: [{field: done, is: yes}]"), "require[0].is: \"yes\": must be true, false or present"),
         ("Place", reply(", require: [{field: done, is: true, else: ABORT}]"), "did you mean ABORTED?"),

@@ -82,7 +82,7 @@ methods:
     batched_field: fields_data
     columns:
       count: [num_rows]
-      valid: fields_data.valid_data
+      valid: [fields_data.valid_data]
       values: [{field: fields_data.vectors.binary_vector, width: fields_data.vectors.dim, bits: 1}]
     reply:
       columns: {count: [insert_cnt], values: [{field: IDs.int_id.data}], indexes: [succ_index]}

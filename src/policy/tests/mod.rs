@@ -1,5 +1,7 @@
 //! What the loader promises: what loads, and what is refused, with which place and wording.
 
+mod batches;
+mod clues;
 mod editions;
 mod faults;
 mod forms;
@@ -7,7 +9,9 @@ mod hostile;
 mod loads;
 mod other_forms;
 mod poison;
+mod rows;
 mod services;
+mod shapes;
 
 use std::path::Path;
 

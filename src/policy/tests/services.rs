@@ -203,7 +203,7 @@ fn a_descriptor_file_that_cannot_be_read_is_told_with_its_place_and_remedy() {
         ("edition.proto", "edition.proto:1:1: expected"),
         (
             "edition.proto",
-            "found 'edition': an edition is read from a compiled set alone",
+            "found 'edition': editions are supported only in a compiled descriptor set",
         ),
         (
             "lost.proto",

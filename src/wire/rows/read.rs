@@ -154,7 +154,11 @@ impl Reader {
                 Role::Count if size()? > 0 => self.agree(size()?)?,
                 Role::Width => scope.width = Some(size()?),
                 Role::Datatype => scope.raw = raw_element(record.payload(message)),
-                Role::Valid => scope.valid = Some(list()?.iter().filter(|f| **f != 0).count()),
+                Role::Valid => {
+                    // A column may have its flags at two levels, of which a server reads one.
+                    let valid = list()?.iter().filter(|flag| **flag != 0).count();
+                    (*scope.valid.get_or_insert(valid) == valid).then_some(())?;
+                }
                 Role::Shape => {
                     let shape = list()?;
                     let (rows, rest) = shape.split_first()?;

@@ -91,8 +91,11 @@ impl Plan {
         if self.rules.read && piece.entries == 1 {
             return Scan::Merge(piece);
         }
+        // Only the upstream knows how it answers a key that one call has twice.
+        if self.rules.read && self.entries(&[&piece]).len() < piece.entries as usize {
+            return Scan::Alone(Reason::DuplicateKey, piece.form);
+        }
         if let Some(mut keys) = self.match_keys(&piece) {
-            // Only the upstream knows how it answers a key that one call has twice.
             if keys.repeat() {
                 return Scan::Alone(Reason::DuplicateKey, piece.form);
             }

@@ -148,7 +148,7 @@ fn a_sub_response_that_answers_something_else_is_an_error_to_its_caller_alone() 
         (status.code, &*status.message),
         (
             13,
-            "the upstream's reply has no response_put for this call: it answers something else"
+            "the upstream's reply has no response_put for this call: it holds a different response type"
         )
     );
 }

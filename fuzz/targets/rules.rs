@@ -1,0 +1,195 @@
+//! Plans whose replies are matched by key, index or id, report errors, or have rows.
+
+use ferry::wire::{
+    Field, Kind, Lift, LiftedField, Made, Plan, ReplyShape, Shape, SplitShape, WireType, Wrap,
+    rules::{
+        Clue, Element, ErrorRule, Fails, KeyPair, Layout, Matching, Missing, Path, Role, Rules,
+        StatusList, StatusRule, Step, Table, ValueType,
+    },
+};
+
+use super::{field, list, message, status};
+
+pub(super) fn plans() -> Vec<Plan> {
+    let text = |number| Path::field(number, ValueType::Text);
+    let number = |number| Path::field(number, ValueType::Number(Kind::Varint32));
+    let member = Path {
+        steps: vec![Step {
+            number: 1,
+            rivals: vec![2],
+        }],
+        ..text(1)
+    };
+    let pair = |entry, part| KeyPair { entry, part };
+    let whole = Path::field(3, ValueType::Message(vec![member, number(2)]));
+    let clue = |key, identifies| Clue {
+        key,
+        identifies,
+        is_whole_entry: false,
+    };
+    let statuses = |matching, wire, status| StatusList {
+        number: 2,
+        name: "statuses".into(),
+        wire,
+        matching,
+        status,
+    };
+    let flag = StatusRule {
+        codes: vec![Path {
+            steps: Vec::new(),
+            ..number(1)
+        }],
+        ok: vec![1],
+        ..StatusRule::default()
+    };
+    let error = ErrorRule {
+        status: StatusRule {
+            fails: Fails::IfFilled,
+            ..status().into()
+        },
+        is_copied: true,
+        bisect: Some(vec![3]),
+        ..ErrorRule::default()
+    };
+    let listed = [
+        Rules {
+            matching: Matching::Position(vec![
+                clue(pair(text(1), text(1)), true),
+                clue(pair(number(2), number(2)), false),
+            ]),
+            status_lists: vec![statuses(Matching::default(), WireType::Varint, flag)],
+            errors: vec![error.clone()],
+            ..Rules::default()
+        },
+        Rules {
+            read: true,
+            matching: Matching::Key(vec![pair(whole.clone(), whole), pair(text(1), text(1))]),
+            missing: Some(Missing::Alone),
+            ..Rules::default()
+        },
+        Rules {
+            matching: Matching::Index(number(2)),
+            status_lists: vec![statuses(
+                Matching::Index(number(1)),
+                WireType::Len,
+                status().into(),
+            )],
+            missing: Some(Missing::Status(5)),
+            ..Rules::default()
+        },
+    ];
+    let by_id = Rules {
+        read: true,
+        matching: Matching::Key(vec![pair(text(4), text(1))]),
+        generated_id: Some((4, WireType::Len)),
+        is_map: true,
+        missing: Some(Missing::Empty),
+        ..Rules::default()
+    };
+    let tables = [columns(), tensors()].map(|layout| Rules {
+        table: Some(Table {
+            request: layout.clone(),
+            reply: [layout, vec![(5, Role::Indexes)]].concat(),
+        }),
+        errors: vec![error.clone()],
+        ..Rules::default()
+    });
+    let listed = listed.into_iter().flat_map(|rules| {
+        [(entries(), rules.clone()), (lifted(), rules)]
+    });
+    let all = listed.chain([(lifted(), by_id)]);
+    let all = all.chain(tables.map(|rules| (rows(), rules)));
+    all.map(|(shape, rules)| Plan::with_rules(shape, rules).expect("sound")).collect()
+}
+
+/// Callers of the batch form, whose entries have a text, a number and a message.
+fn entries() -> Shape {
+    let entry = vec![
+        field(1, "name", Kind::Text),
+        field(2, "number", Kind::Varint32),
+        field(3, "key", Kind::Message(1)),
+    ];
+    let request = vec![list(field(1, "entries", Kind::Message(1)))];
+    Shape {
+        messages: vec![message("Request", request), message("Entry", entry)],
+        batched_field: 1,
+        reply: ReplyShape {
+            split: Some(SplitShape {
+                subresponse: 1,
+                status: Some(status()),
+                ..SplitShape::default()
+            }),
+            ..ReplyShape::default()
+        },
+        ..Shape::default()
+    }
+}
+
+/// The same entries, made of single calls of another method.
+fn lifted() -> Shape {
+    let mut shape = entries();
+    shape.messages[0].fields.clear();
+    let same = |number| LiftedField {
+        from: number,
+        name: "field".into(),
+        to: number,
+    };
+    shape.lift = Some(Lift {
+        from: "Request".into(),
+        fields: [1, 2, 3].map(same).into(),
+    });
+    shape.wrap = Some(Wrap {
+        entry: Some(Made::Message(1)),
+        ..Wrap::default()
+    });
+    shape
+}
+
+fn values(element: Element, is_wide: bool) -> Role {
+    Role::Values { element, is_wide }
+}
+
+fn columns() -> Layout {
+    let column = vec![
+        (1, Role::Valid),
+        (2, Role::Width),
+        (3, values(Element::Bits(4), true)),
+        (4, Role::Message(vec![(1, values(Element::Varint, false))])),
+        (5, values(Element::Record, false)),
+    ];
+    vec![(1, Role::Columns(column)), (2, Role::Count)]
+}
+
+fn tensors() -> Layout {
+    let contents = vec![(1, values(Element::Varint, true))];
+    let tensor = vec![(1, Role::Shape), (3, Role::Datatype), (4, Role::Message(contents))];
+    vec![(1, Role::Columns(tensor)), (3, Role::Raw), (4, Role::CallId)]
+}
+
+/// A request that fits both layouts.
+fn rows() -> Shape {
+    let bytes = |number| list(field(number, "bytes", Kind::Bytes));
+    let numbers: Field = list(field(1, "numbers", Kind::Varint));
+    let request = vec![
+        list(field(1, "columns", Kind::Message(1))),
+        field(2, "rows", Kind::Varint32),
+        bytes(3),
+        bytes(4),
+    ];
+    let column = vec![
+        numbers.clone(),
+        field(2, "width", Kind::Varint),
+        bytes(3),
+        field(4, "values", Kind::Message(2)),
+        bytes(5),
+    ];
+    Shape {
+        messages: vec![
+            message("Request", request),
+            message("Column", column),
+            message("Values", vec![numbers]),
+        ],
+        batched_field: 1,
+        ..Shape::default()
+    }
+}
