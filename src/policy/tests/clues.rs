@@ -192,3 +192,21 @@ fn rules_that_cannot_work_are_refused_with_the_reason() {
         assert!(faults.contains(why), "{reply}: {faults}");
     }
 }
+
+#[test]
+fn an_entry_key_may_be_a_message_with_a_oneof() {
+    let batched = Batched::of(
+        "selector: store.Store/Failed, batched_field: items, entry_key: [point], \
+         on_duplicate_key: next_batch, reply: replicate",
+    );
+    let key = |item: &str| {
+        let piece = batched.piece(&format!("items {{ {item} }}")).unwrap();
+        piece.key_hashes()[0]
+    };
+    assert_eq!(
+        key("point { number: 1 }"),
+        key("point { number: 1 } tag: 'x'")
+    );
+    assert_ne!(key("point { number: 1 }"), key("point { number: 2 }"));
+    assert_ne!(key("point { number: 1 }"), key("point { uuid: '1' }"));
+}

@@ -469,11 +469,11 @@ fn what_is_not_built_yet_is_refused_and_not_ignored() {
 #[test]
 fn no_batch_is_sent_again_where_the_policy_does_not_vouch_for_the_upstream() {
     for (on_error, told) in [
-        ("atomic: true, bisect: [CANCELLED]", "at fault"),
-        ("atomic: true, bisect: [UNKNOWN]", "at fault"),
-        ("atomic: true, bisect: [DEADLINE_EXCEEDED]", "at fault"),
-        ("atomic: true, bisect: [RESOURCE_EXHAUSTED]", "at fault"),
-        ("atomic: true, bisect: [UNAVAILABLE]", "at fault"),
+        ("atomic: true, bisect: [CANCELLED]", "a bad entry"),
+        ("atomic: true, bisect: [UNKNOWN]", "a bad entry"),
+        ("atomic: true, bisect: [DEADLINE_EXCEEDED]", "a bad entry"),
+        ("atomic: true, bisect: [RESOURCE_EXHAUSTED]", "a bad entry"),
+        ("atomic: true, bisect: [UNAVAILABLE]", "a bad entry"),
         ("atomic: false, bisect: [ABORTED]", "must have atomic: true"),
         (
             "retry: {on: [UNAVAILABLE], idempotent: false}",

@@ -39,7 +39,7 @@ fn a_barrier_that_makes_no_sense_is_refused_by_its_place() {
     for (policy, told) in [
         (
             other_off,
-            format!("waited for; not for {other} while its mode is observe"),
+            format!("the barrier; not for {other} while its mode is observe"),
         ),
         (
             own_off,
@@ -347,7 +347,7 @@ fn a_field_that_names_a_single_call_is_named_with_the_rule_that_keeps_copies_apa
         describe(&policy.unwrap_or_else(|faults| panic!("{faults}")))
     };
     let rule = "unbatchable_if: [{field: idempotency_key, is: present}]";
-    assert!(told("").contains(&format!("both applied: add {rule}")));
+    assert!(told("").contains(&format!("both would be applied: add {rule}")));
     assert!(!told(&format!(", {rule}")).contains("a single call"));
 }
 
@@ -386,11 +386,10 @@ fn forms_that_do_not_fit_are_faults_in_words() {
         ("Move", own("discriminator_fields: [orders.id.x]"), "orders.id.x: shop.Order.id is not a message, so it has no x"),
         ("Move", own("discriminator_fields: [orders.notes]"), "orders.notes: shop.Order.notes is a list: must be a single value"),
         ("Move", own("discriminator_fields: [orders.name]"), "orders.name: is part of the oneof by: must be a field outside any oneof"),
-        ("Move", own("entry_key: [number]"), "entry_key: number: is part of the oneof by"),
         ("Move", own("entry_key: [to.town.id]"), "entry_key[0]: to.town.id: shop.Address.town is not a message, so it has no id"),
-        ("Move", own("entry_key: [to.next]"), "entry_key: to.next: is a message: must be text, bytes or a number"),
+        ("Move", own("entry_key: [to.next]"), "has lists or too many fields for a key"),
         ("Move", own("require: [to.town]"), "require: to.town: must be the entry's own field"),
-        ("Move", own("unbatchable_if: [{field: shop, is: empty}]"), "unbatchable_if: shop: only a field of an entry"),
+        ("Move", own("unbatchable_if: [{field: shop, is: empty}]"), "unbatchable_if: shop: 'is: empty' applies only to fields"),
         ("Move", own("unbatchable_if: [{field: orders.id, is: set}]"), "unbatchable_if[0].is: \"set\": must be present or empty"),
         ("Move", own("unbatchable_if: [orders.id]"), "unbatchable_if[0]: \"orders.id\": must be a map with the keys field, is"),
         ("Move", own("on_duplicate_key: next_batch"), "on_duplicate_key: next_batch: needs entry_key"),

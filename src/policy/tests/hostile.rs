@@ -90,7 +90,7 @@ fn a_fault_that_is_not_shown_takes_no_time_either() {
     let names: String = (0..9_000).map(|i| format!("a{i:060}, ")).collect();
     let barrier = format!("- {{selector: a.B/C, batched_field: f, barrier: [{names}]}}\n");
     let head = "version: 1\nupstream: {endpoints: [http://127.0.0.1:1]}\nmethods:\n";
-    assert!(refused(&format!("{head}{methods}{barrier}")).contains("and more faults"));
+    assert!(refused(&format!("{head}{methods}{barrier}")).contains("and more errors"));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn many_faults_are_shown_up_to_a_bound() {
     assert!(
         text.lines()
             .last()
-            .is_some_and(|line| line.contains("and more faults")),
+            .is_some_and(|line| line.contains("and more errors")),
         "{text}"
     );
 }
