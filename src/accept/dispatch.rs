@@ -101,6 +101,10 @@ pub struct Dispatcher<S> {
 }
 
 /// What the dispatcher decides from a call's body and metadata.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every call is the large variant, and a box would cost each an allocation"
+)]
 enum Verdict {
     /// With its body, if it is a read that may have to be forwarded after all.
     Batch(Call, Option<Bytes>),
