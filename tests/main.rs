@@ -38,6 +38,7 @@ mod own_service;
 mod page;
 mod process;
 mod prometheus;
+mod protocol;
 mod proxy;
 mod python_client;
 mod readme;

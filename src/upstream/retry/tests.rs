@@ -29,6 +29,7 @@ use crate::{
 };
 
 mod leavers;
+mod throttling;
 
 type Sent = Arc<Mutex<Vec<Vec<String>>>>;
 

@@ -1,0 +1,105 @@
+//! How long a batched call may take, by its deadline and `upstream.batch_timeout`.
+
+use std::time::Duration;
+
+use ferry::accept::timeout;
+use tonic::Code;
+
+use super::{
+    echo::{Behaviour, CASE, Echo},
+    sidecar::{
+        Keys, LONE, PATIENT, SHARED, Sidecar, assert_echo, assert_error, item, skip_seconds,
+    },
+};
+use crate::support::client::{Answer, with};
+
+/// The default `batch_timeout`, which is 10 s.
+const DEFAULT: Keys = Keys {
+    upstream: "",
+    ..PATIENT
+};
+/// How long the upstream takes: more than twice that timeout.
+const SLOW_SECONDS: u32 = 25;
+
+/// The answers of callers with these `timeouts` in one slow batch, and the upstream's timeout.
+async fn slow_batch(keys: Keys<'_>, timeouts: &[Option<&str>]) -> (Vec<Answer>, Duration) {
+    let echo = Echo::start().await;
+    let plan = Behaviour {
+        delay: Duration::from_secs(SLOW_SECONDS.into()),
+        ..Behaviour::default()
+    };
+    echo.plan("a", plan);
+    let ferry = Sidecar::start(echo.address, keys).await;
+    let (line, mut calls) = (ferry.line().await, Vec::new());
+    let path = if timeouts.len() == 1 { LONE } else { SHARED };
+    for timeout in timeouts {
+        let mut metadata = vec![(CASE, "a")];
+        metadata.extend(timeout.map(|timeout| ("grpc-timeout", timeout)));
+        calls.push(line.send(with(path, &metadata), item("a", 8)).await);
+    }
+    echo.until_taken("a").await;
+    skip_seconds(SLOW_SECONDS).await;
+    let mut answers = Vec::new();
+    for call in calls {
+        answers.push(call.answer().await.unwrap());
+    }
+    let [batch] = &echo.taken("a")[..] else {
+        panic!("the callers share one batch, which is sent once");
+    };
+    (answers, timeout(&batch.headers).unwrap())
+}
+
+#[tokio::test]
+async fn the_default_batch_timeout_gives_way_to_a_deadline() {
+    let retry = "on_error: {retry: {attempts: 2, on: [UNAVAILABLE], idempotent: true}}";
+    let leader = "leader_hint: 'leader is (\\S+)'";
+    for (upstream, method) in [("", ""), ("", retry), (leader, "")] {
+        let keys = Keys {
+            upstream,
+            method,
+            ..PATIENT
+        };
+        let (answers, told) = slow_batch(keys, &[Some("300S")]).await;
+        assert_echo(&answers[0], &item("a", 8));
+        assert!((240..300).contains(&told.as_secs()), "{told:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_default_batch_timeout_ends_a_call_without_a_deadline() {
+    let (answers, told) = slow_batch(DEFAULT, &[None]).await;
+    assert_error(
+        &answers[0],
+        Code::DeadlineExceeded,
+        "upstream.batch_timeout",
+    );
+    assert!(told <= Duration::from_secs(10), "{told:?}");
+}
+
+#[tokio::test]
+async fn a_mixed_batch_lasts_until_its_latest_deadline() {
+    let (answers, told) = slow_batch(DEFAULT, &[None, Some("300S"), Some("200S")]).await;
+    for answer in &answers {
+        assert_echo(answer, &item("a", 8));
+    }
+    assert!((240..300).contains(&told.as_secs()), "{told:?}");
+}
+
+#[tokio::test]
+async fn a_written_batch_timeout_cuts_a_deadline_and_is_named() {
+    let upstream = "batch_timeout: 10s";
+    for timeouts in [&[Some("300S")][..], &[None, Some("300S"), Some("200S")]] {
+        let (answers, told) = slow_batch(
+            Keys {
+                upstream,
+                ..PATIENT
+            },
+            timeouts,
+        )
+        .await;
+        for answer in &answers {
+            assert_error(answer, Code::DeadlineExceeded, "upstream.batch_timeout");
+        }
+        assert!(told <= Duration::from_secs(10), "{told:?}");
+    }
+}

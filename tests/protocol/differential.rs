@@ -1,0 +1,273 @@
+//! Makes each generated call directly, forwarded, as a batch of one and in a shared batch. What
+//! the client and the upstream observe must be equal, except as `docs/differences.md` lists.
+
+use std::{collections::BTreeSet, env, fs, ops::Range};
+
+use percent_encoding::percent_decode_str;
+use prost::Message;
+use tonic::metadata::MetadataMap;
+
+use super::{
+    cases::{Case, DETAILS, LOST_BY_ENVOY, PUSHBACK, RpcStatus, draw},
+    clients::{Client, Seen},
+    echo::{Behaviour, CASE, Echo, End, header_map},
+    sidecar::{FORWARDED, Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar},
+};
+use crate::support::root;
+
+/// `FERRY_PROTOCOL_SEEDS=FROM..TO` replaces them, to repeat one case or to search further.
+const SEEDS: Range<u64> = 0..120;
+/// What gRPC clients accept of trailers by default.
+const TRAILER_BYTES: usize = 8 << 10;
+
+/// The ids in the first column of the manual's table.
+fn listed() -> BTreeSet<String> {
+    let page = fs::read_to_string(root().join("docs/differences.md")).unwrap();
+    let id = |row: &str| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned());
+    page.lines().filter_map(id).collect()
+}
+
+struct Bench {
+    echo: Echo,
+    ferry: Sidecar,
+    client: Client,
+    runs: usize,
+}
+
+impl Bench {
+    /// What each caller observes of `case` at `path`, or directly, and the upstream of its call.
+    async fn run(
+        &mut self,
+        case: &Case,
+        plan: &Behaviour,
+        path: Option<&'static str>,
+    ) -> Vec<Seen> {
+        self.runs += 1;
+        let (name, mut call) = (self.runs.to_string(), case.call.clone());
+        call.metadata.push((CASE, name.clone()));
+        self.echo.plan(&name, plan.clone());
+        let target = path.map_or(self.echo.address, |_| self.ferry.address());
+        let path = path.unwrap_or(FORWARDED);
+        let is_batched = path != FORWARDED && call.batches();
+        let callers = if is_batched && path == SHARED {
+            SHARERS
+        } else {
+            1
+        };
+        let target = target.to_string();
+        let mut all = self.client.call(&target, path, &call, callers).await;
+        // It depends on timing whether such a call is sent at all, and whose timer ends it.
+        if plan.end == End::Never {
+            for seen in &all {
+                // After a stall, ferry may shed a call that cannot meet so short a deadline.
+                assert!(matches!(seen.first("code"), Some("4" | "8")), "{seen:?}");
+            }
+            return vec![Seen::default()];
+        }
+        assert_eq!(self.echo.refusals_left(&name), 0);
+        for taken in self.echo.taken(&name) {
+            assert_eq!(taken.path, if is_batched { MANY } else { path });
+            assert_eq!(taken.items.len(), callers, "the callers share one batch");
+            for (caller, seen) in all.iter_mut().enumerate() {
+                let message = call.message(caller);
+                let copies = taken.items.iter().filter(|item| **item == message);
+                seen.add("upstream copies", copies.count());
+                if taken.headers.contains_key("grpc-timeout") {
+                    seen.add("upstream grpc-timeout", "set");
+                }
+                let is_sent = |key: &str| key != CASE && call.metadata.iter().any(|f| f.0 == key);
+                for (key, value) in taken.headers.iter().filter(|f| is_sent(f.0.as_str())) {
+                    seen.add(&format!("upstream {key}"), value.to_str().unwrap());
+                }
+            }
+        }
+        all
+    }
+}
+
+/// One field in which a call through ferry differs from the direct call.
+struct Difference<'a> {
+    case: &'a Case,
+    path: &'a str,
+    field: &'a str,
+    direct: &'a Seen,
+    got: &'a Seen,
+}
+
+impl Difference<'_> {
+    /// Its id, if it is exactly what the manual describes.
+    fn id(&self) -> Option<&'static str> {
+        let (direct, got) = (self.direct.first(self.field), self.got.first(self.field));
+        let is_batched = self.path != FORWARDED && self.case.call.batches();
+        let is_shared = is_batched && self.path == SHARED;
+        let (place, key) = self.field.split_once(' ').unwrap_or(("", self.field));
+        let is_answer = place != "upstream";
+        let said = self.direct.first("message").unwrap_or_default();
+        // The direct call was retried on UNAVAILABLE.
+        let is_retried = direct == got;
+        let is_unknown = || {
+            let is_once = self.got.0["upstream copies"] == ["1"];
+            is_once && self.got.first("code") == Some("2") && (is_answer || is_retried)
+        };
+        let (id, holds) = match (key, self.case.upstream.end) {
+            ("grpc-timeout", _) if direct.is_none() => ("batch-deadline", is_batched),
+            ("x-request-id", _) if got.is_none() => ("ignored-metadata", is_batched),
+            (_, End::LoseConnection | End::BreakOff(None)) => ("lost", is_unknown()),
+            (_, End::BreakOff(_)) if is_batched => ("lost", is_unknown()),
+            (_, End::TrailersOnly(14)) if is_batched && said.contains(LOST_BY_ENVOY) => {
+                ("proxy", is_unknown())
+            }
+            (_, End::Reset(_) | End::BreakOff(_)) => ("reset", is_answer && key != "code"),
+            ("grpc-encoding", _) => ("framing", is_batched && got.is_none()),
+            ("content-type", _) => ("framing", is_batched && got == Some("application/grpc")),
+            ("date" | "x-cost-cpu" | "x-row", _) => ("dropped", is_shared && got.is_none()),
+            (PUSHBACK, _) => {
+                let [asked, got] = [direct?, got?].map(|ms| ms.parse::<i64>().unwrap());
+                let is_longer = asked > 0 && (asked..=asked * 3 / 2).contains(&got);
+                ("jitter", is_shared && is_longer)
+            }
+            ("message" | "grpc-message" | DETAILS, _) => ("cut", is_shared && self.is_cut()),
+            _ => return None,
+        };
+        holds.then_some(id)
+    }
+
+    /// Whether an error was too long, and now fits with its beginning, its code and `RetryInfo`.
+    fn is_cut(&self) -> bool {
+        let sent = &self.case.upstream.trailers;
+        let sent: usize = sent.iter().map(|(k, v)| k.len() + v.len() + 32).sum();
+        let of_answer = |field: &&String| field.contains(' ') && !field.starts_with("upstream");
+        let fields = self.got.0.keys().filter(of_answer);
+        let size: usize = fields.map(|f| f.len() + self.got.0[f][0].len() + 32).sum();
+        let [whole, message] = [self.direct, self.got].map(|seen| seen.first("message").unwrap());
+        let beginning = message.strip_suffix(" [cut]");
+        let is_begun = beginning.is_some_and(|text| text.len() > 50 && whole.starts_with(text));
+        let raw = self.got.0.iter().find(|f| f.0.ends_with("grpc-message"));
+        let is_encoded = |raw: &str| percent_decode_str(raw).decode_utf8_lossy() == message;
+        let keeps_details = match [self.direct, self.got].map(details) {
+            [None, None] => true,
+            [Some(all), Some(kept)] => {
+                let small = all.details.iter().filter(|detail| detail.value.len() < 100);
+                let small: Vec<_> = small.collect();
+                (kept.code, &*kept.message) == (all.code, message)
+                    && kept.details.len() == small.len()
+                    && small.iter().all(|detail| kept.details.contains(detail))
+            }
+            _ => false,
+        };
+        sent > TRAILER_BYTES * 3 / 4
+            && size.max(message.len()) <= TRAILER_BYTES
+            && (message == whole || is_begun)
+            && raw.is_none_or(|(_, raw)| is_encoded(&raw[0]))
+            && keeps_details
+    }
+}
+
+fn details(seen: &Seen) -> Option<RpcStatus> {
+    let (_, text) = seen.0.iter().find(|(field, _)| field.ends_with(DETAILS))?;
+    let metadata = MetadataMap::from_headers(header_map(&[(DETAILS, text[0].clone())]));
+    RpcStatus::decode(metadata.get_bin(DETAILS)?.to_bytes().ok()?).ok()
+}
+
+/// Compares all cases for `client`. Each listed difference must occur, and no other.
+async fn compare(client: Client) {
+    let echo = Echo::start().await;
+    // The batches that are never answered must not take all permits.
+    let upstream = &format!(
+        "{}, limit: {{algorithm: fixed, max: 1000}}",
+        PATIENT.upstream
+    );
+    let ferry = Sidecar::start(
+        echo.address,
+        Keys {
+            upstream,
+            ..PATIENT
+        },
+    )
+    .await;
+    let mut bench = Bench {
+        echo,
+        ferry,
+        client,
+        runs: 0,
+    };
+    let chosen = env::var("FERRY_PROTOCOL_SEEDS").ok().map(|seeds| {
+        let (from, to) = seeds.split_once("..").expect("FROM..TO");
+        from.parse().expect("a seed")..to.parse().expect("a seed")
+    });
+    let (listed, mut met, mut errors) = (listed(), BTreeSet::new(), Vec::new());
+    let mut retried = BTreeSet::new();
+    for seed in chosen.clone().unwrap_or(SEEDS) {
+        let case = draw(seed);
+        let willing = Behaviour {
+            refusals: Vec::new(),
+            ..case.upstream.clone()
+        };
+        let direct = bench.run(&case, &willing, None).await.remove(0);
+        if case.call.retries && case.call.batches() {
+            let attempts = direct.0.get("upstream copies").map_or(0, Vec::len);
+            retried.insert((format!("{:?}", willing.end), attempts));
+        }
+        if !case.upstream.refusals.is_empty()
+            && bench.run(&case, &case.upstream, None).await[0].first("code") != direct.first("code")
+        {
+            met.insert("resent".to_owned());
+        }
+        for path in [FORWARDED, LONE, SHARED] {
+            for got in &bench.run(&case, &case.upstream, Some(path)).await {
+                let fields: BTreeSet<_> = direct.0.keys().chain(got.0.keys()).collect();
+                for field in fields {
+                    let (expected, observed) = (direct.0.get(field), got.0.get(field));
+                    if expected == observed {
+                        continue;
+                    }
+                    let difference = Difference {
+                        case: &case,
+                        path,
+                        field,
+                        direct: &direct,
+                        got,
+                    };
+                    match difference.id().filter(|id| listed.contains(*id)) {
+                        Some(id) => drop(met.insert(id.to_owned())),
+                        None => errors.push(format!(
+                            "seed {seed}, {:?}, {path}, {field}: direct {:.200}, ferry {:.200}",
+                            willing.end,
+                            format!("{expected:?}"),
+                            format!("{observed:?}"),
+                        )),
+                    }
+                }
+            }
+        }
+    }
+    errors.dedup();
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
+    if chosen.is_some() {
+        return;
+    }
+    if matches!(bench.client, Client::Grpcio(_)) {
+        // It hides the framing, and resends untaken calls itself.
+        met.extend(["framing", "resent"].map(String::from));
+        // Its retry policy tells the two forms of an error apart.
+        for (end, attempts) in [(End::TrailersOnly(14), 2), (End::Error(14), 1)] {
+            assert!(retried.contains(&(format!("{end:?}"), attempts)), "{end:?}");
+        }
+    }
+    assert_eq!(met, listed, "the differences that occurred, and the table");
+}
+
+#[tokio::test]
+async fn grpcio_observes_only_the_listed_differences() {
+    compare(Client::grpcio()).await;
+}
+
+#[tokio::test]
+async fn tonic_observes_only_the_listed_differences() {
+    compare(Client::Tonic).await;
+}
+
+#[tokio::test]
+async fn a_bare_http2_client_observes_only_the_listed_differences() {
+    compare(Client::Bare).await;
+}

@@ -1,0 +1,191 @@
+//! ferry in front of the service of `echo.proto`, and calls to it.
+
+use std::{fs, net::SocketAddr, ops::Deref, time::Duration};
+
+use bytes::Bytes;
+use ferry::{policy::ReloadCause, wire::frame::framed};
+use prost::encoding::{WireType, encode_key, encode_varint};
+use tempfile::TempDir;
+use tokio::time;
+use tonic::Code;
+
+use super::echo::CASE;
+use crate::support::{
+    admin,
+    client::{Answer, Call, Line, with},
+    served::Served,
+};
+
+pub(super) const FORWARDED: &str = "/echo.Echo/Forwarded";
+/// Each call is a batch.
+pub(super) const LONE: &str = "/echo.Echo/Lone";
+/// A batch leaves when it has [`SHARERS`] calls, for which it waits as long as a policy allows.
+pub(super) const SHARED: &str = "/echo.Echo/Shared";
+/// It has the default window.
+pub(super) const USUAL: &str = "/echo.Echo/Usual";
+pub(super) const MANY: &str = "/echo.Echo/Many";
+pub(super) const SHARERS: usize = 3;
+
+const POLICY: &str = "policy.yaml";
+
+/// What a test adds to the policy, as entries of YAML flow mappings.
+#[derive(Clone, Copy)]
+pub(super) struct Keys<'a> {
+    pub(super) listen: &'a str,
+    /// Replaces the endpoint of the upstream, unless it is empty.
+    pub(super) endpoints: &'a str,
+    pub(super) upstream: &'a str,
+    pub(super) guards: &'a str,
+    pub(super) method: &'a str,
+    pub(super) reply: &'a str,
+    /// Not for [`SHARED`].
+    pub(super) queue: &'a str,
+}
+
+/// A stalled machine must not cause shedding or a timeout.
+pub(super) const PATIENT: Keys = Keys {
+    listen: "{address: '127.0.0.1:0'}",
+    endpoints: "",
+    upstream: "batch_timeout: 100s",
+    guards: "",
+    method: "",
+    reply: "",
+    queue: "max_wait: 50s",
+};
+
+impl Keys<'_> {
+    fn policy(&self, to: SocketAddr) -> String {
+        let Self {
+            listen,
+            upstream,
+            guards,
+            method,
+            reply,
+            ..
+        } = self;
+        let endpoints = match self.endpoints {
+            "" => format!("'http://{to}'"),
+            written => written.to_owned(),
+        };
+        let together = format!("close: fixed, linger: 10s, max_entries: {SHARERS}");
+        let methods = [
+            (LONE, "max_entries: 1", self.queue),
+            (SHARED, &*together, PATIENT.queue),
+            (USUAL, "", self.queue),
+        ];
+        let methods = methods.map(|(path, window, queue)| {
+            format!(
+                "  - {{selector: {}, call: echo.Echo/Many, batched_field: items,
+     reply: {{subresponse_field: items, {reply}}},
+     window: {{{window}}}, queue: {{{queue}}}, {method}}}\n",
+                &path[1..]
+            )
+        });
+        format!(
+            "version: 1
+listen: [{listen}]
+admin: {{address: '127.0.0.1:0'}}
+guards: {{{guards}}}
+upstream: {{endpoints: [{endpoints}], {upstream}}}
+metadata:
+  identity: [{CASE}, authorization, x-key-bin]
+  drop_from_replies: [x-cost-*, x-row]
+descriptors: [echo.proto]
+methods:\n{}",
+            methods.concat()
+        )
+    }
+}
+
+/// A sidecar in this process, and the folder of its policy.
+pub(super) struct Sidecar {
+    pub(super) served: Served,
+    home: TempDir,
+}
+
+impl Deref for Sidecar {
+    type Target = Served;
+
+    fn deref(&self) -> &Served {
+        &self.served
+    }
+}
+
+impl Sidecar {
+    pub(super) async fn start(to: SocketAddr, keys: Keys<'_>) -> Self {
+        let home = tempfile::tempdir().unwrap();
+        fs::write(home.path().join("echo.proto"), include_str!("echo.proto")).unwrap();
+        fs::write(home.path().join(POLICY), keys.policy(to)).unwrap();
+        let served = Served::of_file(&home.path().join(POLICY)).await;
+        Self { served, home }
+    }
+
+    pub(super) async fn reload(&self, to: SocketAddr, keys: Keys<'_>) {
+        fs::write(self.home.path().join(POLICY), keys.policy(to)).unwrap();
+        let reload = self.stack.reload(ReloadCause::Request).await.unwrap();
+        assert!(reload.accepted, "{:?}", reload.faults);
+    }
+
+    /// How many entries were forwarded for `reason` although their method batches.
+    pub(super) async fn unbatched(&self, reason: &str) -> f64 {
+        let label = format!("reason=\"{reason}\"");
+        admin::metric(self.admin(), "ferry_entries_alone_total", &label).await
+    }
+}
+
+/// An `Item` up to the contents of its `data`, which are to have `size` bytes.
+pub(super) fn item_head(id: &str, size: usize) -> Vec<u8> {
+    let mut head = Vec::new();
+    prost::encoding::string::encode(1, &id.to_owned(), &mut head);
+    encode_key(2, WireType::LengthDelimited, &mut head);
+    encode_varint(size as u64, &mut head);
+    head
+}
+
+/// An `Item` in its frame. Its data has a prime period, so that bytes out of place show.
+pub(super) fn item(id: &str, size: usize) -> Bytes {
+    let data = (0..251).collect::<Vec<u8>>().repeat(size / 251 + 1);
+    framed(&[&item_head(id, size), &data[..size]].concat())
+}
+
+/// Messages that ferry cannot read: another wire type, deep nesting, and no protobuf at all.
+pub(super) fn unreadable() -> [Vec<u8>; 3] {
+    let nest = |inner: Vec<u8>, _| {
+        let mut outer = Vec::new();
+        prost::encoding::bytes::encode(4, &inner, &mut outer);
+        outer
+    };
+    let deep = (0..200).fold(item_head("deep", 0), nest);
+    [b"\x0a\x01a\x1a\x0212".to_vec(), deep, vec![0xff; 9]]
+}
+
+/// Sends a small call whose `id` is also its case, with this `grpc-timeout` if any.
+pub(super) async fn send(line: &Line, path: &str, id: &str, timeout: Option<&str>) -> Call {
+    let mut metadata = vec![(CASE, id)];
+    metadata.extend(timeout.map(|timeout| ("grpc-timeout", timeout)));
+    line.send(with(path, &metadata), item(id, 8)).await
+}
+
+#[track_caller]
+pub(super) fn assert_echo(answer: &Answer, sent: &[u8]) {
+    assert_eq!(answer.status().code(), Code::Ok, "{}", answer.status());
+    assert!(answer.body == sent, "the reply is not the request");
+}
+
+#[track_caller]
+pub(super) fn assert_error(answer: &Answer, code: Code, words: &str) {
+    let status = answer.status();
+    assert_eq!(status.code(), code, "{status}");
+    assert!(status.message().contains(words), "{status}");
+}
+
+/// Moves the clock of a single-threaded test forward. A paused clock would jump by itself whenever
+/// the test waits for a socket.
+pub(super) async fn skip_seconds(seconds: u32) {
+    for _ in 0..4 * seconds {
+        time::pause();
+        time::advance(Duration::from_millis(250)).await;
+        time::resume();
+        time::sleep(Duration::from_millis(1)).await;
+    }
+}
