@@ -139,7 +139,8 @@ fn insert_details(trailers: &mut HeaderMap, details: &[u8]) {
     trailers.insert(Status::GRPC_STATUS_DETAILS, value.expect("it is base64"));
 }
 
-/// Writes the `status` of an entry, whose number is `code`, to `trailers`.
+/// Writes the `status` of an entry, whose number is `code`, to `trailers`. A long one is cut,
+/// since an error inside an OK reply may be that of the whole batch.
 pub(crate) fn write_status(trailers: &mut HeaderMap, code: i32, status: &Status) {
     trailers.insert(Status::GRPC_STATUS, code.into());
     trailers.insert(Status::GRPC_MESSAGE, encoded(status.message()));
@@ -147,6 +148,7 @@ pub(crate) fn write_status(trailers: &mut HeaderMap, code: i32, status: &Status)
         [] => drop(trailers.remove(Status::GRPC_STATUS_DETAILS)),
         details => insert_details(trailers, details),
     }
+    cut(trailers, status);
 }
 
 #[cfg(test)]
@@ -169,7 +171,6 @@ mod tests {
             let status = Status::with_details(3.into(), &message, details.encode_to_vec().into());
             let mut trailers = HeaderMap::new();
             write_status(&mut trailers, 3, &status);
-            cut(&mut trailers, &status);
             let size = trailers
                 .iter()
                 .map(|(n, v)| n.as_str().len() + v.len() + 32);

@@ -126,6 +126,7 @@ fn behaviour(rng: &mut Rng) -> Behaviour {
         delay: Duration::from_millis(pick(rng, [0, 0, 0, 0, 1, 5])),
         headers,
         encoding: pick(rng, ENCODINGS),
+        reply: None,
         trailers,
         end,
     }

@@ -6,9 +6,9 @@ use ferry::accept::timeout;
 use tonic::Code;
 
 use super::{
-    echo::{Behaviour, CASE, Echo},
+    echo::{Behaviour, CASE, Echo, End},
     sidecar::{
-        Keys, LONE, PATIENT, SHARED, Sidecar, assert_echo, assert_error, item, skip_seconds,
+        Keys, LONE, PATIENT, SHARED, Sidecar, assert_echo, assert_error, item, send, skip_seconds,
     },
 };
 use crate::support::client::{Answer, with};
@@ -102,4 +102,30 @@ async fn a_written_batch_timeout_cuts_a_deadline_and_is_named() {
         }
         assert!(told <= Duration::from_secs(10), "{told:?}");
     }
+}
+
+#[tokio::test]
+async fn a_hung_batch_whose_caller_has_left_frees_its_permit_before_the_deadline() {
+    let echo = Echo::start().await;
+    let plan = Behaviour {
+        end: End::Never,
+        ..Behaviour::default()
+    };
+    echo.plan("hung", plan);
+    let upstream = "limit: {algorithm: fixed, max: 1}";
+    let ferry = Sidecar::start(
+        echo.address,
+        Keys {
+            upstream,
+            ..PATIENT
+        },
+    )
+    .await;
+    let line = ferry.line().await;
+    let hung = send(&line, LONE, "hung", Some("99999999H")).await;
+    echo.until_taken("hung").await;
+    hung.reset();
+    skip_seconds(SLOW_SECONDS).await;
+    let next = send(&line, LONE, "a", None).await.answer().await;
+    assert_echo(&next.unwrap(), &item("a", 8));
 }

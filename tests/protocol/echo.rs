@@ -47,6 +47,8 @@ pub(super) struct Behaviour {
     pub(super) delay: Duration,
     pub(super) headers: Fields,
     pub(super) encoding: Option<&'static str>,
+    /// Sent in place of the request.
+    pub(super) reply: Option<Bytes>,
     /// Beside `grpc-status`.
     pub(super) trailers: Fields,
     pub(super) end: End,
@@ -290,7 +292,10 @@ async fn answer(
                 .headers_mut()
                 .extend(header_map(encoding.as_slice()));
             let mut body = respond.send_response(response, false)?;
-            body.send_data(in_frame(&message, plan.encoding), false)?;
+            body.send_data(
+                in_frame(&plan.reply.unwrap_or(message), plan.encoding),
+                false,
+            )?;
             trailers.insert("grpc-status", 0.into());
             body.send_trailers(trailers)?;
         }

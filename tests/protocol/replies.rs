@@ -1,11 +1,12 @@
 //! What callers get of a batch's reply: its size bound, its metadata, and its pushback.
 
 use futures_util::future::join_all;
+use prost::Message;
 use tokio::time::Instant;
 use tonic::Code;
 
 use super::{
-    cases::PUSHBACK,
+    cases::{PUSHBACK, RpcStatus},
     echo::{Behaviour, CASE, Echo, End, Fields},
     sidecar::{Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_echo, assert_error, item},
 };
@@ -72,6 +73,31 @@ async fn only_a_shared_batch_drops_the_keys_that_the_policy_names() {
                 }
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn a_long_error_inside_an_ok_reply_is_cut_too() {
+    let echo = Echo::start().await;
+    let reply = "errors: [{field: outcome, code: [number], message: text, else: same}]";
+    let ferry = Sidecar::start(echo.address, Keys { reply, ..PATIENT }).await;
+    // It has the fields of `Outcome`.
+    let outcome = RpcStatus {
+        code: 3,
+        message: "row 7 is too old; ".repeat(2_000),
+        details: Vec::new(),
+    };
+    let mut items = Vec::new();
+    prost::encoding::bytes::encode(2, &outcome.encode_to_vec(), &mut items);
+    let plan = Behaviour {
+        reply: Some(items.into()),
+        ..Behaviour::default()
+    };
+    echo.plan("a", plan);
+    for answer in answers(&ferry.line().await, SHARED, SHARERS).await {
+        let bytes = answer.headers["grpc-message"].len();
+        assert!(bytes < 8_000, "{bytes} bytes");
+        assert_error(&answer, Code::InvalidArgument, "row 7 is too old");
     }
 }
 
