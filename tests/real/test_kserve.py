@@ -1,7 +1,6 @@
 """policies/kserve.yaml in front of MLServer, called with Triton's client."""
 
 import math
-import uuid
 
 import grpc
 import harness
@@ -92,14 +91,6 @@ def typed(call):
     return request
 
 
-def without_drawn_id(reply, asked):
-    """MLServer draws a UUID for a call without an id."""
-    if not asked and reply.id:
-        uuid.UUID(reply.id)
-        reply.id = ""
-    return reply
-
-
 def replies(server, requests):
     with grpc.insecure_channel(server.address) as channel:
         stub = service_pb2_grpc.GRPCInferenceServiceStub(channel)
@@ -108,8 +99,7 @@ def replies(server, requests):
             reply, done = stub.ModelInfer.with_call(request, timeout=harness.TIMEOUT_SECONDS)
             # MLServer repeats the id in a trailer, where no caller may see another's.
             trailer = dict(done.trailing_metadata()).get("ce-requestid", "")
-            foreign = trailer != request.id and trailer.startswith(("call", "shared"))
-            return without_drawn_id(reply, request.id), foreign
+            return reply, trailer in ("", request.id)
 
         return harness.together(call, requests)
 
@@ -140,7 +130,7 @@ def test_raw_tensors_from_tritons_client(pair, rng):
             result = client.infer(call["model"], inputs, outputs=outputs, request_id=call["id"])
         except InferenceServerException as error:
             return error.status(), error.message()
-        return without_drawn_id(result.get_response(), call["id"])
+        return result.get_response()
 
     def answers(server):
         with triton.InferenceServerClient(server.address) as client:
