@@ -92,3 +92,9 @@ fn the_manual_is_short() {
 fn the_manual_has_no_dates() {
     assert_clean(&manual::dates(&checkout()));
 }
+
+#[test]
+fn every_link_of_the_manual_leads_somewhere() {
+    let exists = |path: &std::path::Path| crate::support::root().join(path).exists();
+    assert_clean(&manual::links(&checkout(), exists));
+}
