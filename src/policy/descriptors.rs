@@ -18,11 +18,12 @@ use prost_reflect::{
     prost_types::{DescriptorProto, FileDescriptorSet},
 };
 
-use protox::file::{ChainFileResolver, GoogleFileResolver, IncludeFileResolver};
+use protox::file::{ChainFileResolver, GoogleFileResolver};
 
 use super::{
     editions,
     fault::{self, Found, nearest},
+    nesting::ShallowFiles,
     regular_file,
     section::At,
 };
@@ -294,9 +295,9 @@ fn files(root: &Path, folders: &[PathBuf]) -> ChainFileResolver {
     // Protobuf's own files come first from the compiler, which does not know the syntax that
     // newer ones on disk are written in.
     files.add(GoogleFileResolver::new());
-    files.add(IncludeFileResolver::new(root.to_owned()));
+    files.add(ShallowFiles(root.to_owned()));
     for folder in folders {
-        files.add(IncludeFileResolver::new(folder.clone()));
+        files.add(ShallowFiles(folder.clone()));
     }
     files
 }
@@ -321,19 +322,29 @@ fn at_its_place(error: &protox::Error) -> String {
 pub(super) struct Types {
     messages: Vec<Message>,
     known: HashMap<String, usize>,
+    /// The types whose fields are still to be read. A chain of types may be too long for the stack.
+    unread: Vec<(usize, MessageDescriptor)>,
 }
 
 impl Types {
     /// Adds a copy of a type that no other use shares, so that rules can be set on its fields.
     /// Its fields refer to the shared types.
     pub(super) fn own(&mut self, message: &MessageDescriptor) -> usize {
+        let own = self.add(message);
+        while let Some((index, message)) = self.unread.pop() {
+            let fields = message.fields().map(|field| self.field(&field)).collect();
+            self.messages[index].fields = fields;
+        }
+        own
+    }
+
+    fn add(&mut self, message: &MessageDescriptor) -> usize {
         let index = self.messages.len();
         self.messages.push(Message {
             name: message.full_name().into(),
             fields: Vec::new(),
         });
-        let fields = message.fields().map(|field| self.field(&field)).collect();
-        self.messages[index].fields = fields;
+        self.unread.push((index, message.clone()));
         index
     }
 
@@ -344,7 +355,7 @@ impl Types {
         // Registered before its fields are read, because a type may contain itself.
         self.known
             .insert(message.full_name().into(), self.messages.len());
-        self.own(message)
+        self.add(message)
     }
 
     fn field(&mut self, field: &FieldDescriptor) -> Field {

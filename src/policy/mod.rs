@@ -63,6 +63,7 @@ mod statuses;
 mod value_path;
 
 // The file of a node of a cluster.
+mod nesting;
 mod node;
 
 // Policies and node files in words.
