@@ -4,6 +4,7 @@
 
 mod clients;
 mod controls;
+mod host;
 mod page;
 mod plan;
 mod snapshot;
@@ -65,8 +66,9 @@ impl Admin {
             .route("/debug/recent", get(recent))
             .merge(page::routes())
             .with_state(Arc::new(view))
-            .merge(controls.map_or_else(Router::new, |own| controls::pages(own, is_token)))
+            .merge(controls.map_or_else(Router::new, |own| controls::pages(own, is_token.clone())))
             .merge(saving.unwrap_or_default());
+        let pages = host::checked(pages, is_token);
         let (stop, stopped) = watch::channel(());
         tokio::spawn(clients::serve(listener, address, pages, refusals, stopped));
         Self {

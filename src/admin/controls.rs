@@ -166,7 +166,7 @@ const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "via"];
 /// Precedes the token in the header, in upper or lower case.
 const BEARER: &[u8] = b"Bearer ";
 
-fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+pub(super) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     let told = headers.get(header::AUTHORIZATION)?.as_bytes();
     let (scheme, token) = told.split_at_checked(BEARER.len())?;
     scheme.eq_ignore_ascii_case(BEARER).then_some(token)

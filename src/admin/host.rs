@@ -1,0 +1,98 @@
+//! Refuses requests for a host name that is not ours.
+//!
+//! A web page can rebind its own name to ferry's address and then read every page. Its requests
+//! still carry that name in `Host`. So only names that no stranger can register are accepted, and
+//! those that the operator lists.
+
+use std::{env, net::IpAddr, sync::Arc};
+
+use axum::{
+    Router,
+    extract::{Request, State},
+    http::{StatusCode, header, uri::Authority},
+    middleware::{self, Next},
+    response::{IntoResponse, Response},
+};
+
+use super::controls::{IsToken, bearer};
+
+/// Lists further names, separated by commas; `*.example.com` stands for all below that one.
+const VARIABLE: &str = "FERRY_ADMIN_HOSTS";
+
+/// Names that the public DNS does not resolve.
+const PRIVATE: [&str; 6] = [
+    "*.localhost",
+    "*.local",
+    "*.localdomain",
+    "*.internal",
+    "*.svc",
+    "*.home.arpa",
+];
+
+/// Puts the check in front of all `pages`. A request with the token passes it.
+pub(super) fn checked(pages: Router, is_token: IsToken) -> Router {
+    let listed = env::var(VARIABLE).unwrap_or_default().to_ascii_lowercase();
+    let state = (Arc::<str>::from(listed), is_token);
+    pages.layer(middleware::from_fn_with_state(state, check))
+}
+
+async fn check(
+    State((listed, is_token)): State<(Arc<str>, IsToken)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let headers = request.headers();
+    // Browsers always send one, but some health checks do not.
+    let hosts = headers.get_all(header::HOST);
+    if hosts.iter().all(|host| is_ours(host.as_bytes(), &listed))
+        || bearer(headers).is_some_and(|token| is_token(token))
+    {
+        return next.run(request).await;
+    }
+    let why = format!("unknown Host: use an IP address, or list the name in {VARIABLE}\n");
+    (StatusCode::FORBIDDEN, why).into_response()
+}
+
+fn is_ours(host: &[u8], listed: &str) -> bool {
+    let Ok(authority) = Authority::try_from(host) else {
+        return host.is_empty();
+    };
+    let name = authority.host().trim_end_matches('.').to_ascii_lowercase();
+    let matches = |known: &str| match known.strip_prefix('*') {
+        Some(suffix) => name.ends_with(suffix),
+        None => name == known,
+    };
+    let mut known = listed.split(',').map(str::trim).chain(PRIVATE);
+    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    is_address || !name.contains('.') || known.any(matches)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_private_names_and_listed_names_are_ours_and_no_others() {
+        let is_ours = |host: &str| is_ours(host.as_bytes(), "ferry.example.com, *.example.org");
+        for host in [
+            "127.0.0.1:9901",
+            "[::ffff:192.0.2.7]:9901",
+            "localhost",
+            "node1:9901",
+            "ferry-0.ferry.default.svc.cluster.local.:9901",
+            "Ferry.example.com",
+            "a.example.org:1",
+        ] {
+            assert!(is_ours(host), "{host}");
+        }
+        for host in [
+            "example.com:9901",
+            "127.0.0.1.example.com",
+            "localhost.example.com",
+            "notexample.org",
+            "not a name",
+        ] {
+            assert!(!is_ours(host), "{host}");
+        }
+    }
+}
