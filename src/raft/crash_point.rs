@@ -9,6 +9,7 @@
 //! [`ACKNOWLEDGE`] does not end the process but makes it lie: from then on the
 //! log acknowledges what it does not write. This proves that the harness would
 //! find such a fault. A line in the log tells the harness when it begins.
+//! Only builds with debug assertions have that mode, so no release binary does.
 
 use std::{
     env,
@@ -123,7 +124,7 @@ fn armed() -> Option<Armed> {
         Some(armed) => Some(armed),
         None => panic!(
             "{VARIABLE}={value}: must be PLACE@COUNT, with a count of at least 1 and one of the \
-             places {}, {ACKNOWLEDGE}",
+             places {}",
             PLACES.join(", ")
         ),
     }
@@ -131,7 +132,8 @@ fn armed() -> Option<Armed> {
 
 fn parse(value: &str) -> Option<Armed> {
     let (name, count) = value.split_once('@')?;
-    let mut places = PLACES.into_iter().chain([ACKNOWLEDGE]);
+    let lie = cfg!(debug_assertions).then_some(ACKNOWLEDGE);
+    let mut places = PLACES.into_iter().chain(lie);
     let left = count.parse().ok().filter(|&count| count > 0)?;
     Some(Armed {
         place: places.find(|place| *place == name)?,

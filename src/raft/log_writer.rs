@@ -211,7 +211,7 @@ impl Round {
         if self.batch.is_empty() {
             return Ok(());
         }
-        if crash_point::is_triggered(crash_point::ACKNOWLEDGE) {
+        if cfg!(debug_assertions) && crash_point::is_triggered(crash_point::ACKNOWLEDGE) {
             return Ok(());
         }
         crash_point::reached(crash_point::LOG_WRITE);
