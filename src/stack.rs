@@ -259,7 +259,11 @@ impl Stack {
             router: assembly::router(&methods),
             methods: assembly::dispatch_methods(&methods, &counters),
             // No two calls share a proposal here, so metadata need not keep them apart.
-            metadata: policy::MetadataRules::new(&[], &["*"], policy::OtherMetadata::Alone),
+            metadata: policy::MetadataRules::new(
+                &[crate::raft::command::WRITE_ID],
+                &["*"],
+                policy::OtherMetadata::Alone,
+            ),
             shed: policy.shed,
             explain: policy.telemetry.explain,
             traced: false,

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     clock::now,
+    raft::command::{Expansion, Kind},
     wire::{
         Form, Piece, Plan, Scan,
         frame::{self, Unary},
@@ -85,6 +86,10 @@ pub(super) fn inspect(
         Err(error) => return unreadable(status::of_frame(error)),
     };
     match plan.scan(&message) {
+        // Its refusal must not become that of a batch.
+        Ok(Scan::Merge(_)) if rules.saves_offsets && expands_too_much(&message) => {
+            Finding::Alone(TOO_LARGE, None)
+        }
         Ok(Scan::Merge(piece)) => Finding::Merge(piece),
         Ok(Scan::Alone(reason, form)) => {
             let single = (form == Form::Single).then_some(message);
@@ -92,6 +97,11 @@ pub(super) fn inspect(
         }
         Err(error) => unreadable(status::of_scan(&error)),
     }
+}
+
+fn expands_too_much(offsets: &[u8]) -> bool {
+    let expansion = Expansion::of(Kind::SaveOffsetData, offsets);
+    expansion.oversized.is_some()
 }
 
 /// A message of the single form turned into the batch form, with one entry, in its frame.

@@ -19,7 +19,7 @@ impl MetaServiceService for MetaService {
         &self,
         request: Request<SaveOffsetDataRequest>,
     ) -> Result<Response<SaveOffsetDataReply>, Status> {
-        let committed = self.write(request.into_inner()).await?;
+        let committed = self.write(request).await?;
         Ok(Response::new(SaveOffsetDataReply { committed }))
     }
 
@@ -33,7 +33,7 @@ impl MetaServiceService for MetaService {
     }
 
     async fn set(&self, request: Request<SetRequest>) -> Result<Response<SetReply>, Status> {
-        self.write(request.into_inner()).await?;
+        self.write(request).await?;
         Ok(Response::new(SetReply {}))
     }
 
@@ -48,7 +48,7 @@ impl MetaServiceService for MetaService {
         &self,
         request: Request<DeleteRequest>,
     ) -> Result<Response<DeleteReply>, Status> {
-        self.write(request.into_inner()).await?;
+        self.write(request).await?;
         Ok(Response::new(DeleteReply {}))
     }
 

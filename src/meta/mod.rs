@@ -31,7 +31,7 @@ use std::{collections::BTreeMap, io, ops::ControlFlow};
 
 use futures_util::future::join_all;
 use tokio::{sync::Semaphore, task};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use self::{
     listing::{Listing, Listings},
@@ -40,6 +40,7 @@ use self::{
 use crate::raft::{
     Group, Groups, ReadConsistency, View,
     command::{Applied, Command},
+    expired,
 };
 
 /// Most bytes of records in one unary reply: what gRPC clients accept by default,
@@ -94,7 +95,8 @@ impl MetaService {
 
     /// Applies a write, one group at a time. Returns whether it took effect: it does
     /// not if it expects an offset that is not the stored one.
-    async fn write<W: Write>(&self, request: W) -> Result<bool, Status> {
+    async fn write<W: Write>(&self, request: Request<W>) -> Result<bool, Status> {
+        let (metadata, _, request) = request.into_parts();
         let raws = write::checked(request)?;
         let is_whole = raws.iter().any(W::is_conditional);
         let mut parts = BTreeMap::<u32, Vec<W::Raw>>::new();
@@ -113,7 +115,10 @@ impl MetaService {
         let mut proposals = Vec::new();
         for (group, part) in parts {
             let entries = part.len();
-            let command = write::command(W::KIND, &W::of(part))?;
+            // A conditional write has an answer of its own, which sessions do not keep.
+            let id = self.groups.at(group).write_id(metadata.as_ref());
+            let header = Command::header_with(W::KIND, id.filter(|_| !is_whole).as_ref());
+            let command = write::command(&header, &W::of(part))?;
             proposals.push(self.propose(group, command, entries));
         }
         together(join_all(proposals).await)
@@ -121,8 +126,10 @@ impl MetaService {
 
     async fn propose(&self, group: u32, command: Command, entries: usize) -> Result<bool, Status> {
         let entries = u32::try_from(entries).unwrap_or(u32::MAX);
+        let has_id = command.write_id().is_some();
         match self.groups.at(group).propose(command, entries).await {
             Ok(Applied::Done) => Ok(true),
+            Ok(Applied::Conflict) if has_id => Err(expired()),
             Ok(Applied::Conflict) => Ok(false),
             Ok(Applied::Malformed) => Err(Status::internal(
                 "the group could not parse the command; nothing was applied",

@@ -22,7 +22,7 @@ impl MqttService for MetaService {
         &self,
         request: Request<CreateSessionRequest>,
     ) -> Result<Response<CreateSessionReply>, Status> {
-        self.write(request.into_inner()).await?;
+        self.write(request).await?;
         Ok(Response::new(CreateSessionReply {}))
     }
 
@@ -30,7 +30,7 @@ impl MqttService for MetaService {
         &self,
         request: Request<DeleteSessionRequest>,
     ) -> Result<Response<DeleteSessionReply>, Status> {
-        self.write(request.into_inner()).await?;
+        self.write(request).await?;
         Ok(Response::new(DeleteSessionReply {}))
     }
 
@@ -49,7 +49,7 @@ impl MqttService for MetaService {
         &self,
         request: Request<SetSubscribeRequest>,
     ) -> Result<Response<SetSubscribeReply>, Status> {
-        self.write(request.into_inner()).await?;
+        self.write(request).await?;
         Ok(Response::new(SetSubscribeReply {}))
     }
 
@@ -57,7 +57,7 @@ impl MqttService for MetaService {
         &self,
         request: Request<DeleteSubscribeRequest>,
     ) -> Result<Response<DeleteSubscribeReply>, Status> {
-        self.write(request.into_inner()).await?;
+        self.write(request).await?;
         Ok(Response::new(DeleteSubscribeReply {}))
     }
 

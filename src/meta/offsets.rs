@@ -3,6 +3,7 @@
 
 use std::ops::ControlFlow;
 
+use prost::Message as _;
 use tonic::Status;
 
 use super::{
@@ -14,7 +15,10 @@ use crate::{
         GetOffsetDataReply, GetOffsetDataReplyOffset, GetOffsetDataRequest, SaveOffsetData,
         SaveOffsetDataRequest,
     },
-    raft::{ReadConsistency, command::Kind},
+    raft::{
+        ReadConsistency,
+        command::{Kind, Oversized},
+    },
 };
 
 impl Write for SaveOffsetDataRequest {
@@ -32,7 +36,12 @@ impl Write for SaveOffsetDataRequest {
 
     fn check(raw: &SaveOffsetData) -> Result<(), String> {
         bounded("tenant", &raw.tenant)?;
-        named("group", &raw.group, "consumer group")
+        named("group", &raw.group, "consumer group")?;
+        let repeated = (raw.tenant.len() + raw.group.len()).saturating_mul(raw.offsets.len());
+        match Oversized::of(repeated, raw.encoded_len()) {
+            Some(oversized) => Err(format!("offsets: {oversized}")),
+            None => Ok(()),
+        }
     }
 
     fn key(raw: &SaveOffsetData) -> Vec<&[u8]> {

@@ -5,7 +5,7 @@ use bytes::{BufMut as _, BytesMut};
 use prost::Message;
 use tonic::Status;
 
-use crate::raft::command::{Command, HEADER_LEN, Kind, NAME_MAX};
+use crate::raft::command::{Command, Kind, NAME_MAX};
 
 /// The request of a write.
 pub(super) trait Write: Message + Sized {
@@ -63,9 +63,9 @@ pub(super) fn checked<W: Write>(request: W) -> Result<Vec<W::Raw>, Status> {
 
 /// The command that asks for `message`, which is written once, behind the
 /// command's header.
-pub(super) fn command(kind: Kind, message: &impl Message) -> Result<Command, Status> {
-    let mut encoded = BytesMut::with_capacity(HEADER_LEN + message.encoded_len());
-    encoded.put_slice(&Command::header(kind));
+pub(super) fn command(header: &[u8], message: &impl Message) -> Result<Command, Status> {
+    let mut encoded = BytesMut::with_capacity(header.len() + message.encoded_len());
+    encoded.put_slice(header);
     message
         .encode(&mut encoded)
         .map_err(|error| Status::internal(error.to_string()))?;

@@ -77,6 +77,14 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     }
     required_of_reply(text, &method.plan);
     text.push(("on error", on_error(&method.on_error, &method.plan)));
+    if method.may_repeat() && !method.plan.rules().read {
+        let twice = "a retry after UNKNOWN or a timeout can apply a write twice, over a later one";
+        let once = match method.has_write_ids() {
+            true => "ferry's own store applies each write once; in other services, ",
+            false => "",
+        };
+        text.push(("retries", format!("{once}{twice}")));
+    }
     let window = method.window;
     let close = match window.close {
         Close::Adaptive => "at once while the upstream is idle, otherwise at its pace",

@@ -259,6 +259,7 @@ fn plan(
     let has_checks = !required.is_empty() || !file.form.max_field_bytes.is_empty();
     rules.forwards_unreadable = write.is_none() && !has_checks;
     rules.forwards_oversized = rules.forwards_unreadable && !file.bounds.has_max_message_bytes;
+    rules.saves_offsets = file.selector.value == Write::SaveOffsetData.selector();
     let shape = Shape {
         messages: types.into_messages(),
         request: request_type,

@@ -36,6 +36,7 @@ use crate::{
     accept::{Guards, status::ShedAnswer},
     batch::{QueueSettings, WindowSettings},
     limit::LimitSettings,
+    raft::command::Kind,
     raft::{Pipeline, Runtime},
     transport::{ClientFiles, Endpoint},
     wire::Plan,
@@ -197,6 +198,22 @@ pub struct Method {
     pub barrier: Vec<String>,
     /// What happens to its batches that fail.
     pub on_error: OnError,
+}
+
+impl Method {
+    /// Whether a batch may be sent again after an attempt that may have taken effect.
+    pub(super) fn may_repeat(&self) -> bool {
+        self.on_error.retry.as_ref().is_some_and(|retry| {
+            let is_refusal = |code: &tonic::Code| *code == tonic::Code::Unavailable;
+            retry.attempt_timeout.is_some() || !retry.on.iter().all(is_refusal)
+        })
+    }
+
+    /// Whether its batches carry an id, by which ferry's own store applies them once.
+    pub(crate) fn has_write_ids(&self) -> bool {
+        let selector = self.target.strip_prefix('/');
+        self.may_repeat() && selector.and_then(Kind::of_selector).is_some()
+    }
 }
 
 impl Policy {

@@ -35,6 +35,7 @@ use super::{
     directory::{Directory, DirectoryError, Identity, group_home},
     file_owner::{ChownOnDrop, FileOwner},
     groups::{GROUPS_MAX, Groups},
+    keys,
     network::{PeerIdentity, ReadError},
     settings::{GroupSettings, OpenError},
     state::{self, Position, StateStore},
@@ -188,7 +189,8 @@ fn write(groups: &Groups, out: impl Write) -> io::Result<Contents> {
         let db = state::open_checkpoint(&checkpoint.0)?;
         let moment = db.snapshot();
         blocks::write_position(&mut out, &Position::read(&db, &moment)?)?;
-        let count = blocks::write_records(&mut out, &db, &moment)?;
+        let tables = &[keys::SESSIONS][..]..keys::HORIZON;
+        let count = blocks::write_records(&mut out, &db, &moment, tables)?;
         blocks::write_end(&mut out, count)?;
         records.push(count);
     }

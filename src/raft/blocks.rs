@@ -16,10 +16,11 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use rocksdb::{DB, ReadOptions, Snapshot, WriteBatch};
+use rocksdb::{DB, IterateBounds, ReadOptions, Snapshot, WriteBatch};
 
 use super::{
-    crash_point, database, keys,
+    codec::OTHER_VERSION,
+    crash_point, database,
     state::{self, Position},
 };
 
@@ -66,9 +67,15 @@ impl<'a, R: Read> Blocks<'a, R> {
         let mut found = [0; 8];
         let read = source.read_exact(&mut found);
         read.map_err(|error| label.unread(error))?;
-        match found == magic {
-            true => Ok(Self { label, source }),
-            false => Err(label.corrupt("its format is not one that this version reads")),
+        let FileLabel { what, path, .. } = label;
+        match found {
+            _ if found == magic => Ok(Self { label, source }),
+            // The last character is the format's number.
+            [.., b'2'..=b'9'] if found[..7] == magic[..7] => Err(database::invalid_data(format!(
+                "{what} {} {OTHER_VERSION}",
+                path.display()
+            ))),
+            _ => Err(label.corrupt("its format is not one that this version reads")),
         }
     }
 
@@ -188,15 +195,16 @@ pub(super) fn write_position(out: &mut impl Write, position: &Position) -> io::R
     write_head(out, &(&position.applied, &position.membership))
 }
 
-/// Writes the records of `moment` without their end. Returns how many there
+/// Writes the records of `moment` under these `keys`, without their end. Returns how many there
 /// were.
 pub(super) fn write_records(
     out: &mut impl Write,
     db: &DB,
     moment: &Snapshot<'_>,
+    keys: impl IterateBounds,
 ) -> io::Result<u64> {
     let mut options = ReadOptions::default();
-    options.set_iterate_range(&[keys::SESSIONS][..]..);
+    options.set_iterate_range(keys);
     options.fill_cache(false);
     let mut records = moment.raw_iterator_opt(options);
     records.seek_to_first();

@@ -10,8 +10,9 @@ use tonic::{Request, Response, Status};
 
 use super::{
     founding::{greet, join},
+    group::Group,
     groups::Groups,
-    network::{Peers, ReadError},
+    network::{Peers, ReadError, protocol},
 };
 use crate::proto::{
     cluster::{
@@ -131,6 +132,16 @@ impl Cluster for ClusterService {
                 found.node,
                 found.groups,
                 self.groups.count()
+            )));
+        }
+        let version = protocol::version_at(&self.peers, found.node, &address).await;
+        let is_upgraded = self.groups.all().iter().any(Group::takes_write_ids);
+        if is_upgraded && version < Some(protocol::VERSION) {
+            return Err(Status::failed_precondition(format!(
+                "node {} at {address} does not speak protocol {}, which this cluster uses; \
+                 upgrade it first",
+                found.node,
+                protocol::VERSION
             )));
         }
         self.is_led().await?;

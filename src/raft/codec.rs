@@ -44,6 +44,20 @@ pub(crate) enum Corrupt {
     Content,
 }
 
+/// What to do about a format that this version does not know.
+pub(super) const OTHER_VERSION: &str =
+    "was written by another version of ferry; use that version, or a later one";
+
+impl Corrupt {
+    /// What to say of a value with this fault, and what to do about it.
+    pub(super) fn verdict(&self) -> String {
+        match self {
+            Self::Version(_) => format!("{OTHER_VERSION}: {self}"),
+            _ => format!("is corrupt: {self}; {RESTORE}"),
+        }
+    }
+}
+
 /// Writes the value of `entry`, to be stored under `key`, into `value`.
 pub(crate) fn write_entry(key: &[u8], entry: &Entry, value: &mut Vec<u8>) {
     seal(key, value, |value| {

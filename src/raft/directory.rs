@@ -113,8 +113,8 @@ pub enum DirectoryFault {
     },
     /// It was written by a version whose format this one does not know.
     #[error(
-        "its format is {found}, and this version reads format {FORMAT}; use the version of ferry \
-         that wrote it, or choose an empty directory"
+        "it was written by another version of ferry: its format is {found}, and this version \
+         reads format {FORMAT}; use the version that wrote it, or choose an empty directory"
     )]
     Format {
         /// The format that its header names.

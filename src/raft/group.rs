@@ -9,20 +9,22 @@ use std::{
     future::Future,
     io,
     sync::{Arc, Mutex, atomic::Ordering},
-    time::Duration,
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use futures_util::future::{Either, ready};
+use http::HeaderMap;
 use openraft::{
     BasicNode, Raft,
     async_runtime::watch::WatchReceiver as _,
     errors::{InitializeError, RaftError},
 };
 use tokio::sync::oneshot;
+use tonic::Status;
 
 pub use super::types::ProposeError;
 use super::{
-    command::{Command, CommandError},
+    command::{Command, CommandError, WRITE_ID, WriteId},
     directory::{Identity, group_home},
     groups::SharedStorage,
     leader_loss,
@@ -149,6 +151,19 @@ impl Group {
         Either::Right(Either::Right(wait_for(answered)))
     }
 
+    /// The id that a call with these `headers` gives its write, if this group can use it.
+    pub(crate) fn write_id(&self, headers: &HeaderMap) -> Option<WriteId> {
+        let told = headers.get(WRITE_ID).filter(|_| self.takes_write_ids())?;
+        WriteId::parse(told.as_bytes(), micros_of_day())
+    }
+
+    /// Whether all members know commands with an id. They do if one has been applied.
+    pub(super) fn takes_write_ids(&self) -> bool {
+        let route = self.0.route.as_ref();
+        route.is_none_or(|route| route.agreement.is_reached())
+            || !self.0.state.write_sessions().is_empty()
+    }
+
     /// Proposes at this node what another one has sent it as the leader.
     pub(super) async fn propose_for_peer(&self, command: &Command, entries: u32) -> Answer {
         // The other node counts it only until the answer, which may come before our disk has it.
@@ -173,10 +188,13 @@ impl Group {
         let (answer, answered) = oneshot::channel();
         // Once in the log, a command that this version does not know would stop
         // every replica for good.
-        match command.kind() {
-            Err(foreign @ CommandError::Foreign { .. }) => {
-                let why = foreign.to_string().into();
-                answer.send(Err(ProposeError::Refused(why))).ok();
+        let refused = match command.kind() {
+            Err(foreign @ CommandError::Foreign { .. }) => Some(foreign.to_string()),
+            _ => command.expansion().oversized.map(|why| why.to_string()),
+        };
+        match refused {
+            Some(why) => {
+                answer.send(Err(ProposeError::Refused(why.into()))).ok();
             }
             // openraft refuses it as well once its lease is over, but this says
             // why.
@@ -337,6 +355,24 @@ impl Group {
         drop(rt);
         closed
     }
+}
+
+/// The time of day in microseconds, which the numbers of write ids follow.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it only orders the sessions of different machines by age"
+)]
+pub(crate) fn micros_of_day() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(0))
+}
+
+/// The status of a write with an id whose answer is a conflict: its session has expired.
+pub(crate) fn expired() -> Status {
+    Status::unknown(
+        "the write is older than the store remembers, so an earlier attempt may have been \
+         applied; if this persists, correct the clock of the proxy's machine",
+    )
 }
 
 /// A running group.

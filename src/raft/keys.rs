@@ -73,6 +73,21 @@ pub const OFFSETS: u8 = b'u';
 /// own order, so those with a common prefix are next to each other.
 pub const VALUES: u8 = b'v';
 
+/// The first key after the records. From here on is what the state machine remembers for itself:
+/// snapshots hold it, and backups do not. This key holds the horizon of the write sessions, and is
+/// the prefix of their keys.
+pub(super) const HORIZON: &[u8] = b"w";
+
+/// Holds the index of the last command that was applied in pieces, from its first piece on.
+pub(super) const IN_PIECES: &[u8] = b"x";
+
+/// The key of a write session.
+pub(super) fn write_session(session: u128) -> [u8; 17] {
+    let mut key = [HORIZON[0]; 17];
+    key[1..].copy_from_slice(&session.to_be_bytes());
+    key
+}
+
 /// Where a state machine keeps the log id that it applied last.
 pub const APPLIED: &[u8] = b"\0applied";
 

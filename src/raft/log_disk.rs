@@ -7,12 +7,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rocksdb::{DB, DBRecoveryMode, ErrorKind, IteratorMode, Options, ReadOptions, Snapshot};
+use rocksdb::{DB, DBRawIterator, DBRecoveryMode, IteratorMode, Options, ReadOptions};
 
 use super::{
     codec::{self, Corrupt, RESTORE},
     database::{self, Database},
     keys::{self, HardState},
+    log_recovery,
     log_tail::weight,
     types::{Entry, LogId},
 };
@@ -21,62 +22,11 @@ use super::{
 /// log is written once, read rarely and deleted by whole files, and large buffers make
 /// few and large files.
 pub(crate) const BUFFER_BYTES: usize = 64 << 20;
-/// RocksDB divides its write-ahead log into blocks of this many bytes.
-const WAL_BLOCK: usize = 32 << 10;
-/// What a disk writes at once, in bytes.
-const SECTOR: usize = 512;
 
 /// Opens the log database, with write buffers of `buffer_bytes`. Blocks.
-///
-/// If the power fails during a write, the file can have its new length and still lack a part of
-/// that write, since a file system writes its pages in any order. RocksDB takes this for damage.
-/// But nobody was told of that write, so the log goes on without it.
 pub(crate) fn open(path: &Path, buffer_bytes: usize) -> io::Result<Database> {
-    let mut options = options(buffer_bytes);
-    let mut opened = Database::open(&options, path);
-    if matches!(&opened, Err(error) if error.kind() == ErrorKind::Corruption) {
-        // This mode ends the log where the damage begins.
-        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        let intact = DB::open_for_read_only(&options, path, false);
-        let intact = intact.map(|db| db.latest_sequence_number());
-        if intact.is_ok_and(|last| ends_torn(path, last).unwrap_or(false)) {
-            tracing::warn!(
-                "log database {}: its last write was torn by a power failure, and is dropped",
-                path.display()
-            );
-            opened = Database::open(&options, path);
-        }
-    }
-    opened.map_err(database::io_error(path))
-}
-
-/// Whether nothing follows the first `intact` changes but one write, of which whole sectors are
-/// missing.
-fn ends_torn(path: &Path, intact: u64) -> io::Result<bool> {
-    let files = fs::read_dir(path)?.flatten().map(|entry| entry.path());
-    let logs = files.filter(|file| file.extension().is_some_and(|kind| kind == "log"));
-    // They are numbered, with six digits or more.
-    let newest = logs.max_by_key(|file| (file.as_os_str().len(), file.clone()));
-    let log = newest.map_or(Ok(Vec::new()), fs::read)?;
-    let (mut begin, mut first) = (0, 0);
-    for (at, block) in (0..).step_by(WAL_BLOCK).zip(log.chunks(WAL_BLOCK)) {
-        let mut rest = block;
-        // A record: checksum u32, length u16, kind u8, content. Kinds 1 and 2 begin a write,
-        // with the number of its first change.
-        while let Some((&[_, _, _, _, low, high, kind @ 1..=4], content)) =
-            rest.split_first_chunk::<7>()
-        {
-            if let (1 | 2, Some(number)) = (kind, content.first_chunk()) {
-                begin = at + block.len() - rest.len();
-                first = u64::from_le_bytes(*number);
-            }
-            let len = usize::from(u16::from_le_bytes([low, high]));
-            rest = content.get(len..).unwrap_or_default();
-        }
-    }
-    let mut behind = log.chunks(SECTOR).skip(begin / SECTOR + 1);
-    let is_missing = behind.any(|sector| sector.iter().all(|byte| *byte == 0));
-    Ok(is_missing && (1..=intact + 1).contains(&first))
+    log_recovery::recover(path)?;
+    Database::open(&options(buffer_bytes), path).map_err(database::io_error(path))
 }
 
 /// Options of the log database, with write buffers of `buffer_bytes`.
@@ -109,8 +59,9 @@ pub(crate) fn missing_wal(path: &Path) -> Option<PathBuf> {
 /// The error that says what is damaged, where, and what to do about it.
 fn corrupt(path: &Path, what: &str, fault: &Corrupt) -> io::Error {
     database::invalid_data(format!(
-        "log database {}: {what} is corrupt: {fault}; {RESTORE}",
-        path.display()
+        "log database {}: {what} {}",
+        path.display(),
+        fault.verdict()
     ))
 }
 
@@ -149,40 +100,57 @@ pub(crate) fn edge_log_id(
     parse_entry(db, &key, value.into_vec()).map(|entry| Some(entry.log_id))
 }
 
-/// Reads the entries of `range` as they were `at` a moment, from the front, of at most
-/// `max_bytes` together; at least one. Returns what they weigh, in bytes.
-pub(crate) fn read_entries(
-    db: &DB,
-    at: &Snapshot<'_>,
+/// A range of a group's entries as they were at one moment.
+///
+/// It is an iterator and not a RocksDB snapshot: a purge deletes whole files, whatever snapshots
+/// there are, but an iterator keeps its files.
+pub(crate) struct StoredEntries<'a> {
+    db: &'a DB,
+    records: DBRawIterator<'a>,
     group: u32,
     range: Range<u64>,
-    max_bytes: usize,
-    into: &mut Vec<Entry>,
-) -> io::Result<usize> {
-    let (mut bytes, mut expected) = (0, range.start);
-    let mut options = ReadOptions::default();
-    options.set_iterate_range(keys::entry(group, range.start)..keys::entry(group, range.end));
-    for pair in at.iterator_opt(IteratorMode::Start, options) {
-        let (key, value) = pair.map_err(database::io_error(db.path()))?;
-        let entry = parse_entry(db, &key, value.into_vec())?;
-        if entry.log_id.index != expected {
-            break;
+}
+
+impl<'a> StoredEntries<'a> {
+    /// Fixes the moment. Reads no entry yet.
+    pub(crate) fn now(db: &'a DB, group: u32, range: Range<u64>) -> Self {
+        let mut options = ReadOptions::default();
+        options.set_iterate_range(keys::entry(group, range.start)..keys::entry(group, range.end));
+        Self {
+            db,
+            records: db.raw_iterator_opt(options),
+            group,
+            range,
         }
-        expected += 1;
-        let grown = bytes + weight(&entry);
-        if grown > max_bytes && !into.is_empty() {
-            return Ok(bytes);
+    }
+
+    /// Reads entries from the front, of at most `max_bytes` together; at least one.
+    pub(crate) fn read(mut self, max_bytes: usize) -> io::Result<Vec<Entry>> {
+        let (mut entries, mut bytes, mut expected) = (Vec::new(), 0, self.range.start);
+        self.records.seek_to_first();
+        while let Some((key, value)) = self.records.item() {
+            let entry = parse_entry(self.db, key, value.to_vec())?;
+            if entry.log_id.index != expected {
+                break;
+            }
+            expected += 1;
+            bytes += weight(&entry);
+            if bytes > max_bytes && !entries.is_empty() {
+                return Ok(entries);
+            }
+            entries.push(entry);
+            self.records.next();
         }
-        bytes = grown;
-        into.push(entry);
+        let (path, group) = (self.db.path(), self.group);
+        self.records.status().map_err(database::io_error(path))?;
+        if expected == self.range.end {
+            return Ok(entries);
+        }
+        Err(database::invalid_data(format!(
+            "log database {}: the entry of group {group} at index {expected} is missing; {RESTORE}",
+            path.display()
+        )))
     }
-    if expected == range.end {
-        return Ok(bytes);
-    }
-    Err(database::invalid_data(format!(
-        "log database {}: the entry of group {group} at index {expected} is missing; {RESTORE}",
-        db.path().display()
-    )))
 }
 
 fn parse_entry(db: &DB, key: &[u8], value: Vec<u8>) -> io::Result<Entry> {
@@ -192,4 +160,32 @@ fn parse_entry(db: &DB, key: &[u8], value: Vec<u8>) -> io::Result<Entry> {
         let what = format!("the entry of group {group} at index {index}");
         corrupt(db.path(), &what, &fault)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+
+    use super::*;
+    use crate::raft::tests::log_id;
+
+    #[test]
+    fn a_read_that_has_begun_keeps_the_files_that_a_purge_deletes() {
+        let home = tempfile::tempdir().unwrap();
+        let db = DB::open(&options(BUFFER_BYTES), home.path()).unwrap();
+        let mut value = Vec::new();
+        for index in 0..10 {
+            let (log_id, payload) = (log_id(index), EntryPayload::Blank);
+            let key = keys::entry(0, index);
+            codec::write_entry(&key, &Entry { log_id, payload }, &mut value);
+            db.put(key, &value).unwrap();
+        }
+        // Files of level 0 are never deleted.
+        db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        let begun = StoredEntries::now(&db, 0, 0..10);
+        let purged = db.delete_file_in_range(keys::entry(0, 0), keys::entry(0, 10));
+        purged.unwrap();
+        assert!(StoredEntries::now(&db, 0, 0..10).read(usize::MAX).is_err());
+        assert_eq!(begun.read(usize::MAX).unwrap().len(), 10);
+    }
 }

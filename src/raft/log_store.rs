@@ -25,7 +25,7 @@ use super::{
     codec, crash_point,
     database::Database,
     keys::{self, HardState},
-    log_disk::{self, edge_log_id, read_hard_state},
+    log_disk::{self, StoredEntries, edge_log_id, read_hard_state},
     log_tail::LogTail,
     log_writer::{self, LogWriter, WriteRequest},
     metrics::{LogMetrics, RaftMetrics},
@@ -169,40 +169,30 @@ impl LogStore {
         self.log.lock().last
     }
 
-    /// Reads the entries of `start..end` that exist, from the front, of at most
-    /// `max_bytes` together; at least one if any exists.
-    fn read(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
-        let mut entries = Vec::new();
+    /// Reads the entries of `start..end` that exist, as of one moment. With `max_bytes`, it reads
+    /// only some from the front; at least one if any exists.
+    fn read(&self, start: u64, end: u64, max_bytes: Option<usize>) -> io::Result<Vec<Entry>> {
+        let (mut recent, limit) = (Vec::new(), max_bytes.unwrap_or(usize::MAX));
         let db;
-        let (mut start, end, tail, disk) = {
+        let stored = {
             let state = self.log.lock();
             let start = start.max(state.first);
             let end = end.min(state.last.map_or(0, |id| id.index + 1));
             let tail = state.tail.first().unwrap_or(end).min(end);
-            if start >= tail {
-                state.tail.copy(start, end, max_bytes, &mut entries);
-                return Ok(entries);
+            if start >= tail || max_bytes.is_none() {
+                state.tail.copy(start.max(tail), end, limit, &mut recent);
             }
-            // The snapshot is taken under the lock. Entries that are purged or
+            if start >= tail {
+                return Ok(recent);
+            }
+            // The moment is fixed under the lock. Entries that are purged or
             // truncated a moment later would otherwise be missing from it, and a
             // missing entry ends a group.
             db = self.shared.database.get()?;
-            (start, end, tail, db.snapshot())
+            StoredEntries::now(&db, self.log.group, start..tail)
         };
-        let (group, range) = (self.log.group, start..tail);
-        let bytes = log_disk::read_entries(&db, &disk, group, range, max_bytes, &mut entries)?;
-        start += entries.len() as u64;
-        if start < tail {
-            return Ok(entries);
-        }
-        let state = self.log.lock();
-        if state.tail.first().is_none_or(|first| first <= start) {
-            state
-                .tail
-                .copy(start, end, max_bytes.saturating_sub(bytes), &mut entries);
-        }
-        // Otherwise more entries have left memory meanwhile; the next read finds them
-        // on disk.
+        let mut entries = stored.read(limit)?;
+        entries.append(&mut recent);
         Ok(entries)
     }
 
@@ -230,7 +220,7 @@ impl RaftLogReader<Types> for LogStore {
         // into memory.
         let (store, (start, end)) = (self.clone(), bounds(&range));
         let pieces = stream::try_unfold(start, move |start| {
-            let piece = store.read(start, end, READ_BYTES).map(|entries| {
+            let piece = store.read(start, end, Some(READ_BYTES)).map(|entries| {
                 let next = entries.last()?.log_id.index + 1;
                 Some((stream::iter(entries.into_iter().map(io::Result::Ok)), next))
             });
@@ -243,20 +233,12 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (mut start, end) = bounds(&range);
-        let mut all = Vec::new();
-        loop {
-            let mut entries = self.read(start, end, usize::MAX)?;
-            let Some(last) = entries.last() else {
-                return Ok(all);
-            };
-            start = last.log_id.index + 1;
-            all.append(&mut entries);
-        }
+        let (start, end) = bounds(&range);
+        self.read(start, end, None)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start, end, READ_BYTES)
+        self.read(start, end, Some(READ_BYTES))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -19,6 +19,7 @@ mod proposals;
 // The log: as openraft sees it, its end in memory, and the one thread that writes it.
 mod codec;
 mod log_disk;
+mod log_recovery;
 mod log_store;
 mod log_tail;
 mod log_writer;
@@ -31,6 +32,7 @@ mod sessions;
 mod state;
 mod state_machine;
 mod view;
+mod write_sessions;
 
 // The state as a file, for peers and for operators.
 pub mod backup;
@@ -75,6 +77,7 @@ mod tests;
 pub use command::{Applied, Command, Kind};
 pub use directory::{DirectoryError, DirectoryFault, Identity};
 pub use group::{Group, ProposeError};
+pub(crate) use group::{expired, micros_of_day};
 pub use groups::{GROUPS_MAX, Groups};
 pub use member::{Member, MemberError, MemberSettings};
 pub use metrics::{LogMetrics, RaftMetrics};

@@ -71,12 +71,7 @@ impl<'a> PendingChanges<'a> {
         &mut self,
         command: &'a Command,
     ) -> Result<Result<Collected, Applied>, CommandError> {
-        let mut collected = Collected {
-            expected: Vec::new(),
-            keys_before: self.keys.len(),
-            slots_before: self.slots.len(),
-            offsets_before: self.offsets,
-        };
+        let mut collected = self.nothing_yet();
         match command.changes(|change| self.add(change, &mut collected.expected)) {
             Ok(()) => Ok(Ok(collected)),
             Err(CommandError::Malformed) => {
@@ -84,6 +79,50 @@ impl<'a> PendingChanges<'a> {
                 Ok(Err(Applied::Malformed))
             }
             Err(foreign @ CommandError::Foreign { .. }) => Err(foreign),
+        }
+    }
+
+    /// Adds a change of the state machine's own: a number under `key`, or none.
+    pub(super) fn put_number(&mut self, key: &[u8], number: Option<u64>) {
+        let start = self.keys.len();
+        self.keys.extend_from_slice(key);
+        self.slots.push(Slot {
+            key: start..self.keys.len(),
+            value: number.map_or(Value::Deleted, Value::Offset),
+        });
+    }
+
+    /// The size of the keys that wait.
+    pub(super) const fn key_bytes(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Adds one change, whatever it expects.
+    pub(super) fn add_unchecked(&mut self, change: Change<'a>) {
+        self.add(change, &mut Vec::new());
+    }
+
+    /// Whether the state has the offset that one change expects, if any. Nothing is added, and no
+    /// offset may wait to be written.
+    pub(super) fn is_expected(
+        &mut self,
+        db: &DB,
+        store: &StateStore,
+        change: Change<'a>,
+    ) -> io::Result<bool> {
+        let mut collected = self.nothing_yet();
+        self.add(change, &mut collected.expected);
+        let applied = self.keep_if_expected(db, store, &collected)?;
+        self.discard(&collected);
+        Ok(applied == Applied::Done)
+    }
+
+    const fn nothing_yet(&self) -> Collected {
+        Collected {
+            expected: Vec::new(),
+            keys_before: self.keys.len(),
+            slots_before: self.slots.len(),
+            offsets_before: self.offsets,
         }
     }
 
@@ -182,9 +221,12 @@ impl<'a> PendingChanges<'a> {
         sorted(self.keys, before)
     }
 
-    /// All changes, as one write batch.
-    pub(super) fn into_batch(self) -> WriteBatch {
-        sorted(self.keys, self.slots)
+    /// Takes out all changes, as one write batch.
+    pub(super) fn take(&mut self) -> WriteBatch {
+        let batch = sorted(self.keys, std::mem::take(&mut self.slots));
+        self.keys.clear();
+        self.offsets = false;
+        batch
     }
 }
 

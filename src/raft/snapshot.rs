@@ -23,6 +23,7 @@ use super::{
     blocks::{self, BLOCK_BYTES, Blocks, FileLabel},
     crash_point,
     database::{self, OpenDatabase},
+    keys,
     state::{Position, StateStore},
     types::SnapshotMeta,
 };
@@ -227,7 +228,7 @@ fn write_temporary(
     let mut file = BufWriter::with_capacity(BLOCK_BYTES, CancellableFile { file, store, db });
     file.write_all(&MAGIC)?;
     blocks::write_position(&mut file, position)?;
-    let count = blocks::write_records(&mut file, db, moment)?;
+    let count = blocks::write_records(&mut file, db, moment, &[keys::SESSIONS][..]..)?;
     file.flush()?;
     crash_point::reached(crash_point::SNAPSHOT_HALF);
     blocks::write_end(&mut file, count)?;

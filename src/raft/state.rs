@@ -39,6 +39,7 @@ use super::{
     database::{self, Database},
     keys,
     types::{LogId, StoredMembership},
+    write_sessions::WriteSessions,
 };
 use crate::lock::lock;
 
@@ -60,6 +61,7 @@ pub(crate) struct StateStore {
     pub(super) home: PathBuf,
     pub(crate) database: Arc<Database>,
     position: Mutex<Position>,
+    write_sessions: Mutex<WriteSessions>,
     /// Log bytes applied since the last snapshot.
     pub(crate) bytes_since_snapshot: AtomicU64,
     /// The last log index in each of the last two snapshots made here, the older
@@ -109,6 +111,7 @@ impl StateStore {
         let position = Position::read(&db, &db.snapshot())?;
         Ok(Self {
             home: home.to_owned(),
+            write_sessions: Mutex::new(WriteSessions::read(&db)?),
             database: Arc::new(Database::from(db)),
             position: Mutex::new(position),
             bytes_since_snapshot: AtomicU64::new(0),
@@ -126,6 +129,10 @@ impl StateStore {
 
     pub(crate) fn set_position(&self, position: Position) {
         *lock(&self.position) = position;
+    }
+
+    pub(super) fn write_sessions(&self) -> MutexGuard<'_, WriteSessions> {
+        lock(&self.write_sessions)
     }
 
     /// Makes everything applied so far durable. Blocks.
@@ -225,12 +232,14 @@ impl StateStore {
         let path = self.home.join(&name);
         let db = open_database(&path)?;
         let position = load(&db)?;
+        let write_sessions = WriteSessions::read(&db)?;
         persist_position(&db, &position)?;
         self.remove_snapshot()?;
         crash_point::reached(crash_point::INSTALL_LOADED);
         database::write_atomically(&self.home.join(CURRENT), name.as_bytes())?;
         crash_point::reached(crash_point::INSTALL_MOVED);
         self.database.replace(db);
+        *self.write_sessions() = write_sessions;
         self.set_position(position);
         self.bytes_since_snapshot.store(0, Ordering::Relaxed);
         Ok(())
@@ -242,8 +251,7 @@ impl Position {
     pub(crate) fn read(db: &DB, moment: &Snapshot<'_>) -> io::Result<Self> {
         let corrupt = |what: &str, fault: &codec::Corrupt| {
             let path = db.path().display();
-            let what = format!("state database {path}: {what} is corrupt: {fault}; {RESTORE}");
-            database::invalid_data(what)
+            database::invalid_data(format!("state database {path}: {what} {}", fault.verdict()))
         };
         let stored = |key| moment.get(key).map_err(database::io_error(db.path()));
         let applied = stored(keys::APPLIED)?
@@ -353,6 +361,9 @@ fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
     table.set_bloom_filter(10.0, false);
+    // The indexes of open files are in memory. This shares the prefixes of their keys: with long
+    // keys that differ only at the end, an index would be as large as its file.
+    table.set_index_block_restart_interval(16);
     options.set_block_based_table_factory(&table);
     options
 }

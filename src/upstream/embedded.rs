@@ -19,6 +19,7 @@ use crate::{
     raft::{
         Groups,
         command::{Applied, Command, Kind},
+        expired,
     },
 };
 
@@ -56,12 +57,15 @@ pub(crate) fn embedded_batches(
                 false => None,
             };
             let calls = pruned.as_ref().map_or(&batch, |pruned| &pruned.calls);
-            let command = command(*kind, method, calls);
+            let identity = batch.requests[0].identity.as_ref();
+            let id = identity.and_then(|identity| group.write_id(&identity.headers));
+            let command = command(&Command::header_with(*kind, id.as_ref()), method, calls);
             batch.handed_over.on(now());
             let applied = group.propose(command, calls.entries);
             let reply = timeout.wait(&batch, async {
                 match applied.await {
                     Ok(Applied::Done) => Ok(BatchReply::Same(Bytes::from_static(kind.reply()))),
+                    Ok(Applied::Conflict) if id.is_some() => Err(expired()),
                     // A conditional write is never batched, by the rule of its kind.
                     Ok(Applied::Conflict) => Err(from_upstream(Status::internal(
                         "the batch expects offsets, and a conditional write shares no batch",
@@ -81,11 +85,10 @@ pub(crate) fn embedded_batches(
     }))
 }
 
-fn command(kind: Kind, method: &BatchMethod, batch: &Batch<Call>) -> Command {
+fn command(header: &[u8], method: &BatchMethod, batch: &Batch<Call>) -> Command {
     let pieces = || batch.requests.iter().map(|call| &call.piece);
-    let header = Command::header(kind);
     let mut merged = BytesMut::with_capacity(header.len() + method.plan.merged_len(pieces()));
-    merged.extend_from_slice(&header);
+    merged.extend_from_slice(header);
     method.plan.merge(pieces(), &mut merged);
     Command::from_encoded(merged.freeze())
 }

@@ -7,6 +7,7 @@ mod record_calls;
 mod rejection;
 mod retry;
 mod retry_budget;
+mod write_session;
 
 // A batch: merged, sent to one of the two, and its reply.
 mod deliver;

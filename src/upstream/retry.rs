@@ -37,6 +37,7 @@ use super::{
     retry_budget::RetryBudget,
     rpc_status::Throttle,
     unanswered,
+    write_session::WriteSession,
 };
 use crate::{
     batch::{Batch, BatchError, HandedOver},
@@ -62,6 +63,8 @@ struct Rules {
     errors: Vec<MethodErrors>,
     /// By method too, since an upstream may serve one method and fail another.
     budgets: Vec<RetryBudget>,
+    /// By method: whether its attempts carry a write id.
+    identified: Vec<bool>,
     /// No attempt begins later than this after the first.
     timeout: BatchTimeout,
 }
@@ -77,7 +80,7 @@ impl RetryLayer {
             on_error,
             plan: None,
         });
-        Self::of(errors.collect(), timeout.into(), counted)
+        Self::of(errors.collect(), Vec::new(), timeout.into(), counted)
     }
 
     /// A layer for these `methods`, whose plans may ask for bisection too.
@@ -90,15 +93,22 @@ impl RetryLayer {
             on_error: method.on_error.clone(),
             plan: Some(Arc::clone(&method.plan)),
         });
-        Self::of(errors.collect(), timeout, counted)
+        let identified = methods.iter().map(|method| method.has_write_ids());
+        Self::of(errors.collect(), identified.collect(), timeout, counted)
     }
 
-    fn of(errors: Vec<MethodErrors>, timeout: BatchTimeout, counted: IntCounterVec) -> Self {
+    fn of(
+        errors: Vec<MethodErrors>,
+        identified: Vec<bool>,
+        timeout: BatchTimeout,
+        counted: IntCounterVec,
+    ) -> Self {
         let methods = errors.iter().filter(|rules| !rules.is_final()).count();
         let new = |_| RetryBudget::new(methods, counted.clone());
         Self(Arc::new(Rules {
             budgets: errors.iter().map(new).collect(),
             errors,
+            identified,
             timeout,
         }))
     }
@@ -150,6 +160,13 @@ where
             .deadline
             .map_or(end, |callers| end.min(callers.into()));
         batch.deadline = Some(end.into());
+        let all = 0..batch.requests.len();
+        let is_identified = self.rules.identified.get(batch.requests[0].method) == Some(&true);
+        let session = is_identified.then(|| WriteSession::begin(all.len()));
+        let session = session.flatten();
+        if let Some(session) = &session {
+            session.mark(&mut batch, &all);
+        }
         let first = self.below.call(batch.clone());
         let retry = self.rules.errors[batch.requests[0].method]
             .on_error
@@ -160,11 +177,11 @@ where
             below: self.below.clone(),
             rules: Arc::clone(&self.rules),
             place: Arc::clone(&self.place),
+            session,
             end,
         };
         Either::Right(Box::pin(async move {
             retries.budget(&batch).sent();
-            let all = 0..batch.requests.len();
             let first = Attempt {
                 answer: in_time(first, &batch.handed_over, retry.as_ref()).await,
                 sent: all.len(),
@@ -261,6 +278,7 @@ struct Retries<S> {
     below: S,
     rules: Arc<Rules>,
     place: Arc<Semaphore>,
+    session: Option<WriteSession>,
     /// Nothing is sent after this.
     end: Instant,
 }
@@ -287,8 +305,12 @@ where
         if stay.is_empty() || Instant::now() >= self.end {
             return None;
         }
+        let mut attempt = subset(batch, &stay);
+        if let Some(session) = &self.session {
+            session.mark(&mut attempt, range);
+        }
         // In a task of its own it keeps its permit, even if nobody awaits its answer any more.
-        let sent = tokio::spawn(ready.call(subset(batch, &stay)));
+        let sent = tokio::spawn(ready.call(attempt));
         let sent = async move { sent.await.unwrap_or_else(|_| Err(unanswered())) };
         let sent = in_time(sent, &batch.handed_over, self.retry(batch));
         let answer = match answered_by(self.end, pin!(sent)).await {

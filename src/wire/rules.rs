@@ -46,6 +46,8 @@ pub struct Rules {
     pub forwards_unreadable: bool,
     /// So is one that is larger than the method's bound.
     pub forwards_oversized: bool,
+    /// The method saves offsets, of which ferry's store refuses calls that expand too much.
+    pub saves_offsets: bool,
     /// What `ferry check` warns of.
     pub warnings: Vec<String>,
 }

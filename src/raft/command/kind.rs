@@ -1,7 +1,7 @@
 //! The writes that a group can apply: the one table of their method paths and
 //! field numbers.
 
-use super::{CommandError, VERSION};
+use super::{CommandError, IDENTIFIED, VERSION, write_id};
 
 /// What a command does; the second byte of its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -135,6 +135,9 @@ pub(super) fn parse(encoded: &[u8]) -> Result<(Kind, &[u8]), CommandError> {
     let known = Kind::ALL.into_iter().find(|known| *known as u8 == *kind);
     match known {
         Some(known) if *version == VERSION => Ok((known, message)),
+        Some(known) if *version == IDENTIFIED && message.len() >= write_id::LEN => {
+            Ok((known, &message[write_id::LEN..]))
+        }
         _ => Err(CommandError::Foreign {
             version: *version,
             kind: *kind,

@@ -13,8 +13,10 @@
 //! diverge for good.
 
 mod change;
+mod expansion;
 mod field;
 mod kind;
+mod write_id;
 
 #[cfg(test)]
 mod tests;
@@ -25,10 +27,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use change::{Change, OffsetRecord};
+pub(crate) use expansion::{Expansion, Oversized};
 pub use kind::Kind;
+pub(crate) use write_id::{WRITE_ID, WriteId};
 
 /// The format of the header; raised when its meaning changes.
 const VERSION: u8 = 1;
+/// The format of a header that is followed by a [`WriteId`].
+const IDENTIFIED: u8 = 2;
 
 /// Length of the header in bytes.
 pub const HEADER_LEN: usize = 2;
@@ -60,8 +66,9 @@ pub enum CommandError {
     Malformed,
     /// This version does not know its header.
     #[error(
-        "a command of version {version} and kind {kind}: this version of ferry knows version \
-         {VERSION}, kinds 1 to {kinds}; start the newer one that wrote it", kinds = Kind::ALL.len()
+        "a command of version {version} and kind {kind}: it was written by another version of \
+         ferry, and this one knows versions up to {IDENTIFIED}, kinds 1 to {kinds}; start the newer \
+         one that wrote it", kinds = Kind::ALL.len()
     )]
     Foreign {
         /// The version in its header.
@@ -77,6 +84,33 @@ impl Command {
     #[must_use]
     pub const fn header(kind: Kind) -> [u8; HEADER_LEN] {
         [VERSION, kind as u8]
+    }
+
+    /// The header of a command that is applied at most once if it has an `id`.
+    pub(crate) fn header_with(kind: Kind, id: Option<&WriteId>) -> Vec<u8> {
+        let mut header = Self::header(kind).to_vec();
+        if let Some(id) = id {
+            header[0] = IDENTIFIED;
+            id.write(&mut header);
+        }
+        header
+    }
+
+    /// The id in its header, if it has one.
+    pub(crate) fn write_id(&self) -> Option<WriteId> {
+        match &self.0[..] {
+            [IDENTIFIED, _, id @ ..] => WriteId::read(id),
+            _ => None,
+        }
+    }
+
+    /// What it expands to when it is applied.
+    pub(crate) fn expansion(&self) -> Expansion {
+        let parsed = kind::parse(&self.0);
+        parsed.map_or_else(
+            |_| Expansion::default(),
+            |(kind, message)| Expansion::of(kind, message),
+        )
     }
 
     /// Wraps bytes that begin with [`Command::header`]. They are not checked

@@ -130,7 +130,7 @@ fn what_is_no_command_is_malformed() {
 
 #[test]
 fn a_header_from_the_future_is_told_apart_from_a_message_that_does_not_parse() {
-    for (encoded, version, kind) in [(&b"\x02\x01"[..], 2, 1), (b"\x01\x08\x0a", 1, 8)] {
+    for (encoded, version, kind) in [(&b"\x03\x01"[..], 3, 1), (b"\x01\x08\x0a", 1, 8)] {
         let command = Command::from_encoded(Bytes::copy_from_slice(encoded));
         let foreign = CommandError::Foreign { version, kind };
         assert_eq!(visited(&command), Err(foreign));

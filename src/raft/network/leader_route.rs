@@ -24,6 +24,7 @@ use tonic::Status;
 use super::{
     leadership_check::LeadershipCheck,
     peers::{Peers, Traffic, never_sent},
+    protocol::Agreement,
     wire,
 };
 use crate::{
@@ -107,6 +108,7 @@ pub(crate) struct LeaderRoute {
     group: u32,
     leadership_check: LeadershipCheck,
     recovered: Arc<AtomicBool>,
+    pub(crate) agreement: Agreement,
 }
 
 impl LeaderRoute {
@@ -123,6 +125,7 @@ impl LeaderRoute {
             has.store(recover(&recovering).await.is_ok(), Ordering::Relaxed);
         });
         Self {
+            agreement: Agreement::seek(peers.clone(), raft.clone()),
             peers,
             raft,
             leader_watch,

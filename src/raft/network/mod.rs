@@ -20,6 +20,7 @@ mod leadership_check;
 mod lost_entries;
 mod peer_identity;
 mod peers;
+pub(super) mod protocol;
 mod raft_network;
 mod revocable;
 mod server;

@@ -20,7 +20,10 @@ use tonic::{
     metadata::{Ascii, MetadataValue},
 };
 
-use crate::{lock::lock, raft::database};
+use crate::{
+    lock::lock,
+    raft::{codec::OTHER_VERSION, database},
+};
 
 const CLUSTER: &str = "ferry-cluster";
 const CLUSTER_ID: &str = "ferry-cluster-id";
@@ -65,7 +68,7 @@ impl PeerIdentity {
     pub(crate) fn open(directory: &Path, cluster: &str, node: u64) -> io::Result<Self> {
         let file = directory.join(FILE);
         let cluster_id = match fs::read_to_string(&file) {
-            Ok(text) => Some(parse(&text).ok_or_else(|| damaged(&file))?),
+            Ok(text) => Some(parse(&text).ok_or_else(|| unreadable(&file, &text))?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
@@ -228,7 +231,11 @@ fn parse(text: &str) -> Option<ClusterId> {
     (text.trim_end() == line(&cluster_id).trim_end()).then_some(cluster_id)
 }
 
-fn damaged(file: &Path) -> io::Error {
+fn unreadable(file: &Path, text: &str) -> io::Error {
+    let format = text.split_ascii_whitespace().next();
+    if format.and_then(|format| format.parse::<u32>().ok()) > Some(1) {
+        return database::invalid_data(format!("{} {OTHER_VERSION}", file.display()));
+    }
     database::invalid_data(format!(
         "{}: it is damaged; restore it from a backup, or empty the directory, remove the node from \
          its cluster and add it again",

@@ -131,11 +131,11 @@ impl PeerNetwork {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let client = self.client(Traffic::Control)?;
-        match tokio::time::timeout(option.hard_ttl(), asked(client)).await {
+        match tokio::time::timeout(option.soft_ttl(), asked(client)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => Err(self.fault(&status)),
             Err(_) => Err(RPCError::Network(NetworkError::new(&AnyError::error(
-                format!("no answer within {:?}", option.hard_ttl()),
+                format!("no answer within {:?}", option.soft_ttl()),
             )))),
         }
     }

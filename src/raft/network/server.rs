@@ -21,7 +21,7 @@ use rustix::io::Errno;
 use tokio::{fs, io::AsyncWriteExt as _, sync::watch};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{peer_identity::PeerIdentity, wire};
+use super::{peer_identity::PeerIdentity, protocol, wire};
 use crate::{
     proto::raft::{
         AppendReply, AppendRequest, ChangeReply, ChangeRequest, GreetReply, GreetRequest,
@@ -160,12 +160,12 @@ impl raft_server::Raft for RaftServer {
         for group in self.groups.all() {
             founded.push(group.raft().is_initialized().await.map_err(stopped)?);
         }
-        Ok(Response::new(GreetReply {
+        Ok(protocol::announce(Response::new(GreetReply {
             founded,
             node: self.identity.node(),
             cluster_id: self.identity.id().unwrap_or_default(),
             groups: self.groups.count().get(),
-        }))
+        })))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {

@@ -33,6 +33,7 @@ mod crash;
 mod disk;
 mod group;
 mod groups;
+mod once;
 mod peers;
 mod reads;
 mod recovery;

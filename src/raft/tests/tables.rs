@@ -132,7 +132,7 @@ async fn an_expectation_sees_what_was_proposed_before_it_in_the_same_write_batch
 async fn a_command_from_the_future_is_refused_before_it_can_enter_the_log() {
     let home = tempfile::tempdir().unwrap();
     let group = open(home.path()).await;
-    for header in [&b"\x02\x01"[..], b"\x01\x7f"] {
+    for header in [&b"\x03\x01"[..], b"\x01\x7f"] {
         let command = Command::from_encoded(header.to_vec().into());
         let refused = group.propose(command, 1).await.unwrap_err();
         let ProposeError::Refused(why) = refused else {
