@@ -39,6 +39,7 @@ COVERAGE := -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-args=-sanitizer-cove
 	-Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
 	-Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares
 HOST = $(shell rustc -vV | sed -n 's/^host: //p')
+COMMA := ,
 SECONDS ?= 60
 
 # Flags for the programs themselves: `make demo DEMO_ARGS='--count 100000'`.
@@ -99,6 +100,26 @@ bench-limiter-docs: setup-build
 .PHONY: chaos
 chaos: setup-build
 	scripts/dev test --locked --test main kills_and_cuts -- --ignored --nocapture
+
+##: linearizable  200 histories of a cluster under faults (FERRY_HISTORIES=N, FERRY_HISTORY_SEED=N)
+.PHONY: linearizable
+linearizable: setup-build
+	scripts/dev test --locked --test main many_histories -- --ignored --nocapture
+
+##: test-upgrade  builds the last release from git's history, and upgrades its cluster under load
+RELEASE := 07af60c6
+.PHONY: test-upgrade
+test-upgrade: setup-build $(CACHE)/ferry-$(RELEASE)
+	FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)" \
+	  scripts/dev test --locked --test main a_released_cluster -- --ignored
+
+$(CACHE)/ferry-$(RELEASE):
+	mkdir -p "$@.source"
+	git archive $(RELEASE) | tar -x -C "$@.source"
+	cd "$@.source" && CARGO_TARGET_DIR=target cargo rustc --locked --bin ferry \
+	  $(if $(PREBUILT),-- -C link-arg=-Wl$(COMMA)-rpath$(COMMA)$(PREBUILT))
+	mv "$@.source/target/debug/ferry" "$@"
+	rm -rf -- "$@.source"
 
 ##: bench-fixed  the limit that ferry finds against fixed ones, and what a single caller pays
 .PHONY: bench-fixed

@@ -63,7 +63,17 @@ impl Sidecar {
         Self::run(home, &path).await
     }
 
-    /// The same, armed to die by itself at `place`.
+    /// Starts another `binary` than the one that is tested.
+    pub(crate) async fn of_binary(binary: &Path, policy: &str) -> Self {
+        let home = tempfile::tempdir().expect("a temporary directory can be made");
+        let path = write_policy(&home, policy);
+        let mut command = Command::new(binary);
+        command.arg("proxy").stdin(Stdio::null());
+        let started = Self::run_command(home, &path, command).await;
+        started.expect("it runs until it is ready; what it said is above")
+    }
+
+    /// Starts with a policy in a used directory, armed to die by itself at `place`.
     ///
     /// # Errors
     /// If it dies before it is ready: the directory that it leaves behind.

@@ -27,6 +27,8 @@ pub(crate) enum Rule {
     Pass,
     /// They do not arrive, and nobody is told, as if a cable had been pulled.
     Hold,
+    /// Their connection is closed, and what was held is lost.
+    Reset,
     /// A few of them arrive at a time.
     Slow,
     /// They arrive at a megabyte a second. Little is under way, and the rest waits at the
@@ -142,6 +144,7 @@ async fn carry(
                 rules.changed().await.map_err(io::Error::other)?;
                 continue;
             }
+            Rule::Reset => return Err(io::ErrorKind::ConnectionReset.into()),
             Rule::Slow => few(SLOW).await,
             Rule::Narrow => few(NARROW).await,
             Rule::Trickle => few(TRICKLE).await,

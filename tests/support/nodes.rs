@@ -44,6 +44,8 @@ pub(crate) struct Nodes {
     pub(crate) hasty: bool,
     /// Environment variables of the nodes that are started from now on.
     pub(crate) variables: Vec<(String, String)>,
+    /// The binary of the nodes that are started from now on.
+    pub(crate) binary: PathBuf,
 }
 
 /// One node, running or not.
@@ -82,7 +84,13 @@ impl Nodes {
             ungated: false,
             hasty: false,
             variables: Vec::new(),
+            binary: env!("CARGO_BIN_EXE_ferry").into(),
         }
+    }
+
+    /// The other two of the nodes 1, 2 and 3.
+    pub(crate) const fn other_than(node: u64) -> [u64; 2] {
+        [node % 3 + 1, (node + 1) % 3 + 1]
     }
 
     /// Three nodes that have found each other.
@@ -163,7 +171,7 @@ impl Nodes {
     }
 
     pub(crate) fn start(&mut self, node: u64) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ferry"));
+        let mut command = Command::new(&self.binary);
         command.args(["node", "--config"]).arg(self.file(node));
         self.spawn(node, command);
     }
