@@ -141,7 +141,7 @@ async fn read_and_answer(
     let mut body = request.into_body();
     while let Some(frame) = body.frame().await {
         if frame.is_err() {
-            return response::status(Status::cancelled("the call broke off"));
+            return response::status(Status::cancelled("the call was aborted"));
         }
     }
     answered.fetch_add(1, Ordering::Relaxed);

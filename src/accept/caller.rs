@@ -128,7 +128,7 @@ pub(super) fn malformed(uri: &Uri) -> Option<Status> {
     let authority = uri.authority().map_or("", Authority::as_str);
     let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
     if authority.contains('@') {
-        let why = ":authority: must be a host and its port; leave out what stands before the @";
+        let why = ":authority: must be a host and its port; remove the userinfo before the @";
         return Some(Status::invalid_argument(why));
     }
     (!path.starts_with('/')).then(|| Status::invalid_argument(":path: must begin with /"))

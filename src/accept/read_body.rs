@@ -42,7 +42,7 @@ impl ReadError {
     pub(super) fn status(self, bound: usize) -> Status {
         match self {
             Self::TooLarge(bytes) => status::too_large(bytes - HEADER, bound),
-            Self::Broken => Status::new(Code::Cancelled, "the call broke off"),
+            Self::Broken => Status::new(Code::Cancelled, "the call was aborted"),
             Self::Refused(status) => status,
         }
     }

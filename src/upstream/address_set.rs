@@ -348,9 +348,9 @@ impl AddressSet {
     /// failing upstream.
     fn cannot_resolve(&self, endpoint: &Target, why: String, log: &mut LogOnChange) -> Duration {
         if log.should_log(&why, Instant::now()) {
-            tracing::warn!(upstream = %endpoint, %why, "the name cannot be looked up");
+            tracing::warn!(upstream = %endpoint, %why, "DNS resolution failed");
         }
-        let why = format!("its name cannot be looked up: {why}");
+        let why = format!("DNS resolution failed: {why}");
         self.unresolved
             .send_replace(Some((Arc::clone(&endpoint.name), why)));
         RESOLVE_AGAIN

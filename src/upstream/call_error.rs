@@ -79,7 +79,7 @@ impl CallError {
             Some(reason) if error.is_reset() && error.is_remote() => {
                 (of_reset(reason), "reset the call")
             }
-            Some(_) => (Code::Internal, "broke HTTP/2"),
+            Some(_) => (Code::Internal, "violated the HTTP/2 protocol"),
             None => (
                 Code::Unknown,
                 "was lost after the call was sent, which may have taken effect",
@@ -139,7 +139,7 @@ pub(super) fn of_http(status: StatusCode) -> Code {
 pub(super) fn not_grpc(status: StatusCode) -> Status {
     let (code, what) = match status.as_u16() {
         502 | 504 => (Code::Unknown, "the batch may have taken effect"),
-        429 | 503 => (Code::Unavailable, "it takes no calls now"),
+        429 | 503 => (Code::Unavailable, "it is not accepting calls"),
         _ => (of_http(status), "is it a gRPC service?"),
     };
     Status::new(

@@ -221,7 +221,7 @@ impl RemoteClient {
         let (head, body) = request.into_parts();
         let mut body = RequestBody::of(body)
             .await
-            .map_err(|_| Status::cancelled("the call broke off"))?;
+            .map_err(|_| Status::cancelled("the call was aborted"))?;
         let mut attempt = 1;
         loop {
             let sent = self.attempt(&head, &mut body, deadline, &mut before_send);

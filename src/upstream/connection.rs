@@ -230,7 +230,8 @@ impl Connection {
 }
 
 /// Load balancers do this while they have nobody to pass a connection to.
-const CLOSED_AT_ONCE: &str = "it closed the connection at once; is anybody behind it?";
+const CLOSED_AT_ONCE: &str =
+    "the peer closed the connection immediately; check the service behind that address";
 
 /// The error may be HTTP/2's own, the socket's, or an alert of TLS.
 fn no_http2(error: h2::Error) -> String {

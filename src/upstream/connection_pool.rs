@@ -297,7 +297,7 @@ impl ConnectionPool {
     /// that wait for it. A reply that goes on may hold the pool for days, but keeps only
     /// its own connection.
     pub(super) fn retire(&self) {
-        let cause = "the upstream's name no longer stands for this address";
+        let cause = "the upstream's name no longer resolves to this address";
         self.set_health(Health::Retired(cause.into()));
         self.connections.store(Arc::default());
         self.uploads.retire();

@@ -148,7 +148,7 @@ impl Target {
                 let socket = UnixStream::connect(path).await.map_err(failed)?;
                 return Ok(Box::new(socket));
             }
-            Address::Name(host, _) => return Err(format!("{host} is not looked up")),
+            Address::Name(host, _) => return Err(format!("{host} is not resolved")),
         };
         match &self.tls {
             None => Ok(Box::new(socket)),

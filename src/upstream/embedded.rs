@@ -68,7 +68,7 @@ pub(crate) fn embedded_batches(
                     Ok(Applied::Conflict) if id.is_some() => Err(expired()),
                     // A conditional write is never batched, by the rule of its kind.
                     Ok(Applied::Conflict) => Err(from_upstream(Status::internal(
-                        "the batch expects offsets, and a conditional write shares no batch",
+                        "a write with expected_offset cannot be batched",
                     ))),
                     Ok(Applied::Malformed) => Err(from_upstream(Status::internal(
                         "the batch could not be applied: it does not parse",

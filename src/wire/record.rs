@@ -66,7 +66,7 @@ pub enum Malformed {
         at: usize,
     },
     /// A varint of more than 64 bits.
-    #[error("the number at byte {at} is longer than 64 bits")]
+    #[error("the varint at byte {at} exceeds 64 bits")]
     Varint {
         /// Where the number begins.
         at: usize,

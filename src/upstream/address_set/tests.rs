@@ -39,7 +39,7 @@ async fn a_name_that_stands_for_other_addresses_is_followed_and_keeps_those_it_s
     assert_eq!(addresses, [&b.address, &c.address]);
     assert!(Arc::ptr_eq(&before[1], &after[0]), "its connections stay");
     let down = before[0].down().expect("nobody is to call there any more");
-    assert!(down.contains("no longer stands for"), "{down}");
+    assert!(down.contains("no longer resolves to"), "{down}");
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn nobody_waits_at_an_address_that_is_no_longer_the_upstreams() {
     tokio::time::advance(Duration::from_secs(60)).await;
     let told = timeout(Duration::from_secs(1), pool.connected()).await;
     let why = told.expect("it is told at once").expect_err("it is gone");
-    assert!(why.contains("no longer stands for"), "{why}");
+    assert!(why.contains("no longer resolves to"), "{why}");
 }
 
 #[tokio::test(start_paused = true)]

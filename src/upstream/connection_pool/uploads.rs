@@ -114,7 +114,7 @@ impl ConnectionPool {
                 if lock(&uploads.failed).replace(Instant::now()).is_none() {
                     tracing::warn!(
                         upstream = %self.target, %cause,
-                        "no connection for uploads alone: one that is not read may hold up other calls"
+                        "no dedicated upload connection: a stalled upload may block other calls"
                     );
                 }
             }
