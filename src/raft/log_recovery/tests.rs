@@ -104,7 +104,7 @@ async fn a_lost_sector_is_damage_if_a_later_write_is_there_and_torn_in_the_last_
 #[tokio::test]
 async fn a_file_that_ends_anywhere_keeps_the_writes_before() {
     let Written { bytes, ends, .. } = written(&[100, 33_000]).await;
-    let near_bounds = |len: &usize| (len + 64) % BLOCK < 512 || len % 97 == 0;
+    let near_bounds = |len: &usize| (len + 64) % BLOCK < 512 || len.is_multiple_of(97);
     for len in (ends[0] + 1..bytes.len()).filter(near_bounds) {
         match condition(&bytes[..len], None) {
             Condition::Torn(at) => assert!(at >= ends[0], "{len}"),
