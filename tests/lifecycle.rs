@@ -188,7 +188,7 @@ async fn another_signal_ends_a_drain_that_waits_for_an_answer() {
     sidecar.terminate().await;
     sidecar.until_said("draining").await;
     sidecar.terminate().await;
-    sidecar.until_said("another signal").await;
+    sidecar.until_said("second signal").await;
     let (status, _home) = sidecar.ended().await;
     assert_eq!(status.code(), Some(1), "a call was not answered");
 }
