@@ -258,7 +258,7 @@ impl Plan {
     fn merge_single(&self, piece: &Piece, rest: &mut &mut [u8]) {
         let message = &piece.message[..];
         put_tag(rest, self.batched, WireType::Len);
-        put_len(rest, piece.lifted_len);
+        put_len(rest, piece.lifted_len as usize);
         for record in records(message).flatten() {
             if let Some(Role::Lifted { number, .. }) = self.top.at(record.number) {
                 put_tag(rest, *number, record.wire);

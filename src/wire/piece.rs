@@ -83,10 +83,10 @@ pub struct Piece {
     pub(super) message: Bytes,
     pub(super) partition: Bytes,
     /// Where in the partition the fields begin that are written to a batch.
-    pub(super) shared_at: usize,
+    pub(super) shared_at: u32,
     pub(super) merged_len: usize,
     /// Length of the entry that is made of the message's fields; 0 for the other forms.
-    pub(super) lifted_len: usize,
+    pub(super) lifted_len: u32,
     pub(super) entries: u32,
     pub(super) form: Form,
     pub(super) keys: Keys,
@@ -94,6 +94,9 @@ pub struct Piece {
     pub(super) apart: Option<Box<Keys>>,
     pub(super) reply_size: Option<Arc<ReplySize>>,
 }
+
+// Every call moves its piece many times, and a larger one would be moved by calls of memcpy.
+const _: () = assert!(size_of::<Piece>() <= 128);
 
 impl Piece {
     /// The message as it came.
@@ -119,7 +122,7 @@ impl Piece {
 
     /// The top-level fields other than entries, which are written once for all pieces.
     pub(super) fn shared(&self) -> &[u8] {
-        &self.partition[self.shared_at..]
+        &self.partition[self.shared_at as usize..]
     }
 
     /// The hashes of its entries' keys, in order (see [`key_hash`](super::key_hash)). Empty if

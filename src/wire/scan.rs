@@ -117,9 +117,10 @@ impl Plan {
         let piece = Piece {
             message: message.clone(),
             partition,
-            shared_at,
+            // Both fit, since a message has at most `MAX_MESSAGE` bytes.
+            shared_at: shared_at as u32,
             merged_len,
-            lifted_len: tally.lifted_len,
+            lifted_len: tally.lifted_len as u32,
             entries,
             form,
             keys: tally.keys,

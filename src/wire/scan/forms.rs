@@ -58,7 +58,7 @@ impl Plan {
         }
         Ok(Scan::Merge(Piece {
             message: message.clone(),
-            shared_at: partition.len(),
+            shared_at: partition.len() as u32,
             partition,
             merged_len: message.len(),
             lifted_len: 0,
