@@ -59,7 +59,8 @@ pub(super) fn metrics(files: &[File]) -> Vec<String> {
 }
 
 /// The one page that names tests, and the heading of its table.
-const KEPT: (&str, &str) = ("docs/testing.md", "## Promises and their tests");
+const TESTS_PAGE: &str = "docs/testing.md";
+const TESTS_HEADING: &str = "## Promises and their tests";
 
 /// What a row says if there is nothing yet that could be tested.
 const NOT_BUILT: &str = "*not built*";
@@ -67,7 +68,7 @@ const NOT_BUILT: &str = "*not built*";
 /// Rows of that table that name no test. Whether a test that is named exists is for
 /// [`spoken_tests`] to say.
 pub(super) fn promises(files: &[File]) -> Vec<String> {
-    unkept(files, KEPT.0, KEPT.1)
+    unkept(files, TESTS_PAGE, TESTS_HEADING)
 }
 
 fn unkept(files: &[File], path: &str, heading: &str) -> Vec<String> {
@@ -98,11 +99,11 @@ pub(super) fn spoken_tests(files: &[File]) -> Vec<String> {
     let mut faults = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
         for (number, line) in file.text.lines().enumerate() {
-            let faulty = spoken(line).filter_map(|name| match file.path == KEPT.0 {
+            let faulty = spoken(line).filter_map(|name| match file.path == TESTS_PAGE {
                 true => untested(&tests, name, line),
                 false => tests
                     .contains_key(name)
-                    .then(|| format!("the test `{name}` belongs in {}", KEPT.0)),
+                    .then(|| format!("the test `{name}` belongs in {TESTS_PAGE}")),
             });
             faults.extend(faulty.map(|why| format!("{}:{}: {why}", file.path, number + 1)));
         }
@@ -281,7 +282,7 @@ mod tests {
     #[test]
     fn a_test_that_a_document_names_and_that_is_not_run_is_refused() {
         let faults = |line: &str| {
-            let files = [(KEPT.0, line), ("tests/a.rs", TESTS)];
+            let files = [(TESTS_PAGE, line), ("tests/a.rs", TESTS)];
             spoken_tests(&tree(&files)).len()
         };
         assert_eq!(faults("held by `a_kept_promise_that_is_not`"), 1);
