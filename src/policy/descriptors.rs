@@ -23,7 +23,7 @@ use protox::file::{ChainFileResolver, GoogleFileResolver};
 use super::{
     editions,
     fault::{self, Found, nearest},
-    nesting::ShallowFiles,
+    nesting::{ShallowFiles, ShallowImports},
     regular_file,
     section::At,
 };
@@ -290,7 +290,7 @@ fn compile(
 }
 
 /// Where a compiler finds files: in `root`, then in the listed `folders`.
-fn files(root: &Path, folders: &[PathBuf]) -> ChainFileResolver {
+fn files(root: &Path, folders: &[PathBuf]) -> ShallowImports<ChainFileResolver> {
     let mut files = ChainFileResolver::new();
     // Protobuf's own files come first from the compiler, which does not know the syntax that
     // newer ones on disk are written in.
@@ -299,7 +299,7 @@ fn files(root: &Path, folders: &[PathBuf]) -> ChainFileResolver {
     for folder in folders {
         files.add(ShallowFiles(folder.clone()));
     }
-    files
+    ShallowImports::of(files)
 }
 
 /// Whether the file begins with a byte order mark, which some editors write and the compiler

@@ -145,7 +145,8 @@ pub(super) static TOP: Keys = Keys::with(
             "descriptors",
             Texts,
             ".proto files or compiled descriptor sets, relative to this file, that describe the \
-             methods, and folders that have what they import. Options may nest 64 levels deep.",
+             methods, and folders that have what they import. Options and imports may nest 64 levels \
+             deep.",
         ),
         key(
             "methods",

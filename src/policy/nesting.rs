@@ -2,6 +2,8 @@
 //! for each level, and would overflow its stack.
 
 use std::{
+    cell::RefCell,
+    collections::HashMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -11,7 +13,8 @@ use protox::{
     file::{File, FileResolver, IncludeFileResolver},
 };
 
-/// The most levels of messages, of an option's value, and of an option's name together.
+/// The most levels of messages, of an option's value, and of an option's name together. It also
+/// bounds a chain of imports.
 const DEPTH_MAX: usize = 64;
 
 /// The .proto files below a folder, except those that nest too deeply.
@@ -33,14 +36,47 @@ impl FileResolver for ShallowFiles {
         // The compiler says why a file cannot be read.
         match path.is_file() && fs::read(&path).is_ok_and(|text| is_too_deep(&text)) {
             false => self.all().open_file(name),
-            true => Err(Error::new(TooDeep(name.to_owned()))),
+            true => Err(Error::new(TooDeep(name.to_owned(), "messages or options"))),
         }
     }
 }
 
+/// The files of another resolver, except those at the end of too long a chain of imports.
+pub(super) struct ShallowImports<R> {
+    files: R,
+    /// For each imported file, how many files lead to it. The compiler opens files depth first,
+    /// so the last file to import one is the one that it is opened for.
+    depths: RefCell<HashMap<String, usize>>,
+}
+
+impl<R> ShallowImports<R> {
+    pub(super) fn of(files: R) -> Self {
+        let depths = RefCell::default();
+        Self { files, depths }
+    }
+}
+
+impl<R: FileResolver> FileResolver for ShallowImports<R> {
+    fn resolve_path(&self, path: &Path) -> Option<String> {
+        self.files.resolve_path(path)
+    }
+
+    fn open_file(&self, name: &str) -> Result<File, Error> {
+        let mut depths = self.depths.borrow_mut();
+        let depth = depths.get(name).copied().unwrap_or(0);
+        if depth > DEPTH_MAX {
+            return Err(Error::new(TooDeep(name.to_owned(), "imports")));
+        }
+        let file = self.files.open_file(name)?;
+        let imports = file.file_descriptor_proto().dependency.iter();
+        depths.extend(imports.map(|import| (import.clone(), depth + 1)));
+        Ok(file)
+    }
+}
+
 #[derive(thiserror::Error)]
-#[error("{0}: messages or options nest more than {DEPTH_MAX} levels deep")]
-struct TooDeep(String);
+#[error("{0}: {1} nest more than {DEPTH_MAX} levels deep")]
+struct TooDeep(String, &'static str);
 
 /// The compiler's errors are shown in their `Debug` form.
 impl std::fmt::Debug for TooDeep {
@@ -93,7 +129,17 @@ mod tests {
 
     /// Loads a policy whose request has a field of the type `C0`, which `types` defines.
     fn load(types: &str) -> Result<Policy, String> {
+        load_beside(types, [])
+    }
+
+    fn load_beside(
+        types: &str,
+        files: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Policy, String> {
         let home = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            std::fs::write(home.path().join(name), text).unwrap();
+        }
         let proto = format!(
             "syntax = 'proto3'; package s; import 'google/protobuf/descriptor.proto';
              service O {{ rpc P(A) returns (R); rpc Q(B) returns (R); }}
@@ -111,6 +157,21 @@ mod tests {
         let link = |n| format!("message C{n} {{ C{} c = 1; }}\n", n + 1);
         let chain: String = (0..5_000).map(link).collect();
         load(&(chain + "message C5000 {}")).unwrap();
+    }
+
+    #[test]
+    fn a_long_chain_of_imports_is_refused() {
+        let chain = |last: usize| {
+            let file = |n| {
+                let import = format!("import public '{}.proto';", n + 1);
+                let text = if n == last { "" } else { &import };
+                (format!("{n}.proto"), format!("syntax = 'proto3'; {text}"))
+            };
+            load_beside("import '1.proto'; message C0 {}", (1..=last).map(file))
+        };
+        chain(64).unwrap();
+        let told = chain(5_000).unwrap_err();
+        assert!(told.contains("imports nest more than 64 levels"), "{told}");
     }
 
     #[test]
