@@ -8,6 +8,7 @@
 //! stream that has fallen silent. It then sends a status, since a stream that merely breaks
 //! tells a caller nothing.
 
+mod broadcast;
 mod counts;
 mod http1;
 mod idle_stream;
@@ -27,6 +28,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::{Code, Status, body::Body, service::Routes};
 
+pub(crate) use self::broadcast::Broadcast;
 pub use self::local::LocalReply;
 use self::{
     counts::{Count, Counts},
@@ -57,9 +59,9 @@ pub enum Forward {
 /// Forwards calls and counts them.
 #[derive(Clone, Debug)]
 pub struct Forwarder {
-    /// And which of the calls may be made twice. Shared, since each call has a clone, and in one
+    /// And which calls may be made twice or go to every endpoint. Shared, since each call has a clone, and in one
     /// piece, since all threads count the clones.
-    to: Arc<(Forward, Idempotent)>,
+    to: Arc<(Forward, Idempotent, Option<Broadcast>)>,
     counts: Arc<Counts>,
     /// Calls wait for a connection until their deadline.
     waits_for_ready: bool,
@@ -71,7 +73,7 @@ impl Forwarder {
     pub fn new(to: Forward, forwarded: ForwardedMetrics) -> Self {
         let counts = Arc::new(Counts::new(forwarded));
         Self {
-            to: Arc::new((to, Idempotent::default())),
+            to: Arc::new((to, Idempotent::default(), None)),
             counts,
             waits_for_ready: false,
         }
@@ -92,6 +94,11 @@ impl Forwarder {
     #[must_use]
     pub fn idempotent(mut self, idempotent: &Idempotent) -> Self {
         Arc::make_mut(&mut self.to).1 = idempotent.clone();
+        self
+    }
+
+    pub(crate) fn broadcasting(mut self, broadcast: Option<Broadcast>) -> Self {
+        Arc::make_mut(&mut self.to).2 = broadcast;
         self
     }
 
@@ -141,8 +148,9 @@ impl Forwarder {
     {
         let arrived = now();
         let mut count = Count::of(self.counts);
-        let (to, idempotent) = &*self.to;
-        match to {
+        let (to, idempotent, broadcast) = &*self.to;
+        let broadcast = broadcast.as_ref().and_then(|b| b.to(request.uri().path()));
+        match broadcast.unwrap_or(to) {
             Forward::Remote(client, tracker) => {
                 let deadline = deadline.map(Into::into);
                 let idempotent = idempotent.has(request.uri().path());

@@ -2,27 +2,17 @@
 //!
 //! Whatever is wrong with a call is found here and reported to its caller alone, before the
 //! call joins any window.
-//!
-//! [`CallFuture`] is a hand-written future because every call pays for its size. An `async fn`
-//! with the same steps took 4.7 kB, which was allocated and moved a few times before it first
-//! ran, and cost a tenth of all CPU.
 
-use std::{
-    future::Future,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, ready},
-    time::Instant,
-};
+use std::{future::Future, sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::FutureExt;
 use http::{HeaderMap, Request, Response, StatusCode, Version, request::Parts};
 use http_body_util::Full;
-use pin_project_lite::pin_project;
 use tonic::{Code, Status};
 
 use super::{
+    call_future::{CallFuture, Step},
     caller::{self, AloneKey, METADATA},
     clients::ClientConnection,
     connection::HTTP_1,
@@ -105,8 +95,8 @@ pub struct Dispatcher<S> {
     clippy::large_enum_variant,
     reason = "nearly every call is the large variant, and a box would cost each an allocation"
 )]
-enum Verdict {
-    /// With its body, if it is a read that may have to be forwarded after all.
+pub(super) enum Verdict {
+    /// With its body, if it may have to be forwarded after all.
     Batch(Call, Option<Bytes>),
     /// Cannot share a batch, for this reason, and is forwarded.
     Alone(Bytes, &'static str),
@@ -126,32 +116,93 @@ impl<S: Submit> Dispatcher<S> {
         let from = Arc::clone(request.body().from());
         let refused = request.body().refused(request.headers());
         let refused = refused.or_else(|| caller::malformed(request.uri()));
-        let step = match (refused, self.router.route(path)) {
-            (refused, route) if is_http1 => self.pass_http1(request, refused, route),
+        let deadline = caller::deadline(request.headers());
+        let step = match (refused, self.router.validator(path)) {
+            (refused, _) if is_http1 => self.pass_http1(request, refused),
             (Some(status), _) => Step::Refused {
                 response: Some(request.into_body().refuse(status)),
             },
-            (None, Route::Forward) => self.pass(request, None),
-            (None, Route::Observe(method)) => self.observe(method, request),
-            (None, Route::Batch(method)) => match caller::not_grpc(&request) {
-                Some(refusal) if !self.methods[method].plan.rules().forwards_unreadable => {
-                    Step::Refused {
-                        response: Some(refusal),
-                    }
+            (None, Some(validator)) => {
+                let bound = self.router.validators[validator].max_message_bytes;
+                Step::Validating {
+                    validator,
+                    deadline,
+                    call: Some(reading(request, bound, deadline)),
                 }
-                None if caller::is_protobuf(request.headers()) => self.read(method, request),
-                _ => {
-                    self.methods[method].metrics.on_alone(caller::ENCODING, 1);
-                    self.pass(request, Some(caller::ENCODING))
-                }
-            },
+            }
+            (None, None) => self.route(request, deadline),
         };
-        CallFuture {
-            dispatcher: Some(self),
-            from,
-            access,
-            step,
+        CallFuture::new(self, from, access, step)
+    }
+
+    #[inline]
+    fn route(&self, request: Request<IncomingBody>, deadline: Option<Instant>) -> Step<S::Answer> {
+        let method = match self.router.route(request.uri().path()) {
+            Route::Forward => return self.pass(request, deadline, None),
+            Route::Observe(method) => return self.observe(method, request, deadline),
+            Route::Batch(method) => method,
+        };
+        let rules = &self.methods[method];
+        match caller::not_grpc(&request) {
+            Some(refusal) if !rules.plan.rules().forwards_unreadable => Step::Refused {
+                response: Some(refusal),
+            },
+            None if caller::is_protobuf(request.headers()) => Step::Reading {
+                method,
+                deadline,
+                call: Some(reading(request, rules.max_message_bytes, deadline)),
+            },
+            _ => {
+                rules.metrics.on_alone(caller::ENCODING, 1);
+                self.pass(request, deadline, Some(caller::ENCODING))
+            }
         }
+    }
+
+    /// Routes a call whose body has been read, unless its validator refuses it.
+    pub(super) fn validate(
+        &self,
+        validator: usize,
+        (parts, reading): (Parts, BodyReader),
+        deadline: Option<Instant>,
+        whole: Result<Bytes, ReadError>,
+    ) -> Step<S::Answer> {
+        let validator = &self.router.validators[validator];
+        let body = match whole {
+            Ok(whole) => validator
+                .check(&parts.headers, &whole, reading.budget())
+                .map(|()| reading.into_body().put_back(whole)),
+            Err(ReadError::TooLarge(_)) if !validator.refuses => Ok(reading.into_body()),
+            Err(error) => Err(error.status(validator.max_message_bytes)),
+        };
+        match body {
+            Ok(body) => self.route(Request::from_parts(parts, body), deadline),
+            Err(status) => {
+                if let Route::Batch(method) = self.router.route(parts.uri.path()) {
+                    self.methods[method].metrics.on_refused(status.code());
+                }
+                self.refuse(&parts, status)
+            }
+        }
+    }
+
+    fn refuse(&self, parts: &Parts, status: Status) -> Step<S::Answer> {
+        let mut response = response::status(status);
+        if self.wants_explain(&parts.headers) {
+            let explanation = explained("invalid", None);
+            response.headers_mut().append(EXPLAIN, explanation);
+        }
+        Step::Refused {
+            response: Some(response),
+        }
+    }
+
+    /// Whether the policy refuses calls of `path` that fail its checks.
+    fn is_checked(&self, path: &str) -> bool {
+        let validator = self.router.validator(path);
+        validator.is_some_and(|validator| self.router.validators[validator].refuses)
+            || matches!(self.router.route(path),
+                Route::Batch(method) if !self.methods[method].plan.rules().forwards_unreadable)
     }
 
     /// Passes on a request of HTTP/1, unless a guard has `refused` it.
@@ -159,14 +210,13 @@ impl<S: Submit> Dispatcher<S> {
         &self,
         request: Request<IncomingBody>,
         refused: Option<Status>,
-        route: Route,
     ) -> Step<S::Answer> {
-        let (code, why) = match (refused, route) {
+        let (code, why) = match refused {
             // The policy has been reloaded since the connection began.
             _ if !self.metadata.extensions().http1 => {
                 (StatusCode::HTTP_VERSION_NOT_SUPPORTED, HTTP_1.to_owned())
             }
-            (Some(status), _) => match status.code() {
+            Some(status) => match status.code() {
                 Code::ResourceExhausted => (
                     StatusCode::SERVICE_UNAVAILABLE,
                     format!("{}\n", status.message()),
@@ -174,13 +224,11 @@ impl<S: Submit> Dispatcher<S> {
                 _ => (StatusCode::BAD_REQUEST, format!("{}\n", status.message())),
             },
             // gRPC-Web would carry a call past the checks that the policy declares.
-            (None, Route::Batch(method))
-                if !self.methods[method].plan.rules().forwards_unreadable =>
-            {
+            None if self.is_checked(request.uri().path()) => {
                 let why = "the policy checks the calls of this method; use gRPC over HTTP/2\n";
                 (StatusCode::UNSUPPORTED_MEDIA_TYPE, why.to_owned())
             }
-            (None, _) => {
+            None => {
                 let response = self.forward.clone().forward_http1(request).boxed();
                 return Step::Forwarding { response };
             }
@@ -190,24 +238,17 @@ impl<S: Submit> Dispatcher<S> {
     }
 
     /// Passes a call on as it came.
-    fn pass(&self, request: Request<IncomingBody>, alone: Option<&'static str>) -> Step<S::Answer> {
-        let deadline = caller::deadline(request.headers());
+    fn pass(
+        &self,
+        request: Request<IncomingBody>,
+        deadline: Option<Instant>,
+        alone: Option<&'static str>,
+    ) -> Step<S::Answer> {
         let from = Arc::clone(request.body().from());
         self.forward(request, deadline, alone, &from)
     }
 
-    fn read(&self, method: usize, request: Request<IncomingBody>) -> Step<S::Answer> {
-        let (parts, body) = request.into_parts();
-        let deadline = caller::deadline(&parts.headers);
-        let bound = HEADER + self.methods[method].max_message_bytes;
-        Step::Reading {
-            method,
-            deadline,
-            call: Some((parts, BodyReader::new(body, bound, deadline))),
-        }
-    }
-
-    fn inspect(
+    pub(super) fn inspect(
         &self,
         method: usize,
         parts: &Parts,
@@ -251,7 +292,7 @@ impl<S: Submit> Dispatcher<S> {
                     is_unrecorded: caller.is_unrecorded,
                     barrier_guard: None, // set where its method has a barrier
                 },
-                plan.rules().read.then_some(whole),
+                (plan.rules().read || !plan.rules().unbatch_on.is_empty()).then_some(whole),
             ),
             // A call of the single form is forwarded in the batch form, the only one that newer
             // services know.
@@ -262,7 +303,7 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
-    fn next(
+    pub(super) fn next(
         &self,
         method: usize,
         parts: Parts,
@@ -272,7 +313,7 @@ impl<S: Submit> Dispatcher<S> {
     ) -> Step<S::Answer> {
         match verdict {
             Verdict::Batch(call, whole) => Step::Waiting {
-                read: whole.map(|whole| {
+                kept: whole.map(|whole| {
                     let plan = &self.methods[method].plan;
                     let whole = match call.piece.form() {
                         Form::Single => inspect::lifted(plan, call.piece.message()),
@@ -291,14 +332,7 @@ impl<S: Submit> Dispatcher<S> {
             }
             Verdict::Refused(status) => {
                 self.methods[method].metrics.on_refused(status.code());
-                let mut response = response::status(status);
-                if self.wants_explain(&parts.headers) {
-                    let explanation = explained("invalid", None);
-                    response.headers_mut().append(EXPLAIN, explanation);
-                }
-                Step::Refused {
-                    response: Some(response),
-                }
+                self.refuse(&parts, status)
             }
         }
     }
@@ -326,11 +360,15 @@ impl<S: Submit> Dispatcher<S> {
     }
 
     /// Passes a call on as it came, and observes it.
-    fn observe(&self, method: usize, request: Request<IncomingBody>) -> Step<S::Answer> {
+    fn observe(
+        &self,
+        method: usize,
+        request: Request<IncomingBody>,
+        deadline: Option<Instant>,
+    ) -> Step<S::Answer> {
         let Some(observer) = self.observer.clone() else {
-            return self.pass(request, None);
+            return self.pass(request, deadline, None);
         };
-        let deadline = caller::deadline(request.headers());
         let from = Arc::clone(request.body().from());
         let started = tokio::time::Instant::now();
         let forwarded = self.forwarded(observer.observe(method, request), deadline, None, &from);
@@ -342,7 +380,7 @@ impl<S: Submit> Dispatcher<S> {
 
     /// Forwards a call; `alone` says why, if its method batches. The future is boxed, since it
     /// is large, and rarer than those of calls that batch.
-    fn forward<B>(
+    pub(super) fn forward<B>(
         &self,
         request: Request<B>,
         deadline: Option<Instant>,
@@ -389,7 +427,7 @@ impl<S: Submit> Dispatcher<S> {
         })
     }
 
-    fn reply(
+    pub(super) fn reply(
         &self,
         method: usize,
         entries: u32,
@@ -413,11 +451,11 @@ impl<S: Submit> Dispatcher<S> {
                     BatchError::Shed { reason, .. } => Some(reason.name()),
                     _ => None,
                 };
-                (
-                    relayed::failure(error, self.shed, metadata, to),
-                    outcome,
-                    reason,
-                )
+                let shed = (
+                    self.shed,
+                    self.metadata.extensions().shed_message.as_deref(),
+                );
+                (relayed::failure(error, shed, metadata, to), outcome, reason)
             }
         };
         if let Some(record) = record.filter(|record| record.wants_explain()) {
@@ -428,124 +466,20 @@ impl<S: Submit> Dispatcher<S> {
     }
 }
 
-fn origin_of(error: &BatchError<Status>) -> Option<&Origin> {
+/// Begins to read a body whose message may have `bound` bytes.
+#[inline]
+fn reading(
+    request: Request<IncomingBody>,
+    bound: usize,
+    deadline: Option<Instant>,
+) -> (Parts, BodyReader) {
+    let (parts, body) = request.into_parts();
+    (parts, BodyReader::new(body, HEADER + bound, deadline))
+}
+
+pub(super) fn origin_of(error: &BatchError<Status>) -> Option<&Origin> {
     match error {
         BatchError::Upstream(status) | BatchError::Own(status) => origin(status),
         _ => None,
-    }
-}
-
-/// A read as it came, and its deadline.
-type Read = (Request<Full<Bytes>>, Option<Instant>);
-
-/// Why a read is forwarded after its batch: the reply did not answer it.
-const UNANSWERED: &str = "unanswered";
-
-pin_project! {
-    /// One call on its way. Dropping it means that its caller has left.
-    pub struct CallFuture<S: Submit> {
-        dispatcher: Option<Arc<Dispatcher<S>>>,
-        from: Arc<ClientConnection>,
-        // Boxed: few calls have such a line, and every call pays for the size of this field.
-        access: Option<Box<AccessLine>>,
-        #[pin]
-        step: Step<S::Answer>,
-    }
-}
-
-pin_project! {
-    #[project = StepProjection]
-    enum Step<A> {
-        Reading {
-            method: usize,
-            deadline: Option<Instant>,
-            call: Option<(Parts, BodyReader)>,
-        },
-        Waiting {
-            method: usize,
-            entries: u32,
-            record: Option<Arc<CallRecord>>,
-            read: Option<Box<Read>>,
-            #[pin]
-            answer: A,
-        },
-        Forwarding { response: BoxFuture<'static, Response<ResponseBody>> },
-        Refused { response: Option<Response<ResponseBody>> },
-    }
-}
-
-impl<S: Submit> Future for CallFuture<S> {
-    type Output = Response<ResponseBody>;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut this = self.project();
-        loop {
-            let response = match this.step.as_mut().project() {
-                StepProjection::Waiting {
-                    method,
-                    entries,
-                    record,
-                    read,
-                    answer,
-                } => {
-                    let outcome = ready!(answer.poll(cx));
-                    let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
-                    let origin = outcome.as_ref().err().and_then(origin_of);
-                    if let Some(read) = read.take_if(|_| matches!(origin, Some(Origin::SendAlone)))
-                    {
-                        let metrics = &dispatcher.methods[*method].metrics;
-                        metrics.on_alone(UNANSWERED, *entries);
-                        let (request, deadline) = *read;
-                        let next =
-                            dispatcher.forward(request, deadline, Some(UNANSWERED), this.from);
-                        this.step.set(next);
-                        continue;
-                    }
-                    dispatcher.reply(*method, *entries, record.as_deref(), outcome, this.from)
-                }
-                StepProjection::Reading {
-                    method,
-                    deadline,
-                    call,
-                } => {
-                    let (head, reading) = call.as_mut().expect("a body is read to its end once");
-                    let whole = ready!(reading.poll_whole(cx, &head.headers));
-                    let (parts, reading) = call.take().expect("it was there just now");
-                    let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
-                    let rules = &dispatcher.methods[*method];
-                    if matches!(whole, Err(ReadError::TooLarge(_)))
-                        && rules.plan.rules().forwards_oversized
-                    {
-                        rules.metrics.on_alone(inspect::TOO_LARGE, 1);
-                        let request = Request::from_parts(parts, reading.into_body());
-                        let reason = Some(inspect::TOO_LARGE);
-                        let next = dispatcher.forward(request, *deadline, reason, this.from);
-                        this.step.set(next);
-                        continue;
-                    }
-                    let access = this.access.as_deref();
-                    let budget = reading.budget();
-                    let verdict =
-                        dispatcher.inspect(*method, &parts, *deadline, access, budget, whole);
-                    if let (Some(line), Verdict::Batch(call, _)) = (&mut *this.access, &verdict)
-                        && let Some(record) = &call.record
-                    {
-                        line.on_batch(Arc::clone(record));
-                    }
-                    let next = dispatcher.next(*method, parts, *deadline, verdict, this.from);
-                    this.step.set(next);
-                    continue;
-                }
-                StepProjection::Forwarding { response } => {
-                    *this.dispatcher = None; // the answer may begin long after the next reload
-                    ready!(response.poll_unpin(cx))
-                }
-                StepProjection::Refused { response } => {
-                    response.take().expect("a call is answered once")
-                }
-            };
-            let response = response::count_unread(response, this.from);
-            return Poll::Ready(response::logged(this.access.take(), response));
-        }
     }
 }

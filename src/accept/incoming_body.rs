@@ -27,6 +27,8 @@ use crate::{telemetry::Refusal, upstream::read_late_end};
 pub struct IncomingBody {
     body: Incoming,
     requests: Arc<Requests>,
+    /// What was read of it and put back. Boxed, since few calls have any.
+    put_back: Option<Box<Bytes>>,
 }
 
 /// The requests of one connection. Each body has a reference to it, so they need no other count.
@@ -62,7 +64,17 @@ impl Requests {
 
 impl IncomingBody {
     pub(super) fn new(body: Incoming, requests: Arc<Requests>) -> Self {
-        Self { body, requests }
+        Self {
+            body,
+            requests,
+            put_back: None,
+        }
+    }
+
+    /// Makes the bytes that were `read` of it come once more.
+    pub(super) fn put_back(mut self, read: Bytes) -> Self {
+        self.put_back = (!read.is_empty()).then(|| Box::new(read));
+        self
     }
 
     pub(super) fn from(&self) -> &Arc<ClientConnection> {
@@ -130,6 +142,9 @@ impl HttpBody for IncomingBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if let Some(read) = self.put_back.take() {
+            return Poll::Ready(Some(Ok(Frame::data(*read))));
+        }
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         Poll::Ready(match frame {
             // hyper takes a reset with NO_ERROR for the end of the body. Envoy passes on every
@@ -142,11 +157,14 @@ impl HttpBody for IncomingBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.put_back.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        match self.put_back {
+            Some(_) => SizeHint::default(),
+            None => self.body.size_hint(),
+        }
     }
 }
 

@@ -56,34 +56,14 @@ pub(super) fn inspect(
         true => Finding::Alone(UNREADABLE, None),
         false => Finding::Refused(status),
     };
-    let message = match frame::unary(body) {
-        Ok(Unary::Message(message)) => message,
-        Ok(Unary::Compressed(bytes)) => {
-            let begun = now();
-            let inflate = || encoding().inflate(&bytes, bound);
-            let inflated = match bytes.len() > SHORT {
-                true => DECODERS.run(inflate).flatten(),
-                false => inflate(),
-            };
-            let Some(inflated) = inflated else {
-                return Finding::Alone(COMPRESSED, None);
-            };
-            // A message that is refused may have been decoded up to its bound. One that decodes to
-            // little may have taken long all the same, so a nanosecond counts as a byte.
-            let took = usize::try_from((now() - begun).as_nanos()).unwrap_or(bound);
-            budget.spend_decoded(inflated.as_ref().map_or(bound, Bytes::len).max(took));
-            match inflated {
-                Ok(message) => message,
-                Err(InflateError::TooLarge { .. }) if rules.forwards_oversized => {
-                    return Finding::Alone(TOO_LARGE, None);
-                }
-                Err(error @ InflateError::TooLarge { .. }) => {
-                    return Finding::Refused(status::of_inflate(&error));
-                }
-                Err(error) => return unreadable(status::of_inflate(&error)),
-            }
+    let message = match message(body, bound, encoding, budget) {
+        Ok(message) => message,
+        Err(Unread::Compressed) => return Finding::Alone(COMPRESSED, None),
+        Err(Unread::TooLarge(_)) if rules.forwards_oversized => {
+            return Finding::Alone(TOO_LARGE, None);
         }
-        Err(error) => return unreadable(status::of_frame(error)),
+        Err(Unread::TooLarge(status)) => return Finding::Refused(status),
+        Err(Unread::Broken(status)) => return unreadable(status),
     };
     match plan.scan(&message) {
         // Its refusal must not become that of a batch.
@@ -97,6 +77,44 @@ pub(super) fn inspect(
         }
         Err(error) => unreadable(status::of_scan(&error)),
     }
+}
+
+/// Why a body yields no message.
+pub(super) enum Unread {
+    /// ferry does not know its encoding, or too many others wait to be decoded.
+    Compressed,
+    TooLarge(Status),
+    Broken(Status),
+}
+
+/// The one message of `body`, decompressed.
+#[inline]
+pub(super) fn message(
+    body: &Bytes,
+    bound: usize,
+    encoding: impl FnOnce() -> Encoding,
+    budget: &ReadBudget,
+) -> Result<Bytes, Unread> {
+    let bytes = match frame::unary(body) {
+        Ok(Unary::Message(message)) => return Ok(message),
+        Ok(Unary::Compressed(bytes)) => bytes,
+        Err(error) => return Err(Unread::Broken(status::of_frame(error))),
+    };
+    let begun = now();
+    let inflate = || encoding().inflate(&bytes, bound);
+    let inflated = match bytes.len() > SHORT {
+        true => DECODERS.run(inflate).flatten(),
+        false => inflate(),
+    };
+    let inflated = inflated.ok_or(Unread::Compressed)?;
+    // A message that is refused may have been decoded up to its bound. One that decodes to
+    // little may have taken long all the same, so a nanosecond counts as a byte.
+    let took = usize::try_from((now() - begun).as_nanos()).unwrap_or(bound);
+    budget.spend_decoded(inflated.as_ref().map_or(bound, Bytes::len).max(took));
+    inflated.map_err(|error| match error {
+        InflateError::TooLarge { .. } => Unread::TooLarge(status::of_inflate(&error)),
+        InflateError::Broken { .. } => Unread::Broken(status::of_inflate(&error)),
+    })
 }
 
 fn expands_too_much(offsets: &[u8]) -> bool {

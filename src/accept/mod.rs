@@ -23,6 +23,7 @@ mod stream_table;
 mod unix_authority;
 
 // One of its calls: where it goes, who makes it, and what its message holds.
+mod call_future;
 mod caller;
 mod decoders;
 mod dispatch;
@@ -31,7 +32,9 @@ mod incomplete;
 pub mod inflate;
 mod inspect;
 mod read_body;
+mod robustmq;
 pub mod route;
+mod validate;
 
 // On to the windows: with which other calls, after which ones, and in front of which group.
 mod barrier;
@@ -49,11 +52,12 @@ pub mod response;
 pub mod status;
 
 pub use barrier::BarrierWait;
+pub use call_future::CallFuture;
 pub use caller::timeout;
 pub(crate) use clients::ClientConnection;
 pub(crate) use decoders::DECODERS;
 pub use direct::Direct;
-pub use dispatch::{CallFuture, DispatchMethod, Dispatcher, Submit};
+pub use dispatch::{DispatchMethod, Dispatcher, Submit};
 pub use guards::Guards;
 pub use incoming_body::IncomingBody;
 pub(crate) use incomplete::{IncompleteMessage, header_bytes};
@@ -62,4 +66,5 @@ pub use partition::{CallRules, MethodRules, Partition};
 pub use response::ResponseBody;
 pub use server::Server;
 pub use shard::{GroupKey, Sharded};
+pub(crate) use validate::Validator;
 pub(crate) use wait_for_ready::{WaitForReady, Waiting};

@@ -154,8 +154,13 @@ impl Coalesce<Call> for CallRules {
     }
 
     fn max_entries(&self, call: &Call) -> u32 {
-        let size = call.piece.reply_size();
+        let size = call.piece.learned_size();
         size.map_or(u32::MAX, |size| size.max_entries())
+    }
+
+    fn max_bytes(&self, call: &Call) -> usize {
+        let size = call.piece.learned_size();
+        size.map_or(usize::MAX, |size| size.max_bytes())
     }
 
     fn deadline(&self, call: &Call) -> Option<Instant> {

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
-use http_body::{Body, Frame};
+use http_body::Body;
 use tonic::{Code, Status};
 
 use super::{
@@ -113,11 +113,8 @@ impl BodyReader {
     }
 
     /// The body again, from its first byte, for a call that is forwarded after all.
-    pub(super) fn into_body(self) -> ResumedBody {
-        ResumedBody {
-            read: self.here.whole(),
-            rest: self.body,
-        }
+    pub(super) fn into_body(self) -> IncomingBody {
+        self.body.put_back(self.here.whole())
     }
 
     /// The body cannot be handed on yet: counts what is here, and times the wait.
@@ -142,31 +139,6 @@ impl BodyReader {
         incomplete
             .poll(cx, here)
             .map(|status| Err(ReadError::Refused(status)))
-    }
-}
-
-/// A body whose beginning has been read.
-pub(super) struct ResumedBody {
-    read: Bytes,
-    rest: IncomingBody,
-}
-
-impl Body for ResumedBody {
-    type Data = Bytes;
-    type Error = <IncomingBody as Body>::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        match self.read.is_empty() {
-            true => Pin::new(&mut self.rest).poll_frame(cx),
-            false => Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.read))))),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.read.is_empty() && self.rest.is_end_stream()
     }
 }
 

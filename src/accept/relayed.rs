@@ -51,11 +51,15 @@ pub(super) fn success(
 /// time, so that callers do not all come at once.
 pub(super) fn failure(
     error: BatchError<Status>,
-    shed: ShedAnswer,
+    (shed, shed_message): (ShedAnswer, Option<&str>),
     of_reply: Option<&ReplyMetadata>,
     to: &Arc<ClientConnection>,
 ) -> Response<ResponseBody> {
-    let status = status::of_batch(error, shed, fastrand::f64());
+    let message = shed_message.filter(|_| matches!(error, BatchError::Shed { .. }));
+    let mut status = status::of_batch(error, shed, fastrand::f64());
+    if let Some(message) = message {
+        status = Status::with_metadata(status.code(), message, status.metadata().clone());
+    }
     let metadata = match origin(&status) {
         Some(Origin::Upstream {
             sent: Some(sent),
@@ -137,7 +141,7 @@ mod tests {
                 code: Code::ResourceExhausted,
                 pushback: true,
             };
-            failure(shed, answer, None, &to).headers()[status::PUSHBACK].clone()
+            failure(shed, (answer, None), None, &to).headers()[status::PUSHBACK].clone()
         };
         let times: HashSet<HeaderValue> = (0..100).map(told).collect();
         assert!(times.len() > 1, "{times:?}");

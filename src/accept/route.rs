@@ -1,5 +1,7 @@
 //! Decides from a method's path where its calls go. PURE.
 
+use super::validate::Validator;
+
 /// Where a call goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
@@ -17,6 +19,7 @@ pub struct Router {
     /// By length first. Few paths have the length of the one that is looked up, so it is compared
     /// with few, which costs less than a hash of it.
     routes: Vec<(Box<str>, Route)>,
+    pub(super) validators: Vec<Validator>,
 }
 
 impl Router {
@@ -32,6 +35,17 @@ impl Router {
     pub fn observing<'a>(self, observed: impl IntoIterator<Item = &'a str>) -> Self {
         let observed = observed.into_iter().enumerate();
         self.with(observed.map(|(method, path)| (path, Route::Observe(method))))
+    }
+
+    /// Has the calls of some paths checked before they are routed.
+    pub(crate) fn validating(self, validators: Vec<Validator>) -> Self {
+        Self { validators, ..self }
+    }
+
+    /// The index of the validator for `path`, if it has one.
+    #[inline]
+    pub(super) fn validator(&self, path: &str) -> Option<usize> {
+        self.validators.iter().position(|known| known.path == path)
     }
 
     fn with<'a>(mut self, routes: impl Iterator<Item = (&'a str, Route)>) -> Self {

@@ -252,6 +252,11 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
         u32::MAX
     }
 
+    /// The same for the batch's bytes.
+    fn max_bytes(&self, _request: &Req) -> usize {
+        usize::MAX
+    }
+
     /// When the request's caller stops waiting, by tokio's clock: in a test that pauses the
     /// clock, count from `tokio::time::Instant::now().into_std()`. A request that has a
     /// deadline must be submitted within a tokio runtime.

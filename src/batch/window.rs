@@ -123,8 +123,9 @@ impl<T> Sealed<T> {
 #[derive(Debug)]
 pub struct Window<T> {
     settings: WindowSettings,
-    /// The bound of `settings`, or a lower one that holds for now.
+    /// The bounds of `settings`, or lower ones that hold for now.
     max_entries: u32,
+    max_bytes: usize,
     scale: Scale,
     line: VecDeque<Held<T>>,
     waits: Amount,
@@ -149,6 +150,7 @@ impl<T> Window<T> {
         Self {
             settings,
             max_entries: settings.max_entries.get(),
+            max_bytes: settings.max_bytes,
             scale: Scale::of(&settings),
             line: VecDeque::new(),
             waits: Amount::default(),
@@ -160,13 +162,13 @@ impl<T> Window<T> {
         }
     }
 
-    /// Bounds the next batches by what `max_entries` says of the entry that leads them.
-    pub(super) fn bound_by(&mut self, max_entries: impl FnOnce(&T) -> u32) {
-        let bound = self
-            .line
-            .front()
-            .map_or(u32::MAX, |held| max_entries(&held.entry));
-        self.max_entries = bound.clamp(1, self.settings.max_entries.get());
+    /// Bounds the next batches by the entries and bytes that `bounds` returns for the entry that
+    /// leads them.
+    pub(super) fn bound_by(&mut self, bounds: impl FnOnce(&T) -> (u32, usize)) {
+        let first = self.line.front();
+        let (entries, bytes) = first.map_or((u32::MAX, usize::MAX), |held| bounds(&held.entry));
+        self.max_entries = entries.clamp(1, self.settings.max_entries.get());
+        self.max_bytes = bytes.min(self.settings.max_bytes);
     }
 
     /// Adds an entry at the end of the line.
@@ -207,8 +209,8 @@ impl<T> Window<T> {
     #[must_use]
     pub fn room(&self) -> u64 {
         let max_entries = u64::from(self.max_entries);
-        let share = (self.settings.max_bytes as u64).div_ceil(max_entries);
-        let bytes = self.settings.max_bytes.saturating_sub(self.bytes) as u64;
+        let share = (self.max_bytes as u64).div_ceil(max_entries);
+        let bytes = self.max_bytes.saturating_sub(self.bytes) as u64;
         let by_count = max_entries.saturating_sub(self.count());
         by_count.min(bytes / share.max(1))
     }
@@ -423,7 +425,7 @@ impl<T> Window<T> {
     }
 
     fn is_full(&self) -> bool {
-        self.count() >= u64::from(self.max_entries) || self.bytes >= self.settings.max_bytes
+        self.count() >= u64::from(self.max_entries) || self.bytes >= self.max_bytes
     }
 
     /// Whether an entry of this weight would take a place in the batch that another could fill.
@@ -431,13 +433,13 @@ impl<T> Window<T> {
         let entries = u64::from(sealed.count) + self.count() - u64::from(weight.entries);
         let bytes = sealed.bytes + self.bytes - weight.bytes;
         let max_entries = u64::from(self.max_entries);
-        (entries >= max_entries || bytes >= self.settings.max_bytes) && self.fits(sealed, weight)
+        (entries >= max_entries || bytes >= self.max_bytes) && self.fits(sealed, weight)
     }
 
     fn fits(&self, sealed: &Sealed<T>, weight: Weight) -> bool {
         sealed.entries.is_empty()
             || (sealed.count.saturating_add(weight.entries) <= self.max_entries
-                && sealed.bytes.saturating_add(weight.bytes) <= self.settings.max_bytes)
+                && sealed.bytes.saturating_add(weight.bytes) <= self.max_bytes)
     }
 }
 

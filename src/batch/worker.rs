@@ -254,7 +254,12 @@ where
         let estimate = window.in_flight.estimate(now);
         let rules = &self.rules;
         let mut sealed = std::mem::take(&mut self.sealed);
-        window.bound_by(|entry| rules.max_entries(&entry.request));
+        window.bound_by(|entry| {
+            (
+                rules.max_entries(&entry.request),
+                rules.max_bytes(&entry.request),
+            )
+        });
         window.seal_into(
             &mut sealed,
             now,

@@ -36,6 +36,20 @@ pub fn describe(policy: &Policy) -> String {
     };
     line(&mut text, "health", health);
     line(&mut text, "upstream", &upstream(policy));
+    let extensions = policy.extensions();
+    if !extensions.broadcast.is_empty() {
+        let names: Vec<_> = extensions.broadcast.iter().map(|path| &path[1..]).collect();
+        let what = format!("{}: to every endpoint", names.join(", "));
+        line(&mut text, "broadcast", &what);
+    }
+    if let Some(layout) = extensions.validate {
+        let what = format!(
+            "sessions and subscriptions that {} cannot decode are refused; in observe mode only \
+             counted",
+            layout.versions()
+        );
+        line(&mut text, "validate", &what);
+    }
     line(&mut text, "limit", &limit(policy));
     line(&mut text, "shed", &shed(policy));
     let rules = &policy.metadata;
@@ -157,5 +171,7 @@ fn shed(policy: &Policy) -> String {
     } else {
         "without"
     };
-    format!("{status}, {pushback} retry pushback")
+    let message = policy.extensions().shed_message.as_ref();
+    let message = message.map_or_else(String::new, |message| format!(" {message:?}"));
+    format!("{status}{message}, {pushback} retry pushback")
 }

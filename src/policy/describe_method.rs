@@ -166,7 +166,12 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
             format!("sent {attempts} times at most, again on {on}{unanswered}")
         }
     };
-    format!("status, message and details copied to every caller; {bisected}, {retried}")
+    let unbatch_on = plan.rules().unbatch_on.iter();
+    let unbatched = match unbatch_on.map(|rule| &rule.message).collect::<Vec<_>>() {
+        messages if messages.is_empty() => String::new(),
+        messages => format!("; its calls are forwarded one by one after {messages:?}"),
+    };
+    format!("status, message and details copied to every caller; {bisected}, {retried}{unbatched}")
 }
 
 /// How entries are found in a request, by names and numbers.

@@ -1,23 +1,10 @@
-//! Describes how the replies of a method reach its callers, and what `ferry check` warns of.
+//! Describes how the replies of a method reach its callers.
 
-use super::{
-    on_error::name,
-    rules::{Method, Mode, Policy},
-};
+use super::{on_error::name, rules::Method};
 use crate::wire::{
     Plan,
     rules::{KeyPair, Matching, Missing, Path},
 };
-
-/// What may make a caller's answer differ from a direct call's, each with its method.
-pub(crate) fn warnings(policy: &Policy) -> Vec<String> {
-    let methods = policy.methods.iter().filter(|m| m.mode != Mode::Off);
-    let all = methods.flat_map(|method| {
-        let own = method.plan.rules().warnings.iter();
-        own.map(|warning| format!("{}: {warning}", &method.path[1..]))
-    });
-    all.collect()
-}
 
 /// The topics and descriptions of what `plan` has beyond its shape.
 pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {

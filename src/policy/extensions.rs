@@ -1,7 +1,7 @@
 //! Settings of a whole policy that have no field in [`Policy`]. All of its fields are public, so
 //! another one would break programs that construct it or match on it.
 
-use super::{MetadataRules, Policy, upstream::BATCH_TIMEOUT};
+use super::{Layout, MetadataRules, Policy, upstream::BATCH_TIMEOUT};
 use crate::upstream::{BatchTimeout, DroppedKeys};
 
 /// They travel in the policy's `metadata`, whose fields are private.
@@ -17,6 +17,12 @@ pub(crate) struct Extensions {
     pub(crate) with_max_wait: Vec<String>,
     /// `upstream.http1`.
     pub(crate) http1: bool,
+    /// The paths of `upstream.broadcast`.
+    pub(crate) broadcast: Vec<String>,
+    /// `upstream.validate`.
+    pub(crate) validate: Option<Layout>,
+    /// `shed.message`.
+    pub(crate) shed_message: Option<String>,
 }
 
 impl MetadataRules {

@@ -8,8 +8,14 @@ use std::time::Duration;
 use tonic::Code;
 
 use super::{
-    bounds::MethodBounds, client_tls::ClientTlsFile, connections::Connections, fault::Position,
-    on_error::OnError, read_form::FormFile, section::At, telemetry::Telemetry,
+    bounds::MethodBounds,
+    client_tls::ClientTlsFile,
+    connections::Connections,
+    fault::Position,
+    on_error::{OnError, Rejections},
+    read_form::FormFile,
+    section::At,
+    telemetry::Telemetry,
 };
 use crate::{accept::Guards, limit::LimitSettings};
 
@@ -65,6 +71,7 @@ pub(super) struct UpstreamFile {
     pub(super) batch_timeout: Duration,
     pub(super) leader_hint: Option<At<String>>,
     pub(super) idempotent: Vec<At<String>>,
+    pub(super) broadcast: Vec<At<String>>,
 }
 
 /// Where batches go.
@@ -99,10 +106,7 @@ pub(super) struct MethodFile {
     pub(super) ordered: bool,
     pub(super) bounds: MethodBounds,
     pub(super) on_error: OnError,
-    /// `on_error.atomic`.
-    pub(super) is_atomic: bool,
-    /// `on_error.bisect_codes`.
-    pub(super) bisect_codes: Vec<i32>,
+    pub(super) rejections: Rejections,
 }
 
 /// The `lift` key: the single form and where its fields go.

@@ -282,6 +282,18 @@ pub(super) static UPSTREAM: Keys = Keys {
              package.Service/*. If the connection is lost during such a call, its client gets \
              UNAVAILABLE and can call again; for any other method it gets UNKNOWN.",
         ),
+        key(
+            "broadcast",
+            Texts,
+            "Unary methods whose calls go to every entry of endpoints: package.Service/Method. \
+             The caller gets the first OK reply, or an error once all have failed.",
+        ),
+        key(
+            "validate",
+            OneOf(&["robustmq-v0.3.4", "robustmq-v0.2.14", "off"]),
+            "Refuses sessions and subscriptions that RobustMQ cannot decode: in the layout of \
+             v0.3.4 to v0.4.11, or of v0.2.14 to v0.3.3. In observe mode ferry only counts them.",
+        ),
     ],
     needs: &[],
     one_of: &["embedded", "endpoints"],
@@ -357,6 +369,11 @@ pub(super) static SHED: Keys = Keys::any_of(&[
         OneOf(&["RESOURCE_EXHAUSTED", "UNAVAILABLE"]),
         "The gRPC status of a refused call; choose UNAVAILABLE for clients that retry nothing \
          else.",
+    ),
+    key(
+        "message",
+        Text,
+        "The message of a refused call, for clients that recognize overload by its text.",
     ),
     key(
         "pushback",

@@ -270,11 +270,30 @@ pub(super) static ON_ERROR: Keys = Keys::any_of(&[
         "The same for numbers of grpc-status that are the service's own, above 16.",
     ),
     key(
+        "unbatch_on",
+        Maps(&UNBATCH),
+        "Errors with which the upstream refuses a batch although it may take each call, such as \
+         its limits on size. ferry forwards the calls of that batch one by one.",
+    ),
+    key(
         "retry",
         Map(&RETRY),
         "Send a failed batch again, as long as its callers' deadlines allow.",
     ),
 ]);
+
+pub(super) static UNBATCH: Keys = Keys::with(
+    &[
+        key("message", Text, "A part of the error's message."),
+        key(
+            "lower",
+            OneOf(&["max_entries", "max_bytes"]),
+            "The window's bound that is lowered to half of the refused batch, until the next \
+             reload.",
+        ),
+    ],
+    &["message"],
+);
 
 pub(super) static RETRY: Keys = Keys::any_of(&[
     key(

@@ -29,11 +29,13 @@ mod schema;
 
 // From the shape to the rules: the file as a whole, and each of its sections.
 mod bounds;
+mod broadcast;
 mod client_tls;
 mod connections;
 mod extensions;
 mod guards;
 mod idempotent;
+mod layout;
 mod listen;
 mod metadata;
 mod rules;
@@ -72,6 +74,7 @@ mod describe_method;
 mod describe_node;
 mod describe_reply;
 mod set_keys;
+mod warnings;
 
 // Another policy takes the place of the one in force.
 mod reload;
@@ -82,9 +85,9 @@ pub use connections::Connections;
 pub use describe::describe;
 pub use describe_method::plan;
 pub use describe_node::describe_node;
-pub(crate) use describe_reply::warnings;
 pub use fault::{Fault, Faults, Position};
 pub use idempotent::Idempotent;
+pub(crate) use layout::Layout;
 pub use listen::{AddressOverrides, Listen};
 pub use metadata::{Classify, MetadataRules, OtherMetadata};
 pub use node::{NodeAdmin, NodeFile};
@@ -96,6 +99,7 @@ pub use secret::Secret;
 pub use set_keys::{SetKey, set_keys};
 pub use telemetry::Telemetry;
 pub use traces::{CollectorSettings, SecretHeader};
+pub(crate) use warnings::warnings;
 pub use watch::FileStamp;
 
 #[cfg(test)]

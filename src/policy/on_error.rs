@@ -6,12 +6,15 @@ use tonic::Code;
 
 use super::{
     fault::Found,
-    keys_method::{ON_ERROR, RETRY},
+    keys_method::{ON_ERROR, RETRY, UNBATCH},
     section::Section,
     tree::{Node, Value},
     units::show_duration,
 };
-use crate::wire::frame::STATUS_NAMES;
+use crate::wire::{
+    frame::STATUS_NAMES,
+    rules::{Bound, Unbatch},
+};
 
 const ATTEMPTS: u64 = 3;
 const ATTEMPTS_BOUND: u64 = 16;
@@ -61,13 +64,20 @@ impl OnError {
     }
 }
 
-/// Reads the rules of `method`. A batch ends after `batch_timeout`, whatever they say. Also
-/// returns whether a rejected batch applies nothing, and the service's own codes to bisect on.
+/// The keys of `on_error` that [`OnError`] has no field for.
+#[derive(Debug)]
+pub(super) struct Rejections {
+    pub(super) is_atomic: bool,
+    pub(super) bisect_codes: Vec<i32>,
+    pub(super) unbatch_on: Vec<Unbatch>,
+}
+
+/// Reads the rules of `method`. A batch ends after `batch_timeout`, whatever they say.
 pub(super) fn read(
     method: &Section<'_>,
     batch_timeout: Duration,
     found: &mut Found,
-) -> (OnError, bool, Vec<i32>) {
+) -> (OnError, Rejections) {
     let on_error = method.part("on_error", &ON_ERROR, found);
     let atomic = on_error.flag("atomic", found);
     let atomic = atomic.is_some_and(|atomic| atomic.value);
@@ -97,7 +107,37 @@ pub(super) fn read(
         };
         code.fault(on_error.path_of("bisect_codes"), what, found)
     });
-    (OnError { bisect, retry }, atomic, own.collect())
+    let rejections = Rejections {
+        is_atomic: atomic,
+        bisect_codes: own.collect(),
+        unbatch_on: unbatch_on(&on_error, atomic, found),
+    };
+    (OnError { bisect, retry }, rejections)
+}
+
+fn unbatch_on(on_error: &Section<'_>, is_atomic: bool, found: &mut Found) -> Vec<Unbatch> {
+    let list = on_error.list("unbatch_on", found).unwrap_or_default();
+    if !list.is_empty() && !is_atomic {
+        let what = "must have atomic: true beside it, or its calls may be applied twice";
+        on_error.fault::<()>("unbatch_on", what, found);
+    }
+    let bounds = [("max_entries", Bound::Entries), ("max_bytes", Bound::Bytes)];
+    let read = |(i, node)| {
+        let path = format!("{}[{i}]", on_error.path_of("unbatch_on"));
+        let rule = Section::open(node, &path, &UNBATCH, found)?;
+        let lower = rule.choice("lower", &bounds, found);
+        rule.require("message", "write a part of the error's message", found)?;
+        match rule.text("message", found)?.value {
+            message if message.is_empty() => {
+                rule.fault("message", "is empty, and would match every error", found)
+            }
+            message => Some(Unbatch {
+                message,
+                lower: lower.map(|lower| lower.value),
+            }),
+        }
+    };
+    list.iter().enumerate().filter_map(read).collect()
 }
 
 fn retry(

@@ -59,6 +59,7 @@ impl File {
             ];
             file.shed_status = shed.choice("status", &statuses, found);
             file.shed_pushback = shed.flag("pushback", found);
+            file.extensions.shed_message = shed.text("message", found).map(|text| text.value);
         }
         if let Some(metadata) = top.section("metadata", &METADATA, found) {
             use super::OtherMetadata::{Alone, Identity};
@@ -203,6 +204,13 @@ fn upstream(
     };
     extensions.wait_for_ready = of_remote("wait_for_ready");
     extensions.http1 = of_remote("http1");
+    let layout = upstream.choice("validate", &super::Layout::ALL, found);
+    extensions.validate = layout.and_then(|layout| layout.value);
+    let broadcast = upstream.texts("broadcast", found).unwrap_or_default();
+    if !broadcast.is_empty() && upstream.node("embedded").is_some() {
+        let what = "is for endpoints, not for embedded groups; leave it out";
+        upstream.fault::<()>("broadcast", what, found);
+    }
     let (limit, batch_timeout) = (limit(&upstream, found), batch_timeout(&upstream, found));
     let section = upstream.section("embedded", &EMBEDDED, found);
     let target = match (section, upstream.node("endpoints")) {
@@ -234,6 +242,7 @@ fn upstream(
         batch_timeout,
         leader_hint: upstream.text("leader_hint", found),
         idempotent: upstream.texts("idempotent", found).unwrap_or_default(),
+        broadcast,
     })
 }
 
@@ -257,7 +266,7 @@ fn method(
     let mode = method.choice("mode", &super::Mode::ALL, found);
     let selector = method.require("selector", "write selector: package.Service/Method", found);
     let batched = method.require("batched_field", "name the repeated field of entries", found);
-    let (on_error, is_atomic, bisect_codes) = on_error::read(&method, batch_timeout, found);
+    let (on_error, rejections) = on_error::read(&method, batch_timeout, found);
     let shape = MethodFile {
         path: path.to_owned(),
         mode,
@@ -269,8 +278,7 @@ fn method(
         ordered: false,
         bounds: bounds::read(&method, found),
         on_error,
-        is_atomic,
-        bisect_codes,
+        rejections,
         selector: selector.and_then(|()| method.text("selector", found))?,
         batched_field: batched.and_then(|()| method.text("batched_field", found))?,
     };

@@ -47,7 +47,8 @@ pub(super) fn check(
     let mut rules = Rules {
         read: whole.form.read.is_some(),
         missing: missing(whole, found)?,
-        bisect_codes: whole.bisect_codes.clone(),
+        bisect_codes: whole.rejections.bisect_codes.clone(),
+        unbatch_on: whole.rejections.unbatch_on.clone(),
         table: columns::table(whole, form, found)?,
         has_default_bound: file.max_bytes.is_none(),
         ..Rules::default()

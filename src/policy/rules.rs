@@ -16,6 +16,7 @@ use regex::Regex;
 use tonic::Code;
 
 use super::{
+    broadcast,
     connections::Connections,
     descriptors::Descriptors,
     fault::{Faults, Found},
@@ -323,6 +324,8 @@ fn check(
     let idempotent = idempotent.map(|upstream| idempotent::check(&upstream.idempotent, found));
     let settings = file.upstream.as_ref();
     let settings = settings.map(|upstream| (upstream.limit, upstream.batch_timeout));
+    let broadcast = file.upstream.as_ref();
+    let broadcast = broadcast.map_or_else(Vec::new, |upstream| upstream.broadcast.clone());
     let upstream = file.upstream;
     let upstream = upstream.and_then(|to| upstream::check(to, &listen, folder, found));
     let mut metadata = metadata::check(
@@ -351,6 +354,7 @@ fn check(
     files.extend(descriptors.imported.iter().map(|file| FileStamp::of(file)));
     let embedded = matches!(upstream, Some(Upstream::Embedded { .. }));
     let methods = method::check_all(file.methods, &descriptors, embedded, found);
+    metadata.extensions.broadcast = broadcast::check(&broadcast, &methods, &descriptors, found);
     let health = health(file.health, embedded, found);
     let (limit, batch_timeout) = settings?;
     Some(Policy {

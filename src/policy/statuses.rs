@@ -108,7 +108,7 @@ pub(super) fn errors(
         let status = in_field(&place).rule(&error.status, found);
         let status = status.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
         let bisect = match &error.bisect {
-            Some(bisect) if !file.is_atomic && !rules.read => {
+            Some(bisect) if !file.rejections.is_atomic && !rules.read => {
                 let what = "must have on_error.atomic: true, which confirms that the upstream \
                             applies nothing of such a batch";
                 return found.add(bisect.at, format!("{at}.bisect: {what}"));

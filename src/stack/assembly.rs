@@ -23,11 +23,11 @@ use super::{
 use crate::{
     accept::{
         BarrierWait, CallRules, DispatchMethod, Dispatcher, MethodRules, Observer, Sharded,
-        WaitForReady, Waiting, route::Router,
+        Validator, WaitForReady, Waiting, route::Router,
     },
     admin::MethodCounts,
     batch::{BatchLayer, Queue},
-    forward::{Forward, Forwarder},
+    forward::{Broadcast, Forward, Forwarder},
     health,
     limit::{Algorithm, LimitLayer, LimitView},
     lock::lock,
@@ -51,6 +51,7 @@ pub(super) struct Assembly {
     counters: MethodCounters,
     forwarded: ForwardedMetrics,
     retries: IntCounterVec,
+    validation_failures: IntCounterVec,
     readiness: Arc<Readiness>,
     /// The services that the policy in force knows, for those who watch their health.
     services: health::Services,
@@ -102,6 +103,7 @@ impl Assembly {
             counters: MethodCounters::new(metrics.clone()),
             forwarded: metrics.forwarded()?,
             retries: metrics.retries()?,
+            validation_failures: metrics.validation_failures()?,
             readiness: Arc::clone(readiness),
             services: health::Services::default(),
             records: CallRecords::default(),
@@ -125,6 +127,7 @@ impl Assembly {
         // Before the upstreams, which take this policy for the last one from then on.
         let exporter = self.exporter(policy)?;
         let (lanes, forward) = (self.upstreams)(policy)?;
+        let broadcast = Broadcast::of(policy, &forward)?;
         let Lanes { services, keys, .. } = lanes;
         let timeout = policy.timeout();
         let retry = RetryLayer::of_methods(&methods, timeout, self.retries.clone());
@@ -177,8 +180,9 @@ impl Assembly {
         let rules = barrier_rules(&methods);
         let batched = BarrierWait::new(batched, rules, Arc::clone(&self.barriers));
         // In front of all: holds calls through an outage, where the policy says so.
-        let forward =
-            Forwarder::new(forward, self.forwarded.clone()).idempotent(&policy.idempotent);
+        let forward = Forwarder::new(forward, self.forwarded.clone())
+            .idempotent(&policy.idempotent)
+            .broadcasting(broadcast);
         let (forward, upstream) = forward.waiting_for_ready(policy.extensions().wait_for_ready);
         let batched = WaitForReady {
             below: batched,
@@ -186,7 +190,9 @@ impl Assembly {
         };
         let looked_at = observed.iter().map(|method| &*method.path);
         Ok(Dispatcher {
-            router: router(&methods).observing(looked_at),
+            router: router(&methods)
+                .observing(looked_at)
+                .validating(Validator::all(policy, &self.validation_failures)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),
             shed: policy.shed,

@@ -201,6 +201,15 @@ impl Metrics {
         self.keep(again)
     }
 
+    /// Registers the counter of calls that failed validation.
+    pub(crate) fn validation_failures(&self) -> prometheus::Result<IntCounterVec> {
+        let labels = ["method", "action"];
+        self.keep(IntCounterVec::new(
+            opts(names::VALIDATION_FAILURES),
+            &labels,
+        )?)
+    }
+
     /// Registers the counter of policy reloads, by result, and the gauge that shows whether the
     /// last one was refused.
     ///

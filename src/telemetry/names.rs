@@ -33,6 +33,9 @@ names! {
         "Entries forwarded unbatched, by reason.";
     ENTRIES_UNMATCHED = "ferry_entries_unmatched_total",
         "Entries whose callers got an error because the upstream's reply fit no rule.";
+    /// `action` is refused, or forwarded in observe mode.
+    VALIDATION_FAILURES = "ferry_validation_failures_total",
+        "Calls that failed the checks of upstream.validate, by method and by what ferry did.";
     /// `verdict` is batched, alone, refused, expired or unseen.
     OBSERVED_CALLS = "ferry_observed_calls_total",
         "Calls of observed methods, by what batching would have done with them.";

@@ -1,13 +1,14 @@
 //! What lies below HTTP/2: sockets of all kinds, and how bytes get onto them.
 
+mod certificate;
 mod endpoint;
-mod expiry;
 mod graceful_close;
 mod read_ahead;
 mod socket;
 mod tls;
 mod write_buffer;
 
+pub(crate) use certificate::common_name;
 pub use endpoint::Endpoint;
 pub(crate) use graceful_close::GracefulClose;
 pub(crate) use read_ahead::ReadAhead;

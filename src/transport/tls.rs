@@ -22,7 +22,7 @@ use rustls::{
 };
 use tokio::time::Instant;
 
-use super::expiry::expiry_of;
+use super::certificate::expiry_of;
 use crate::{lock::lock, telemetry::CertificateExpiry};
 
 /// The least time between two checks of the files.

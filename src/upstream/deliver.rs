@@ -30,10 +30,13 @@ const MAX_REPLY_BYTES: usize = 512 << 20;
 /// How servers in C++, Go, Java and Rust say that they will not send a message because of its size.
 const TOO_LARGE: [&str; 3] = ["larger than max", "too large", "exceeds maximum size"];
 
+fn has_parts(method: &BatchMethod) -> bool {
+    method.plan.reply().split.is_some() || method.plan.rules().table.is_some()
+}
+
 /// The most bytes that the reply to so many `calls` may have.
 pub(super) fn reply_bound(method: &BatchMethod, calls: &[Call]) -> usize {
-    let has_parts = calls[0].piece.reply_size().is_some();
-    match has_parts && method.plan.rules().has_default_bound {
+    match has_parts(method) && method.plan.rules().has_default_bound {
         true => (calls.len() * CALL_REPLY_BYTES)
             .min(MAX_REPLY_BYTES)
             .max(method.max_reply_bytes),
@@ -114,7 +117,8 @@ impl Delivery<'_> {
     }
 
     fn learn(&self, bytes: usize) {
-        if let Some(size) = self.batch.requests[0].piece.reply_size() {
+        let size = self.batch.requests[0].piece.learned_size();
+        if let Some(size) = size.filter(|_| has_parts(self.method)) {
             size.on_reply(self.batch.entries, bytes, self.method.max_reply_bytes);
         }
     }
@@ -147,11 +151,20 @@ impl Delivery<'_> {
     /// What becomes of a batch that the upstream has ended with `status`.
     fn failed(&self, status: Status) -> Result<BatchReply, Status> {
         let (code, is_shared) = (status.code(), self.batch.requests.len() > 1);
+        let mut unbatch_on = self.method.plan.rules().unbatch_on.iter();
+        let rule = unbatch_on.find(|rule| status.message().contains(&rule.message));
+        if let Some(rule) = rule.filter(|_| !self.is_direct()) {
+            let size = self.batch.requests[0].piece.learned_size();
+            if let (Some(size), Some(bound)) = (size, rule.lower) {
+                size.on_refused(bound, self.batch.entries, self.batch.bytes);
+            }
+            return Ok(self.for_all(send_alone()));
+        }
         let is_too_large = matches!(code, Code::ResourceExhausted | Code::OutOfRange)
             && TOO_LARGE.iter().any(|text| status.message().contains(text));
         if is_too_large
             && is_shared
-            && let Some(size) = self.batch.requests[0].piece.reply_size()
+            && let Some(size) = self.batch.requests[0].piece.learned_size()
         {
             size.on_too_large(self.batch.entries);
         }
@@ -171,7 +184,7 @@ impl Delivery<'_> {
     fn split(&self, reply: &Bytes, ended: Option<&Status>) -> Result<BatchReply, Status> {
         let (plan, calls) = (&self.method.plan, &self.batch.requests);
         let rules = plan.rules();
-        let is_copied = calls[0].piece.reply_size().is_none() && rules.errors.is_empty();
+        let is_copied = !has_parts(self.method) && rules.errors.is_empty();
         if plan.reply().require.is_empty() && (is_copied || self.is_direct()) {
             return Ok(BatchReply::Same(reply.clone()));
         }
@@ -209,6 +222,6 @@ impl Delivery<'_> {
 
 /// The status is seen only by a program that uses these layers without ferry's dispatcher.
 fn send_alone() -> BatchError<Status> {
-    let status = Status::unavailable("the batch's reply does not answer this read; send it alone");
+    let status = Status::unavailable("the batch's reply does not answer this call; send it alone");
     BatchError::Own(Origin::SendAlone.of(status))
 }

@@ -33,7 +33,7 @@ pub(crate) enum Origin {
     /// The reply fits no rule.
     #[error("the reply could not be matched")]
     Unmatched,
-    /// The call is a read, and is to be forwarded as it came.
+    /// The call has had no effect, and is to be forwarded as it came.
     #[error("the call is to be sent alone")]
     SendAlone,
 }

@@ -22,6 +22,7 @@ mod entries;
 mod error;
 pub mod frame;
 mod key;
+mod learned_size;
 mod maps;
 mod marks;
 mod merge;
@@ -33,7 +34,6 @@ mod partition;
 mod piece;
 mod plan;
 mod record;
-mod reply_size;
 mod rows;
 #[doc(hidden)]
 pub mod rules;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{key::Keys, rules::ReplySize};
+use super::{key::Keys, rules::LearnedSize};
 
 /// What a scan says of a valid message.
 #[derive(Clone, Debug)]
@@ -92,7 +92,7 @@ pub struct Piece {
     pub(super) keys: Keys,
     /// The hashes that must not occur twice in a batch, if they are not just `keys`.
     pub(super) apart: Option<Box<Keys>>,
-    pub(super) reply_size: Option<Arc<ReplySize>>,
+    pub(super) learned_size: Option<Arc<LearnedSize>>,
 }
 
 // Every call moves its piece many times, and a larger one would be moved by calls of memcpy.
@@ -140,11 +140,11 @@ impl Piece {
         self.apart.as_deref().map(Keys::as_slice)
     }
 
-    /// What is known of the size of its method's replies, if they have parts.
+    /// What is known of the size that its method's batches may have.
     #[doc(hidden)]
     #[must_use]
-    pub fn reply_size(&self) -> Option<&ReplySize> {
-        self.reply_size.as_deref()
+    pub fn learned_size(&self) -> Option<&LearnedSize> {
+        self.learned_size.as_deref()
     }
 
     /// How many entries it holds; at least one.

@@ -13,7 +13,7 @@ use super::{
     message_type::{MessageType, Table},
     pairing::Observed,
     record::varint_len,
-    rules::{ReplySize, Rules},
+    rules::{LearnedSize, Rules},
     shape::{Field, FieldState, KeyUse, Kind, Lift, ReplyShape, Shape, Wrap},
 };
 
@@ -46,7 +46,7 @@ pub struct Plan {
     pub(super) rules: Rules,
     pub(super) observed: Observed,
     /// How large the parts of replies are, if there are parts.
-    pub(super) reply_size: Option<Arc<ReplySize>>,
+    pub(super) learned_size: Option<Arc<LearnedSize>>,
     lift: Option<Lift>,
     key_names: Vec<String>,
     discriminator_names: Vec<String>,
@@ -197,7 +197,7 @@ impl Plan {
             maps,
             reply: shape.reply,
             observed: Observed::new(&rules.matching),
-            reply_size: has_parts.then(Arc::default),
+            learned_size: (has_parts || !rules.unbatch_on.is_empty()).then(Arc::default),
             rules,
             lift: shape.lift,
             key_names,

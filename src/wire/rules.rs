@@ -9,7 +9,7 @@ use super::{
     split::{put_len, put_tag},
 };
 pub use super::{
-    reply_size::ReplySize,
+    learned_size::LearnedSize,
     rows::{Element, Layout, Role, Table},
     split::{Divided, Failure},
     value::{Path, Step, ValueType},
@@ -38,6 +38,8 @@ pub struct Rules {
     pub errors: Vec<ErrorRule>,
     /// Numbers of `grpc-status` beyond the standard ones after which a batch is bisected.
     pub bisect_codes: Vec<i32>,
+    /// Errors after which the calls of a batch are forwarded one by one.
+    pub unbatch_on: Vec<Unbatch>,
     /// The rows of requests and replies, if they lie in columns or tensors.
     pub table: Option<Table>,
     /// The bound of a reply is the default, which grows with the number of calls.
@@ -50,6 +52,24 @@ pub struct Rules {
     pub saves_offsets: bool,
     /// What `ferry check` warns of.
     pub warnings: Vec<String>,
+}
+
+/// An error with which the upstream refuses a batch, although it may take each of its calls.
+#[derive(Clone, Debug)]
+pub struct Unbatch {
+    /// A part of the error's message.
+    pub message: String,
+    /// The bound of later batches that it lowers.
+    pub lower: Option<Bound>,
+}
+
+/// A bound of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bound {
+    /// Its number of entries.
+    Entries,
+    /// Its size.
+    Bytes,
 }
 
 /// How the elements of a list in the reply are matched with entries.

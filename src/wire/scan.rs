@@ -125,9 +125,9 @@ impl Plan {
             form,
             keys: tally.keys,
             apart: None,
-            reply_size: None,
+            learned_size: None,
         };
-        Ok(match self.reply_size {
+        Ok(match self.learned_size {
             None => Scan::Merge(piece),
             Some(_) => self.with_parts(piece),
         })

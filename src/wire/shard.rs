@@ -80,7 +80,7 @@ impl Plan {
                     form: Form::Batch,
                     keys,
                     apart: None,
-                    reply_size: None,
+                    learned_size: None,
                 };
                 (group, part)
             })

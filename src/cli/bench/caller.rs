@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::{
     answer::Verdict,
     hpack::RequestHead,
-    message::Messages,
+    message::{Messages, Values},
     plan::{AfterTimeout, Deadline, Form, LoadPlan},
     tally::Tally,
 };
@@ -55,6 +55,11 @@ impl Workload {
             end: plan.count.unwrap_or(u64::MAX),
             closes: plan.duration.map(|duration| started + duration),
         }
+    }
+
+    pub(super) fn of(mut self, values: Values) -> Self {
+        self.messages = self.messages.of(values);
+        self
     }
 
     /// How long a caller waits for one answer.

@@ -16,6 +16,7 @@ use super::{
     caller::{Caller, SharedWorkload, Workload},
     connection::{Connection, Crew, Ended},
     cpu::{self, ThreadTime},
+    message::Values,
     plan::LoadPlan,
     report::Report,
     tally::Progress,
@@ -60,15 +61,23 @@ impl Load {
     /// # Errors
     /// Only if the load cannot begin. Later errors are in the report.
     pub fn run(plan: &LoadPlan, progress: &Progress) -> Result<Report, LoadError> {
+        Self::run_with(plan, Values::Random, progress)
+    }
+
+    pub(super) fn run_with(
+        plan: &LoadPlan,
+        values: Values,
+        progress: &Progress,
+    ) -> Result<Report, LoadError> {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(LoadError::Runtime)?;
-        LocalSet::new().block_on(&runtime, drive(plan, progress))
+        LocalSet::new().block_on(&runtime, drive(plan, values, progress))
     }
 }
 
-async fn drive(plan: &LoadPlan, progress: &Progress) -> Result<Report, LoadError> {
+async fn drive(plan: &LoadPlan, values: Values, progress: &Progress) -> Result<Report, LoadError> {
     let target = plan.target;
     let mut connections = Vec::new();
     for callers in plan.callers_of_each_connection() {
@@ -90,7 +99,7 @@ async fn drive(plan: &LoadPlan, progress: &Progress) -> Result<Report, LoadError
         let paced: Result<_, _> = paced.collect();
         connections = paced.map_err(|(_, reason)| LoadError::Connect { target, reason })?;
     }
-    let workload = Rc::new(RefCell::new(Workload::new(plan, started)));
+    let workload = Rc::new(RefCell::new(Workload::new(plan, started).of(values)));
     let mut tasks = JoinSet::new();
     for connection in connections {
         tasks.spawn_local(serve(plan.clone(), connection, Rc::clone(&workload)));

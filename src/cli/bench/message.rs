@@ -17,6 +17,22 @@ pub(super) const FRAME_HEADER: usize = 5;
 /// The size of a buffer that many small messages share.
 const CHUNK: usize = 256 << 10;
 
+/// The tenant of sessions in RobustMQ's layout, which has it from the start.
+const TENANT: &str = "default";
+/// What follows the client id in that layout: an expiry of an hour, no will, no creation time, a
+/// persistent session, and no connection, broker or times.
+const SESSION_TAIL: &[u8] = b"\x10\x0e\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0";
+
+/// What the value of a session is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Values {
+    /// Arbitrary bytes, which stop a RobustMQ server for good.
+    #[default]
+    Random,
+    /// Sessions that RobustMQ v0.3.4 to v0.4.11 decodes.
+    Robustmq,
+}
+
 /// The sessions that a load sends, and that must be found again.
 #[derive(Clone, Debug)]
 pub struct Sessions {
@@ -60,6 +76,7 @@ impl Sessions {
 pub struct Messages {
     sessions: Sessions,
     form: Form,
+    values: Values,
     buffer: BytesMut,
 }
 
@@ -69,8 +86,13 @@ impl Messages {
         Self {
             sessions: Sessions::new(&plan.client_id_prefix, plan.value_bytes),
             form: plan.form,
+            values: Values::Random,
             buffer: BytesMut::with_capacity(CHUNK),
         }
+    }
+
+    pub(super) fn of(self, values: Values) -> Self {
+        Self { values, ..self }
     }
 
     /// The gRPC frame that creates the sessions `numbers`. In the single forms
@@ -124,23 +146,38 @@ impl Messages {
 
     fn entry_length(&self, number: u64) -> usize {
         let id = self.sessions.prefix.len() + digits(number);
-        let value = self.sessions.value_bytes;
-        nested_length(id) + nested_length(value)
+        nested_length(id) + nested_length(self.value_length(id))
+    }
+
+    /// The bytes of a session whose client id has `id` bytes.
+    fn value_length(&self, id: usize) -> usize {
+        match self.values {
+            Values::Random => self.sessions.value_bytes,
+            Values::Robustmq => 2 * size_of::<u64>() + TENANT.len() + id + SESSION_TAIL.len(),
+        }
     }
 
     fn put_entry(&mut self, number: u64, id_tag: u8, value_tag: u8) {
-        let Sessions {
-            prefix,
-            value_bytes,
-        } = &self.sessions;
+        let prefix = &self.sessions.prefix;
         self.buffer.put_u8(id_tag);
         let id = prefix.len() + digits(number);
         encode_varint(id as u64, &mut self.buffer);
+        let id_at = self.buffer.len();
         self.buffer.put_slice(prefix.as_bytes());
         write!((&mut self.buffer).writer(), "{number}").expect("a BytesMut grows as it is written");
         self.buffer.put_u8(value_tag);
-        encode_varint(*value_bytes as u64, &mut self.buffer);
-        put_value(&mut self.buffer, number, *value_bytes);
+        let length = self.value_length(id);
+        encode_varint(length as u64, &mut self.buffer);
+        match self.values {
+            Values::Random => put_value(&mut self.buffer, number, length),
+            Values::Robustmq => {
+                self.buffer.put_u64_le(TENANT.len() as u64);
+                self.buffer.put_slice(TENANT.as_bytes());
+                self.buffer.put_u64_le(id as u64);
+                self.buffer.extend_from_within(id_at..id_at + id);
+                self.buffer.put_slice(SESSION_TAIL);
+            }
+        }
     }
 }
 

@@ -51,6 +51,7 @@ use super::{
     INTERRUPTED, Output, Usage, print_json, print_line, signals::interrupted, stderr::say,
 };
 use connection::CONNECT_TIMEOUT;
+use message::Values;
 
 /// Callers that share one connection unless `--connections` says otherwise.
 const CALLERS_A_CONNECTION: u32 = 500;
@@ -67,10 +68,10 @@ const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero")
 /// What to load.
 #[derive(Debug, clap::Subcommand)]
 pub enum BenchCommand {
-    /// Create sessions, and report throughput and latency; never run it against RobustMQ.
+    /// Create sessions, and report throughput and latency.
     ///
-    /// Session values are arbitrary bytes. Do not target a server that decodes them:
-    /// RobustMQ does, and does not recover from a session that it cannot decode.
+    /// Against RobustMQ, always add --values robustmq. By default, session values are arbitrary
+    /// bytes, and RobustMQ does not recover from a session that it cannot decode.
     CreateSession(CreateSession),
 }
 
@@ -123,6 +124,9 @@ pub struct CreateSession {
     /// Bytes of each session's value
     #[arg(long, default_value = "256", value_parser = at_least_one::<usize>)]
     value_bytes: usize,
+    /// What each session's value is
+    #[arg(long, value_enum, default_value_t, conflicts_with = "value_bytes")]
+    values: Values,
     /// The prefix of every client id (default: a new one in each run)
     #[arg(long)]
     client_id_prefix: Option<String>,
@@ -184,7 +188,7 @@ pub fn run(command: BenchCommand) -> Result<ExitCode> {
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let (report, interrupted) = runtime.block_on(until_interrupted(plan))?;
+    let (report, interrupted) = runtime.block_on(until_interrupted(plan, flags.values))?;
     match flags.output {
         Output::Json => print_json(&report)?,
         Output::Table => print_line(report.table())?,
@@ -200,8 +204,8 @@ pub fn run(command: BenchCommand) -> Result<ExitCode> {
 }
 
 /// The report, and whether an interruption cut it short.
-async fn until_interrupted(plan: LoadPlan) -> Result<(Report, bool)> {
-    let mut running = Running::start(plan, "create-session")?;
+async fn until_interrupted(plan: LoadPlan, values: Values) -> Result<(Report, bool)> {
+    let mut running = Running::start_with(plan, values, "create-session")?;
     let cut_short = tokio::select! {
         finished = running.report() => return Ok((finished?, false)),
         signal = interrupted() => signal,

@@ -11,6 +11,7 @@ use tokio::{
 
 use super::{
     load::{Load, LoadError},
+    message::Values,
     plan::LoadPlan,
     report::{Report, milliseconds},
     tally::Progress,
@@ -40,6 +41,10 @@ impl Running {
     /// # Errors
     /// If the system gives no thread.
     pub fn start(plan: LoadPlan, name: &str) -> Result<Self> {
+        Self::start_with(plan, Values::Random, name)
+    }
+
+    pub(super) fn start_with(plan: LoadPlan, values: Values, name: &str) -> Result<Self> {
         let (sender, report) = oneshot::channel();
         let progress = Arc::new(Progress::default());
         let (count, duration) = (plan.count, plan.duration);
@@ -48,7 +53,7 @@ impl Running {
             .name("ferry-load".into())
             .spawn(move || {
                 // Nobody waits for the report of a load that was dropped.
-                let _ = sender.send(Load::run(&plan, &shown));
+                let _ = sender.send(Load::run_with(&plan, values, &shown));
             })
             .context("cannot start the load generator's thread")?;
         let style = ProgressStyle::with_template("{prefix:>16} {bar:24.cyan/dim} {msg}")

@@ -28,7 +28,9 @@ upstream:
   http1: true
   leader_hint: 'leader is (\S+)'
   idempotent: [etcdserverpb.KV/Range, etcdserverpb.Watch/*]
-shed: {status: UNAVAILABLE, pushback: true}
+  broadcast: [meta.service.common.MetaServiceService/Heartbeat]
+  validate: robustmq-v0.3.4
+shed: {status: UNAVAILABLE, message: busy, pushback: true}
 metadata: {identity: [authorization], ignore: [x-request-id], other: alone, drop_from_replies: [x-cost-*]}
 telemetry:
   explain: true
@@ -59,6 +61,7 @@ methods:
     on_error:
       atomic: true
       bisect: [PERMISSION_DENIED]
+      unbatch_on: [{message: too large, lower: max_bytes}]
       retry: {attempts: 3, on: [UNAVAILABLE], idempotent: true, backoff: 25ms}
     window: {max_entries: 128, max_bytes: 1MiB, linger: 2ms, close: adaptive}
     queue: {max_wait: 5s, max_bytes: 64MiB, max_partitions: 8}

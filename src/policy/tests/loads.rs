@@ -60,12 +60,9 @@ fn the_robustmq_policy_loads() {
     let told = "methods not listed are forwarded; follows the leader named in errors (leader_hint); a batch \
                 may take 10s at most";
     assert!(describe(&policy).contains(told), "{}", describe(&policy));
-    // An older session could stop the service for good.
-    assert!(policy.methods[0].plan.lift().is_none());
-    // So it goes alone, and the service refuses it.
     let old = Bytes::from_static(b"\x12\x01a\x1a\x01x");
     let scan = policy.methods[0].plan.scan(&old);
-    assert!(matches!(scan, Ok(Scan::Alone(Reason::UnknownField, _))));
+    assert!(matches!(scan, Ok(Scan::Merge(_))));
 }
 
 #[test]

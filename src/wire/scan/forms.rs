@@ -66,7 +66,7 @@ impl Plan {
             form: Form::Batch,
             keys: Keys::None,
             apart: None,
-            reply_size: self.reply_size.clone(),
+            learned_size: self.learned_size.clone(),
         }))
     }
 
@@ -83,7 +83,7 @@ impl Plan {
     /// Adds what a `piece` needs if its caller gets a part of the reply.
     #[inline(never)]
     pub(super) fn with_parts(&self, mut piece: Piece) -> Scan {
-        piece.reply_size.clone_from(&self.reply_size);
+        piece.learned_size.clone_from(&self.learned_size);
         if self.rules.generated_id.is_some() {
             piece.merged_len += ID_BYTES * piece.entries as usize;
         }

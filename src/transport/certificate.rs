@@ -1,13 +1,10 @@
-//! Finds out when a certificate of ferry's own expires, and whether it is valid now. rustls
-//! checks this only for the certificates of others.
+//! Reads ferry's own certificates: when they expire, whether they are valid now, and whom they
+//! name. rustls checks only the certificates of others.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::path::Path;
 
-use rustls::{
-    CertificateError, RootCertStore,
-    client::{WebPkiServerVerifier, danger::ServerCertVerifier},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-};
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use x509_parser::{certificate::X509Certificate, prelude::FromDer as _, time::ASN1Time};
 
 use crate::telemetry::CertificateExpiry;
 
@@ -22,40 +19,37 @@ pub(super) fn expiry_of(
 ) -> Option<CertificateExpiry> {
     if let Some(why) = chain
         .first()
-        .and_then(|leaf| validity_error(leaf, UnixTime::now()))
+        .and_then(|leaf| validity_error(leaf, ASN1Time::now()))
     {
         tracing::warn!("tls: {}: {why}; replace it", path.display());
     }
-    // By then each has expired, and the error says since when.
-    let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
-    let expiry = |certificate| match validity_error(certificate, end_of_time)? {
-        CertificateError::ExpiredContext { not_after, .. } => Some(not_after.as_secs()),
-        _ => None,
-    };
+    let expiry = |der| Some(parse(der)?.validity().not_after.timestamp());
     Some(CertificateExpiry {
         file: path.display().to_string(),
-        at: chain.iter().filter_map(expiry).min()?.try_into().ok()?,
+        at: chain.iter().filter_map(expiry).min()?,
     })
 }
 
 /// Why others would refuse a certificate `now`, if its time is the reason.
-fn validity_error(leaf: &CertificateDer<'static>, now: UnixTime) -> Option<CertificateError> {
-    // A verifier looks at the time first, before it asks who signed the certificate.
-    let mut roots = RootCertStore::empty();
-    roots.add(leaf.clone()).ok()?;
-    let verifier = WebPkiServerVerifier::builder(Arc::new(roots))
-        .build()
-        .ok()?;
-    let anyone = ServerName::try_from("localhost").ok()?;
-    let verified = verifier.verify_server_cert(leaf, &[], &anyone, &[], now);
-    let rustls::Error::InvalidCertificate(error) = verified.err()? else {
-        return None;
-    };
-    use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
-    match error {
-        Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => Some(error),
-        _ => None,
+fn validity_error(leaf: &CertificateDer<'_>, now: ASN1Time) -> Option<String> {
+    let leaf = parse(leaf)?;
+    let (from, until) = (leaf.validity().not_before, leaf.validity().not_after);
+    if now < from {
+        return Some(format!("certificate not valid yet: it begins at {from}"));
     }
+    (now > until).then(|| format!("certificate expired at {until}"))
+}
+
+/// The Common Name of the first certificate in the PEM file at `path`, if it has one.
+pub(crate) fn common_name(path: &Path) -> Option<String> {
+    let leaf = CertificateDer::from_pem_file(path).ok()?;
+    let leaf = parse(&leaf)?;
+    let name = leaf.subject().iter_common_name().next()?.attr_value().data;
+    (!name.is_empty()).then(|| String::from_utf8_lossy(name).into_owned())
+}
+
+fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    Some(X509Certificate::from_der(der).ok()?.1)
 }
 
 #[cfg(test)]
@@ -63,6 +57,7 @@ mod tests {
     use std::{
         fs,
         sync::atomic::{AtomicU32, Ordering::Relaxed},
+        time::Duration,
     };
 
     use rcgen::{Certificate, CertificateParams, KeyPair};
@@ -113,17 +108,16 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2021, 1, 1);
         let key = rcgen::KeyPair::generate().expect("randomness");
         let leaf = params.self_signed(&key).expect("it signs itself");
-        let at = |years: u64| {
-            let since = Duration::from_secs((years - 1970) * 365 * 24 * 3_600);
-            let error = validity_error(leaf.der(), UnixTime::since_unix_epoch(since));
-            error.map(|error| error.to_string())
+        let at = |years: i64| {
+            let since = (years - 1970) * 365 * 24 * 3_600;
+            validity_error(leaf.der(), ASN1Time::from_timestamp(since).unwrap())
         };
         let early = at(2010).expect("its time has not come");
         assert!(early.contains("not valid yet"), "{early}");
         let late = at(2030).expect("its time is over");
         assert!(late.contains("expired"), "{late}");
         // Half a year into its time, whoever signed it.
-        let during = UnixTime::since_unix_epoch(Duration::from_secs(1_593_600_000));
+        let during = ASN1Time::from_timestamp(1_593_600_000).unwrap();
         assert_eq!(validity_error(leaf.der(), during), None);
     }
 

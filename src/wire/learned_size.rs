@@ -1,0 +1,104 @@
+//! Learns how large a method's batches may be: small enough for their replies to be read, and for
+//! the upstream to take their requests.
+
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
+
+use super::rules::Bound;
+
+/// A reply is meant to fill one part in this many of its bound, since parts vary.
+const HEADROOM: usize = 2;
+/// After a smaller reply the bound on entries grows by one part in this many, and by at least one.
+const GROWTH: u32 = 16;
+
+/// How many entries and bytes a batch may have.
+#[derive(Debug)]
+pub struct LearnedSize {
+    /// The most entries whose reply is likely to fit.
+    replied: AtomicU32,
+    /// Half of the smallest request that the upstream has refused for its entries.
+    entries: AtomicU32,
+    /// The same for bytes.
+    bytes: AtomicUsize,
+}
+
+impl Default for LearnedSize {
+    fn default() -> Self {
+        Self {
+            replied: AtomicU32::new(u32::MAX),
+            entries: AtomicU32::new(u32::MAX),
+            bytes: AtomicUsize::new(usize::MAX),
+        }
+    }
+}
+
+impl LearnedSize {
+    /// The most entries of a batch.
+    #[must_use]
+    pub fn max_entries(&self) -> u32 {
+        self.replied.load(Relaxed).min(self.entries.load(Relaxed))
+    }
+
+    /// The most bytes of a batch.
+    #[must_use]
+    pub fn max_bytes(&self) -> usize {
+        self.bytes.load(Relaxed)
+    }
+
+    /// Notes that the upstream refused a request with `entries` and `bytes` for this `bound`.
+    /// Whatever was refused is above its limit, so batches keep at least half of that limit.
+    pub fn on_refused(&self, bound: Bound, entries: u32, bytes: usize) {
+        match bound {
+            Bound::Entries => _ = self.entries.fetch_min((entries / 2).max(1), Relaxed),
+            Bound::Bytes => _ = self.bytes.fetch_min((bytes / 2).max(1), Relaxed),
+        }
+    }
+
+    /// Notes that the reply to `entries` had `bytes`, where `bound` is allowed.
+    pub fn on_reply(&self, entries: u32, bytes: usize, bound: usize) {
+        let each = bytes.div_ceil(entries.max(1) as usize).max(1);
+        let fit = u32::try_from(bound / HEADROOM / each).unwrap_or(u32::MAX);
+        let before = self.replied.load(Relaxed);
+        // Only a batch that has reached the bound shows that a larger one may fit.
+        let grown = match entries >= before {
+            true => before.saturating_add((before / GROWTH).max(1)),
+            false => before,
+        };
+        self.replied.store(fit.clamp(1, grown), Relaxed);
+    }
+
+    /// Notes that the upstream refused to send the reply to `entries` because of its size.
+    pub fn on_too_large(&self, entries: u32) {
+        self.replied.fetch_min((entries / 2).max(1), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_request_halves_its_own_bound_and_replies_do_not_lift_it() {
+        let size = LearnedSize::default();
+        size.on_refused(Bound::Entries, 64, 1_000);
+        size.on_refused(Bound::Entries, 128, 2_000);
+        size.on_reply(32, 32, 64 << 10);
+        assert_eq!((size.max_entries(), size.max_bytes()), (32, usize::MAX));
+        size.on_refused(Bound::Bytes, 2, 1_000);
+        assert_eq!((size.max_entries(), size.max_bytes()), (32, 500));
+    }
+
+    #[test]
+    fn large_parts_bound_the_next_batch_at_once_and_small_ones_lift_the_bound_slowly() {
+        let size = LearnedSize::default();
+        size.on_reply(400, 400 << 10, 64 << 10);
+        assert_eq!(size.max_entries(), 32);
+        size.on_reply(1, 1, 64 << 10);
+        assert_eq!(size.max_entries(), 32);
+        size.on_reply(32, 32, 64 << 10);
+        assert_eq!(size.max_entries(), 34);
+        size.on_too_large(34);
+        assert_eq!(size.max_entries(), 17);
+        size.on_reply(1, 1 << 20, 64 << 10);
+        assert_eq!(size.max_entries(), 1);
+    }
+}
