@@ -222,7 +222,7 @@ test-full: setup-test $(VENV)/.test
 test-real-quick: setup-test $(REAL)-buildgrid/.done $(REAL)-etcd/.done
 	scripts/dev build --locked
 	$(call real-test,buildgrid) tests/real/test_buildgrid.py
-	$(call real-test,etcd) tests/real/test_etcd.py
+	$(call real-test,etcd) tests/real/test_etcd*.py
 
 .PHONY: test-core
 test-core: setup-test

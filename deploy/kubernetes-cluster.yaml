@@ -1,7 +1,6 @@
 # A cluster of three ferry nodes (Kubernetes 1.30 and later). Any node takes any call, at
 # `ferry:1228`. Put the sidecars of kubernetes-sidecar.yaml in front, with
-# `endpoints: ["http://ferry:1228"]` and without `leader_hint`. If you have clients up to
-# v0.3.2, uncomment `lift` there, or their calls share no batch.
+# `endpoints: ["http://ferry:1228"]` and without `leader_hint`, `broadcast` and `validate`.
 #
 # The nodes find each other by the pods' names, which stay when addresses change. Without
 # `tls`, only the NetworkPolicy below keeps strangers from the peers' port. Use a network

@@ -2,8 +2,9 @@
 # container starts, and is stopped after it, so the last calls of a draining application are
 # still answered.
 #
-# The application calls the meta service at 127.0.0.1:1229. For a RobustMQ broker, read
-# docs/robustmq.md first. Replace the names that contain `example` with your own.
+# The application here is a RobustMQ broker of v0.4.6 or later, without the meta role. Never point a
+# node with that role at ferry: it uses `meta_addrs` for its Raft peers too. The meta service must
+# be v0.3.4 or later. Read docs/robustmq.md, and replace the names that contain `example`.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -26,16 +27,48 @@ data:
         - http://meta-2.meta-service.example.svc:1228
       # Who leads is found in the members' errors (docs/robustmq.md).
       leader_hint: 'forward request to: (?:None|.*rpc_addr: "([^"]+)")[^\]]*$|currently the raft[^\]]*$'
-      # Methods that only read. If the upstream's connection is lost during such a call,
-      # the client gets UNAVAILABLE and may call again. Any other call gets UNKNOWN: it may
-      # have taken effect.
+      # Only the metadata group's leader counts a heartbeat, but every member answers OK.
+      broadcast: [meta.service.common.MetaServiceService/Heartbeat]
+      # One session or subscription that RobustMQ cannot decode stops its Raft group permanently.
+      validate: robustmq-v0.3.4
+      # After a lost connection, clients of these methods get UNAVAILABLE and may retry.
       idempotent:
-        - meta.service.mqtt.MqttService/ListSession
-        - meta.service.mqtt.MqttService/ListSubscribe
+        - meta.service.common.MetaServiceService/ClusterStatus
+        - meta.service.common.MetaServiceService/NodeList
+        - meta.service.common.MetaServiceService/Heartbeat
+        - meta.service.common.MetaServiceService/GetResourceConfig
         - meta.service.common.MetaServiceService/GetOffsetData
+        - meta.service.common.MetaServiceService/ListSchema
+        - meta.service.common.MetaServiceService/ListBindSchema
+        - meta.service.common.MetaServiceService/ListTenant
+        - meta.service.common.MetaServiceService/ListShareGroup
+        - meta.service.common.MetaServiceService/ListShareGroupMember
         - meta.service.common.MetaServiceService/Get
         - meta.service.common.MetaServiceService/Exists
         - meta.service.common.MetaServiceService/GetPrefix
+        - meta.service.mqtt.MqttService/ListUser
+        - meta.service.mqtt.MqttService/ListSession
+        - meta.service.mqtt.MqttService/ListTopic
+        - meta.service.mqtt.MqttService/ListAcl
+        - meta.service.mqtt.MqttService/ListBlacklist
+        - meta.service.mqtt.MqttService/ListTopicRewriteRule
+        - meta.service.mqtt.MqttService/ListSubscribe
+        - meta.service.mqtt.MqttService/ListConnectors
+        - meta.service.mqtt.MqttService/ListAutoSubscribeRule
+        - meta.service.journal.EngineService/ListShard
+        - meta.service.journal.EngineService/ListSegment
+        - meta.service.journal.EngineService/ListSegmentMeta
+        - meta.service.amqp.AmqpService/ListExchange
+        - meta.service.amqp.AmqpService/ListQueue
+        - meta.service.amqp.AmqpService/ListBinding
+        - meta.service.kafka.KafkaService/GetCoordinatorLeader
+        - meta.service.kafka.KafkaService/ListKafkaQuota
+        - meta.service.kafka.KafkaService/ListKafkaDelegationToken
+        - meta.service.kafka.KafkaService/ListScramCredential
+        - meta.service.mq9.Mq9Service/ListMail
+        - meta.service.mq9.Mq9Service/ListAgent
+        - meta.service.mq9.Mq9Service/SearchAgent
+        - meta.service.nats.NatsService/ListNatsSubscribe
       # Leaves a member whose process stands still (docs/robustmq.md).
       connections: {keep_alive: 3s}
     # Unfinished messages and unread answers must fit into the container's memory.
@@ -47,21 +80,16 @@ data:
       # docs/robustmq.md says why.
       - selector: meta.service.mqtt.MqttService/CreateSession
         batched_field: sessions
-        # For clients up to v0.3.2 in front of ferry's own nodes. An older session can stop
-        # RobustMQ for good: docs/robustmq.md says why.
-        # lift:
-        #   from: OldCreateSession
-        #   fields: {client_id: client_id, session: session}
+        lift:
+          from: OldCreateSession
+          fields: {client_id: client_id, session: session}
         entry_key: [client_id]
         require: [client_id, session]
         reply: replicate
-        # ferry sends a batch that was certainly not applied again while its callers wait,
-        # for longer than an election. So no call fails while the upstream's members are
-        # restarted one by one. Unlike policies/cluster.yaml, which is for ferry's own
-        # nodes, this one does not do so after UNKNOWN: a session that RobustMQ cannot
-        # decode stops its Raft group, and sending it a second time can only do harm.
+        # Resends a batch that was certainly not applied. That covers an election of ferry's own
+        # nodes, but not one of RobustMQ, which times out after 10 to 20 s.
         on_error: {retry: {attempts: 16, on: [UNAVAILABLE], idempotent: true}}
-        queue: {max_wait: 5s}  # longer than an election
+        queue: {max_wait: 5s}  # as long as RobustMQ's clients wait for one attempt
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -131,7 +159,14 @@ spec:
         - name: broker
           image: registry.example/broker:1.0.0
           env:
-            - {name: META_ADDRESS, value: "127.0.0.1:1229"}
+            # ferry first, then every member: with a single entry, topics get one replica. It takes
+            # effect only if the broker's server.toml has `meta_addrs`, on one line.
+            - name: ROBUST_MQ_SERVER_META_ADDRS
+              value: >-
+                { 0 = "127.0.0.1:1229",
+                1 = "meta-0.meta-service.example.svc:1228",
+                2 = "meta-1.meta-service.example.svc:1228",
+                3 = "meta-2.meta-service.example.svc:1228" }
           # Where the application is called. The NetworkPolicy below names the same ports.
           ports:
             - {name: mqtt, containerPort: 1883}

@@ -15,8 +15,6 @@ use ferry::{
 use serde_json::Value;
 use tonic::Code;
 
-use crate::support::robustmq::LIFT;
-
 /// The block under `key: |` of a manifest's ConfigMap, without its indentation.
 fn block(manifest: &str, key: &str) -> String {
     let path = crate::support::root().join("deploy").join(manifest);
@@ -158,27 +156,24 @@ fn the_kubernetes_sidecar_finds_the_leader_as_the_policy_for_robustmq_does() {
     let robustmq = Policy::read(&crate::support::root().join("policies/robustmq.yaml"));
     let [sidecar, robustmq] =
         [sidecar, robustmq].map(|policy| policy.unwrap_or_else(|faults| panic!("{faults}")));
-    // Nor does either send it a session that it may be unable to decode.
-    for policy in [&sidecar, &robustmq] {
-        assert!(policy.methods[0].plan.lift().is_none());
-    }
+    let protections = |policy: &Policy| {
+        let described = ferry::policy::describe(policy);
+        let is_one = |line: &&str| line.starts_with("broadcast") || line.starts_with("validate");
+        described
+            .lines()
+            .filter(is_one)
+            .map(String::from)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(protections(&robustmq).len(), 2);
+    assert_eq!(protections(&sidecar), protections(&robustmq));
+    assert_eq!(sidecar.idempotent, robustmq.idempotent);
+    assert!(sidecar.methods[0].plan.lift().is_some());
     let hint = |policy: &Policy| policy.leader_hint.as_ref().map(ToString::to_string);
     assert!(hint(&robustmq).is_some());
     assert_eq!(hint(&sidecar), hint(&robustmq));
     // It follows only to members that are listed.
     assert!(matches!(sidecar.upstream, Upstream::Remote { endpoints, .. } if endpoints.len() == 3));
-}
-
-#[test]
-fn in_front_of_nodes_the_kubernetes_sidecar_batches_older_clients_if_it_is_changed_as_they_say() {
-    let cluster = read("deploy/kubernetes-cluster.yaml");
-    let told = cluster.split("\napiVersion").next().unwrap_or_default();
-    assert!(told.contains("`lift`"), "{told}");
-    let sidecar = block("kubernetes-sidecar.yaml", "policy.yaml");
-    assert_eq!(sidecar.matches(LIFT[0]).count(), 1);
-    let policy = Policy::load(&sidecar.replace(LIFT[0], LIFT[1]), Path::new("policy.yaml"));
-    let policy = policy.unwrap_or_else(|faults| panic!("{faults}"));
-    assert!(policy.methods[0].plan.lift().is_some());
 }
 
 #[test]

@@ -9,7 +9,6 @@ use crate::support::{
     admin,
     client::{Answer, CREATE, Line, batch_form, grpc, old_form, with},
     etcd::{Etcd, Put, put},
-    robustmq::LIFT,
     served::Served,
     until,
     upstream::Upstream,
@@ -27,7 +26,6 @@ async fn observing(upstream: &Upstream, window: &str) -> Served {
         ("127.0.0.1:1229", "127.0.0.1:0".to_owned()),
         ("127.0.0.1:9901}", "127.0.0.1:0}".to_owned()),
         ("127.0.0.1:1228", upstream.address.to_string()),
-        (LIFT[0], LIFT[1].to_owned()),
         (
             "max_entries: 500, max_bytes: 1MiB, linger: 2ms, close: adaptive",
             window.to_owned(),

@@ -1,6 +1,9 @@
 //! `policies/robustmq.yaml` in front of a meta service that is as particular as the real one: both
 //! generations of clients call it, its leader moves, and some sessions would stop it for good.
 
+mod heartbeats;
+mod layouts;
+
 use std::net::SocketAddr;
 
 use ferry::policy::ReloadCause;
@@ -8,24 +11,22 @@ use tonic::Code;
 
 use crate::support::{
     client::{CREATE, DELETE, Line, batch_form, grpc, old_form},
-    robustmq::{LIFT, Member, UNDECODABLE},
+    robustmq::{Group, Member, SAVE_OFFSETS, SUBSCRIBE},
+    robustmq_values::session,
     served::{ANY, Served},
 };
 
-/// The shipped policy, in front of `members` that decode older sessions.
+/// The shipped policy, in front of `members`.
 async fn before(members: &[SocketAddr]) -> Served {
     Served::by(&policy(members)).await
 }
 
 fn policy(members: &[SocketAddr]) -> String {
-    let shipped = shipped(members);
-    assert_eq!(shipped.matches(LIFT[0]).count(), 1);
-    shipped.replace(LIFT[0], LIFT[1])
+    shipped("robustmq", members)
 }
 
-/// The same as it is shipped.
-fn shipped(members: &[SocketAddr]) -> String {
-    let path = crate::support::root().join("policies/robustmq.yaml");
+fn shipped(name: &str, members: &[SocketAddr]) -> String {
+    let path = crate::support::root().join(format!("policies/{name}.yaml"));
     let yaml = std::fs::read_to_string(path).expect("the policy is shipped");
     let members: Vec<_> = members.iter().map(|at| format!("http://{at}")).collect();
     let mut served = yaml.clone();
@@ -45,8 +46,8 @@ fn shipped(members: &[SocketAddr]) -> String {
 
 async fn created(line: &Line, prefix: &str) {
     let (old, new) = (format!("{prefix}-old"), format!("{prefix}-new"));
-    line.create(&old, b"session").await;
-    let body = batch_form(&[(&new, b"session")]);
+    line.create(&old, &session(&old)).await;
+    let body = batch_form(&[(&new, &session(&new))]);
     let answer = line.ask(grpc(CREATE), body).await;
     assert_eq!(answer.status().code(), Code::Ok, "{}", answer.status());
 }
@@ -59,8 +60,14 @@ async fn both_generations_of_clients_are_served_and_share_batches() {
     let mut calls = Vec::new();
     for n in 0..50 {
         let (old, new) = (format!("old-{n}"), format!("new-{n}"));
-        calls.push(line.send(grpc(CREATE), old_form(&old, b"s")).await);
-        calls.push(line.send(grpc(CREATE), batch_form(&[(&new, b"s")])).await);
+        calls.push(
+            line.send(grpc(CREATE), old_form(&old, &session(&old)))
+                .await,
+        );
+        calls.push(
+            line.send(grpc(CREATE), batch_form(&[(&new, &session(&new))]))
+                .await,
+        );
     }
     for call in calls {
         let answer = call.answer().await.expect("an answer, not a reset");
@@ -97,7 +104,10 @@ async fn a_leader_that_moves_is_followed_inside_and_its_address_never_told() {
     for nowhere in ["", "192.0.2.1:1228"] {
         one.follows(nowhere);
         two.follows(nowhere);
-        for (path, body) in [(CREATE, old_form("x", b"s")), (DELETE, old_form("x", b"s"))] {
+        for (path, body) in [
+            (CREATE, old_form("x", &session("x"))),
+            (DELETE, old_form("x", b"s")),
+        ] {
             let answer = line.ask(grpc(path), body).await;
             let status = answer.status();
             assert_eq!(status.code(), Code::Unavailable, "{status}");
@@ -137,11 +147,12 @@ async fn a_leader_that_is_known_is_still_known_after_a_reload_that_makes_new_con
 #[tokio::test]
 async fn a_session_that_ends_the_service_is_sent_once_and_never_bisected() {
     let member = Member::leading().await;
-    let served = before(&[member.address]).await;
+    let unchecked = policy(&[member.address]).replace("validate: robustmq-v0.3.4", "validate: off");
+    let served = Served::by(&unchecked).await;
     let line = served.line().await;
     created(&line, "before").await;
     let asked = member.calls();
-    let poison = batch_form(&[("a", b"s"), ("poison", UNDECODABLE), ("b", b"s")]);
+    let poison = batch_form(&[("a", &session("a")), ("poison", b"s"), ("b", &session("b"))]);
     let answer = line.ask(grpc(CREATE), poison).await;
     assert_eq!(answer.status().code(), Code::Internal);
     assert_eq!(member.calls(), asked + 1, "neither halved nor tried again");
@@ -149,17 +160,35 @@ async fn a_session_that_ends_the_service_is_sent_once_and_never_bisected() {
 }
 
 #[tokio::test]
-async fn an_older_session_is_left_to_the_service_which_refuses_it_unread() {
-    let member = Member::leading().await;
-    let served = Served::by(&shipped(&[member.address])).await;
+async fn each_of_the_three_groups_is_written_at_its_own_leader() {
+    let members = [
+        Member::leading().await,
+        Member::leading().await,
+        Member::leading().await,
+    ];
+    for (leader, group) in [Group::Metadata, Group::Offset, Group::Data]
+        .into_iter()
+        .enumerate()
+    {
+        for step in [1, 2] {
+            members[(leader + step) % 3].follows_in(group, &members[leader]);
+        }
+    }
+    let served = before(&members.each_ref().map(|member| member.address)).await;
     let line = served.line().await;
-    // A service whose sessions name their tenant cannot decode one that does not.
-    let answer = line.ask(grpc(CREATE), old_form("old", UNDECODABLE)).await;
-    let status = answer.status();
-    assert_eq!(status.code(), Code::InvalidArgument, "{status}");
-    let answer = line.ask(grpc(CREATE), batch_form(&[("new", b"s")])).await;
-    let status = answer.status();
-    assert_eq!(status.code(), Code::Ok, "it has stopped: {status}");
+    let calls = || members.iter().map(Member::calls).sum::<usize>();
+    let mut sent = 0;
+    for round in 0..5 {
+        sent = calls();
+        created(&line, &format!("round-{round}")).await;
+        let valid = layouts::subscribe(&crate::support::robustmq_values::subscription("c"));
+        for (path, body) in [(SUBSCRIBE, valid), (SAVE_OFFSETS, batch_form(&[]))] {
+            let status = line.ask(grpc(path), body).await.status();
+            assert_eq!(status.code(), Code::Ok, "{status}");
+        }
+    }
+    assert_eq!(calls() - sent, 4, "no call is redirected any more");
+    assert_eq!(members[2].applied().len(), 10);
 }
 
 #[tokio::test]
@@ -168,9 +197,9 @@ async fn what_the_service_would_refuse_a_whole_batch_for_is_refused_at_the_door(
     let served = before(&[member.address]).await;
     let line = served.line().await;
     for body in [
-        old_form("", b"s"),
+        old_form("", &session("")),
         old_form("x", b""),
-        batch_form(&[("x", b"s"), ("", b"s")]),
+        batch_form(&[("x", &session("x")), ("", &session(""))]),
         batch_form(&[]),
     ] {
         let answer = line.ask(grpc(CREATE), body).await;

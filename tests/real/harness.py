@@ -41,11 +41,15 @@ class Process:
 
     def __init__(self, command, home, port):
         self.home, self.port, self.address = home, port, f"{HOST}:{port}"
+        self.command, self.members = command, [self]
         self.log = home / f"{port}.log"
-        with self.log.open("wb") as log:
+        self.start()
+
+    def start(self):
+        with self.log.open("ab") as log:
             self.child = subprocess.Popen(
-                [str(word) for word in command],
-                cwd=home,
+                [str(word) for word in self.command],
+                cwd=self.home,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -157,19 +161,45 @@ def mlserver(home):
     return HttpReady([installed("mlserver"), "start", "."], home, port, ready)
 
 
-def etcd(home):
-    port, peer = free_ports(2)
-    clients, peers = f"http://{HOST}:{port}", f"http://{HOST}:{peer}"
+def etcd_member(home, port, peer, peers, flags):
+    clients = f"http://{HOST}:{port}"
     command = [
         "etcd",
-        "--data-dir=data",
+        f"--name={peer}",
+        f"--data-dir=data-{peer}",
         f"--listen-client-urls={clients}",
         f"--advertise-client-urls={clients}",
-        f"--listen-peer-urls={peers}",
-        f"--initial-advertise-peer-urls={peers}",
-        f"--initial-cluster=default={peers}",
+        f"--listen-peer-urls=http://{HOST}:{peer}",
+        f"--initial-advertise-peer-urls=http://{HOST}:{peer}",
+        "--initial-cluster=" + ",".join(f"{other}=http://{HOST}:{other}" for other in peers),
+        *flags,
     ]
     return HttpReady(command, home, port, f"{clients}/health")
+
+
+def etcd(home, *flags):
+    port, peer = free_ports(2)
+    return etcd_member(home, port, peer, [peer], flags)
+
+
+@contextlib.contextmanager
+def etcd_cluster(home):
+    """The first of three members, with all of them as its `members`."""
+    ports = free_ports(6)
+    peers = ports[3:]
+    # A busy machine must not cause an election.
+    flags = ["--election-timeout=5000"]
+    with contextlib.ExitStack() as stack:
+        members = [
+            etcd_member(home, port, peer, peers, flags)
+            for port, peer in zip(ports[:3], peers, strict=True)
+        ]
+        for member in members:
+            stack.push(member)
+        for member in members:
+            member.wait_until(member.is_ready)
+        members[0].members = members
+        yield members[0]
 
 
 def ferry_binary():
@@ -179,10 +209,11 @@ def ferry_binary():
 
 
 class Ferry(HttpReady):
-    def __init__(self, home, policy, upstream):
+    def __init__(self, home, policy, *upstreams):
         port, admin = free_ports(2)
         self.admin = f"http://{HOST}:{admin}"
-        command = [ferry_binary(), "proxy", "--policy", policy, "--upstream", f"http://{upstream}"]
+        command = [ferry_binary(), "proxy", "--policy", policy]
+        command += [f"--upstream=http://{upstream}" for upstream in upstreams]
         command += ["--listen", f"{HOST}:{port}", "--admin", f"{HOST}:{admin}"]
         super().__init__(command, home, port, f"{self.admin}/ready")
 
@@ -289,6 +320,6 @@ def pair(server, policy, lingers, folders):
     with (
         server(folders.mktemp("direct")) as direct,
         server(folders.mktemp("behind")) as behind,
-        Ferry(home, policy, behind.address) as ferry,
+        Ferry(home, policy, *(member.address for member in behind.members)) as ferry,
     ):
         yield Pair(direct, behind, ferry, lingers)

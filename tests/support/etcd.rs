@@ -88,8 +88,7 @@ impl Etcd {
         let path = crate::support::root().join(POLICY);
         let mut policy = std::fs::read_to_string(path).expect("the policy is shipped");
         let address = format!("http://{}", self.address);
-        // A disk or a machine that stands still for a while must not cause shedding here.
-        let own = [(USUAL, &*address), ("max_wait: 5s", "max_wait: 50s")];
+        let own = [(USUAL, &*address)];
         for (from, to) in [&own[..], changes].concat() {
             assert_eq!(policy.matches(from).count(), 1, "{from} in the policy");
             policy = policy.replace(from, to);

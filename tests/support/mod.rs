@@ -14,6 +14,7 @@ pub(crate) mod load;
 pub(crate) mod nodes;
 pub(crate) mod ports;
 pub(crate) mod robustmq;
+pub(crate) mod robustmq_values;
 pub(crate) mod served;
 pub(crate) mod slow_disk;
 pub(crate) mod upstream;

@@ -1,6 +1,6 @@
-//! A stand-in for RobustMQ's meta service. It answers CreateSession as the real one does,
-//! word for word where clients look at the words, and stops as the real one does when it is
-//! sent a session that it cannot decode.
+//! A stand-in for a member of RobustMQ's meta service. It has three Raft groups, each with its own
+//! leader. It answers as the real one does, word for word where clients look at the words, and a
+//! session or subscription that it cannot decode stops that group.
 
 use std::{
     convert::Infallible,
@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ferry::proto::mqtt::CreateSessionRequest;
+use ferry::proto::mqtt::{CreateSessionRequest, SetSubscribeRequest};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
@@ -18,19 +18,21 @@ use tokio::net::TcpListener;
 use tonic::Status;
 
 use super::{
-    client::{CREATE, messages},
+    client::{CREATE, DELETE, messages},
+    robustmq_values::{Session, Subscription, decode},
     upstream::{Body, reply},
 };
 
-/// The policies for RobustMQ have `lift` in a comment. With the first of these replaced by the
-/// second it is in force, as for a service that decodes the sessions of older clients.
-pub(crate) const LIFT: [&str; 2] = [
-    "# lift:\n    #   from: OldCreateSession\n    #   fields:",
-    "lift:\n      from: OldCreateSession\n      fields:",
-];
+pub(crate) const SUBSCRIBE: &str = "/meta.service.mqtt.MqttService/SetSubscribe";
+pub(crate) const HEARTBEAT: &str = "/meta.service.common.MetaServiceService/Heartbeat";
+pub(crate) const SAVE_OFFSETS: &str = "/meta.service.common.MetaServiceService/SaveOffsetData";
 
-/// The beginning of a session that the service cannot decode.
-pub(crate) const UNDECODABLE: &[u8] = b"\xff";
+#[derive(Clone, Copy)]
+pub(crate) enum Group {
+    Metadata,
+    Offset,
+    Data,
+}
 
 /// One member of a meta cluster.
 #[derive(Clone)]
@@ -41,10 +43,14 @@ pub(crate) struct Member {
 
 #[derive(Default)]
 struct State {
-    /// The address that it names as the leader's; `None` if it leads itself.
-    elsewhere: Option<String>,
-    /// The core of its Raft group has ended, so every write fails from now on.
-    halted: bool,
+    /// For each group, the address that it names as the leader's; `None` if it leads itself.
+    elsewhere: [Option<String>; 3],
+    /// Whether each group's core has ended, so that every write fails from now on.
+    halted: [bool; 3],
+    /// Those that it took while it led the metadata group. No others keep a broker registered.
+    heartbeats: usize,
+    /// It takes calls and answers none.
+    is_frozen: bool,
     /// Client ids in the order in which they were applied, batch by batch.
     applied: Vec<Vec<String>>,
     calls: usize,
@@ -76,12 +82,28 @@ impl Member {
 
     /// From now on it names `place` as the leader.
     pub(crate) fn follows(&self, place: &str) {
-        self.lock().elsewhere = Some(place.to_owned());
+        self.lock().elsewhere.fill(Some(place.to_owned()));
+    }
+
+    pub(crate) fn follows_in(&self, group: Group, leader: &Self) {
+        self.lock().elsewhere[group as usize] = Some(leader.address.to_string());
+    }
+
+    pub(crate) fn freeze(&self) {
+        self.lock().is_frozen = true;
+    }
+
+    pub(crate) fn heartbeats(&self) -> usize {
+        self.lock().heartbeats
+    }
+
+    pub(crate) fn has_halted(&self) -> bool {
+        self.lock().halted.contains(&true)
     }
 
     /// From now on it leads.
     pub(crate) fn leads(&self) {
-        self.lock().elsewhere = None;
+        self.lock().elsewhere.fill(None);
     }
 
     pub(crate) fn applied(&self) -> Vec<Vec<String>> {
@@ -104,13 +126,34 @@ async fn serve(state: &Mutex<State>, request: Request<Incoming>) -> Response<Bod
     let [message] = &body[..] else {
         panic!("a call is one message");
     };
+    if state.lock().expect("no holder panics").is_frozen {
+        std::future::pending::<()>().await;
+    }
     let mut state = state.lock().expect("no holder panics");
     state.calls += 1;
-    let status = match (&state.elsewhere, path == CREATE) {
-        // Every method is a write here, and only the leader takes writes.
+    let group = match &*path {
+        CREATE | DELETE => Group::Data,
+        SAVE_OFFSETS => Group::Offset,
+        _ => Group::Metadata,
+    };
+    let status = match (&state.elsewhere[group as usize], &*path) {
+        (Some(_), HEARTBEAT) => Status::ok(""),
+        (None, HEARTBEAT) => {
+            state.heartbeats += 1;
+            Status::ok("")
+        }
+        // Every other method is a write here, and only the leader takes writes.
         (Some(place), _) => not_leader(place),
-        (None, true) => create(&mut state, message),
-        (None, false) => Status::ok(""),
+        (None, CREATE) => create(&mut state, message),
+        (None, SUBSCRIBE) => {
+            let request = SetSubscribeRequest::decode(&message[..]).expect("a request");
+            apply(
+                &mut state,
+                group,
+                decode::<Subscription>(&request.subscribe).is_some(),
+            )
+        }
+        (None, _) => apply(&mut state, group, true),
     };
     match status.code() {
         tonic::Code::Ok => reply(Some(b""), &status),
@@ -145,14 +188,21 @@ fn create(state: &mut State, message: &[u8]) -> Status {
     if let Some(at) = request.sessions.iter().position(|raw| empty(&raw)) {
         return Status::invalid_argument(format!("sessions[{at}]: must not be empty"));
     }
-    // This fails while it is applied, which ends the core of the group.
-    let undecodable =
-        |raw: &ferry::proto::mqtt::CreateSessionRaw| raw.session.starts_with(UNDECODABLE);
-    state.halted |= request.sessions.iter().any(undecodable);
-    if state.halted {
-        return Status::internal("raft core has stopped: Failed to deserialize session");
+    let mut sessions = request.sessions.iter();
+    let decodes = sessions.all(|raw| decode::<Session>(&raw.session).is_some());
+    let status = apply(state, Group::Data, decodes);
+    if status.code() == tonic::Code::Ok {
+        let clients = request.sessions.into_iter().map(|raw| raw.client_id);
+        state.applied.push(clients.collect());
     }
-    let clients = request.sessions.into_iter().map(|raw| raw.client_id);
-    state.applied.push(clients.collect());
-    Status::ok("")
+    status
+}
+
+/// A value is decoded while it is applied, and a failure there ends the core of the group.
+fn apply(state: &mut State, group: Group, decodes: bool) -> Status {
+    state.halted[group as usize] |= !decodes;
+    match state.halted[group as usize] {
+        true => Status::internal("raft core has stopped: Failed to deserialize"),
+        false => Status::ok(""),
+    }
 }
