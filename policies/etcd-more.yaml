@@ -137,8 +137,6 @@ methods:
       require: [{field: succeeded, is: true, else: INTERNAL}]
     on_error:
       atomic: true
-      # A lost connection fails a batch as UNKNOWN, on which clients do not repeat a read.
-      retry: {on: [UNKNOWN], idempotent: true}
       unbatch_on:
         - {message: too many operations in txn request, lower: max_entries}
         - {message: request is too large, lower: max_bytes}

@@ -23,7 +23,7 @@ async fn observing(upstream: &Upstream, window: &str) -> Served {
     let shipped = std::fs::read_to_string(path).expect("the policy is shipped");
     let mut own = shipped.clone();
     for (from, to) in [
-        ("127.0.0.1:1229", "127.0.0.1:0".to_owned()),
+        ("127.0.0.1:1229\n", "127.0.0.1:0\n".to_owned()),
         ("127.0.0.1:9901}", "127.0.0.1:0}".to_owned()),
         ("127.0.0.1:1228", upstream.address.to_string()),
         (

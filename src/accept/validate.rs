@@ -30,7 +30,7 @@ pub(crate) struct Validator {
 }
 
 impl Validator {
-    /// The validators that `policy` asks for. `failures` counts by method and action.
+    /// The validators that `policy` asks for. `failures` counts by action.
     pub(crate) fn all(policy: &Policy, failures: &IntCounterVec) -> Vec<Self> {
         let Some(layout) = policy.extensions().validate else {
             return Vec::new();
@@ -47,7 +47,7 @@ impl Validator {
                 layout,
                 max_message_bytes: listed.map_or(MESSAGE_BYTES, |m| m.max_message_bytes),
                 refuses,
-                failures: failures.with_label_values(&[path, action]),
+                failures: failures.with_label_values(&[action]),
             }
         };
         METHODS.map(new).into()

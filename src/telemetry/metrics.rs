@@ -203,11 +203,11 @@ impl Metrics {
 
     /// Registers the counter of calls that failed validation.
     pub(crate) fn validation_failures(&self) -> prometheus::Result<IntCounterVec> {
-        let labels = ["method", "action"];
-        self.keep(IntCounterVec::new(
-            opts(names::VALIDATION_FAILURES),
-            &labels,
-        )?)
+        let failures = IntCounterVec::new(opts(names::VALIDATION_FAILURES), &["action"])?;
+        for action in ["refused", "forwarded"] {
+            failures.with_label_values(&[action]);
+        }
+        self.keep(failures)
     }
 
     /// Registers the counter of policy reloads, by result, and the gauge that shows whether the

@@ -35,7 +35,7 @@ names! {
         "Entries whose callers got an error because the upstream's reply fit no rule.";
     /// `action` is refused, or forwarded in observe mode.
     VALIDATION_FAILURES = "ferry_validation_failures_total",
-        "Calls that failed the checks of upstream.validate, by method and by what ferry did.";
+        "Calls that failed the checks of upstream.validate, by what ferry did.";
     /// `verdict` is batched, alone, refused, expired or unseen.
     OBSERVED_CALLS = "ferry_observed_calls_total",
         "Calls of observed methods, by what batching would have done with them.";

@@ -16,6 +16,7 @@ use tower::service_fn;
 use super::{
     BatchMethod, BatchReply, BatchTimeout, Batches, Call, DroppedKeys, LeaderTracker, RemoteClient,
     body::RequestBody,
+    call_error::is_connection_lost,
     client::GRPC_TIMEOUT,
     deliver::{Delivery, reply_bound},
     endpoint_picker::RECENT,
@@ -100,7 +101,13 @@ impl RemoteBatches {
             }
         };
         let reply = self.timeout.wait(&batch, answer).await;
-        reply.map_err(|status| unless_expired(status, deadline))
+        reply.map_err(|status| match unless_expired(status, deadline) {
+            // As for a forwarded idempotent method: the client may call again.
+            lost if method.plan.rules().read && is_connection_lost(&lost) => {
+                Status::unavailable(lost.message())
+            }
+            status => status,
+        })
     }
 }
 

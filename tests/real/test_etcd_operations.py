@@ -58,6 +58,16 @@ def test_calls_and_a_users_watch_survive_a_restart(tmp_path, name):
                 watcher.kill()
 
 
+def test_after_a_crash_a_batched_read_may_be_repeated_and_a_put_may_not(tmp_path):
+    with proxied(tmp_path, policy=harness.shipped("etcd-more")) as (etcd, ferry, kv):
+        etcd.child.send_signal(signal.SIGSTOP)
+        read = kv.Range.future(rpc.RangeRequest(key=b"k"), timeout=SECONDS)
+        put = kv.Put.future(rpc.PutRequest(key=b"k"), timeout=SECONDS)
+        ferry.wait_until(lambda: ferry.metric("ferry_batches_total") == 2)
+        etcd.child.kill()
+        assert (read.code().name, put.code().name) == ("UNAVAILABLE", "UNKNOWN")
+
+
 def test_puts_wait_for_a_restart(tmp_path):
     with proxied(tmp_path) as (etcd, ferry, kv):
         etcd.child.terminate()

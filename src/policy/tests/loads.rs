@@ -13,7 +13,7 @@ use crate::{
         Pipeline, Runtime,
         command::{Kind, NAME_MAX},
     },
-    wire::{Form, Reason, Scan},
+    wire::{Form, Scan},
 };
 
 const ROBUSTMQ: &str = include_str!("../../../policies/robustmq.yaml");
