@@ -44,6 +44,7 @@ mod proxy;
 mod python_client;
 mod readme;
 mod reference;
+mod released_paths;
 mod reload;
 mod replies;
 mod restart;
