@@ -1,0 +1,66 @@
+{{/* A native sidecar, as an item of a pod's initContainers. A parent chart passes .Subcharts.ferry.
+It has no readiness probe: an upstream outage would take the whole pod out of its Services. */}}
+{{- define "ferry.sidecar" -}}
+{{- if not .Values.sidecar.enabled }}{{ fail "the template ferry.sidecar needs sidecar.enabled=true, which creates its ConfigMap" }}{{ end -}}
+- {{- include "ferry.proxy" . | nindent 2 }}
+  restartPolicy: Always
+  ports:
+    - {name: admin, containerPort: 9901}
+  resources: {{ toJson .Values.sidecar.resources }}
+{{- end }}
+
+{{/* What the gateway and the sidecar mount, as items of a pod's volumes. */}}
+{{- define "ferry.volumes" -}}
+- name: ferry-policy
+  projected:
+    sources:
+      - configMap:
+          name: {{ include "ferry.name" . }}-policy
+          items:
+            - {key: policy.yaml, path: policy.yaml}
+            {{- range concat (keys .Values.descriptors.protos) (keys .Values.descriptors.sets) | sortAlpha }}
+            - {key: {{ include "ferry.key" . }}, path: {{ quote . }}}
+            {{- end }}
+      {{- range .Values.descriptors.configMaps }}
+      - configMap: {name: {{ quote . }}}
+      {{- end }}
+{{- range $index, $secret := .Values.secrets }}
+- name: ferry-secret-{{ $index }}
+  secret: {secretName: {{ quote $secret }}}
+{{- end }}
+{{- end }}
+
+{{/* A path's key in the ConfigMap, where slashes are not allowed. */}}
+{{- define "ferry.key" -}}
+{{ printf "%s-%s" (sha256sum . | trunc 8) (base .) | quote }}
+{{- end }}
+
+{{/* The fields that the gateway's and the sidecar's containers share. Prometheus finds them by the
+names ferry and admin (deploy/prometheus/kubernetes.yml). */}}
+{{- define "ferry.proxy" -}}
+name: ferry
+image: "{{ include "ferry.image" . }}-sidecar"
+args:
+  - proxy
+  - --policy=/etc/ferry/policy.yaml
+  - --admin={{ .Values.bindAddress }}:9901
+  {{- if .Values.gateway.enabled }}
+  - --listen={{ .Values.bindAddress }}:{{ .Values.gateway.port }}
+  {{- end }}
+  {{- range .Values.endpoints }}
+  - {{ printf "--upstream=%s" . | quote }}
+  {{- else }}
+  {{- if .Values.cluster.enabled }}
+  - --upstream=http://{{ include "ferry.name" . }}:1228
+  {{- end }}
+  {{- end }}
+env:
+  - {name: FERRY_LOG_FORMAT, value: json}
+{{ include "ferry.liveProbes" 60 }}
+securityContext: {{- include "ferry.securityContext" . | nindent 2 }}
+volumeMounts:
+  - {name: ferry-policy, mountPath: /etc/ferry, readOnly: true}
+  {{- range $index, $secret := .Values.secrets }}
+  - {name: ferry-secret-{{ $index }}, mountPath: /etc/ferry-secrets/{{ $secret }}, readOnly: true}
+  {{- end }}
+{{- end }}

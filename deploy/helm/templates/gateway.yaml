@@ -1,0 +1,74 @@
+{{- define "ferry.gatewayPod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+# Enough for preStop and then the drain, of 30 s at most.
+terminationGracePeriodSeconds: 60
+topologySpreadConstraints:
+  - maxSkew: 1
+    topologyKey: kubernetes.io/hostname
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels: {app: {{ include "ferry.name" . }}-gateway}
+containers:
+  - {{- include "ferry.proxy" . | nindent 4 }}
+    {{- include "ferry.readiness" . | nindent 4 }}
+    ports:
+      - {name: grpc, containerPort: {{ .Values.gateway.port }}}
+      - {name: admin, containerPort: 9901}
+    resources: {{ toJson .Values.gateway.resources }}
+volumes: {{- include "ferry.volumes" . | nindent 2 }}
+{{- end }}
+
+{{- if .Values.gateway.enabled }}
+{{- $gateway := .Values.gateway }}
+{{- $metadata := include "ferry.metadata" (list . "-gateway") | nindent 2 }}
+{{- $pods := printf "{app: %s-gateway}" (include "ferry.name" .) }}
+{{- if eq (int $gateway.port) 9901 }}{{ fail "gateway.port is 9901, which is the admin port: choose another" }}{{ end }}
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{- $metadata }}
+spec:
+  replicas: {{ $gateway.replicas }}
+  selector:
+    matchLabels: {{ $pods }}
+  template:
+    metadata:
+      labels: {{ $pods }}
+      annotations: {{ toJson $gateway.podAnnotations }}
+    spec: {{- include "ferry.podSpec" (list (include "ferry.gatewayPod" .) $gateway.podSpec) | nindent 6 }}
+---
+apiVersion: v1
+kind: Service
+metadata: {{- $metadata }}
+spec:
+  {{- if $gateway.headless }}
+  clusterIP: None
+  {{- end }}
+  selector: {{ $pods }}
+  ports:
+    {{- /* A mesh must not parse a TLS listener's bytes as HTTP/2. */}}
+    {{- $protocol := "kubernetes.io/h2c" }}
+    {{- range (fromYaml .Values.policy).listen }}{{ if .tls }}{{ $protocol = "tls" }}{{ end }}{{ end }}
+    - {name: grpc, port: {{ $gateway.port }}, appProtocol: {{ $protocol }}}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {{- $metadata }}
+spec:
+  maxUnavailable: 1
+  # An upstream outage makes every pod unready, and must not block the drain of a machine.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {{ $pods }}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- $metadata }}
+spec:
+  podSelector:
+    matchLabels: {{ $pods }}
+  policyTypes: [Ingress]
+  ingress: {{- include "ferry.ingress" . | nindent 4 }}
+{{- end }}
+{{- end }}

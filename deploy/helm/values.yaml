@@ -1,0 +1,84 @@
+image:
+  repository: registry.example/ferry
+  # The chart's appVersion by default. Nodes run TAG; the gateway and the sidecar run TAG-sidecar.
+  tag: ""
+
+# The IP address that pods listen on. Write "[::]" if they have only IPv6 addresses.
+bindAddress: 0.0.0.0
+
+# The policy of the gateway or the sidecar: --set-file policy=FILE. It is text, because Helm would
+# read the key `on` and the value `off` as booleans. This placeholder batches nothing.
+policy: |
+  version: 1
+  upstream: {endpoints: ["http://upstream.example:50051"]}
+  methods: []
+
+# Replaces the policy's endpoints. With cluster.enabled, the default is that cluster.
+endpoints: []
+
+# Files that appear beside the policy, so that its `descriptors` can use relative paths.
+descriptors:
+  # Path to .proto text. A path may have folders, for imports.
+  protos: {}
+  # Path to a descriptor set in base64.
+  sets: {}
+  # Existing ConfigMaps. Each key becomes a file.
+  configMaps: []
+
+# Existing Secrets for the policy's TLS and token files, mounted at /etc/ferry-secrets/NAME/.
+secrets: []
+
+# One proxy for many pods. Each replica batches only the calls that it receives, so run few.
+gateway:
+  enabled: true
+  replicas: 2
+  port: 1229
+  # A cluster IP balances connections, not calls. A headless Service resolves to every ready pod,
+  # for clients that balance calls themselves.
+  headless: false
+  # No CPU limit, since throttling delays every call. The memory limit fits the default guards
+  # and eight methods with default queues (docs/deployment.md, "Sizing").
+  resources:
+    requests: {cpu: 500m, memory: 128Mi}
+    limits: {memory: 2Gi}
+  podAnnotations: {}
+  # Adds or replaces fields of the pod's spec, such as nodeSelector or imagePullSecrets.
+  podSpec: {}
+
+# For a parent chart that includes the templates ferry.sidecar and ferry.volumes.
+sidecar:
+  enabled: false
+  # The memory limit fits the default guards and two methods with default queues.
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 1Gi}
+
+# The store's cluster (docs/cluster.md).
+cluster:
+  enabled: false
+  # After the first start, this changes only the pods. Use `ferry cluster` to change the members.
+  replicas: 3
+  # Further keys of the node file, such as groups or election.
+  config: {}
+  # An existing Secret with tls.crt, tls.key and ca.crt, for mutual TLS between nodes. The
+  # certificate must name every node, as in ferry-0.ferry-peers, for server and client use.
+  tlsSecret: ""
+  storage: {size: 20Gi, className: ""}
+  # No CPU limit: to the other nodes, a throttled leader looks like a lost one.
+  resources:
+    requests: {cpu: "1", memory: 512Mi}
+    limits: {memory: 2Gi}
+  podAnnotations: {}
+  # As for the gateway. `affinity: {}` lets nodes share a machine.
+  podSpec: {}
+
+# Who may connect to the gateway and the cluster, as NetworkPolicy peers.
+networkPolicy:
+  enabled: true
+  clients:
+    - podSelector:
+        matchLabels: {ferry-client: "true"}
+  # The admin port. The kubelet's probes are always admitted.
+  monitoring:
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: monitoring}

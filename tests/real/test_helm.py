@@ -1,0 +1,123 @@
+"""Renders the Helm chart, and has ferry read each pod's arguments and files."""
+
+import base64
+import shutil
+import subprocess
+
+import harness
+import pytest
+import yaml
+
+CHART = harness.ROOT / "deploy/helm"
+VALUES = harness.ROOT / "tests/helm"
+# The existing ConfigMap that tests/helm/gateway.yaml names.
+LIBRARY = {"data": {"library.proto": 'syntax = "proto3";'}}
+
+
+def run(*command):
+    done = subprocess.run(command, capture_output=True, text=True)
+    if done.returncode:
+        raise RuntimeError(done.stderr)
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def render():
+    helm = run(harness.ROOT / "scripts/tool", "helm").strip()
+    if not helm:
+        pytest.skip("helm is missing")
+
+    def objects(*flags, chart=CHART):
+        text = run(helm, "template", "ferry", chart, "--kube-version=1.30.0", *flags)
+        return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(text)}
+
+    return objects
+
+
+def files(volume, objects):
+    """What the kubelet puts into a volume of ConfigMaps, by path."""
+    for source in volume.get("projected", {}).get("sources", [volume]):
+        source = source["configMap"]
+        found = objects.get(("ConfigMap", source["name"]), LIBRARY)
+        data = {key: text.encode() for key, text in found["data"].items()}
+        data |= {key: base64.b64decode(text) for key, text in found.get("binaryData", {}).items()}
+        for item in source.get("items", [{"key": key, "path": key} for key in data]):
+            yield item["path"], data[item["key"]]
+
+
+def settings(objects, workload, root, pod_name=""):
+    """The output of --print-config in the workload's container, with its mounts below `root`."""
+
+    def moved(text):
+        return text.replace(b"/etc/ferry", bytes(root / "etc/ferry"))
+
+    pod = objects[workload]["spec"]["template"]["spec"]
+    (container,) = pod.get("initContainers", pod["containers"])
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    for volume in pod["volumes"]:
+        folder = root / mounts[volume["name"]].lstrip("/")
+        folder.mkdir(parents=True, exist_ok=True)
+        if "secret" in volume:
+            key = ["-newkey", "ed25519", "-nodes", "-keyout", folder / "tls.key"]
+            run("openssl", "req", "-x509", "-subj", "/CN=ferry", *key, "-out", folder / "tls.crt")
+            shutil.copy(folder / "tls.crt", folder / "ca.crt")
+            continue
+        for path, content in files(volume, objects):
+            (folder / path).parent.mkdir(parents=True, exist_ok=True)
+            (folder / path).write_bytes(moved(content))
+    args = [moved(arg.replace("$(POD_NAME)", pod_name).encode()) for arg in container["args"]]
+    return run(harness.ferry_binary(), *args, "--print-config").partition("in force:")[2]
+
+
+GATEWAY = ("Deployment", "ferry-gateway")
+POLICIES = sorted(path.stem for path in (harness.ROOT / "policies").glob("*.yaml"))
+
+
+def test_the_default_values_start(render, tmp_path):
+    assert "0.0.0.0:1229" in settings(render(), GATEWAY, tmp_path)
+
+
+@pytest.mark.parametrize("name", POLICIES)
+def test_a_shipped_policy_needs_only_endpoints(render, tmp_path, name):
+    objects = render(f"--set-file=policy={harness.shipped(name)}", "--set=endpoints={http://a:1}")
+    shown = settings(objects, GATEWAY, tmp_path)
+    assert all(address in shown for address in ("0.0.0.0:1229", "0.0.0.0:9901", "a:1"))
+
+
+def test_descriptors_and_secrets_are_where_the_policy_looks(render, tmp_path):
+    shown = settings(render(f"--values={VALUES}/gateway.yaml"), GATEWAY, tmp_path)
+    assert all(text in shown for text in ("shop.Orders/Place", "log.Log/Append", "0.0.0.0:8443"))
+
+
+def test_each_node_has_its_file_and_the_gateway_calls_them(render, tmp_path):
+    objects = render(f"--values={VALUES}/cluster.yaml")
+    assert "ferry:1228" in settings(objects, GATEWAY, tmp_path / "gateway")
+    for pod in (f"ferry-{ordinal}" for ordinal in range(5)):
+        shown = settings(objects, ("StatefulSet", "ferry"), tmp_path / pod, pod)
+        assert f"{pod}.ferry-peers:1328" in shown
+
+
+def test_a_parent_chart_gets_a_sidecar_on_loopback(render, tmp_path):
+    parent = shutil.copytree(VALUES / "parent", tmp_path / "parent")
+    shutil.copytree(CHART, parent / "charts/ferry")
+    assert "127.0.0.1:1229" in settings(render(chart=parent), ("Deployment", "shop"), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("flag", "message"),
+    [
+        ("--set=sidecar.enabled=true", "both true"),
+        ("--set=policy=policy.yaml", "--set-file policy=FILE"),
+        (f"--set-file=policy={harness.shipped('embedded')}", "no embedded store"),
+        ("--set=descriptors.protos.policy\\.yaml=text", "occurs twice"),
+        ("--set-literal=policy={upstream: {endpoints: [a]}, descriptors: [b]}", "b is not mounted"),
+        ("--set=gateway.port=9901", "admin port"),
+        ("--set=cluster.enabled=true,cluster.config.node=1", "set by the chart"),
+        ("--set=gateway.replica=1", "replica"),
+        # Without peers, a rule would admit everyone.
+        ("--set-json=networkPolicy.clients=[]", "clients"),
+    ],
+)
+def test_bad_values_are_named(render, flag, message):
+    with pytest.raises(RuntimeError, match=message):
+        render(flag)
