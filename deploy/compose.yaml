@@ -14,9 +14,8 @@ name: ferry
 
 x-ferry: &ferry
   image: ferry
-  build:
-    context: ..
-    dockerfile: deploy/Containerfile
+  # node1 builds the image for all. A registry's image of this name would be someone else's.
+  pull_policy: never
   # The image runs as an unprivileged user and writes only to /data.
   read_only: true
   cap_drop: [ALL]
@@ -32,6 +31,7 @@ x-node: &node
 services:
   node1:
     <<: *node
+    build: {context: .., dockerfile: deploy/Containerfile}
     command: [node, --config, /etc/ferry/node1.yaml]
     # Whom `ferry cluster` asks when it is run in this container.
     environment: {FERRY_NODE: "172.31.77.11:1328"}

@@ -1,7 +1,6 @@
 //! Checks that this version of ferry accepts what `deploy/` ships.
 
 use std::{
-    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -45,18 +44,6 @@ fn objects(manifest: &str, kind: &str) -> Vec<Value> {
     objects.filter(|object| object["kind"] == kind).collect()
 }
 
-/// The paths of the checkout that the container file's build stage copies.
-fn copied() -> BTreeSet<String> {
-    let file = read("deploy/Containerfile");
-    let copies = file.lines().filter_map(|line| line.strip_prefix("COPY "));
-    let own = copies.filter(|copy| !copy.starts_with("--from"));
-    let words = own.flat_map(|copy| {
-        let words: Vec<_> = copy.split_whitespace().collect();
-        words[..words.len() - 1].to_vec()
-    });
-    words.map(str::to_owned).collect()
-}
-
 /// Every file under `folder`.
 fn files_below(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).expect("it is a folder of the checkout");
@@ -69,61 +56,25 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_container_file_copies_what_its_build_reads_and_the_context_holds_nothing_else() {
-    let (root, copied) = (crate::support::root(), copied());
-    for path in &copied {
-        assert!(root.join(path).exists(), "COPY {path}: there is none");
-    }
+fn the_container_build_context_holds_the_whole_workspace() {
+    let home = tempfile::tempdir().expect("a folder");
     let ignored = read(".dockerignore");
-    let kept = ignored.lines().filter_map(|line| line.strip_prefix('!'));
-    let kept: BTreeSet<_> = kept.map(str::to_owned).collect();
-    assert_eq!(kept, copied, ".dockerignore against deploy/Containerfile");
-    // The files that build.rs says it reads, and those that the sources include in the binary.
-    let build = read("build.rs");
-    let read_by_build = build.split("rerun-if-changed=").skip(1);
-    let read_by_build = read_by_build.map(|rest| rest.split('"').next().unwrap_or_default());
-    let mut needed: BTreeSet<_> = read_by_build.map(|path| root.join(path)).collect();
-    for file in files_below(&root.join("src")) {
-        let text = fs::read_to_string(&file).expect("sources are text");
-        let folder = file.parent().expect("it is in a folder");
-        let taken = text.split("include_str!(\"").skip(1);
-        let taken = taken.map(|rest| rest.split('"').next().unwrap_or_default());
-        needed.extend(taken.map(|path| folder.join(path)));
-    }
-    assert!(needed.len() > 5, "{needed:?}");
-    for path in needed {
-        let real = path.canonicalize();
-        let real = real.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        let under = |copy: &String| real.starts_with(root.join(copy));
-        assert!(
-            copied.iter().any(under),
-            "{}: is not copied",
-            real.display()
-        );
-    }
-}
-
-#[test]
-fn cargo_takes_the_manifest_with_what_the_container_file_copies() {
-    let (root, home) = (
-        crate::support::root(),
-        tempfile::tempdir().expect("a folder"),
-    );
-    for path in copied() {
-        let (from, to) = (root.join(&path), home.path().join(&path));
-        let files = match from.is_dir() {
-            true => files_below(&from),
-            false => vec![from.clone()],
-        };
-        for file in files {
-            let to = to.join(file.strip_prefix(&from).expect("it is below"));
-            // Joined with an empty path, a file's path ends in a slash, which it must not.
-            let to: PathBuf = to.components().collect();
-            fs::create_dir_all(to.parent().expect("it has a folder")).expect("writable");
-            fs::copy(&file, &to).expect("it is readable");
+    let copied = Command::new("cp")
+        .arg("-RP")
+        .args(ignored.lines().filter_map(|line| line.strip_prefix('!')))
+        .arg(home.path())
+        .current_dir(crate::support::root())
+        .status();
+    assert!(copied.expect("cp runs").success());
+    let sources = ["src", "crates"].map(|folder| files_below(&home.path().join(folder)));
+    for file in sources.concat() {
+        assert!(file.exists(), "{}: a broken link", file.display());
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        for rest in text.split("include_str!(\"").skip(1) {
+            let included = file.with_file_name(rest.split('"').next().unwrap_or_default());
+            assert!(included.exists(), "{}", included.display());
         }
     }
-    fs::write(home.path().join("tests/main.rs"), "").expect("as the container file does");
     let cargo = Command::new("cargo")
         .args(["metadata", "--locked", "--offline", "--format-version=1"])
         // Crates that only other platforms need were never downloaded.
@@ -431,6 +382,15 @@ fn the_sidecars_unit_reloads_its_policy() {
         values(&read("deploy/ferry.service"), "ExecReload"),
         [reload]
     );
+}
+
+#[test]
+fn systemd_waits_until_ferry_listens_however_long_its_log_is() {
+    for unit in ["deploy/ferry.service", "deploy/ferry-node.service"].map(read) {
+        assert_eq!(values(&unit, "Type"), ["notify"]);
+        assert_eq!(values(&unit, "TimeoutStartSec"), ["infinity"]);
+        assert!(values(&unit, "RestrictAddressFamilies")[0].contains("AF_UNIX"));
+    }
 }
 
 #[test]
