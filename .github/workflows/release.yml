@@ -1,0 +1,125 @@
+# Publishes the packages, the chart and the images of a version tag, such as v0.1.0.
+#
+# It needs the repository variables IMAGE (such as registry.example/team/ferry) and REGISTRY_USER,
+# and the secret REGISTRY_TOKEN.
+name: release
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+*"]
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+env:
+  IMAGE: ${{ vars.IMAGE }}
+  REGISTRY_USER: ${{ vars.REGISTRY_USER }}
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - name: Check the versions and variables before the long builds
+        run: |
+          : "${IMAGE:?set this repository variable}" "${REGISTRY_USER:?set this repository variable}"
+          need() { grep -qxF "$1" "$2" || { echo "$2 lacks the line: $1"; exit 1; }; }
+          version=${GITHUB_REF_NAME#v}
+          need "version = \"$version\"" Cargo.toml
+          need "version: $version" deploy/helm/Chart.yaml
+          need "appVersion: $version" deploy/helm/Chart.yaml
+
+  packages:
+    needs: check
+    strategy:
+      matrix:
+        include:
+          - {arch: amd64, runner: ubuntu-24.04}
+          - {arch: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
+    # The full binary needs the glibc that it was built with, or a newer one.
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # cargo cannot install from a shallow clone.
+          fetch-depth: 0
+          persist-credentials: false
+      # The checkout belongs to the runner's user, not to the container's.
+      - run: git config --global --add safe.directory '*'
+      - run: make dist
+      - run: make test-install
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-${{ matrix.arch }}
+          path: dist/
+          if-no-files-found: error
+
+  images:
+    needs: check
+    strategy:
+      matrix:
+        target: [sidecar, full]
+        arch: [amd64, arm64]
+        include:
+          - {arch: amd64, runner: ubuntu-24.04}
+          - {arch: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
+    env:
+      TARGET: ${{ matrix.target }}
+      ARCH: ${{ matrix.arch }}
+    steps:
+      - uses: actions/checkout@v5
+      - run: docker build --file deploy/Containerfile --target "$TARGET" --tag ferry .
+      - name: Run the image
+        run: docker run --rm --read-only --volume "$PWD/policies:/policies:ro" ferry check /policies/etcd.yaml
+      - name: Push it under a tag of its architecture
+        env:
+          REGISTRY_TOKEN: ${{ secrets.REGISTRY_TOKEN }}
+        run: |
+          docker login "${IMAGE%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_TOKEN"
+          tag=$IMAGE:${GITHUB_REF_NAME#v}-$TARGET-$ARCH
+          docker tag ferry "$tag"
+          docker push "$tag"
+
+  publish:
+    needs: [packages, images]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: dist-*
+          path: dist
+          merge-multiple: true
+      - name: Package the chart, with the image's address as its default
+        run: |
+          sed -i "s|registry.example/ferry|$IMAGE|" deploy/helm/values.yaml
+          helm package deploy/helm --destination dist
+      - name: Merge and verify the checksums
+        working-directory: dist
+        run: |
+          { cat SHA256SUMS-*; sha256sum -- *.tgz; } >SHA256SUMS
+          rm SHA256SUMS-*
+          sha256sum --check --strict SHA256SUMS
+      - name: Join the architectures' images
+        env:
+          REGISTRY_TOKEN: ${{ secrets.REGISTRY_TOKEN }}
+        run: |
+          docker login "${IMAGE%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_TOKEN"
+          tag=$IMAGE:${GITHUB_REF_NAME#v}
+          docker buildx imagetools create --tag "$tag" "$tag"-full-{amd64,arm64}
+          docker buildx imagetools create --tag "$tag-sidecar" "$tag"-sidecar-{amd64,arm64}
+      - name: Publish the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          gh release create "$GITHUB_REF_NAME" dist/* --verify-tag \
+            --prerelease=${{ contains(github.ref_name, '-') }} \
+            --notes "See [the changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
