@@ -1,9 +1,7 @@
 # The commands that the documents name. Each installs what it needs (scripts/setup).
 #
-# What people run and what is measured is built with cargo's release profile. Tests, clippy and
-# doc use the dev profile through scripts/dev, with the same RocksDB: unless it is prebuilt, its C++
-# takes up to half an hour to compile. No target sets RUSTFLAGS, or it would be compiled again;
-# `fuzz` does, in a folder of its own.
+# What people run and what is measured is built with cargo's release profile; tests, clippy and doc
+# use the dev profile. scripts/dev is cargo with one RocksDB for both.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -12,17 +10,9 @@ SHELL := /bin/bash
 
 # The build cache is outside the checkout, so that a fresh clone finds it warm. scripts/setup
 # sees to it that no checkout runs the ferry of another one.
-CACHE ?= $(HOME)/.cache/ferry
+export CACHE ?= $(HOME)/.cache/ferry
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 VENV ?= $(CACHE)/venv
-
-# A prebuilt RocksDB, where there is one or micromamba can fetch it (scripts/rocksdb).
-ifneq ($(filter-out help clean lint-files,$(MAKECMDGOALS)),)
-PREBUILT := $(shell CACHE='$(CACHE)' scripts/rocksdb)
-ifneq ($(PREBUILT),)
-export ROCKSDB_LIB_DIR := $(PREBUILT)
-endif
-endif
 
 # Downloads from the registry are repeated when they fail.
 export CARGO_NET_RETRY ?= 10
@@ -32,6 +22,7 @@ export PROPTEST_RNG_SEED ?= 1
 CARGO_FLAGS := --release --locked
 # The library core alone: no RocksDB, no sidecar.
 CORE := --no-default-features
+SIDECAR := --no-default-features --features proxy
 
 # The coverage that guides libFuzzer, as codegen flags that a stable compiler accepts. That build
 # has a folder of its own, so these flags affect no other.
@@ -39,7 +30,6 @@ COVERAGE := -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-args=-sanitizer-cove
 	-Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
 	-Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares
 HOST = $(shell rustc -vV | sed -n 's/^host: //p')
-COMMA := ,
 SECONDS ?= 60
 
 # Flags for the programs themselves: `make demo DEMO_ARGS='--count 100000'`.
@@ -53,17 +43,38 @@ real-test = FERRY="$(CARGO_TARGET_DIR)/debug/ferry" "$(REAL)-$(1)/bin/python" -B
 
 ##: demo         single calls to a Raft group, with and without ferry (DEMO_ARGS='--count N')
 .PHONY: demo
-demo: setup-build
-	cargo run $(CARGO_FLAGS) --bin ferry -- demo $(DEMO_ARGS)
+demo:
+	scripts/dev run $(CARGO_FLAGS) --bin ferry -- demo $(DEMO_ARGS)
 
 ##: test         every check and every test, with real Python clients
 .PHONY: test
-test: lint-files lint-rust deny-fixed doc test-full test-real-quick test-core test-readme
+test: lint-files lint-rust deny-fixed doc test-full test-real-quick demo
+
+##: install      the binary, units, manual pages, completions and policies (PREFIX=/usr/local, DESTDIR=)
+PREFIX ?= /usr/local
+.PHONY: install
+install:
+	FERRY_ROCKSDB=compile scripts/dev build $(CARGO_FLAGS) --bin ferry
+	DESTDIR='$(DESTDIR)' scripts/install "$(CARGO_TARGET_DIR)/release/ferry" '$(PREFIX)'
+
+##: dist         a static sidecar, the full binary and a .deb, with checksums, in dist/
+CARGO_DEB := $(CACHE)/tools/cargo-deb-3.8.0/bin/cargo-deb
+.PHONY: dist
+dist: setup-dist $(CARGO_DEB)
+	scripts/dist "$(CARGO_DEB)"
+
+$(CARGO_DEB):
+	cargo install --locked --debug --root "$(@D)/.." cargo-deb@3.8.0
+
+##: test-install  installs from dist/ and from this checkout's git URL, and batches calls to etcd with each
+.PHONY: test-install
+test-install: setup-bench $(REAL)-etcd/.done $(if $(wildcard dist/SHA256SUMS-*),,dist)
+	$(call real-test,etcd) tests/real/test_install.py
 
 ##: test-etcd    etcdctl's own performance check through ferry; a minute
 .PHONY: test-etcd
 test-etcd: setup-test
-	cargo test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
+	scripts/dev test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
 
 ##: test-real    BuildGrid, etcd, Milvus Lite and MLServer, directly and through ferry; installs 1.4 GB
 .PHONY: test-real
@@ -75,7 +86,7 @@ test-real: test-real-quick $(addprefix $(REAL)-,milvus/.done kserve/.done recipe
 ##: bench-real   those servers directly, through ferry and batched by hand (BENCH_ARGS='--rounds 5')
 .PHONY: bench-real
 bench-real: setup-test $(REAL_SERVERS:%=$(REAL)-%/.done)
-	cargo build $(CARGO_FLAGS) --bin ferry
+	scripts/dev build $(CARGO_FLAGS) --bin ferry
 	for server in $(REAL_SERVERS); do \
 	  FERRY="$(CARGO_TARGET_DIR)/release/ferry" "$(REAL)-$$server/bin/python" -B \
 	    tests/real/bench.py $$server $(BENCH_ARGS); \
@@ -84,26 +95,26 @@ bench-real: setup-test $(REAL_SERVERS:%=$(REAL)-%/.done)
 ##: bench        what a call costs (BENCH_ARGS='…' goes to each benchmark)
 .PHONY: bench
 bench: setup-bench
-	cargo bench --locked --bench hot_path --bench wire -- $(BENCH_ARGS)
+	scripts/dev bench --locked --bench hot_path --bench wire -- $(BENCH_ARGS)
 
 ##: bench-limiter  the limit against modelled upstreams, beside known rules (BENCH_ARGS='--seeds 20')
 .PHONY: bench-limiter
-bench-limiter: setup-build
+bench-limiter:
 	cargo bench --locked $(CORE) --bench limiter -- $(BENCH_ARGS)
 
 ##: bench-limiter-docs  the full evaluation of the limit; writes the tables and plots of docs/limiter.md
 .PHONY: bench-limiter-docs
-bench-limiter-docs: setup-build
+bench-limiter-docs:
 	cargo bench --locked $(CORE) --bench limiter -- --write-docs $(BENCH_ARGS)
 
 ##: chaos        kills and cuts off nodes of a real cluster (FERRY_CHAOS_ROUNDS=N, FERRY_CHAOS_SEED=N)
 .PHONY: chaos
-chaos: setup-build
+chaos:
 	scripts/dev test --locked --test main kills_and_cuts -- --ignored --nocapture
 
 ##: linearizable  200 histories of a cluster under faults (FERRY_HISTORIES=N, FERRY_HISTORY_SEED=N)
 .PHONY: linearizable
-linearizable: setup-build
+linearizable:
 	scripts/dev test --locked --test main many_histories -- --ignored --nocapture
 
 ##: test-upgrade  builds the last release from git's history, and upgrades its cluster under load
@@ -116,59 +127,61 @@ test-upgrade: setup-build $(CACHE)/ferry-$(RELEASE)
 $(CACHE)/ferry-$(RELEASE):
 	mkdir -p "$@.source"
 	git archive $(RELEASE) | tar -x -C "$@.source"
-	cd "$@.source" && CARGO_TARGET_DIR=target cargo rustc --locked --bin ferry \
-	  $(if $(PREBUILT),-- -C link-arg=-Wl$(COMMA)-rpath$(COMMA)$(PREBUILT))
+	export ROCKSDB_LIB_DIR=$$(scripts/rocksdb); \
+	  [[ -e "$$ROCKSDB_LIB_DIR/librocksdb.so" ]] || export ROCKSDB_STATIC=1; \
+	  cd "$@.source" && CARGO_TARGET_DIR=target cargo rustc --locked --bin ferry \
+	  -- -C "link-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR"
 	mv "$@.source/target/debug/ferry" "$@"
 	rm -rf -- "$@.source"
 
 ##: bench-fixed  the limit that ferry finds against fixed ones, and what a single caller pays
 .PHONY: bench-fixed
-bench-fixed: setup-build
-	cargo bench --locked --bench fixed -- $(BENCH_ARGS)
+bench-fixed:
+	scripts/dev bench --locked --bench fixed -- $(BENCH_ARGS)
 
 ##: bench-overload  what an upstream still gets done at three times the load that it can carry
 .PHONY: bench-overload
-bench-overload: setup-build
-	cargo bench --locked --bench overload -- $(BENCH_ARGS)
+bench-overload:
+	scripts/dev bench --locked --bench overload -- $(BENCH_ARGS)
 
 ##: bench-fleet  eight sidecar processes that share one upstream; 12 minutes (BENCH_ARGS='--sidecars 4')
 .PHONY: bench-fleet
-bench-fleet: setup-build
-	cargo bench --locked --bench fleet -- $(BENCH_ARGS)
+bench-fleet:
+	scripts/dev bench --locked --bench fleet -- $(BENCH_ARGS)
 
 ##: bench-batch-layer  what an entry costs in BatchLayer, in channels and in other crates
 .PHONY: bench-batch-layer
-bench-batch-layer: setup-build
+bench-batch-layer:
 	cargo bench --locked $(CORE) --bench batch_layer -- $(BENCH_ARGS)
 ##: bench-metrics  what recording metrics costs a call; two minutes (BENCH_ARGS='--rounds 80')
 .PHONY: bench-metrics
 bench-metrics: setup-bench
-	cargo bench --locked --bench metrics -- $(BENCH_ARGS)
+	scripts/dev bench --locked --bench metrics -- $(BENCH_ARGS)
 ##: bench-guards what attacks cost other callers, as a table for docs/security.md; two minutes
 .PHONY: bench-guards
 bench-guards: setup-test
-	cargo test $(CARGO_FLAGS) --test main what_each_attack_costs_other_callers -- --ignored --nocapture
+	scripts/dev test $(CARGO_FLAGS) --test main what_each_attack_costs_other_callers -- --ignored --nocapture
 
 ##: bench-etcd   single puts to etcd, directly and through ferry (BENCH_ARGS='--rounds 5')
 .PHONY: bench-etcd
 bench-etcd: setup-bench
-	cargo bench --locked --bench etcd -- $(BENCH_ARGS)
+	scripts/dev bench --locked --bench etcd -- $(BENCH_ARGS)
 ##: bench-raft   the Raft groups, beside RocksDB alone and etcd (BENCH_ARGS='--only growth'); 14 minutes
 .PHONY: bench-raft
 bench-raft: setup-bench
-	cargo bench --locked --bench raft -- $(BENCH_ARGS)
+	scripts/dev bench --locked --bench raft -- $(BENCH_ARGS)
 ##: bench-proxies  ferry compared with nginx, HAProxy and Envoy, one core each; 10 minutes
 .PHONY: bench-proxies
 bench-proxies: setup-proxies $(VENV)/.bench
-	FERRY_ENVOY="$(VENV)/bin/envoy" cargo bench --locked --bench proxies -- $(BENCH_ARGS)
+	FERRY_ENVOY="$(VENV)/bin/envoy" scripts/dev bench --locked --bench proxies -- $(BENCH_ARGS)
 
 ##: fuzz         hostile bytes through the wire code, guided by coverage (SECONDS=60)
 .PHONY: fuzz
 fuzz: setup-build
 	mkdir -p "$(CACHE)/fuzz/corpus"
 	CARGO_TARGET_DIR="$(CACHE)/fuzz/target" RUSTFLAGS='$(COVERAGE)' cargo build --release --locked \
-		--manifest-path fuzz/Cargo.toml --target "$(HOST)"
-	cd "$(CACHE)/fuzz" && "target/$(HOST)/release/wire" -max_total_time=$(SECONDS) -max_len=4096 corpus
+		--manifest-path fuzz/Cargo.toml --examples --target "$(HOST)"
+	cd "$(CACHE)/fuzz" && "target/$(HOST)/release/examples/wire" -max_total_time=$(SECONDS) -max_len=4096 corpus
 ##: crash        kill -9 under load, again and again (CYCLES=200; SEED=… repeats a run)
 CYCLES ?= 200
 SEED ?=
@@ -200,10 +213,15 @@ help:
 
 .PHONY: lint-rust
 lint-rust: setup-test
-	cargo fmt --check
-	scripts/dev clippy --locked --all-targets -- -D warnings
+	cargo fmt --all --check
+	cargo fmt --check --manifest-path fuzz/Cargo.toml
+	scripts/dev clippy --locked --workspace --all-targets -- -D warnings
 	cargo clippy --locked $(CORE) --all-targets -- -D warnings
-	CARGO_TARGET_DIR="$(CACHE)/fuzz/target" cargo check --locked --manifest-path fuzz/Cargo.toml
+	cargo clippy --locked $(SIDECAR) -- -D warnings
+	scripts/dev clippy --locked $(CORE) --features store -- -D warnings
+	! cargo tree --locked $(SIDECAR) --edges all | grep -E 'rocksdb|openraft|clang-sys'
+	CARGO_TARGET_DIR="$(CACHE)/fuzz/target" cargo clippy --locked --manifest-path fuzz/Cargo.toml \
+	  --examples -- -D warnings
 
 # Takes about a second. Advisories are left out: a new one must not fail an old commit's tests.
 .PHONY: deny-fixed
@@ -212,27 +230,27 @@ deny-fixed: setup-test $(VENV)/.deny
 
 .PHONY: doc
 doc: setup-test
-	RUSTDOCFLAGS='-D warnings' scripts/dev doc --locked --no-deps
+	RUSTDOCFLAGS='-D warnings' scripts/dev doc --locked --workspace --no-deps
 
 .PHONY: test-full
 test-full: setup-test $(VENV)/.test
-	FERRY_PYTHON="$(VENV)/bin/python" scripts/dev test --locked
+	FERRY_PYTHON="$(VENV)/bin/python" scripts/dev test --locked --workspace
 
 .PHONY: test-real-quick
-test-real-quick: setup-test $(REAL)-buildgrid/.done $(REAL)-etcd/.done
-	scripts/dev build --locked
+test-real-quick: debug-binary $(REAL)-buildgrid/.done $(REAL)-etcd/.done
 	$(call real-test,buildgrid) tests/real/test_buildgrid.py
-	$(call real-test,etcd) tests/real/test_etcd*.py
+	$(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_helm.py
 
-.PHONY: test-core
-test-core: setup-test
-	cargo check --locked $(CORE)
-	cargo test --locked $(CORE)
+# With the tests' features, so that nothing is compiled twice.
+.PHONY: debug-binary
+debug-binary: setup-test
+	scripts/dev test --locked --workspace --no-run
 
-# The README's own make commands. They run for minutes, and use both cores.
-.PHONY: test-readme
-test-readme: setup-test
-	scripts/dev test --locked --test main -- --ignored every_make_command_of_the_readme
+# Parts of `make test` under their own names.
+.PHONY: test-core test-readme
+test-core:
+	cargo test --locked --package ferry-layers
+test-readme: demo
 
 .PHONY: lint-files
 lint-files: setup-lint $(VENV)/.lint

@@ -1,71 +1,28 @@
-//! Compiles `proto/` into the service traits that a node serves, and into the descriptors that
-//! policies are checked against. It does so in pure Rust, so `protoc` need not be installed.
-//! The library core uses none of this, and compiles nothing here.
+//! Lets the binaries find RocksDB, and compiles the services of the tests and the examples.
 
-#[cfg(feature = "full")]
-use std::{env, error::Error, fs, path::PathBuf};
+use std::{env, error::Error};
 
-#[cfg(not(feature = "full"))]
-fn main() {}
-
-#[cfg(feature = "full")]
 fn main() -> Result<(), Box<dyn Error>> {
-    find_rocksdb_at_run_time();
-    println!("cargo:rerun-if-changed=proto");
-    let mut compiler = protox::Compiler::new(["proto"])?;
-    compiler.include_imports(true).open_files([
-        "meta/mqtt.proto",
-        "meta/common.proto",
-        "ferry/raft.proto",
-        "ferry/cluster.proto",
-    ])?;
-    let out = PathBuf::from(env::var("OUT_DIR")?);
-    fs::write(
-        out.join("descriptors.bin"),
-        compiler.encode_file_descriptor_set(),
-    )?;
-    // Policies need etcd's descriptors. No node serves them, so no code is generated.
-    let mut described = protox::Compiler::new(["proto"])?;
-    described
-        .include_imports(true)
-        .open_files(["etcd/kv.proto"])?;
-    fs::write(out.join("etcd.bin"), described.encode_file_descriptor_set())?;
-    // The same for the services of the other shipped policies.
-    let mut shipped = protox::Compiler::new(["proto"])?;
-    shipped.include_imports(true);
-    for service in ["bazel", "kserve", "milvus", "otlp"] {
-        let files = fs::read_dir(PathBuf::from("proto").join(service))?;
-        let files = files.map(|file| Ok(file?.path()));
-        let mut files = files.collect::<Result<Vec<_>, std::io::Error>>()?;
-        files.sort();
-        shipped.open_files(files)?;
+    println!("cargo:rerun-if-changed=build.rs");
+    if cfg!(feature = "store") {
+        find_rocksdb_at_run_time();
     }
-    fs::write(
-        out.join("shipped.bin"),
-        shipped.encode_file_descriptor_set(),
-    )?;
-    tonic_prost_build::configure()
-        .bytes(".")
-        .compile_fds(compiler.file_descriptor_set())?;
-    interop()
+    #[cfg(feature = "proxy")]
+    for (folder, file) in [
+        ("tests/proto", "interop.proto"),
+        ("examples/sidecar", "squares.proto"),
+    ] {
+        println!("cargo:rerun-if-changed={folder}/{file}");
+        tonic_prost_build::configure().compile_fds(protox::compile([file], [folder])?)?;
+    }
+    Ok(())
 }
 
 /// Records the folder of a shared RocksDB in the binaries, since the loader may not search it.
-#[cfg(feature = "full")]
 fn find_rocksdb_at_run_time() {
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo:rerun-if-env-changed=ROCKSDB_STATIC");
     if let (Ok(folder), None) = (env::var("ROCKSDB_LIB_DIR"), env::var_os("ROCKSDB_STATIC")) {
         println!("cargo:rustc-link-arg=-Wl,-rpath,{folder}");
     }
-}
-
-/// Compiles gRPC's interoperability service, which only the tests use.
-#[cfg(feature = "full")]
-fn interop() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed=tests/proto");
-    let mut compiler = protox::Compiler::new(["tests/proto"])?;
-    compiler.open_files(["interop.proto"])?;
-    tonic_prost_build::configure().compile_fds(compiler.file_descriptor_set())?;
-    Ok(())
 }

@@ -7,22 +7,19 @@ mod controls;
 mod host;
 mod page;
 mod plan;
-mod snapshot;
 
 use std::{net::SocketAddr, sync::Arc};
 
 use axum::{Json, Router, extract::State, http::StatusCode, routing::get};
+use ferry_base::telemetry::Refusals;
+use ferry_layers::clock::now;
+use ferry_proxy::telemetry::{Recent, RecentBatch};
 use prometheus::{Registry, TextEncoder};
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::watch};
 
 use self::controls::IsToken;
 pub(crate) use self::{controls::Controls, plan::MethodCounts};
-use crate::{
-    clock::now,
-    raft::Groups,
-    telemetry::{Recent, RecentBatch, Refusals},
-};
 
 /// What the admin pages have access to.
 pub(crate) struct AdminView {
@@ -40,8 +37,8 @@ pub(crate) struct AdminView {
     pub(crate) controls: Option<Arc<Controls>>,
     /// Counts the clients that could not be let in.
     pub(crate) refusals: Arc<Refusals>,
-    /// The groups that can be saved, if this process keeps any.
-    pub(crate) groups: Option<Groups>,
+    /// The pages of the store, if this process has one. They need the token.
+    pub(crate) store: Option<Router>,
 }
 
 /// The admin server, until it is dropped.
@@ -55,10 +52,9 @@ impl Admin {
     /// Serves on `listener`, which is bound to `address`.
     #[must_use]
     pub(crate) fn on((listener, address): (TcpListener, SocketAddr), view: AdminView) -> Self {
-        let (controls, groups) = (view.controls.clone(), view.groups.clone());
+        let (controls, store) = (view.controls.clone(), view.store.clone());
         let (refusals, is_token) = (Arc::clone(&view.refusals), Arc::clone(&view.is_token));
-        let saving =
-            groups.map(|groups| controls::guarded(snapshot::pages(groups), is_token.clone()));
+        let saving = store.map(|pages| controls::guarded(pages, is_token.clone()));
         let pages = Router::new()
             .route("/metrics", get(metrics))
             .route("/live", get(|| async { "live\n" }))

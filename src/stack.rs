@@ -2,7 +2,9 @@
 //! `assembly` builds the layers that a policy describes.
 
 mod assembly;
-mod error;
+#[cfg_attr(not(feature = "store"), path = "stack/no_store.rs")]
+mod embedded;
+pub(crate) mod error;
 pub(crate) mod open_files;
 mod readiness;
 mod sidecar;
@@ -18,28 +20,37 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use ferry_base::{
+    telemetry::Refusals,
+    transport::{ListenAddress, Listener, ServerTls},
+};
+use ferry_layers::lock::lock;
+use ferry_policy::{Guards, Policy, Reload, ReloadCause, Source, Upstream};
+use ferry_proxy::{
+    accept::{connection::Server, request::Dispatcher},
+    call::Submit,
+    forward::Forward,
+    telemetry::{LimitMetrics, Metrics},
+};
 use tokio::{net::TcpListener, sync::Notify};
 
-pub use self::error::StackError;
+pub(crate) use self::embedded::Groups;
+#[cfg(feature = "store")]
+#[doc(hidden)]
+pub use self::embedded::embedded_upstream;
+#[cfg(feature = "store")]
+pub use self::embedded::open_node;
 use self::{
-    assembly::{Assembly, MethodCounters, Upstreams},
+    assembly::{Assembly, Upstreams},
+    embedded::MetaService,
     readiness::Readiness,
     sidecar::{Frontend, Sidecar},
     sockets::Sockets,
     upstreams::Lanes,
 };
-pub use crate::upstream::Batches;
-use crate::{
-    accept::{Direct, Dispatcher, Guards, Server, Sharded, Submit},
-    admin::{Admin, AdminView, Controls},
-    forward::{Forward, Forwarder},
-    lock::lock,
-    meta::MetaService,
-    policy::{self, Listen, NodeAdmin, Policy, Reload, ReloadCause, Source, Upstream},
-    raft::{GroupSettings, Groups},
-    telemetry::{CallRecords, LimitMetrics, Metrics, Refusals},
-    transport::{ListenAddress, Listener, ServerTls},
-};
+pub use self::{embedded::open_groups, error::StackError};
+use crate::admin::{Admin, AdminView, Controls};
+pub use ferry_proxy::call::Batches;
 
 /// A process's listeners and what serves behind them: a sidecar, or a node by itself.
 pub struct Stack {
@@ -67,37 +78,6 @@ impl std::fmt::Debug for Stack {
             .field("servers", &self.servers)
             .finish_non_exhaustive()
     }
-}
-
-/// Opens the embedded groups that a policy asks for; `None` if the policy names endpoints
-/// elsewhere.
-///
-/// # Errors
-/// If the groups' directory cannot be used.
-pub async fn open_groups(policy: &Policy, metrics: &Metrics) -> Result<Option<Groups>, StackError> {
-    let Upstream::Embedded {
-        data_dir,
-        pipeline,
-        groups,
-        runtime,
-        log_max,
-    } = &policy.upstream
-    else {
-        return Ok(None);
-    };
-    let mut settings = GroupSettings::new(data_dir);
-    (settings.pipeline, settings.runtime) = (*pipeline, *runtime);
-    settings.identity.groups = groups.get();
-    settings.log_bytes_max = *log_max;
-    open_node(settings, metrics).await.map(Some)
-}
-
-/// Opens the Raft groups of a node.
-///
-/// # Errors
-/// If their directory cannot be used.
-pub async fn open_node(settings: GroupSettings, metrics: &Metrics) -> Result<Groups, StackError> {
-    Ok(Groups::open(settings, metrics.registry()).await?)
 }
 
 /// Checks whether these places can be listened on, so that no data directory is created for a
@@ -169,7 +149,7 @@ impl Stack {
     /// Calls that are not batched go to `forward`. The calls of a batch name their method by
     /// its index among the policy's enforced methods. An `attempt_timeout` counts from the
     /// moment at which `upstream` reports that a batch was handed over, with
-    /// [`HandedOver::on`](crate::batch::HandedOver::on); if it never does, no attempt times
+    /// [`HandedOver::on`](ferry_layers::batch::HandedOver::on); if it never does, no attempt times
     /// out, and no ghost is counted.
     ///
     /// # Errors
@@ -231,65 +211,6 @@ impl Stack {
         Ok(stack)
     }
 
-    /// Starts a node that answers callers itself: every call is a proposal of its own, without
-    /// windows or a limit.
-    ///
-    /// # Errors
-    /// If an address cannot be listened on.
-    pub async fn node(
-        groups: Groups,
-        address: SocketAddr,
-        admin: Option<NodeAdmin>,
-        metrics: Metrics,
-    ) -> Result<Self, StackError> {
-        let policy = Policy::embedded();
-        let (readiness, forwarded) = (Readiness::of(Some(groups.clone())), metrics.forwarded()?);
-        let methods: Vec<_> = policy.methods.iter().collect();
-        let counters: Arc<[_]> = MethodCounters::new(metrics.clone())
-            .methods(&methods)?
-            .into();
-        let service = MetaService::new(groups);
-        let (lanes, forward) = upstreams::embedded(&service, &methods, &policy)?;
-        let direct = lanes.services.into_iter().map(|upstream| Direct {
-            upstream,
-            timeout: policy.batch_timeout,
-            metrics: Arc::clone(&counters),
-        });
-        let dispatcher = Dispatcher {
-            router: assembly::router(&methods),
-            methods: assembly::dispatch_methods(&methods, &counters),
-            // No two calls share a proposal here, so metadata need not keep them apart.
-            metadata: policy::MetadataRules::new(
-                &[crate::raft::command::WRITE_ID],
-                &["*"],
-                policy::OtherMetadata::Alone,
-            ),
-            shed: policy.shed,
-            explain: policy.telemetry.explain,
-            traced: false,
-            records: CallRecords::default(),
-            access: None,
-            observer: None,
-            batched: Sharded::new(direct.collect(), lanes.keys),
-            health: Some(Forwarder::new(
-                assembly::own_health(&readiness, &Arc::default(), &policy.methods),
-                forwarded.clone(),
-            )),
-            forward: Forwarder::new(forward, forwarded),
-        };
-        let dispatcher = Arc::new(ArcSwap::from_pointee(dispatcher));
-        let guards = open_files::fit_to_limit(1, &Guards::default());
-        let guards = Arc::new(ArcSwap::from_pointee(guards));
-        let at = admin.as_ref().map(|admin| admin.address);
-        let sockets = Sockets::open(&[Listen::from(address)], at).await?;
-        let mut stack = Self::serve(sockets.listeners, dispatcher, &guards, readiness, metrics)?;
-        if let Some((NodeAdmin { token, .. }, socket)) = admin.zip(sockets.admin) {
-            let is_token = move |told: &[u8]| token.as_ref().is_some_and(|token| token.is(told));
-            stack.admin = Some(stack.serve_admin(socket, || (), None, is_token)?);
-        }
-        Ok(stack)
-    }
-
     fn serve<S>(
         listeners: Vec<(Listener, Option<ServerTls>)>,
         dispatcher: Arc<ArcSwap<Dispatcher<S>>>,
@@ -339,7 +260,7 @@ impl Stack {
         };
         self.metrics.register_process()?;
         let view = AdminView {
-            groups: readiness.groups().cloned(),
+            store: readiness.groups().cloned().map(embedded::pages),
             registry: self.metrics.registry().clone(),
             recent: Arc::clone(self.metrics.recent()),
             refresh: Box::new(refresh),

@@ -60,7 +60,7 @@ fn variable(name: &str) -> Option<u64> {
 /// A random place to die at, and at which pass; with `soon`, a place that any load passes.
 fn place(random: &mut fastrand::Rng, soon: bool) -> String {
     // Votes are saved before the process listens, and an install needs a second node:
-    // src/raft/tests/crash.rs has the tests for both.
+    // crates/store/src/tests/crash.rs has the tests for both.
     let places: Vec<_> = crash_point::PLACES
         .into_iter()
         .filter(|place| !place.starts_with("vote") && !place.starts_with("install"))

@@ -192,3 +192,28 @@ async fn what_observed_calls_would_have_saved_is_in_the_log() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_filter_that_names_a_released_module_selects_its_lines() {
+    let upstream = Upstream::answering().await;
+    let filter = [("FERRY_LOG", "off,ferry::policy=info")];
+    let sidecar = Sidecar::with_variables(&logged(&upstream), &filter).await;
+    sidecar.hang_up().await;
+    sidecar.until_said("ferry_policy::reload").await;
+}
+
+#[tokio::test]
+async fn systemd_is_notified_of_the_start_and_of_the_drain() {
+    let (upstream, home) = (Upstream::answering().await, tempfile::tempdir().unwrap());
+    let path = home.path().join("notify");
+    let systemd = tokio::net::UnixDatagram::bind(&path).unwrap();
+    let socket = [("NOTIFY_SOCKET", path.to_str().unwrap())];
+    let sidecar = Sidecar::with_variables(&logged(&upstream), &socket).await;
+    sidecar.terminate().await;
+    for wanted in ["READY=1\n", "STOPPING=1\n"] {
+        let mut state = Vec::with_capacity(64);
+        let received = systemd.recv_buf(&mut state);
+        crate::support::soon(wanted, received).await.unwrap();
+        assert_eq!(state, wanted.as_bytes());
+    }
+}

@@ -98,6 +98,17 @@ impl Sidecar {
         Self::run_command(home, policy, command).await
     }
 
+    /// Starts with a policy of the test's own, and with these variables.
+    pub(crate) async fn with_variables(policy: &str, variables: &[(&str, &str)]) -> Self {
+        let home = tempfile::tempdir().expect("a temporary directory can be made");
+        let path = write_policy(&home, policy);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ferry"));
+        command.args(["proxy", "--listen", "127.0.0.1:0"]);
+        command.envs(variables.iter().copied()).stdin(Stdio::null());
+        let started = Self::run_command(home, &path, command).await;
+        started.expect("it runs until it is ready; what it said is above")
+    }
+
     /// Starts with a policy of the test's own on sockets that are handed to it, as
     /// systemd's socket activation does: one for calls, and one for the admin address.
     pub(crate) async fn on_sockets(sockets: [&StdListener; 2], policy: &str) -> Self {

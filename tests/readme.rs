@@ -2,7 +2,7 @@
 //!
 //! A command that ends by itself is run as printed. `ferry proxy` runs on free ports and
 //! in front of a stand-in, until it has shown its page and is stopped. The `make` commands
-//! take minutes, and have a test of their own, which is the last part of `make test`. A
+//! take minutes, so `make test` runs them itself. A
 //! command of any other kind fails the test, so that none is added untried.
 
 use std::{fs, process::Stdio};
@@ -18,6 +18,10 @@ use crate::{
 };
 
 const FERRY: &str = env!("CARGO_BIN_EXE_ferry");
+
+fn read(path: &str) -> String {
+    fs::read_to_string(root().join(path)).expect("it ships with ferry")
+}
 
 /// The lines after `$ ` in the README's console blocks.
 fn commands() -> Vec<String> {
@@ -93,35 +97,15 @@ async fn every_command_of_the_readme_is_one_that_works() {
         match words.as_slice() {
             ["ferry", "proxy", ..] => serve(&words[1..]).await,
             ["ferry", "check", ..] => run(FERRY, &words[1..]).await,
-            // The test below runs these.
-            ["make", ..] => {}
-            // The same release build as `make demo`'s; it is not repeated.
-            ["cargo", "install", "--path", ".", "--locked"] => {}
+            ["make", "test"] => assert!(read(".ci/run").contains("\nexec make test\n")),
+            ["make", target] => {
+                let makefile = read("Makefile");
+                let test = makefile.lines().find(|line| line.starts_with("test: "));
+                assert!(test.unwrap().split(' ').any(|part| part == *target));
+            }
+            // `make test-install` tries it.
+            ["cargo", "install", "--path", ".", "--locked", ..] => {}
             _ => panic!("{command}: say in this test how it is tried"),
         }
-    }
-}
-
-#[tokio::test]
-#[ignore = "minutes long: the last part of make test"]
-async fn every_make_command_of_the_readme_runs_as_printed() {
-    let commands = commands();
-    let commands = commands
-        .iter()
-        .filter(|command| command.starts_with("make "));
-    let (tests, others): (Vec<&String>, Vec<&String>) =
-        commands.partition(|command| *command == "make test");
-    // `make test` runs this test, so running it here would have no end. CI runs it.
-    let ci = fs::read_to_string(root().join(".ci/run")).expect("it ships with ferry");
-    assert_eq!((tests.len(), ci.contains("\nexec make test\n")), (1, true));
-    assert!(!others.is_empty(), "no command is left");
-    for line in others {
-        // A newcomer has not set what scripts/dev has. If it were set for this release build, the
-        // next one without it would compile RocksDB anew.
-        let mut shell = command("sh", &["-c", line]);
-        shell
-            .env_remove("ROCKSDB_LIB_DIR")
-            .env_remove("ROCKSDB_STATIC");
-        succeeds(&mut shell).await;
     }
 }

@@ -121,7 +121,7 @@ fn policy(to: SocketAddr, calls: usize, keys: &str) -> String {
          descriptors: [{}]\nmethods:\n\
          - {{selector: store.Store/Get, batched_field: names, lift: {{fields: {{name: names}}}},\n   \
          window: {{close: fixed, linger: 1s, max_entries: {calls}}}, queue: {{max_wait: 50s}}, {keys}}}",
-        root().join("src/policy/tests/store.proto").display()
+        root().join("crates/policy/src/tests/store.proto").display()
     )
 }
 

@@ -1,12 +1,12 @@
-//! The rules of this repository, as tests instead of reviews: which file may import which,
-//! which names say nothing, and that documents name only what exists.
+//! The rules of this repository that the compiler does not know: the cores are pure, no machine's
+//! path is committed, and documents name only what exists.
 //!
 //! The checks read the checkout as text. Each is a function from files to faults, and has
 //! tests of its own, in which it must find a planted violation and pass a clean file.
 
 mod docs;
-mod floors;
 mod manual;
+mod purity;
 mod source;
 mod words;
 
@@ -29,23 +29,13 @@ fn assert_clean(faults: &[String]) {
 }
 
 #[test]
-fn a_file_imports_its_own_floor_or_a_lower_one() {
-    assert_clean(&floors::imports(&checkout()));
-}
-
-#[test]
 fn the_pure_cores_touch_no_clock_lock_socket_or_log() {
-    assert_clean(&floors::purity(&checkout()));
+    assert_clean(&purity::purity(&checkout()));
 }
 
 #[test]
 fn every_source_file_begins_with_its_reason() {
     assert_clean(&words::reasons(&checkout()));
-}
-
-#[test]
-fn no_name_says_manager_or_handle() {
-    assert_clean(&words::names(&checkout()));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! queue, which admits callers or refuses them, the window, its pace and the limiter are the ones
 //! that ship; everything around them is modelled here.
 //!
-//! The loop does what `src/batch/worker.rs` does, in the same order. A window that is due
+//! The loop does what `crates/core/src/batch/worker.rs` does, in the same order. A window that is due
 //! asks for a permit, and is sealed when it gets one. The limiter learns of an answer before
 //! the callers do.
 

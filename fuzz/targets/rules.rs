@@ -94,12 +94,13 @@ pub(super) fn plans() -> Vec<Plan> {
         errors: vec![error.clone()],
         ..Rules::default()
     });
-    let listed = listed.into_iter().flat_map(|rules| {
-        [(entries(), rules.clone()), (lifted(), rules)]
-    });
+    let listed = listed
+        .into_iter()
+        .flat_map(|rules| [(entries(), rules.clone()), (lifted(), rules)]);
     let all = listed.chain([(lifted(), by_id)]);
     let all = all.chain(tables.map(|rules| (rows(), rules)));
-    all.map(|(shape, rules)| Plan::with_rules(shape, rules).expect("sound")).collect()
+    all.map(|(shape, rules)| Plan::with_rules(shape, rules).expect("sound"))
+        .collect()
 }
 
 /// Callers of the batch form, whose entries have a text, a number and a message.
@@ -162,8 +163,16 @@ fn columns() -> Layout {
 
 fn tensors() -> Layout {
     let contents = vec![(1, values(Element::Varint, true))];
-    let tensor = vec![(1, Role::Shape), (3, Role::Datatype), (4, Role::Message(contents))];
-    vec![(1, Role::Columns(tensor)), (3, Role::Raw), (4, Role::CallId)]
+    let tensor = vec![
+        (1, Role::Shape),
+        (3, Role::Datatype),
+        (4, Role::Message(contents)),
+    ];
+    vec![
+        (1, Role::Columns(tensor)),
+        (3, Role::Raw),
+        (4, Role::CallId),
+    ]
 }
 
 /// A request that fits both layouts.

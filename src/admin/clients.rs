@@ -20,6 +20,10 @@ use axum::{
     http::{Request, Response, StatusCode},
     response::IntoResponse,
 };
+use ferry_base::{
+    telemetry::Refusals,
+    transport::{ACCEPT_PAUSE, set_keepalive},
+};
 use http_body_util::{BodyExt, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -31,11 +35,6 @@ use tokio::{
     time::timeout,
 };
 use tower::ServiceExt;
-
-use crate::{
-    telemetry::Refusals,
-    transport::{ACCEPT_PAUSE, set_keepalive},
-};
 
 /// The most connections at once. Beyond that, the oldest one that is not being answered is
 /// closed to make room.

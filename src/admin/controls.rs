@@ -18,13 +18,12 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
+use ferry_base::telemetry::log;
+use ferry_policy as policy;
+use ferry_policy::{Mode, ReloadCause, ReloadablePolicy};
 use tokio::sync::Notify;
 
 use super::plan::{self, MethodCounts};
-use crate::{
-    policy::{self, Mode, ReloadCause, ReloadablePolicy},
-    telemetry::log,
-};
 
 /// What these pages can see of a sidecar, and do to it.
 pub(crate) struct Controls {

@@ -10,13 +10,11 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use ferry_policy as policy;
+use ferry_proxy::telemetry::{ObservedCounts, reasons};
 use serde::{Serialize, Serializer};
 
 use super::controls::{Controls, Shared};
-use crate::{
-    policy,
-    telemetry::{ObservedCounts, reasons},
-};
 
 /// What was counted of a method's calls.
 #[derive(Clone, Debug, Serialize)]

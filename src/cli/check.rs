@@ -9,9 +9,11 @@ use std::{
 };
 
 use anyhow::Result;
+use ferry_policy as policy;
+use ferry_policy::{Fault, Faults, Policy, Upstream};
 
 use super::stderr::say;
-use crate::policy::{self, Fault, Faults, Policy};
+use crate::stack::StackError;
 
 /// The most bytes read from a pipe. It is more than a policy may have, so that a larger
 /// one is refused with the usual message.
@@ -97,6 +99,10 @@ fn read(path: &Path) -> Result<Policy, Faults> {
             return Err(refused(vec![Fault { at: None, what }]));
         }
     };
+    if !cfg!(feature = "store") && matches!(policy.upstream, Upstream::Embedded { .. }) {
+        let what = StackError::NoGroup.to_string();
+        return Err(refused(vec![Fault { at: None, what }]));
+    }
     match policy.tls_faults() {
         faults if faults.is_empty() => Ok(policy),
         faults => Err(refused(faults)),

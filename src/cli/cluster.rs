@@ -6,6 +6,11 @@ use std::{collections::BTreeMap, path::PathBuf, process::ExitCode, time::Duratio
 
 use anyhow::{Context, Result, anyhow};
 use comfy_table::{Cell, CellAlignment, Table, presets::UTF8_FULL_CONDENSED};
+use ferry_base::proto::cluster::{
+    AddRequest, Member, PromoteRequest, RemoveRequest, StatusReply, StatusRequest, TransferRequest,
+    cluster_client::ClusterClient,
+};
+use ferry_store::{never_sent, transport_error};
 use futures_util::future::join_all;
 use serde::Serialize;
 use tonic::{
@@ -14,13 +19,6 @@ use tonic::{
 };
 
 use super::{Output, print_json, print_line, print_result};
-use crate::{
-    proto::cluster::{
-        AddRequest, Member, PromoteRequest, RemoveRequest, StatusReply, StatusRequest,
-        TransferRequest, cluster_client::ClusterClient,
-    },
-    raft::{never_sent, transport_error},
-};
 
 /// How long a connection may take.
 const CONNECT: Duration = Duration::from_secs(3);

@@ -16,24 +16,35 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, error::ErrorKind};
+use ferry_base::telemetry::log;
 use serde::Serialize;
 use tracing_subscriber::{
     EnvFilter, Layer as _, fmt, layer::SubscriberExt as _, reload, util::SubscriberInitExt as _,
 };
 
-use crate::telemetry::log;
-
 pub mod bench;
 mod check;
+#[cfg(feature = "store")]
 mod cluster;
+#[cfg(feature = "store")]
 pub mod demo;
 mod generate;
+mod log_targets;
+#[cfg(not(feature = "store"))]
+mod no_store;
+#[cfg(feature = "store")]
 mod node;
 mod proxy;
 mod settings;
 mod signals;
+#[cfg(feature = "store")]
 mod snapshot;
 mod stderr;
+
+#[cfg(not(feature = "store"))]
+use self::no_store::{Absent as Cluster, Absent as Demo, Absent as Node, Absent as Snapshot};
+#[cfg(feature = "store")]
+use self::{cluster::Cluster, demo::Demo, node::Node, snapshot::Snapshot};
 
 const FAILED: u8 = 1;
 /// The flags make no sense.
@@ -54,19 +65,19 @@ enum Command {
     /// Run the proxy
     Proxy(proxy::Proxy),
     /// Run a node of the Raft store without the proxy, standalone or in a cluster
-    Node(node::Node),
+    Node(Node),
     /// Show the state of a cluster, or change its members
-    Cluster(cluster::Cluster),
+    Cluster(Cluster),
     /// Back up a node's data to a file, or restore it from one
-    #[command(subcommand)]
-    Snapshot(snapshot::Snapshot),
+    #[cfg_attr(feature = "store", command(subcommand))]
+    Snapshot(Snapshot),
     /// Validate policy files and print each method's plan
     Check(check::Check),
     /// Load-test a server with single or batched calls
     #[command(subcommand)]
     Bench(bench::BenchCommand),
     /// Compare single calls to ferry's own store with and without batching; takes a minute
-    Demo(demo::Demo),
+    Demo(Demo),
     /// Print the completion script for a shell
     Completions(generate::Completions),
     /// Print the manual page of ferry, or of one command
@@ -134,6 +145,7 @@ impl Cli {
     fn remembering(mut self, command: &clap::Command, matches: &ArgMatches) -> Self {
         let kept = match &mut self.command {
             Command::Proxy(proxy) => &mut proxy.settings,
+            #[cfg(feature = "store")]
             Command::Node(node) => &mut node.settings,
             _ => return self,
         };
@@ -157,7 +169,10 @@ impl Cli {
             Command::Snapshot(snapshot) => serve(snapshot.run()),
             Command::Check(check) => check.run(),
             Command::Bench(command) => bench::run(command),
+            #[cfg(feature = "store")]
             Command::Demo(flags) => demo::run(flags),
+            #[cfg(not(feature = "store"))]
+            Command::Demo(absent) => serve(absent.run()),
             Command::Completions(completions) => completions.run(),
             Command::Man(man) => man.run(),
         }
@@ -262,7 +277,7 @@ fn logged(told: &str) -> Result<EnvFilter, String> {
         let levels = LEVELS.join(", ");
         return Err(format!("{told}: {word} is not one of {levels}; {remedy}"));
     }
-    let filter = EnvFilter::builder().parse(told);
+    let filter = EnvFilter::builder().parse(log_targets::translated(told));
     filter.map_err(|error| format!("{told}: {error}; {remedy}"))
 }
 

@@ -4,6 +4,14 @@
 use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, Result};
+use ferry_base::{
+    store_settings::{Pipeline, Runtime},
+    transport::ListenAddress,
+};
+use ferry_policy as policy;
+use ferry_policy::{Guards, NodeAdmin, NodeFile};
+use ferry_proxy::telemetry::Metrics;
+use ferry_store::{GroupSettings, Identity, Member, MemberSettings};
 use tokio::signal::unix::Signal;
 
 use super::{
@@ -12,14 +20,7 @@ use super::{
     signals::{Signals, hangups, unless_interrupted_twice},
     stderr::say,
 };
-use crate::{
-    accept::Guards,
-    policy::{self, NodeAdmin, NodeFile},
-    raft::{GroupSettings, Identity, Member, MemberSettings, Pipeline, Runtime},
-    stack::{self, Stack, open_files},
-    telemetry::Metrics,
-    transport::ListenAddress,
-};
+use crate::stack::{self, Stack, open_files};
 
 /// The flags of `ferry node`.
 #[derive(Debug, clap::Args)]

@@ -6,10 +6,16 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use ferry_base::transport::ListenAddress;
+use ferry_layers::clock::answered_by;
+use ferry_policy as policy;
+use ferry_policy::{AddressOverrides, Policy, ReloadCause, Source};
+use ferry_proxy::telemetry::Metrics;
 use futures_util::{
     FutureExt,
     future::{Fuse, FusedFuture},
 };
+use sd_notify::NotifyState;
 use tokio::{signal::unix::Signal, time::Instant};
 
 use super::{
@@ -17,14 +23,7 @@ use super::{
     signals::{Signals, hangups, unless_interrupted_twice},
     stderr::say,
 };
-use crate::{
-    clock::answered_by,
-    policy::{self, AddressOverrides, Policy, ReloadCause, Source},
-    raft::Groups,
-    stack::{self, DrainReport, Stack, StackError, open_files},
-    telemetry::Metrics,
-    transport::ListenAddress,
-};
+use crate::stack::{self, DrainReport, Groups, Stack, StackError, open_files};
 
 /// How long calls that were already accepted may take to finish once a drain has begun.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -144,6 +143,14 @@ pub(super) fn announce(what: &str, stack: &Stack) {
     let admin = admin.map_or_else(String::new, |admin| format!(", admin on http://{admin}"));
     let places = stack.addresses().join(", ");
     say(format_args!("{what}: listening on {places}{admin}"));
+    notify(NotifyState::Ready);
+}
+
+/// Reports `state` to systemd, if that has started this process as `Type=notify`.
+fn notify(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot write to NOTIFY_SOCKET");
+    }
 }
 
 /// Drains the stack, then closes the groups.
@@ -184,6 +191,7 @@ pub(super) async fn end_stopped(
 /// Where the process may not listen for signals.
 pub(super) async fn drain(stack: Stack, asked_by: AskedBy) -> Result<ExitCode> {
     let mut signals = Signals::listen()?;
+    notify(NotifyState::Stopping);
     let timeout = DRAIN_TIMEOUT.as_secs();
     say(format_args!(
         "draining: calls already accepted have {timeout} s to finish"

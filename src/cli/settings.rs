@@ -10,8 +10,8 @@
 use std::{ffi::OsString, path::Path};
 
 use clap::{Arg, ArgMatches, Command, builder::Resettable, parser::ValueSource};
-
-use crate::policy::{self, Faults};
+use ferry_policy as policy;
+use ferry_policy::Faults;
 
 /// A flag, its value and where that came from.
 #[derive(Clone, Debug)]

@@ -15,6 +15,11 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
+use ferry_policy::NodeFile;
+use ferry_store::{
+    DirectoryFault, Identity, OpenError,
+    backup::{self, Contents, RestoreTarget, SaveError},
+};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::{Request, body::Incoming, client::conn::http1, header, header::HeaderValue};
 use hyper_util::rt::TokioIo;
@@ -22,13 +27,6 @@ use tempfile::NamedTempFile;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
 use super::{INTERRUPTED, print_line, signals::interrupted, stderr::say};
-use crate::{
-    policy::NodeFile,
-    raft::{
-        DirectoryFault, Identity, OpenError,
-        backup::{self, Contents, RestoreTarget, SaveError},
-    },
-};
 
 /// How long a connection may take.
 const CONNECT: Duration = Duration::from_secs(3);

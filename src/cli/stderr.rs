@@ -19,12 +19,11 @@ use std::{
     time::Duration,
 };
 
+use ferry_layers::lock::lock;
 use tracing_subscriber::fmt::{
     format::Writer,
     time::{FormatTime as _, SystemTime},
 };
-
-use crate::lock::lock;
 
 /// The most bytes that wait, about ten thousand lines. As many again may be on their
 /// way out.

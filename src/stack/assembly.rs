@@ -11,6 +11,27 @@ use std::{
     sync::{Arc, Mutex, atomic::AtomicUsize},
 };
 
+use ferry_layers::{
+    batch::{BatchLayer, Queue},
+    limit::{Algorithm, LimitLayer, LimitView},
+    lock::lock,
+    wire::KeyUse,
+};
+use ferry_policy::{CollectorSettings, Health, Method, Mode, Policy};
+use ferry_proxy::{
+    accept::request::{DispatchMethod, Dispatcher, Observer, Validator, route::Router},
+    call::{BarrierRule, Barriers, ByStatus},
+    forward::{Broadcast, Forward, Forwarder},
+    health,
+    pipeline::{
+        BarrierWait, BatchTimeout, CallRules, MethodRules, RecordCallsLayer, RetryLayer, Sharded,
+        WaitForReady, Waiting,
+    },
+    telemetry::{
+        AccessLog, CallRecords, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
+        ObservedMetrics, Recent, Traces,
+    },
+};
 use prometheus::IntCounterVec;
 use tower::ServiceBuilder;
 
@@ -20,25 +41,7 @@ use super::{
     time_of_day::{common_origin, keep_aligned},
     upstreams::Lanes,
 };
-use crate::{
-    accept::{
-        BarrierWait, CallRules, DispatchMethod, Dispatcher, MethodRules, Observer, Sharded,
-        Validator, WaitForReady, Waiting, route::Router,
-    },
-    admin::MethodCounts,
-    batch::{BatchLayer, Queue},
-    forward::{Broadcast, Forward, Forwarder},
-    health,
-    limit::{Algorithm, LimitLayer, LimitView},
-    lock::lock,
-    policy::{CollectorSettings, Health, Method, Mode, Policy},
-    telemetry::{
-        AccessLog, CallRecords, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
-        ObservedMetrics, Recent, Traces,
-    },
-    upstream::{BarrierRule, Barriers, ByStatus, RecordCallsLayer, RetryLayer},
-    wire::KeyUse,
-};
+use crate::admin::MethodCounts;
 
 /// Builds the upstream that a policy names: one for batches, and one for all other calls.
 pub(super) type Upstreams =
@@ -129,7 +132,7 @@ impl Assembly {
         let (lanes, forward) = (self.upstreams)(policy)?;
         let broadcast = Broadcast::of(policy, &forward)?;
         let Lanes { services, keys, .. } = lanes;
-        let timeout = policy.timeout();
+        let timeout = BatchTimeout::from(policy);
         let retry = RetryLayer::of_methods(&methods, timeout, self.retries.clone());
         let rules = Arc::new(call_rules(policy, &methods, &counters));
         lock(&self.traces).clone_from(&exporter);

@@ -1,9 +1,15 @@
 //! The reasons why a policy could not be put into service.
 
-use crate::{
-    raft::OpenError,
-    telemetry::TracesError,
-    transport::{BindError, TlsError},
+use ferry_base::transport::{BindError, TlsError};
+use ferry_proxy::telemetry::TracesError;
+
+/// What a command or a policy that needs the store is told in a build without it.
+pub(crate) const NO_STORE: &str = "this is the sidecar build of ferry, which has no store; use the \
+                                   full build (the .deb, or cargo's default features)";
+
+const NO_GROUP: &str = match cfg!(feature = "store") {
+    true => "no Raft group is open; name endpoints, or restart ferry",
+    false => NO_STORE,
 };
 
 /// Why nothing was started.
@@ -33,8 +39,9 @@ pub enum StackError {
     #[error("upstream.{0}")]
     Tls(#[from] TlsError),
     /// The embedded groups cannot be opened.
+    #[cfg(feature = "store")]
     #[error(transparent)]
-    Open(#[from] OpenError),
+    Open(#[from] ferry_store::OpenError),
     /// A metric was registered twice in one registry.
     #[error("metrics: {0}")]
     Metrics(#[from] prometheus::Error),
@@ -51,6 +58,6 @@ pub enum StackError {
         path: String,
     },
     /// The policy's upstream is embedded, but no group is open.
-    #[error("upstream: embedded, but no Raft group is open; name endpoints, or restart ferry")]
+    #[error("upstream: embedded, but {NO_GROUP}")]
     NoGroup,
 }

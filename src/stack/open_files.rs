@@ -4,9 +4,8 @@
 //! Systems start a process with a low limit, for the sake of programs that cannot handle
 //! more, and let it raise that limit up to a higher one.
 
+use ferry_policy::Guards;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-use crate::accept::Guards;
 
 /// Reserved for everything but callers' connections: those to the upstream and to the admin
 /// address, and data files.

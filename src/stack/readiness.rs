@@ -6,7 +6,9 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use crate::{health::ServingState, raft::Groups};
+use ferry_proxy::health::ServingState;
+
+use super::embedded::{self, Groups};
 
 type UpstreamCheck = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
@@ -58,9 +60,7 @@ impl Readiness {
                 .get()
                 .and_then(|upstream_check| upstream_check());
         };
-        let mut groups = groups.all().iter().enumerate();
-        groups
-            .find_map(|(number, group)| Some(format!("Raft group {number} {}", group.obstacle()?)))
+        embedded::obstacle(groups)
     }
 
     /// The same in the terms of the health service.

@@ -4,16 +4,13 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use ferry_base::{telemetry::CertificateExpiry, transport::ServerTls};
+use ferry_policy::{Guards, Policy, ReloadablePolicy, Source};
+use ferry_proxy::{accept::request::Dispatcher, pipeline::WaitForReady, telemetry::Metrics};
 use tokio::sync::Notify;
 
 use super::{StackError, assembly::Assembly, open_files};
-use crate::{
-    accept::{Dispatcher, Guards, WaitForReady},
-    admin::Controls,
-    policy::{Policy, ReloadablePolicy, Source},
-    telemetry::{CertificateExpiry, Metrics},
-    transport::ServerTls,
-};
+use crate::admin::Controls;
 
 /// What callers meet first, and what a reload replaces.
 pub(super) struct Frontend {

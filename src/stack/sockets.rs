@@ -5,13 +5,11 @@
 
 use std::net::SocketAddr;
 
+use ferry_base::transport::{Listener, ServerTls};
+use ferry_policy::Listen;
 use tokio::net::TcpListener;
 
 use super::StackError;
-use crate::{
-    policy::Listen,
-    transport::{Listener, ServerTls},
-};
 
 /// Sockets that listen, and from which nobody has been accepted.
 pub(super) struct Sockets {

@@ -1,5 +1,5 @@
 //! Keeps the limiters of all sidecars aligned to the time of day, so that those that share an
-//! upstream look for its unloaded latency at the same moments (`src/limit/slots.rs`).
+//! upstream look for its unloaded latency at the same moments (`crates/core/src/limit/little/slots.rs`).
 //!
 //! The limiters count from a monotonic clock. It does not notice when the time of day is set, as
 //! often happens soon after a boot, and it stands still while the machine is suspended. From then
@@ -8,9 +8,9 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::{clock::now, limit::LimitLayer};
+use ferry_layers::{clock::now, limit::LimitLayer};
 
-/// The longest period of a drain (`src/limit/slots.rs`).
+/// The longest period of a drain (`crates/core/src/limit/little/slots.rs`).
 const DRAIN_PERIOD_MAX: Duration = Duration::from_secs(64);
 /// How often the clocks are compared: a limit takes some seconds to go wrong.
 const EVERY: Duration = Duration::from_secs(1);
@@ -62,8 +62,9 @@ mod tests {
         atomic::{AtomicU32, Ordering},
     };
 
+    use ferry_layers::limit::{LimitSettings, OkOrFailed, Rule, Sample};
+
     use super::*;
-    use crate::limit::{LimitSettings, OkOrFailed, Rule, Sample};
 
     #[derive(Debug)]
     struct CountsAlignments(Arc<AtomicU32>);

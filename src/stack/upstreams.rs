@@ -3,20 +3,18 @@
 
 use std::sync::Arc;
 
-use tonic::{codec::CompressionEncoding, service::Routes};
-
-use super::{Batches, StackError, assembly::in_mode};
-use crate::{
-    accept::GroupKey,
+use ferry_policy::{Method, Mode, Policy, Upstream};
+use ferry_proxy::{
+    call::BatchMethod,
     forward::Forward,
-    meta::MetaService,
-    policy::{Method, Mode, Policy, Upstream},
-    proto::{
-        meta::meta_service_service_server::MetaServiceServiceServer,
-        mqtt::mqtt_service_server::MqttServiceServer,
-    },
-    raft::command::Kind,
-    upstream::{BatchMethod, LeaderTracker, RemoteBatches, RemoteClient, embedded_batches},
+    pipeline::{DroppedKeys, GroupKey, RemoteBatches},
+    upstream::{LeaderTracker, RemoteClient},
+};
+
+use super::{
+    Batches, StackError,
+    assembly::in_mode,
+    embedded::{self, MetaService},
 };
 
 /// The service behind each lane (`accept/shard.rs`): one for each Raft group, or a single one if
@@ -50,7 +48,7 @@ pub(super) fn of(
     let methods = in_mode(policy, Mode::Enforce);
     let before = kept.and_then(|kept| kept.1.as_ref());
     match (service, &policy.upstream) {
-        (Some(service), _) => embedded(service, &methods, policy),
+        (Some(service), _) => embedded::lanes(service, &methods, policy),
         (
             None,
             Upstream::Remote {
@@ -84,50 +82,6 @@ pub(super) fn of(
     }
 }
 
-/// The most bytes of a message that the node's own service takes, unless a method allows more.
-const MESSAGE_MAX: usize = 4 << 20;
-
-/// Sends batches to the groups of the node's own `service`, and all other calls to the service
-/// itself. All policies share it, since it bounds how many listings run at once.
-pub(super) fn embedded(
-    service: &MetaService,
-    methods: &[&Method],
-    policy: &Policy,
-) -> Result<(Lanes, Forward), StackError> {
-    let groups = service.groups();
-    let (mut batch_methods, mut keys) = (Vec::new(), Vec::new());
-    for method in methods {
-        let kind = method.path.strip_prefix('/').and_then(Kind::of_selector);
-        let kind = kind.ok_or_else(|| StackError::NotEmbedded {
-            path: method.path.clone(),
-        })?;
-        batch_methods.push((kind, batch_method(method)));
-        keys.push(GroupKey {
-            plan: Arc::clone(&method.plan),
-            fields: kind.group_key().to_vec(),
-        });
-    }
-    let upstream = embedded_batches(groups.clone(), batch_methods, policy.timeout());
-    let lanes = Lanes {
-        services: vec![upstream; groups.all().len()],
-        keys,
-        lead_elsewhere: false,
-    };
-    // The service has to take whatever the dispatcher would have read, also of calls that are
-    // not batched and of methods that are off.
-    let bounds = policy.methods.iter();
-    let bounds = bounds.map(|method| method.max_message_bytes);
-    let bound = bounds.fold(MESSAGE_MAX, usize::max);
-    let mut mqtt = MqttServiceServer::new(service.clone()).max_decoding_message_size(bound);
-    let mut meta = MetaServiceServiceServer::new(service.clone()).max_decoding_message_size(bound);
-    for encoding in [CompressionEncoding::Gzip, CompressionEncoding::Deflate] {
-        mqtt = mqtt.accept_compressed(encoding);
-        meta = meta.accept_compressed(encoding);
-    }
-    let routes = Routes::new(mqtt).add_service(meta);
-    Ok((lanes, Forward::Local(Box::new(routes.prepare()))))
-}
-
 fn remote(
     client: RemoteClient,
     tracker: Option<LeaderTracker>,
@@ -138,74 +92,19 @@ fn remote(
         client: client.clone(),
         tracker: tracker.clone(),
         methods: methods.iter().map(|method| batch_method(method)).collect(),
-        timeout: policy.timeout(),
-        dropped: policy.extensions().dropped.clone(),
+        timeout: policy.into(),
+        dropped: DroppedKeys(policy.extensions().dropped.clone()),
     };
     let upstream = batches.into_service();
     (Lanes::single(upstream), Forward::Remote(client, tracker))
 }
 
-fn batch_method(method: &Method) -> BatchMethod {
+pub(super) fn batch_method(method: &Method) -> BatchMethod {
     let retry = method.on_error.retry.as_ref();
     BatchMethod {
         path: method.target.clone(),
         plan: Arc::clone(&method.plan),
         max_reply_bytes: method.max_reply_bytes,
         attempt_timeout: retry.and_then(|retry| retry.attempt_timeout),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures_util::poll;
-    use prometheus::Registry;
-
-    use super::*;
-    use crate::{
-        proto::mqtt::{
-            CreateSessionRaw, CreateSessionRequest, ListSessionRequest,
-            mqtt_service_client::MqttServiceClient,
-        },
-        raft::{GroupSettings, Groups},
-    };
-
-    /// The most listings that may run at once.
-    const LISTINGS: usize = 4;
-
-    #[tokio::test]
-    async fn a_reload_makes_no_room_for_further_listings() {
-        let home = tempfile::tempdir().expect("a temporary directory can be made");
-        let groups = Groups::open(GroupSettings::new(home.path()), &Registry::new()).await;
-        let service = MetaService::new(groups.expect("it is empty"));
-        let under_a_new_policy = || {
-            let made = of(&Policy::embedded(), Some(&service), None);
-            let Ok((_, Forward::Local(routes))) = made else {
-                panic!("the groups are in this process");
-            };
-            MqttServiceClient::new(*routes)
-        };
-        // More than a listing reads ahead of its caller.
-        let sessions = (0..2_000).map(|n| CreateSessionRaw {
-            client_id: n.to_string(),
-            session: "session".into(),
-        });
-        let all_at_once = CreateSessionRequest {
-            sessions: sessions.collect(),
-        };
-        let created = under_a_new_policy().create_session(all_at_once).await;
-        created.expect("the group takes writes");
-        let all = ListSessionRequest::default;
-        let mut unread = Vec::new();
-        for _ in 0..LISTINGS {
-            let listing = under_a_new_policy().list_session(all()).await;
-            unread.push(listing.expect("there is room"));
-        }
-        let mut next = under_a_new_policy();
-        let mut waits = pin!(next.list_session(all()));
-        assert!(poll!(&mut waits).is_pending(), "others take all places");
-        drop(unread);
-        waits.await.expect("there is room again");
     }
 }

@@ -109,7 +109,8 @@ fn the_admin_page_is_current() {
     let mut routes = BTreeSet::new();
     for method in ["get", "post", "put", "delete"] {
         let pattern = format!(r#"\.route\(\s*"([^"]+)",\s*{method}\("#);
-        let paths = ["src/admin.rs", "src/admin"].map(|path| in_source(path, &pattern));
+        let paths = ["src/admin.rs", "src/admin", "src/stack/embedded"]
+            .map(|path| in_source(path, &pattern));
         let named = |path| format!("{} {path}", method.to_uppercase());
         routes.extend(paths.into_iter().flatten().map(named));
     }

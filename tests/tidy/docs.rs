@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::source::{File, words};
 
 /// Names that begin like a metric's and are none.
-const NOT_METRICS: [&str; 1] = [
+const NOT_METRICS: [&str; 4] = [
+    "ferry_layers", // log targets
+    "ferry_proxy",
+    "ferry_store",
     "ferry_impatient", // a leg of `ferry demo --output json`
 ];
 
@@ -14,7 +17,9 @@ const NOT_METRICS: [&str; 1] = [
 const SERIES: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// Paths in these folders must exist if a document names them.
-const FOLDERS: [&str; 9] = [
+const FOLDERS: [&str; 11] = [
+    "crates/",
+    "examples/",
     "src/",
     "tests/",
     "benches/",
@@ -33,7 +38,7 @@ fn is_document(file: &File) -> bool {
 
 /// Metrics in documents, dashboards and alerts that `names.rs` does not have.
 pub(super) fn metrics(files: &[File]) -> Vec<String> {
-    let is_names = |file: &&File| file.path == "src/telemetry/names.rs";
+    let is_names = |file: &&File| file.path == "crates/base/src/telemetry/names.rs";
     let names = files.iter().find(is_names).map_or("", |file| &file.text);
     let known: BTreeSet<&str> = quoted(names, '"')
         .filter(|name| name.starts_with("ferry_"))
@@ -48,7 +53,7 @@ pub(super) fn metrics(files: &[File]) -> Vec<String> {
             let named = words(line).filter(|word| word.starts_with("ferry_"));
             for name in named.filter(|name| !NOT_METRICS.contains(name) && !exists(name)) {
                 faults.push(format!(
-                    "{}:{}: `{name}` is no metric of src/telemetry/names.rs",
+                    "{}:{}: `{name}` is no metric of crates/base/src/telemetry/names.rs",
                     file.path,
                     number + 1
                 ));
@@ -176,7 +181,9 @@ pub(super) fn asked_tests(files: &[File]) -> Vec<String> {
     for (_, command) in commands.lines().filter_map(|l| l.split_once("cargo test ")) {
         let by_hand = command.contains("--ignored");
         let runs = |run: Run| matches!(run, Run::ByHand) == by_hand;
-        let command = command.replace("--test main", "");
+        let command = command
+            .replace("--test main", "")
+            .replace("--package ferry-layers", "");
         let parts = command.split_whitespace();
         for part in parts.filter(|word| !word.starts_with(['-', '$'])) {
             let mut named = tests.iter().filter(|(name, _)| name.contains(part));
@@ -239,7 +246,7 @@ mod tests {
     use super::*;
 
     const NAMES: (&str, &str) = (
-        "src/telemetry/names.rs",
+        "crates/base/src/telemetry/names.rs",
         "pub const A: &str = \"ferry_batch_entries\";",
     );
 
@@ -321,10 +328,15 @@ mod tests {
         let faults = |text: &str| {
             paths(&tree(&[
                 ("ARCHITECTURE.md", text),
-                ("src/batch/window.rs", ""),
+                ("crates/core/src/batch/window.rs", ""),
             ]))
         };
         assert_eq!(faults("see `src/gone.rs`").len(), 1);
-        assert!(faults("`src/batch/` and `src/batch/window.rs` and `cargo test`").is_empty());
+        assert!(
+            faults(
+                "`crates/core/src/batch/` and `crates/core/src/batch/window.rs` and `cargo test`"
+            )
+            .is_empty()
+        );
     }
 }

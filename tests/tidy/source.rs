@@ -18,11 +18,11 @@ impl File {
         }
     }
 
-    /// Whether this is production Rust: below `src/`, and not a test module in a file of
+    /// Whether this is production Rust: below a `src/`, and not a test module in a file of
     /// its own (`tests.rs`, `tests/…`).
     pub(super) fn is_source(&self) -> bool {
         let test = self.path.ends_with("/tests.rs") || self.path.contains("/tests/");
-        self.path.starts_with("src/") && self.path.ends_with(".rs") && !test
+        self.path.contains("src/") && self.path.ends_with(".rs") && !test
     }
 
     /// The production code alone, line for line: see [`code_of`].

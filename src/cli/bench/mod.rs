@@ -16,42 +16,24 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use ferry_load::{CONNECT_TIMEOUT, Values};
 
-mod acknowledged;
-mod answer;
-mod arrivals;
-mod caller;
-mod connection;
-mod cpu;
-mod frame;
-mod hpack;
-mod http2;
-mod lateness;
-mod load;
-mod message;
-mod plan;
-mod report;
 mod running;
-mod tally;
 #[cfg(test)]
 mod tests;
-mod timer;
-mod upload;
 
-pub use acknowledged::Acknowledged;
-pub use arrivals::{Arrivals, Rate};
-pub use load::{Load, LoadError};
-pub use message::{Messages, Sessions};
-pub use plan::{AfterTimeout, Deadline, Form, LoadPlan, PlanError};
-pub use report::{LatencyMs, Report, milliseconds};
+pub use ferry_load::Acknowledged;
+pub use ferry_load::Progress;
+pub use ferry_load::{AfterTimeout, Deadline, Form, LoadPlan, PlanError};
+pub use ferry_load::{Arrivals, Rate};
+pub use ferry_load::{LatencyMs, Report, milliseconds};
+pub use ferry_load::{Load, LoadError};
+pub use ferry_load::{Messages, Sessions};
 pub use running::Running;
-pub use tally::Progress;
 
 use super::{
     INTERRUPTED, Output, Usage, print_json, print_line, signals::interrupted, stderr::say,
 };
-use connection::CONNECT_TIMEOUT;
-use message::Values;
 
 /// Callers that share one connection unless `--connections` says otherwise.
 const CALLERS_A_CONNECTION: u32 = 500;

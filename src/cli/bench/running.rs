@@ -3,18 +3,11 @@
 use std::{sync::Arc, thread, time::Duration};
 
 use anyhow::{Context, Result, bail};
+use ferry_load::{Load, LoadError, LoadPlan, Progress, Report, Values, milliseconds};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::{
     sync::oneshot,
     time::{Instant, MissedTickBehavior, interval},
-};
-
-use super::{
-    load::{Load, LoadError},
-    message::Values,
-    plan::LoadPlan,
-    report::{Report, milliseconds},
-    tally::Progress,
 };
 
 /// How often the bar is drawn.

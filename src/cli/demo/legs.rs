@@ -1,12 +1,10 @@
 //! The legs of the demonstration: which clients call through which entrance to which
-//! kind of group. Pure; [`super::server`] builds the servers that a leg needs.
+//! kind of group. Pure; [`crate::cli::demo::server`] builds the servers that a leg needs.
 
 use std::{net::SocketAddr, num::NonZeroU32, time::Duration};
 
-use crate::{
-    cli::bench::{AfterTimeout, Deadline, Form, LoadPlan},
-    raft::Pipeline,
-};
+use ferry_base::store_settings::Pipeline;
+use ferry_load::{AfterTimeout, Deadline, Form, LoadPlan};
 
 /// Single calls in flight, as in the article.
 const CALLERS: u32 = 2_000;

@@ -6,6 +6,7 @@
 use std::{path::Path, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, bail};
+use ferry_load::{PlanError, Report, Sessions, milliseconds};
 use tokio::runtime::Runtime;
 
 mod legs;
@@ -15,7 +16,7 @@ mod verify;
 
 use super::{
     INTERRUPTED, Output, Usage,
-    bench::{PlanError, Report, Running, Sessions, at_least_one, milliseconds},
+    bench::{Running, at_least_one},
     print_json, print_line,
     signals::interrupted,
     stderr::say,

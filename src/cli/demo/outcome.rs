@@ -3,6 +3,7 @@
 //! the comparison comes out: every word follows from a figure.
 
 use comfy_table::{CellAlignment, Table, presets::UTF8_FULL_CONDENSED};
+use ferry_load::{Report, milliseconds};
 use indicatif::HumanCount;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
@@ -10,7 +11,6 @@ use super::{
     legs::{IMPATIENCE, Leg},
     verify::Verified,
 };
-use crate::cli::bench::{Report, milliseconds};
 
 /// The result of one leg.
 #[derive(Clone, Debug, Serialize)]
@@ -223,8 +223,9 @@ fn grouped(number: f64) -> String {
 mod tests {
     use std::{collections::BTreeMap, time::Duration};
 
+    use ferry_load::LatencyMs;
+
     use super::{super::legs::LEGS, *};
-    use crate::cli::bench::LatencyMs;
 
     fn leg(key: &str, rate: f64, p99: f64, limit: Option<f64>) -> LegOutcome {
         let leg = *LEGS.iter().find(|leg| leg.key == key).unwrap();

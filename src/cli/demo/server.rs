@@ -9,18 +9,16 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use ferry_load::{Acknowledged, Sessions};
+use ferry_policy::{Listen, Policy};
+use ferry_proxy::telemetry::Metrics;
+use ferry_store::{GroupSettings, Groups};
 
 use super::{
     legs::{Entrance, Leg},
     verify::{Roll, Verified},
 };
-use crate::{
-    cli::bench::{Acknowledged, Sessions},
-    policy::{Listen, Policy},
-    raft::{GroupSettings, Groups},
-    stack::{self, Stack},
-    telemetry::Metrics,
-};
+use crate::stack::{self, Stack};
 
 /// Any free loopback port.
 const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

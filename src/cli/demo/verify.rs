@@ -5,12 +5,9 @@
 use std::{collections::hash_map::RandomState, hash::BuildHasher, net::SocketAddr};
 
 use anyhow::{Context, Result, ensure};
+use ferry_base::proto::mqtt::{ListSessionRequest, mqtt_service_client::MqttServiceClient};
+use ferry_load::{Acknowledged, Sessions};
 use serde::Serialize;
-
-use crate::{
-    cli::bench::{Acknowledged, Sessions},
-    proto::mqtt::{ListSessionRequest, mqtt_service_client::MqttServiceClient},
-};
 
 /// Sessions read back over the socket in each leg.
 const SAMPLED_A_LEG: u64 = 100;

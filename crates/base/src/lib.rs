@@ -1,0 +1,13 @@
+//! What ferry's proxy and store share: sockets and TLS, metric names, generated protobuf types, and
+//! the store's commands and settings.
+//!
+//! This crate is a part of `ferry`, and has no stable interface of its own.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+pub mod command;
+pub mod proto;
+pub mod store_settings;
+pub mod telemetry;
+pub mod time_of_day;
+pub mod transport;

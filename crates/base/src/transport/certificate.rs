@@ -1,0 +1,161 @@
+//! Reads ferry's own certificates: when they expire, whether they are valid now, and whom they
+//! name. rustls checks only the certificates of others.
+
+use std::path::Path;
+
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use x509_parser::{certificate::X509Certificate, prelude::FromDer as _, time::ASN1Time};
+
+use crate::telemetry::CertificateExpiry;
+
+/// When the first to expire of `chain` does so, which is what the file at `path` holds.
+///
+/// Logs a warning if the certificate that ferry shows, the first of `chain`, has expired or is
+/// not valid yet. It is used all the same: others decide whether to accept it, and the clock
+/// of this machine may be wrong.
+pub(super) fn expiry_of(
+    path: &Path,
+    chain: &[CertificateDer<'static>],
+) -> Option<CertificateExpiry> {
+    if let Some(why) = chain
+        .first()
+        .and_then(|leaf| validity_error(leaf, ASN1Time::now()))
+    {
+        tracing::warn!("tls: {}: {why}; replace it", path.display());
+    }
+    let expiry = |der| Some(parse(der)?.validity().not_after.timestamp());
+    Some(CertificateExpiry {
+        file: path.display().to_string(),
+        at: chain.iter().filter_map(expiry).min()?,
+    })
+}
+
+/// Why others would refuse a certificate `now`, if its time is the reason.
+fn validity_error(leaf: &CertificateDer<'_>, now: ASN1Time) -> Option<String> {
+    let leaf = parse(leaf)?;
+    let (from, until) = (leaf.validity().not_before, leaf.validity().not_after);
+    if now < from {
+        return Some(format!("certificate not valid yet: it begins at {from}"));
+    }
+    (now > until).then(|| format!("certificate expired at {until}"))
+}
+
+/// The Common Name of the first certificate in the PEM file at `path`, if it has one.
+pub fn common_name(path: &Path) -> Option<String> {
+    let leaf = CertificateDer::from_pem_file(path).ok()?;
+    let leaf = parse(&leaf)?;
+    let name = leaf.subject().iter_common_name().next()?.attr_value().data;
+    (!name.is_empty()).then(|| String::from_utf8_lossy(name).into_owned())
+}
+
+fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    Some(X509Certificate::from_der(der).ok()?.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        fs,
+        sync::atomic::{AtomicU32, Ordering::Relaxed},
+        time::Duration,
+    };
+
+    use rcgen::{Certificate, CertificateParams, KeyPair};
+
+    use super::*;
+    use crate::transport::tls::{ReloadingTls, ServerFiles, TlsError, TlsFiles};
+
+    /// Two years, and when they begin, as Unix time.
+    const YEARS: [(i32, i64); 2] = [(2040, 2_208_988_800), (2050, 2_524_608_000)];
+
+    fn until(year: i32, host: &str) -> (Certificate, KeyPair) {
+        let params = CertificateParams::new(vec![host.to_owned()]);
+        let mut params = params.expect("a DNS name");
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        let key = KeyPair::generate().expect("randomness");
+        (params.self_signed(&key).expect("it signs itself"), key)
+    }
+
+    /// Files that never change. Counts how often they are read.
+    struct Unchanged(AtomicU32);
+
+    impl TlsFiles<u32> for Unchanged {
+        fn paths(&self) -> Vec<&Path> {
+            Vec::new()
+        }
+
+        fn load(&self) -> Result<(u32, Option<CertificateExpiry>), TlsError> {
+            Ok((self.0.fetch_add(1, Relaxed), None))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_certificate_that_runs_out_while_it_is_in_use_is_looked_at_again() {
+        let tls = ReloadingTls::new(Unchanged(AtomicU32::new(0))).expect("it can be read");
+        let mut reads = Vec::new();
+        for _ in 0..6 {
+            tokio::time::advance(Duration::from_secs(30)).await;
+            reads.push(*tls.config());
+        }
+        assert_eq!(reads, [0, 1, 1, 2, 2, 3], "once a minute");
+    }
+
+    #[test]
+    fn a_certificate_that_has_run_out_or_is_not_valid_yet_is_known_by_its_time() {
+        let params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]);
+        let mut params = params.expect("a DNS name");
+        params.not_before = rcgen::date_time_ymd(2020, 1, 1);
+        params.not_after = rcgen::date_time_ymd(2021, 1, 1);
+        let key = rcgen::KeyPair::generate().expect("randomness");
+        let leaf = params.self_signed(&key).expect("it signs itself");
+        let at = |years: i64| {
+            let since = (years - 1970) * 365 * 24 * 3_600;
+            validity_error(leaf.der(), ASN1Time::from_timestamp(since).unwrap())
+        };
+        let early = at(2010).expect("its time has not come");
+        assert!(early.contains("not valid yet"), "{early}");
+        let late = at(2030).expect("its time is over");
+        assert!(late.contains("expired"), "{late}");
+        // Half a year into its time, whoever signed it.
+        let during = ASN1Time::from_timestamp(1_593_600_000).unwrap();
+        assert_eq!(validity_error(leaf.der(), during), None);
+    }
+
+    #[test]
+    fn a_file_expires_with_the_first_of_its_certificates() {
+        let [(early, expiry), (late, _)] = YEARS;
+        let [early, late] = [early, late].map(|year| until(year, "localhost").0.der().clone());
+        for chain in [[early.clone(), late.clone()], [late, early]] {
+            let told = expiry_of(Path::new("tls.crt"), &chain);
+            assert_eq!(told.map(|told| told.at), Some(expiry));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_counts_is_the_certificate_in_use_and_not_one_that_cannot_be_used_yet() {
+        let home = tempfile::tempdir().expect("a temporary directory can be made");
+        let [cert, key] = ["tls.crt", "tls.key"].map(|name| home.path().join(name));
+        let write = |path, pem: String| fs::write(path, pem).expect("it is writable");
+        let [(old_year, old), (new_year, new)] = YEARS;
+        let (certificate, its_key) = until(old_year, "localhost");
+        write(&cert, certificate.pem());
+        write(&key, its_key.serialize_pem());
+        let files = ServerFiles {
+            cert: cert.clone(),
+            key: key.clone(),
+            client_ca: None,
+        };
+        let tls = ReloadingTls::new(files).expect("they belong together");
+        let expiry = async || {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            tls.expiry().map(|expiry| expiry.at)
+        };
+        assert_eq!(expiry().await, Some(old));
+        // Longer, since many systems date files in steps of milliseconds.
+        let (certificate, its_key) = until(new_year, "a-longer-name.example");
+        write(&cert, certificate.pem());
+        assert_eq!(expiry().await, Some(old), "its key is still to come");
+        write(&key, its_key.serialize_pem());
+        assert_eq!(expiry().await, Some(new));
+    }
+}

@@ -1,0 +1,21 @@
+//! What lies below HTTP/2: sockets of all kinds, and how bytes get onto them.
+
+mod certificate;
+mod endpoint;
+mod graceful_close;
+mod peer_tls;
+mod read_ahead;
+mod socket;
+mod tls;
+mod write_buffer;
+
+pub use certificate::common_name;
+pub use endpoint::Endpoint;
+pub use graceful_close::GracefulClose;
+pub use peer_tls::PeerTls;
+pub use read_ahead::ReadAhead;
+pub use socket::{ACCEPT_PAUSE, BACKLOG, Stream, bind_tcp, set_keepalive};
+pub use socket::{BindError, InheritedSockets, ListenAddress, Listener};
+pub use tls::{ClientCertificate, ClientFiles, ServerFiles, ServerTls, TlsError};
+pub use tls::{ReloadingTls, TlsFiles};
+pub use write_buffer::{FlushAfterPoll, WriteBuffered};

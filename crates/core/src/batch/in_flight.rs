@@ -1,0 +1,224 @@
+//! One batch in flight: from the call of the service below until every caller has its answer.
+//!
+//! Each batch has a task of its own, so neither a caller that leaves nor a slow fan-out
+//! delays the next batch. The callers are answered at the batch's deadline at the latest,
+//! but the call below is not dropped then. The upstream is still working on it, and as long
+//! as it does, the permit that travels with the call stays taken. (A batch that is late
+//! lets others past it, but ever more slowly: `limit/stragglers.rs`.) Dropping the call
+//! would let the next batch in although nothing has become free, and that is how an
+//! overloaded upstream stays overloaded.
+
+use std::{
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use tokio::{sync::mpsc, task::yield_now};
+
+use super::{
+    Answering, Batch, BatchError, Callers, ClosedBy, Coalesce, Entry, HandedOver, Sealed, Split,
+    callers::Replies, queue::Queue, reply::Reply,
+};
+use crate::{
+    clock::{answered_by, now},
+    lock::lock,
+};
+
+/// A finished batch, as its task reports it.
+#[derive(Debug)]
+pub(super) struct Finished<K> {
+    pub(super) partition: K,
+    pub(super) sent: Instant,
+    /// From handing over to the answer; `None` if the batch failed or was sent again.
+    pub(super) rtt: Option<Duration>,
+}
+
+/// Reports the end of a batch when dropped, even by a panic, so that a lost batch frees its place.
+pub(super) struct Report<K: Clone> {
+    pub(super) to: mpsc::UnboundedSender<Finished<K>>,
+    pub(super) queue: Arc<Queue>,
+    pub(super) partition: K,
+    pub(super) sent: Instant,
+    pub(super) rtt: Option<Duration>,
+}
+
+impl<K: Clone> Report<K> {
+    /// Whether nothing waits and nothing else is in flight, so that the batch's end lets
+    /// nothing leave.
+    fn can_wait(&self) -> bool {
+        self.queue.backlog() == 0 && self.queue.in_flight() == 1
+    }
+}
+
+impl<K: Clone> Drop for Report<K> {
+    fn drop(&mut self) {
+        // This arrives: the worker outlives its batches, and ends only when none is in flight.
+        let _ = self.to.send(Finished {
+            partition: self.partition.clone(),
+            sent: self.sent,
+            rtt: self.rtt,
+        });
+    }
+}
+
+/// What is remembered about a batch until its answer comes.
+pub(super) struct InFlightBatch<K, P, E> {
+    pub(super) partition: K,
+    /// When its window began to wait for readiness.
+    pub(super) asked: Instant,
+    pub(super) sent: Instant,
+    pub(super) handed_over: HandedOver,
+    pub(super) entries: u32,
+    pub(super) deadline: Option<Instant>,
+    /// When each request had arrived.
+    pub(super) arrivals: Vec<Instant>,
+    /// The entries of each request; empty if each is one entry.
+    pub(super) weights: Vec<u32>,
+    pub(super) replies: Replies<P, E>,
+}
+
+impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
+    /// Awaits the batch's answer and gives each caller its part.
+    pub(super) async fn complete<Req, C, R>(
+        self,
+        answer: impl Future<Output = Result<R, E>>,
+        rules: Arc<C>,
+        mut report: Report<K>,
+    ) where
+        C: Coalesce<Req, Partition = K>,
+        R: Split<E, Part = P>,
+    {
+        let left = lock(&self.replies)
+            .iter()
+            .flatten()
+            .filter(|reply| reply.has_left())
+            .count();
+        self.handed_over.set_ghosts(left);
+        let mut answer = pin!(answer);
+        let in_time = match self.deadline {
+            Some(deadline) => answered_by(deadline.into(), &mut answer).await,
+            None => Some((&mut answer).await),
+        };
+        let answered = now();
+        let is_late = in_time.is_none();
+        let (outcome, report) = match in_time {
+            Some(outcome) => {
+                let measures = outcome.as_ref().is_ok_and(Split::measures_work);
+                report.rtt = self.rtt(measures, answered);
+                let is_alone = self.arrivals.len() == 1 && report.can_wait();
+                let report = is_alone.then_some(report);
+                (outcome.map_err(BatchError::Upstream), report)
+            }
+            None => (Err(BatchError::TimedOut), Some(report)),
+        };
+        let replies = std::mem::take(&mut *lock(&self.replies));
+        let (committed, own_errors, abandoned) = fan_out(outcome, replies, &self.weights);
+        rules.answered(
+            &self.partition,
+            &Answering {
+                now: now(),
+                asked: self.asked,
+                sent: self.sent,
+                handed_over: self.handed_over.at(),
+                answered,
+                arrivals: &self.arrivals,
+                entries: self.entries,
+                abandoned,
+                ghosts: self.handed_over.ghosts(),
+                committed,
+                own_errors,
+            },
+        );
+        let Some(mut report) = report else { return };
+        if is_late {
+            // All callers have been answered. What still counts is that the batch ends, and
+            // how long it took if it succeeds.
+            let measures = answer.await.as_ref().is_ok_and(Split::measures_work);
+            report.rtt = self.rtt(measures, now());
+        } else {
+            // The caller's connection has its turn first. If the worker were woken at the same
+            // time, tokio would wake another thread for one of them, and a caller who is alone
+            // would wait for that.
+            yield_now().await;
+        }
+    }
+
+    /// How long the upstream took, if that shows how long batches take. An error may come at
+    /// once, and so does not measure the work. Nor does the time of a batch that was sent
+    /// again, or the time in which there was no connection to send it on.
+    fn rtt(&self, measures_work: bool, answered: Instant) -> Option<Duration> {
+        let measures = measures_work && !self.handed_over.was_resent();
+        measures.then(|| answered - self.handed_over.at().unwrap_or(self.sent))
+    }
+}
+
+/// Separates the requests, which go upstream, from the replies, which stay here. Leaves
+/// `sealed` empty, but with its memory.
+pub(super) fn unzip<Req, P, E>(
+    sealed: &mut Sealed<Entry<Req, P, E>>,
+    closed_by: ClosedBy,
+) -> (Batch<Req>, Replies<P, E>)
+where
+    P: Send + 'static,
+    E: Send + 'static,
+{
+    let patience = sealed.patience();
+    let mut requests = Vec::with_capacity(sealed.entries.len());
+    let mut replies = Vec::with_capacity(sealed.entries.len());
+    let mut deadline = sealed.entries.first().and_then(|held| held.deadline);
+    for held in sealed.entries.drain(..) {
+        // `None` is later than any `Some`.
+        deadline = deadline
+            .zip(held.deadline)
+            .map(|(latest, deadline)| latest.max(deadline));
+        requests.push(held.entry.request);
+        replies.push(Some(held.entry.reply));
+    }
+    let replies = Arc::new(Mutex::new(replies));
+    let batch = Batch {
+        entries: sealed.count,
+        bytes: sealed.bytes,
+        closed_by,
+        deadline,
+        patience,
+        callers: Callers::of(&replies),
+        ..Batch::from(requests)
+    };
+    (batch, replies)
+}
+
+/// Gives each caller its part. Returns how many entries, by weight, the upstream accepted,
+/// how many it answered with an error of their own, and how many callers had left.
+fn fan_out<R, E>(
+    outcome: Result<R, BatchError<E>>,
+    replies: Vec<Option<Reply<R::Part, E>>>,
+    weights: &[u32],
+) -> (u32, u32, usize)
+where
+    R: Split<E>,
+    E: Clone,
+{
+    let parts = outcome.and_then(|answer| answer.split(replies.len()));
+    let (mut committed, mut own_errors, mut abandoned) = (0, 0, 0);
+    match parts {
+        Ok(parts) => {
+            let mut weights = weights.iter();
+            for (reply, part) in replies.into_iter().zip(parts) {
+                let weight = weights.next().copied().unwrap_or(1);
+                match &part {
+                    Ok(_) => committed += weight,
+                    Err(BatchError::Own(_)) => own_errors += weight,
+                    Err(_) => {}
+                }
+                abandoned += usize::from(reply.is_some_and(|reply| !reply.send(part)));
+            }
+        }
+        Err(error) => {
+            for reply in replies.into_iter().flatten() {
+                abandoned += usize::from(!reply.send(Err(error.clone())));
+            }
+        }
+    }
+    (committed, own_errors, abandoned)
+}

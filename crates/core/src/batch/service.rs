@@ -1,0 +1,393 @@
+//! The tower side: [`BatchLayer`], and the always-ready service [`Batcher`].
+//!
+//! `call` decides at once, by what already waits, whether a request can be served in time.
+//! If so, the request goes to the worker through one channel. The returned future owns the
+//! receiving end of the reply: to cancel the request is to drop that future, and nobody
+//! else has to be told.
+
+use std::{
+    future::Future,
+    marker::PhantomData,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
+
+use tokio::{sync::mpsc, time::Sleep};
+use tower::{Layer, Service};
+
+use super::{
+    Batch, BatchError, Coalesce, Entry, Held, PartOf, Reservation, Split,
+    queue::Queue,
+    reply::{self, Outcome, Receiver},
+    reservation::Admitted,
+    wakeup::Arrival,
+    weight::Scale,
+    worker::Worker,
+};
+use crate::clock::now;
+
+/// Coalesces single requests into batches for the service below.
+///
+/// Building the service spawns one task, so it needs a tokio runtime, with timers
+/// (`enable_time`). The task ends when every clone of the service is gone and the last batch has
+/// been answered.
+///
+/// If the service below fails, each of the batch's callers gets the error, so the error
+/// must be `Clone`. A [`tower::BoxError`] becomes so in an [`Arc`]:
+///
+/// ```
+/// # extern crate ferry_layers as ferry;
+/// # use std::{convert::Infallible, error::Error, sync::Arc};
+/// # use ferry::batch::{Batch, BatchLayer, Coalesce};
+/// # use tower::{ServiceBuilder, ServiceExt, service_fn};
+/// # struct Together;
+/// # impl Coalesce<u64> for Together {
+/// #     type Partition = ();
+/// #     fn partition(&self, _: &u64) {}
+/// # }
+/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+/// # let client = service_fn(async |batch: Batch<u64>| Ok::<_, Infallible>(batch.requests.to_vec()));
+/// let batched = ServiceBuilder::new()
+///     .layer(BatchLayer::new(Arc::new(Together)))
+///     .map_err(Arc::<dyn Error + Send + Sync>::from)
+///     .buffer(1) // its error is a `BoxError`; a `LimitLayer` goes above it
+///     .service(client);
+/// # assert_eq!(batched.oneshot(7).await.unwrap(), 7);
+/// # });
+/// ```
+pub struct BatchLayer<Req, C> {
+    rules: Arc<C>,
+    beside: Option<Arc<Queue>>,
+    keeps_deadlines: bool,
+    _request: PhantomData<fn(Req)>,
+}
+
+impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
+    /// A layer that forms batches by these rules.
+    #[must_use]
+    pub fn new(rules: Arc<C>) -> Self {
+        Self {
+            rules,
+            beside: None,
+            keeps_deadlines: false,
+            _request: PhantomData,
+        }
+    }
+
+    /// Counts what waits here together with what waits in `queue`, so that one bound holds
+    /// for all services that queue for the same upstream.
+    ///
+    /// If the rules panic in the worker, its callers are told, but what waited here still counts
+    /// for the others.
+    #[must_use]
+    pub fn beside(mut self, queue: &Arc<Queue>) -> Self {
+        self.beside = Some(Arc::clone(queue));
+        self
+    }
+
+    /// If `keeps`, [`Coalesce::timeout`] does not end a batch before the deadlines of its requests:
+    /// it bounds only the wait of those that have none.
+    #[must_use]
+    pub fn keeping_deadlines(mut self, keeps: bool) -> Self {
+        self.keeps_deadlines = keeps;
+        self
+    }
+}
+
+impl<Req, C, S> Layer<S> for BatchLayer<Req, C>
+where
+    C: Coalesce<Req>,
+    S: Service<Batch<Req>, Error: Clone + Send + Sync>,
+    S: Clone + Send + 'static,
+    S::Response: Split<S::Error, Part: Send> + Send,
+    S::Future: Send + 'static,
+    Req: Send + Sync + 'static,
+{
+    type Service = Batcher<Req, C, PartOf<S, Req>, S::Error>;
+
+    fn layer(&self, below: S) -> Self::Service {
+        let (intake, entries) = mpsc::unbounded_channel();
+        let rules = Arc::clone(&self.rules);
+        let queue = Arc::new(match &self.beside {
+            Some(queue) => queue.beside(rules.kinds()),
+            None => Queue::new(rules.kinds()),
+        });
+        let mut worker = Worker::new(below, Arc::clone(&rules), Arc::clone(&queue), entries);
+        worker.keeps_deadlines = self.keeps_deadlines;
+        // This panics if there are no timers: now, and not in the worker once calls have to wait.
+        drop(tokio::time::sleep(Duration::ZERO));
+        tokio::spawn(worker.run());
+        Batcher {
+            intake,
+            wake_on_drop: Arc::new(WakeOnDrop(Arc::clone(&queue))),
+            queue,
+            rules,
+        }
+    }
+}
+
+/// An admitted request on its way to the worker. Its partition travels beside the entry,
+/// since a window stores it once and not for each entry.
+pub(super) type Submitted<Req, K, P, E> = (K, Held<Entry<Req, P, E>>);
+
+/// A `Service<Req>` whose requests leave in batches.
+pub struct Batcher<Req, C: Coalesce<Req>, P, E> {
+    intake: mpsc::UnboundedSender<Submitted<Req, C::Partition, P, E>>,
+    queue: Arc<Queue>,
+    rules: Arc<C>,
+    /// Declared after `intake`, since fields are dropped in that order.
+    wake_on_drop: Arc<WakeOnDrop>,
+}
+
+/// Shared by all handles. When the last of them is dropped the intake is closed, and this
+/// wakes the worker, which sees that and ends.
+struct WakeOnDrop(Arc<Queue>);
+
+impl Drop for WakeOnDrop {
+    fn drop(&mut self) {
+        self.0.wakeup().wake();
+    }
+}
+
+impl<Req, C: Coalesce<Req>, P, E> Clone for Batcher<Req, C, P, E> {
+    fn clone(&self) -> Self {
+        Self {
+            intake: self.intake.clone(),
+            queue: Arc::clone(&self.queue),
+            rules: Arc::clone(&self.rules),
+            wake_on_drop: Arc::clone(&self.wake_on_drop),
+        }
+    }
+}
+
+impl<Req, C: Coalesce<Req>, P, E> std::fmt::Debug for Batcher<Req, C, P, E> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Batcher")
+            .field("queue", &self.queue)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<Req, C, P, E> Batcher<Req, C, P, E>
+where
+    C: Coalesce<Req>,
+{
+    /// What waits in front of the upstream.
+    #[must_use]
+    pub fn queue(&self) -> &Arc<Queue> {
+        &self.queue
+    }
+
+    /// Does what [`Service::call`] does, but needs only a shared reference.
+    pub fn submit(&self, request: Req) -> Answer<P, E> {
+        let admitted = match self.admit(&request, true) {
+            Ok(admitted) => admitted,
+            Err(refused) => return Answer::refused(refused),
+        };
+        let Admitted {
+            partition,
+            kind,
+            weight,
+            amount,
+            deadline,
+            arrival,
+        } = admitted;
+        let (reply, answer) = reply::channel();
+        self.queue.enqueued(kind, amount);
+        let held = Held {
+            entry: Entry { request, reply },
+            weight,
+            arrived: arrival.at,
+            deadline,
+        };
+        let arrived = self.queue.wakeup().count(weight.entries);
+        if self.intake.send((partition, held)).is_err() {
+            self.queue.dequeued(kind, amount);
+            return Answer::refused(BatchError::Closed);
+        }
+        self.queue.wakeup().sent(arrived, &arrival);
+        Answer::waiting(answer, deadline)
+    }
+
+    /// Reserves a place in the queue for a request that has to wait for something else
+    /// before it can be submitted. From now on it is held to the same bounds as a submitted one.
+    ///
+    /// # Errors
+    /// The [`BatchError`] with which [`submit`](Self::submit) would refuse the request.
+    pub fn reserve(&self, request: &Req) -> Result<Reservation<Req, C>, BatchError<E>> {
+        let admitted = self.admit(request, false)?;
+        Ok(Reservation::new(&self.rules, &self.queue, admitted))
+    }
+
+    /// `enters` says whether the request joins a window now, or only reserves a place.
+    fn admit(&self, request: &Req, enters: bool) -> Result<Admitted<C::Partition>, BatchError<E>> {
+        let now = now();
+        let partition = self.rules.partition(request);
+        let weight = self.rules.weight(request);
+        let deadline = self.rules.deadline(request);
+        let slack = deadline.map(|deadline| deadline.saturating_duration_since(now));
+        if slack.is_some_and(|slack| slack.is_zero()) {
+            return Err(BatchError::DeadlineExceeded);
+        }
+        let kind = self.rules.kind(&partition);
+        let window = self.rules.window(&partition);
+        let bounds = self.rules.queue(&partition);
+        let scale = Scale::of(&window);
+        let amount = scale.amount(weight);
+        let admitted = self.queue.admit(kind, amount.bytes, slack, enters, bounds);
+        let max_wait = admitted.map_err(|(reason, retry_after)| {
+            // What waited when the worker ended counts for ever, so no later try would be let in.
+            if self.intake.is_closed() {
+                return BatchError::Closed;
+            }
+            self.rules.shed(&partition, weight.entries, reason);
+            BatchError::Shed {
+                reason,
+                retry_after,
+            }
+        })?;
+        let arrival = Arrival {
+            at: now,
+            window,
+            is_large: scale.is_large(weight),
+            slack,
+            max_wait,
+        };
+        Ok(Admitted {
+            partition,
+            kind,
+            weight,
+            amount,
+            deadline,
+            arrival,
+        })
+    }
+}
+
+impl<Req, C, P, E> Service<Req> for Batcher<Req, C, P, E>
+where
+    C: Coalesce<Req>,
+{
+    type Response = P;
+    type Error = BatchError<E>;
+    type Future = Answer<P, E>;
+
+    /// Always ready: a request that cannot be accepted is refused by `call`, with a reason.
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Req) -> Self::Future {
+        self.submit(request)
+    }
+}
+
+/// The answer to one request, to be awaited. Dropping it cancels the request: if it has
+/// not been sent yet, it never will be.
+#[derive(Debug)]
+pub struct Answer<P, E> {
+    outcome: Receiver<P, E>,
+    /// Boxed, and allocated only for callers that have a deadline.
+    deadline: Option<Pin<Box<Sleep>>>,
+}
+
+impl<P, E> Answer<P, E> {
+    fn refused(error: BatchError<E>) -> Self {
+        let (reply, outcome) = reply::channel();
+        reply.send(Err(error));
+        Self::waiting(outcome, None)
+    }
+
+    fn waiting(outcome: Receiver<P, E>, deadline: Option<Instant>) -> Self {
+        let deadline = deadline.map(|at| Box::pin(tokio::time::sleep_until(at.into())));
+        Self { outcome, deadline }
+    }
+}
+
+impl<P, E> Future for Answer<P, E> {
+    type Output = Outcome<P, E>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Poll::Ready(outcome) = Pin::new(&mut self.outcome).poll(cx) {
+            return Poll::Ready(outcome);
+        }
+        let Some(deadline) = &mut self.deadline else {
+            return Poll::Pending;
+        };
+        ready!(deadline.as_mut().poll(cx));
+        Poll::Ready(Err(BatchError::DeadlineExceeded))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        sync::{
+            Mutex,
+            atomic::{AtomicBool, AtomicU32, Ordering},
+        },
+        task::{Wake, Waker},
+    };
+
+    use super::*;
+    use crate::batch::wakeup::{Sleep as Asleep, SleepHistory};
+
+    struct Together;
+
+    impl Coalesce<u32> for Together {
+        type Partition = ();
+
+        fn partition(&self, _: &u32) {}
+    }
+
+    /// Stands for a sleeping worker: when it is woken it looks at the intake.
+    struct Looks {
+        intake: Mutex<mpsc::UnboundedReceiver<Submitted<u32, (), u32, ()>>>,
+        times: AtomicU32,
+        ended: AtomicBool,
+    }
+
+    impl Wake for Looks {
+        fn wake(self: Arc<Self>) {
+            let intake = self.intake.lock().expect("no test panics under it");
+            self.ended.store(intake.is_closed(), Ordering::Relaxed);
+            self.times.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_last_handle_wakes_the_worker_once_it_is_gone_and_no_other_does() {
+        let (intake, entries) = mpsc::unbounded_channel();
+        let queue = Arc::new(Queue::new(Together.kinds()));
+        let front = Batcher {
+            intake,
+            queue: Arc::clone(&queue),
+            rules: Arc::new(Together),
+            wake_on_drop: Arc::new(WakeOnDrop(Arc::clone(&queue))),
+        };
+        let looks = Arc::new(Looks {
+            intake: Mutex::new(entries),
+            times: AtomicU32::new(0),
+            ended: AtomicBool::new(false),
+        });
+        let asleep = Asleep {
+            seen: 0,
+            room: None,
+            awaits_permit: true,
+            timer: None,
+            is_paced: false,
+        };
+        let mut history = SleepHistory::default();
+        let mut woken = std::pin::pin!(queue.wakeup().wait(&mut history, asleep));
+        let waker = Waker::from(Arc::clone(&looks));
+        let woken = woken.as_mut().poll(&mut Context::from_waker(&waker));
+        assert!(woken.is_pending());
+        drop(front.clone());
+        assert_eq!(looks.times.load(Ordering::Relaxed), 0, "others are left");
+        drop(front);
+        assert_eq!(looks.times.load(Ordering::Relaxed), 1);
+        assert!(looks.ended.load(Ordering::Relaxed), "it was the last");
+    }
+}

@@ -1,0 +1,468 @@
+//! The window: entries that wait to leave as one batch. PURE: it takes `now` as an argument
+//! and returns data; `worker.rs` acts on that.
+//!
+//! A window is a first-in-first-out line, not a fixed box. It goes on filling while it waits
+//! for a permit, and the batch is cut from its front at the last moment, so nothing that was
+//! cancelled or has expired by then is sent. (The obvious alternative, to close a box and
+//! queue the box, sends the work of callers who left while the box stood in the queue.)
+
+use std::{
+    collections::VecDeque,
+    iter,
+    time::{Duration, Instant},
+};
+
+use super::{
+    Close, UpstreamState, Weight, WindowSettings,
+    latency::{InFlightBatches, LatencyEstimate},
+    settings::{after, earlier},
+    unique_keys::UniqueKeys,
+    weight::{Amount, Scale},
+};
+use crate::limit::Patience;
+
+/// How many entries of busy keys a sealing looks past at most: each sealing walks over them again.
+const LOOKAHEAD: usize = 2_048;
+
+/// Why a window was closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ClosedBy {
+    /// It held `max_entries` or `max_bytes`.
+    Full,
+    /// Its first entry had waited for the linger.
+    Linger,
+    /// The upstream was idle, or its pace called for the next batch.
+    Ready,
+    /// An entry had used up a quarter of the time to its deadline.
+    Deadline,
+    /// Intake has ended, and what is held is sent.
+    Drain,
+}
+
+impl ClosedBy {
+    /// Its name in metrics and traces.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::Linger => "linger",
+            Self::Ready => "ready",
+            Self::Deadline => "deadline",
+            Self::Drain => "drain",
+        }
+    }
+}
+
+/// When a window wants to be sealed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Due {
+    /// It is empty.
+    Never,
+    /// Now, as soon as a permit is granted.
+    Now(ClosedBy),
+    /// At this time, unless something changes before.
+    At(Instant),
+}
+
+/// Whether an entry's caller still waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// It waits for its answer.
+    Waiting,
+    /// It has left.
+    Left,
+}
+
+/// One entry as it stands in the window.
+#[derive(Debug)]
+pub struct Held<T> {
+    /// The entry.
+    pub entry: T,
+    /// What it adds to a batch.
+    pub weight: Weight,
+    /// When it arrived.
+    pub arrived: Instant,
+    /// When its caller stops waiting.
+    pub deadline: Option<Instant>,
+}
+
+/// What a sealing took out of the window.
+#[derive(Debug)]
+pub struct Sealed<T> {
+    /// What leaves as one batch, oldest first; may be empty.
+    pub entries: Vec<Held<T>>,
+    /// The entries by weight: one request may hold several.
+    pub count: u32,
+    /// Their payload bytes.
+    pub bytes: usize,
+    /// Entries that were dropped because the caller had left.
+    pub cancelled: Vec<T>,
+    /// Entries that were dropped because the deadline had passed.
+    pub expired: Vec<T>,
+    /// Entries that were dropped because no answer would come before the deadline.
+    pub doomed: Vec<Held<T>>,
+}
+
+impl<T> Default for Sealed<T> {
+    fn default() -> Self {
+        Self {
+            entries: Vec::new(),
+            count: 0,
+            bytes: 0,
+            cancelled: Vec::new(),
+            expired: Vec::new(),
+            doomed: Vec::new(),
+        }
+    }
+}
+
+impl<T> Sealed<T> {
+    /// For how long the callers of the batch wait; `None` if they have no deadline.
+    #[must_use]
+    pub fn patience(&self) -> Option<Patience> {
+        let middle = self.entries.get(self.entries.len() / 2)?;
+        let (since, until) = (middle.arrived, middle.deadline?);
+        Some(Patience { since, until })
+    }
+
+    fn add(&mut self, held: Held<T>) {
+        self.count += held.weight.entries;
+        self.bytes += held.weight.bytes;
+        self.entries.push(held);
+    }
+}
+
+/// The open accumulation of one partition: the entries that its next batches are cut from.
+#[derive(Debug)]
+pub struct Window<T> {
+    settings: WindowSettings,
+    /// The bounds of `settings`, or lower ones that hold for now.
+    max_entries: u32,
+    max_bytes: usize,
+    scale: Scale,
+    line: VecDeque<Held<T>>,
+    waits: Amount,
+    /// Payload bytes that wait.
+    bytes: usize,
+    /// The earliest moment at which some entry has used a quarter of its slack. This is a
+    /// lower bound, since the entry may leave before the value is computed again, at the next
+    /// sealing. That can close the window early, but never late.
+    urgent: Option<Instant>,
+    unique_keys: UniqueKeys,
+    /// When the last batch left, if a busy key kept some of the waiting entries out of it
+    /// although it had room.
+    cut_short: Option<Instant>,
+    /// The batches that were cut from it.
+    pub in_flight: InFlightBatches,
+}
+
+impl<T> Window<T> {
+    /// An empty window.
+    #[must_use]
+    pub fn new(settings: WindowSettings) -> Self {
+        Self {
+            settings,
+            max_entries: settings.max_entries.get(),
+            max_bytes: settings.max_bytes,
+            scale: Scale::of(&settings),
+            line: VecDeque::new(),
+            waits: Amount::default(),
+            bytes: 0,
+            urgent: None,
+            unique_keys: UniqueKeys::default(),
+            cut_short: None,
+            in_flight: InFlightBatches::default(),
+        }
+    }
+
+    /// Bounds the next batches by the entries and bytes that `bounds` returns for the entry that
+    /// leads them.
+    pub(super) fn bound_by(&mut self, bounds: impl FnOnce(&T) -> (u32, usize)) {
+        let first = self.line.front();
+        let (entries, bytes) = first.map_or((u32::MAX, usize::MAX), |held| bounds(&held.entry));
+        self.max_entries = entries.clamp(1, self.settings.max_entries.get());
+        self.max_bytes = bytes.min(self.settings.max_bytes);
+    }
+
+    /// Adds an entry at the end of the line.
+    #[inline]
+    pub fn push(&mut self, held: Held<T>) {
+        self.waits += self.scale.amount(held.weight);
+        self.bytes += held.weight.bytes;
+        self.urgent = earlier(self.urgent, urgent_at(&held));
+        self.line.push_back(held);
+    }
+
+    /// Whether nothing waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.line.is_empty()
+    }
+
+    /// Entries that wait, by weight.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.waits.entries
+    }
+
+    /// Payload bytes that wait.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// What waits.
+    #[must_use]
+    pub const fn waits(&self) -> Amount {
+        self.waits
+    }
+
+    /// How many more entries fit before the window is full, if none of them takes more than
+    /// its share of the bytes.
+    #[must_use]
+    pub fn room(&self) -> u64 {
+        let max_entries = u64::from(self.max_entries);
+        let share = (self.max_bytes as u64).div_ceil(max_entries);
+        let bytes = self.max_bytes.saturating_sub(self.bytes) as u64;
+        let by_count = max_entries.saturating_sub(self.count());
+        by_count.min(bytes / share.max(1))
+    }
+
+    /// When the window may close although it is not full.
+    pub(super) fn closes(&self) -> Close {
+        self.settings.close
+    }
+
+    /// When the oldest entry arrived.
+    #[must_use]
+    pub fn oldest(&self) -> Option<Instant> {
+        // The entry that leads the next batch may be younger than the one behind it.
+        let first = self.line.iter().take(2);
+        first.map(|held| held.arrived).min()
+    }
+
+    /// When the entry that leads the next batch arrived. Entries of a busy key may stand behind
+    /// it although they have waited longer.
+    pub(super) fn leader(&self) -> Option<Instant> {
+        self.line.front().map(|held| held.arrived)
+    }
+
+    /// When its last batch left, if the entries that wait have to leave one by one because
+    /// they have the same key.
+    pub(super) const fn cut_short(&self) -> Option<Instant> {
+        self.cut_short
+    }
+
+    /// When this window wants to be sealed, given the state of the upstream.
+    #[must_use]
+    pub fn due(&self, now: Instant, upstream: &UpstreamState) -> Due {
+        let Some(oldest) = self.oldest() else {
+            return Due::Never;
+        };
+        if self.is_full() {
+            return Due::Now(ClosedBy::Full);
+        }
+        if upstream.draining {
+            return Due::Now(ClosedBy::Drain);
+        }
+        let (mut at, mut reason) = (after(oldest, self.settings.linger), ClosedBy::Linger);
+        if let Some(urgent) = self.urgent.filter(|urgent| *urgent < at) {
+            (at, reason) = (urgent, ClosedBy::Deadline);
+        }
+        if self.settings.close == Close::Adaptive {
+            if upstream.in_flight == 0 {
+                return Due::Now(ClosedBy::Ready);
+            }
+            if let Some(paced) = upstream.paced_at().filter(|paced| *paced < at) {
+                (at, reason) = (paced, ClosedBy::Ready);
+            }
+        }
+        if at <= now {
+            Due::Now(reason)
+        } else {
+            Due::At(at)
+        }
+    }
+
+    /// [`Window::seal_for`] for entries without keys, and an upstream about which nothing is
+    /// known.
+    pub fn seal(&mut self, now: Instant, caller: impl Fn(&T) -> Caller) -> Sealed<T> {
+        self.seal_for(now, &LatencyEstimate::default(), caller, |_| &[])
+    }
+
+    /// Takes one batch from the front of the line, within the window's bounds. If an entry
+    /// does not fit, nothing behind it is taken either, so order is kept. An entry too large
+    /// for any batch leaves alone. Entries that were cancelled, have expired, or would not be
+    /// answered in time are dropped from the line.
+    ///
+    /// `keys` returns the hashes of an entry's keys, each of which may occur only once in a
+    /// batch. An entry whose key is taken keeps its place in the line and lets entries with
+    /// other keys pass, but none with the same key. If the batch fills up behind such
+    /// entries, the first entry that found no room leads the next batch. Otherwise the
+    /// entries that were passed would lead the next batches, one in each.
+    pub fn seal_for(
+        &mut self,
+        now: Instant,
+        estimate: &LatencyEstimate,
+        caller: impl Fn(&T) -> Caller,
+        keys: impl Fn(&T) -> &[u64],
+    ) -> Sealed<T> {
+        let mut sealed = Sealed::default();
+        self.seal_into(&mut sealed, now, estimate, caller, keys);
+        sealed
+    }
+
+    /// [`Window::seal_for`] into an emptied `sealed`, whose memory is used again: to allocate
+    /// that of a large batch anew costs each of its entries a lot.
+    pub(super) fn seal_into(
+        &mut self,
+        sealed: &mut Sealed<T>,
+        now: Instant,
+        estimate: &LatencyEstimate,
+        caller: impl Fn(&T) -> Caller,
+        keys: impl Fn(&T) -> &[u64],
+    ) {
+        let max_entries = self.max_entries;
+        let expected = self.line.len().min(max_entries as usize);
+        (sealed.count, sealed.bytes) = (0, 0);
+        sealed.entries.reserve(expected);
+        let (mut aside, mut leads, mut is_full) = (Vec::new(), None, false);
+        while let Some(held) = self.line.pop_front() {
+            let within = |span| held.deadline.is_some_and(|deadline| deadline <= now + span);
+            let expired = within(Duration::ZERO);
+            // A chance to be answered in time is enough, unless another entry would take this
+            // one's place: then it must be likely.
+            let doomed = within(estimate.soonest)
+                || within(estimate.latest) && self.is_contested(sealed, held.weight);
+            let left = caller(&held.entry) == Caller::Left;
+            if !doomed && !left {
+                let fits = self.fits(sealed, held.weight);
+                if !fits || aside.len() >= LOOKAHEAD {
+                    is_full |= !fits;
+                    match is_full && !aside.is_empty() && self.unique_keys.admits(keys(&held.entry))
+                    {
+                        true => leads = Some(held),
+                        false => self.line.push_front(held),
+                    }
+                    break;
+                }
+                // The first entry always goes: one that has the same key twice would never be
+                // admitted.
+                let is_first = sealed.entries.is_empty() && aside.is_empty();
+                if !(self.unique_keys.admits(keys(&held.entry)) || is_first) {
+                    aside.push(held);
+                    continue;
+                }
+            }
+            self.waits -= self.scale.amount(held.weight);
+            self.bytes -= held.weight.bytes;
+            // A caller gives up at its deadline and is gone a moment later. An entry of which
+            // both is true has expired, and was not cancelled.
+            if expired {
+                sealed.expired.push(held.entry);
+            } else if left {
+                sealed.cancelled.push(held.entry);
+            } else if doomed {
+                sealed.doomed.push(held);
+            } else {
+                sealed.add(held);
+            }
+        }
+        if sealed.entries.is_empty() && estimate.idle {
+            self.send_doomed(sealed, keys);
+        }
+        self.unique_keys.clear();
+        self.cut_short = (!is_full && !aside.is_empty()).then_some(now);
+        for held in aside.into_iter().rev().chain(leads) {
+            self.line.push_front(held);
+        }
+        // If more than a batch is left the window is full, and so due whatever its deadlines
+        // say. The lower bound is then kept for the entries behind.
+        if self.urgent.is_some() && self.line.len() <= max_entries as usize {
+            self.urgent = self.line.iter().filter_map(urgent_at).min();
+        }
+        self.shrink();
+    }
+
+    /// Sends the doomed entries after all. An estimate that no batch ever tests would stay wrong
+    /// for ever.
+    fn send_doomed(&mut self, sealed: &mut Sealed<T>, keys: impl Fn(&T) -> &[u64]) {
+        for held in std::mem::take(&mut sealed.doomed) {
+            let fits = self.fits(sealed, held.weight);
+            // As in `seal_into`, the first one goes even if it has a key twice.
+            if fits && (self.unique_keys.admits(keys(&held.entry)) || sealed.entries.is_empty()) {
+                sealed.add(held);
+            } else {
+                sealed.doomed.push(held);
+            }
+        }
+    }
+
+    /// Takes the entries that have waited for `max_wait` or longer.
+    pub fn overdue(&mut self, now: Instant, max_wait: Duration) -> Vec<Held<T>> {
+        let is_overdue = |held: &Held<T>| after(held.arrived, max_wait) <= now;
+        // The entry that leads the next batch arrived after those behind it, so it is looked
+        // at last.
+        let leads = self.line.front().map(|held| held.arrived) > self.oldest();
+        let leads = leads.then(|| self.line.pop_front()).flatten();
+        let of_line = iter::from_fn(|| self.line.pop_front_if(|held| is_overdue(held)));
+        let mut overdue: Vec<_> = of_line.collect();
+        match leads {
+            Some(held) if is_overdue(&held) => overdue.push(held),
+            leads => leads
+                .into_iter()
+                .for_each(|held| self.line.push_front(held)),
+        }
+        for held in &overdue {
+            self.waits -= self.scale.amount(held.weight);
+            self.bytes -= held.weight.bytes;
+        }
+        self.shrink();
+        overdue
+    }
+
+    /// Frees the memory of a line that was long once and is empty now.
+    fn shrink(&mut self) {
+        let few = 4 * self.max_entries as usize;
+        if self.line.is_empty() && self.line.capacity() > few {
+            self.line = VecDeque::new();
+        }
+    }
+
+    /// Takes everything.
+    pub fn clear(&mut self) -> impl Iterator<Item = T> + use<T> {
+        (self.waits, self.bytes, self.urgent) = (Amount::default(), 0, None);
+        std::mem::take(&mut self.line)
+            .into_iter()
+            .map(|held| held.entry)
+    }
+
+    fn is_full(&self) -> bool {
+        self.count() >= u64::from(self.max_entries) || self.bytes >= self.max_bytes
+    }
+
+    /// Whether an entry of this weight would take a place in the batch that another could fill.
+    fn is_contested(&self, sealed: &Sealed<T>, weight: Weight) -> bool {
+        let entries = u64::from(sealed.count) + self.count() - u64::from(weight.entries);
+        let bytes = sealed.bytes + self.bytes - weight.bytes;
+        let max_entries = u64::from(self.max_entries);
+        (entries >= max_entries || bytes >= self.max_bytes) && self.fits(sealed, weight)
+    }
+
+    fn fits(&self, sealed: &Sealed<T>, weight: Weight) -> bool {
+        sealed.entries.is_empty()
+            || (sealed.count.saturating_add(weight.entries) <= self.max_entries
+                && sealed.bytes.saturating_add(weight.bytes) <= self.max_bytes)
+    }
+}
+
+/// When an entry has used up a quarter of the time from its arrival to its deadline. The rest
+/// is left for the upstream.
+fn urgent_at<T>(held: &Held<T>) -> Option<Instant> {
+    let slack = held.deadline?.saturating_duration_since(held.arrived);
+    Some(held.arrived + slack / 4)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,27 @@
+//! Finds out how many batches may be in flight.
+//!
+//! [`LimitLayer`] puts a limiter in front of a tower service. The service is ready only while
+//! fewer calls are in flight than the limit, and a rule moves the limit by what it learns
+//! from the answers.
+//!
+//! `little.rs` is the default rule; `aimd.rs`, `vegas.rs`, `gradient2.rs` and `fixed.rs`
+//! are others that a policy may ask for; `limiter.rs` keeps the count. All of these are pure,
+//! and `service.rs` and `permit.rs` drive them under a tower service.
+
+mod aimd;
+mod fixed;
+pub(crate) mod full_batch;
+mod gradient2;
+mod limiter;
+mod little;
+mod permit;
+mod rule;
+mod service;
+mod stragglers;
+mod vegas;
+
+pub use limiter::{Algorithm, LimitSettings, Limiter, Sent};
+pub use little::Little;
+pub use permit::Permit;
+pub use rule::{HeldBack, Outcome, Patience, Rule, Sample};
+pub use service::{Classify, Limit, LimitLayer, LimitView, Limited, Load, OkOrFailed, Single};

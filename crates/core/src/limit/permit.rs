@@ -1,0 +1,344 @@
+//! The right for one batch to be in flight.
+//!
+//! A permit is taken from the shared count when it is granted, and goes back when it is
+//! dropped, whatever happened in between. It belongs to the batch and not to any caller: a
+//! caller who leaves cannot free a place that the upstream still occupies.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, MutexGuard},
+    task::{Context, Waker},
+    time::{Duration, Instant},
+};
+
+use super::{
+    full_batch,
+    limiter::{LimitSettings, Limiter, Sent},
+    rule::{HeldBack, Outcome},
+    service::Load,
+};
+use crate::lock::lock;
+
+/// Whoever waits asks again after this time at the latest. One who has not asked for twice as long
+/// waits no more, although its service was not dropped: a timeout ended the wait, for example.
+const ASKS_AGAIN: Duration = Duration::from_secs(1);
+/// Whoever is first is woken when a permit is free, and takes it at once. If it has not for this
+/// long, it has been given up.
+const TAKES_AT_ONCE: Duration = Duration::from_millis(10);
+/// So many at most lose their place with it. Each of them is woken, and while thousands ask again
+/// whoever is first then seems to have been given up, too, and so on for ever.
+const GIVEN_UP_AT_ONCE: usize = 100;
+
+/// One limiter, and the line of services that wait for its permits.
+#[derive(Debug)]
+pub(super) struct SharedLimiter {
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    limiter: Limiter,
+    /// First come, first served; a service stands here at most once, with when it last asked.
+    line: VecDeque<(u64, Waker, Instant)>,
+    /// Since when a permit has been free although somebody is first in the line.
+    untaken: Option<Instant>,
+    next_ticket: u64,
+}
+
+impl SharedLimiter {
+    pub(super) fn new(limiter: Limiter) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::new(State {
+                limiter,
+                line: VecDeque::new(),
+                untaken: None,
+                next_ticket: 0,
+            }),
+        })
+    }
+
+    /// A ticket by which one service stands in the line.
+    pub(super) fn ticket(&self) -> u64 {
+        let mut state = self.lock();
+        state.next_ticket += 1;
+        state.next_ticket
+    }
+
+    /// Grants a permit if one is free and nobody has waited longer. Otherwise returns when to
+    /// ask again without being woken.
+    pub(super) fn poll_permit(
+        self: &Arc<Self>,
+        ticket: u64,
+        waited: bool,
+        now: impl Fn() -> Instant,
+        cx: &mut Context<'_>,
+    ) -> Result<Permit, Instant> {
+        let mut state = self.lock();
+        let waits_no_more = |(waiting, _, asked): &mut (u64, Waker, Instant)| {
+            *waiting != ticket && *asked + 2 * ASKS_AGAIN <= now()
+        };
+        while state.line.pop_front_if(waits_no_more).is_some() {}
+        state.give_up_first(ticket, &now);
+        let position = state
+            .line
+            .iter()
+            .position(|(waiting, ..)| *waiting == ticket);
+        let is_first = position.unwrap_or(state.line.len()) == 0;
+        if is_first {
+            state.limiter.asks(full_batch::is_full());
+        }
+        if is_first && (state.limiter.try_admit() || state.limiter.try_pass(now())) {
+            if position.is_some() {
+                state.line.pop_front();
+            }
+            state.untaken = None;
+            state.wake_first();
+            return Ok(Permit {
+                shared: Some(Arc::clone(self)),
+                sent: None,
+                waited,
+            });
+        }
+        let now = now();
+        match position {
+            Some(position) => {
+                let (_, waker, asked) = &mut state.line[position];
+                waker.clone_from(cx.waker());
+                *asked = now;
+            }
+            None => state.line.push_back((ticket, cx.waker().clone(), now)),
+        }
+        let again = now + ASKS_AGAIN;
+        // The first asks sooner if its pace allows it before, or a batch in flight will be late.
+        let late = is_first.then(|| state.limiter.passes_at()).flatten();
+        Err(late.map_or(again, |late| late.min(again)))
+    }
+
+    /// A service that waited is gone: those behind it move up.
+    pub(super) fn leave(&self, ticket: u64) {
+        let mut state = self.lock();
+        state.line.retain(|(waiting, ..)| *waiting != ticket);
+        state.wake_first();
+    }
+
+    /// Uses other settings; the first in the line may have become admissible.
+    pub(super) fn retune(&self, settings: LimitSettings) {
+        let mut state = self.lock();
+        state.limiter.retune(settings);
+        state.wake_first();
+    }
+
+    /// Names a moment that all who share the upstream agree on.
+    pub(super) fn align(&self, origin: Instant) {
+        self.lock().limiter.align(origin);
+    }
+
+    pub(super) fn with<T>(&self, look: impl FnOnce(&Limiter) -> T) -> T {
+        look(&self.lock().limiter)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // The count stays right even if a waker panicked under the lock.
+        lock(&self.state)
+    }
+}
+
+impl State {
+    /// Whoever is first loses its place if it leaves a free permit to others. With it go some of
+    /// those behind it, who may have been given up, too. Who still waits is woken, and asks anew.
+    fn give_up_first(&mut self, asks: u64, now: impl Fn() -> Instant) {
+        let first = self.line.front();
+        if first.is_none_or(|(first, ..)| *first == asks) {
+            self.untaken = None;
+            return;
+        }
+        let now = now();
+        if !self.limiter.is_free(now) {
+            self.untaken = None;
+            return;
+        }
+        if now - *self.untaken.get_or_insert(now) >= TAKES_AT_ONCE {
+            self.untaken = None;
+            let given_up = self.line.len().min(GIVEN_UP_AT_ONCE);
+            let given_up = self.line.drain(..given_up);
+            given_up.for_each(|(_, waker, _)| waker.wake());
+            self.wake_first();
+        }
+    }
+
+    fn wake_first(&self) {
+        if self.limiter.is_worth_asking()
+            && let Some((_, waker, _)) = self.line.front()
+        {
+            waker.wake_by_ref();
+        }
+    }
+}
+
+/// The right for one batch to be in flight. Dropping it gives it back.
+#[derive(Debug)]
+pub struct Permit {
+    /// `None` once it has gone back.
+    shared: Option<Arc<SharedLimiter>>,
+    sent: Option<Sent>,
+    waited: bool,
+}
+
+impl Permit {
+    /// The batch leaves now.
+    pub(super) fn sent(&mut self, now: Instant, load: &impl Load) {
+        // Before the lock is taken: this is a user's code, and may ask for the limit.
+        let (entries, backlog, refused) = (load.entries(), load.backlog(), load.refused());
+        let patience = load.patience();
+        if let Some(shared) = &self.shared {
+            let mut state = shared.lock();
+            // Whoever stands in the line for a permit waits behind this batch, too.
+            let backlog = backlog.max(state.line.len() as u64);
+            let held_back = HeldBack::of(refused, self.waited);
+            let sent = state.limiter.sent(now, entries, held_back, backlog);
+            self.sent = Some(sent.with_patience(patience));
+            // Whoever asked before could not be told yet when this batch will be late.
+            state.wake_first();
+        }
+    }
+
+    /// The batch was answered: the limiter learns from it.
+    pub(super) fn answered(mut self, now: Instant, outcome: Outcome) {
+        let (Some(shared), Some(sent)) = (self.shared.take(), self.sent) else {
+            return;
+        };
+        let mut state = shared.lock();
+        state.limiter.answered(now, sent, outcome);
+        state.wake_first();
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if let Some(shared) = self.shared.take() {
+            let mut state = shared.lock();
+            match self.sent {
+                Some(sent) => _ = state.limiter.lost(sent),
+                None => state.limiter.release(),
+            }
+            state.wake_first();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::Single, *};
+
+    fn ask(shared: &Arc<SharedLimiter>, ticket: u64, now: Instant) -> Result<Permit, Instant> {
+        let mut cx = Context::from_waker(Waker::noop());
+        shared.poll_permit(ticket, false, || now, &mut cx)
+    }
+
+    /// A limiter that lets one batch be in flight at first, and the tickets of three services.
+    fn one_at_first() -> (Arc<SharedLimiter>, [u64; 3]) {
+        let shared = SharedLimiter::new(Limiter::new(LimitSettings::default()));
+        let tickets = [(); 3].map(|()| shared.ticket());
+        (shared, tickets)
+    }
+
+    #[test]
+    fn who_comes_when_a_permit_is_free_does_not_overtake_one_who_waits_for_it() {
+        let (shared, [first, waits, comes]) = one_at_first();
+        let now = Instant::now();
+        let held = ask(&shared, first, now).expect("nothing is in flight");
+        assert!(ask(&shared, waits, now).is_err());
+        drop(held);
+        assert!(ask(&shared, comes, now).is_err(), "it is another's turn");
+        assert!(ask(&shared, waits, now).is_ok());
+    }
+
+    #[test]
+    fn who_was_given_up_and_kept_does_not_hold_a_free_permit_back_from_the_others() {
+        let (shared, [first, given_up, comes]) = one_at_first();
+        let mut now = Instant::now();
+        let held = ask(&shared, first, now).expect("nothing is in flight");
+        assert!(ask(&shared, given_up, now).is_err());
+        drop(held);
+        assert!(ask(&shared, comes, now).is_err(), "it may only be slow");
+        now += TAKES_AT_ONCE;
+        assert!(ask(&shared, comes, now).is_ok());
+    }
+
+    #[test]
+    fn one_who_was_only_slow_does_not_cost_a_thousand_others_their_place() {
+        let (shared, [first, slow, comes]) = one_at_first();
+        let mut now = Instant::now();
+        let held = ask(&shared, first, now).expect("nothing is in flight");
+        assert!(ask(&shared, slow, now).is_err());
+        for _ in 0..1_000 {
+            assert!(ask(&shared, shared.ticket(), now).is_err());
+        }
+        drop(held);
+        assert!(ask(&shared, comes, now).is_err(), "it is another's turn");
+        now += TAKES_AT_ONCE;
+        assert!(ask(&shared, comes, now).is_err(), "many came before it");
+        assert!(shared.lock().line.len() > 900);
+    }
+
+    #[test]
+    fn a_permit_that_is_left_untaken_beside_a_call_that_hangs_is_free_for_the_others_too() {
+        let (shared, [hangs, first, given_up]) = one_at_first();
+        let (comes, start) = (shared.ticket(), Instant::now());
+        let mut hanging = ask(&shared, hangs, start).expect("nothing is in flight");
+        hanging.sent(start, &Single(()));
+        // By now it is late, and one other may pass it.
+        let mut now = start + Duration::from_secs(1);
+        let held = ask(&shared, first, now).expect("it holds up nobody");
+        assert!(ask(&shared, given_up, now).is_err());
+        drop(held);
+        assert!(ask(&shared, comes, now).is_err(), "it may only be slow");
+        now += TAKES_AT_ONCE;
+        assert!(ask(&shared, comes, now).is_ok());
+    }
+
+    #[test]
+    fn who_waits_while_a_batch_is_in_flight_keeps_its_place_however_many_come() {
+        let (shared, [first, waits, comes]) = one_at_first();
+        let mut now = Instant::now();
+        let mut held = ask(&shared, first, now).expect("nothing is in flight");
+        held.sent(now, &Single(()));
+        assert!(ask(&shared, waits, now).is_err());
+        for _ in 0..3 {
+            now += TAKES_AT_ONCE;
+            assert!(ask(&shared, comes, now).is_err());
+        }
+        held.answered(now, Outcome::Success);
+        assert!(ask(&shared, comes, now).is_err(), "it is another's turn");
+        assert!(ask(&shared, waits, now).is_ok());
+    }
+
+    #[test]
+    fn a_request_may_look_at_the_limit_when_it_is_asked_what_it_weighs() {
+        struct Looks(Arc<SharedLimiter>);
+        impl Load for Looks {
+            fn backlog(&self) -> u64 {
+                self.0.with(Limiter::limit).into()
+            }
+        }
+        let (shared, [ticket, ..]) = one_at_first();
+        let now = Instant::now();
+        let mut permit = ask(&shared, ticket, now).expect("nothing is in flight");
+        permit.sent(now, &Looks(Arc::clone(&shared)));
+        assert_eq!(shared.with(Limiter::in_flight), 1);
+    }
+
+    #[test]
+    fn a_call_that_was_given_up_makes_room_for_one_other_and_no_more() {
+        let (shared, [first, second, third]) = one_at_first();
+        let start = Instant::now();
+        let mut given_up = ask(&shared, first, start).expect("nothing is in flight");
+        given_up.sent(start, &Single(()));
+        drop(given_up);
+        // A batch that was sent at the start would be late by now.
+        let now = start + Duration::from_secs(1);
+        let mut held = ask(&shared, second, now).expect("nothing is in flight");
+        held.sent(now, &Single(()));
+        assert!(ask(&shared, third, now).is_err(), "the limit is still 1");
+    }
+}

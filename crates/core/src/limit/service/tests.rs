@@ -1,0 +1,78 @@
+//! The limiter under a tower service, in virtual time.
+
+use std::time::Duration;
+
+use tower::{ServiceExt, service_fn};
+
+use super::{super::Algorithm, *};
+
+struct One;
+
+impl Load for One {
+    fn entries(&self) -> u32 {
+        1
+    }
+
+    fn backlog(&self) -> u64 {
+        10
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn latency_is_measured_from_send_to_reply_and_never_with_the_wait_before() {
+    let work = async |One| {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        Ok::<(), ()>(())
+    };
+    let layer = LimitLayer::new(LimitSettings {
+        algorithm: Algorithm::Little,
+        min: 1,
+        max: 1,
+    });
+    let view = layer.view();
+    let mut limited = layer.layer(service_fn(work));
+    for _ in 0..100 {
+        let ready = limited.ready().await.expect("the service never fails");
+        // A window that lingers although it might leave.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        ready.call(One).await.expect("the service never fails");
+    }
+    // There are 10 ms of work in each second. With the wait included it would be the
+    // whole second.
+    let busy = view.bdp();
+    assert!(busy > 0.0 && busy < 0.05, "{busy}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_place_that_is_free_beside_calls_that_hang_is_heard_of_by_all_who_wait() {
+    for hanging in [1, 2] {
+        let calls = Arc::new(std::sync::atomic::AtomicU32::new(0));
+        let layer = LimitLayer::new(LimitSettings::default());
+        let limited = layer.layer(service_fn(move |One| {
+            let hangs = calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < hanging;
+            let takes = Duration::from_millis(if hangs { 3_600_000 } else { 1 });
+            async move {
+                tokio::time::sleep(takes).await;
+                Ok::<(), ()>(())
+            }
+        }));
+        let start = tokio::time::Instant::now();
+        let callers = (0..4).map(|_| {
+            let mut limited = limited.clone();
+            // Each caller has a task of its own, so that only its own waker makes it look.
+            tokio::spawn(async move {
+                for _ in 0..100 {
+                    let ready = limited.ready().await.expect("the service never fails");
+                    // The caller soon stops waiting for the call, which goes on all the same.
+                    let call = tokio::spawn(ready.call(One));
+                    let _ = tokio::time::timeout(Duration::from_millis(10), call).await;
+                }
+            })
+        });
+        for caller in futures_util::future::join_all(callers).await {
+            caller.expect("no panic");
+        }
+        let took = start.elapsed();
+        assert!(took < Duration::from_secs(60), "{hanging} hang: {took:?}");
+    }
+}

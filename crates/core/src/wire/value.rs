@@ -1,0 +1,159 @@
+//! Finds a value in an encoded message, and reads it as a decoder would: the last scalar wins,
+//! the occurrences of a message are merged, and a later member of a oneof replaces an earlier one.
+
+use std::borrow::Cow;
+
+use super::{
+    key,
+    record::{Malformed, WireType, records},
+    shape::Kind,
+    split::put_len,
+};
+
+/// The way from a message to one of its values. Without steps, it is the message itself.
+#[derive(Clone, Debug, Default)]
+pub struct Path {
+    /// The fields on the way, outermost first.
+    pub steps: Vec<Step>,
+    /// The type of the last one.
+    pub value: ValueType,
+    /// The names of the fields, for descriptions.
+    pub name: String,
+}
+
+/// One field of a [`Path`].
+#[derive(Clone, Debug, Default)]
+pub struct Step {
+    /// Its number.
+    pub number: u32,
+    /// The other members of its oneof.
+    pub rivals: Vec<u32>,
+}
+
+/// The type of a value.
+#[derive(Clone, Debug, Default)]
+pub enum ValueType {
+    /// A number, a boolean or an enumeration.
+    Number(Kind),
+    /// A string.
+    Text,
+    /// Bytes.
+    #[default]
+    Bytes,
+    /// A message. As a key, it consists of these fields.
+    Message(Vec<Path>),
+}
+
+impl ValueType {
+    /// How such a value is encoded.
+    pub fn wire(&self) -> WireType {
+        match self {
+            Self::Number(Kind::Fixed32) => WireType::Fixed32,
+            Self::Number(Kind::Fixed64) => WireType::Fixed64,
+            Self::Number(_) => WireType::Varint,
+            Self::Text | Self::Bytes | Self::Message(_) => WireType::Len,
+        }
+    }
+}
+
+impl Path {
+    /// The path to a field that belongs to no oneof.
+    #[must_use]
+    pub fn field(number: u32, value: ValueType) -> Self {
+        let rivals = Vec::new();
+        Self {
+            steps: vec![Step { number, rivals }],
+            value,
+            name: String::new(),
+        }
+    }
+
+    /// The encoded value, without tag and length; `None` if it is absent.
+    pub(super) fn find<'a>(&self, message: &'a [u8]) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
+        let mut within = Cow::Borrowed(message);
+        for (depth, step) in self.steps.iter().enumerate() {
+            let value = match depth + 1 == self.steps.len() {
+                true => &self.value,
+                false => &ValueType::Message(Vec::new()),
+            };
+            let found = match within {
+                Cow::Borrowed(within) => step.find(within, value)?,
+                Cow::Owned(within) => step
+                    .find(&within, value)?
+                    .map(|found| Cow::Owned(found.into_owned())),
+            };
+            let Some(found) = found else { return Ok(None) };
+            within = found;
+        }
+        Ok(Some(within))
+    }
+
+    /// The value as a signed number; 0 if it is absent or no number.
+    pub(super) fn number(&self, message: &[u8]) -> Result<i64, Malformed> {
+        Ok(match (self.find(message)?, &self.value) {
+            (Some(value), ValueType::Number(kind @ (Kind::Varint32 | Kind::Fixed32))) => {
+                i64::from(key::number(*kind, &value, 0) as i32)
+            }
+            (Some(value), ValueType::Number(kind)) => key::number(*kind, &value, 0) as i64,
+            _ => 0,
+        })
+    }
+
+    /// The value in a form that is equal exactly if decoders read equal values. It is empty if
+    /// the value is absent or the default.
+    pub(super) fn key<'a>(&self, message: &'a [u8]) -> Result<Cow<'a, [u8]>, Malformed> {
+        let Some(value) = self.find(message)? else {
+            return Ok(Cow::Borrowed(&[]));
+        };
+        Ok(match &self.value {
+            ValueType::Text | ValueType::Bytes => value,
+            ValueType::Number(kind) => match key::number(*kind, &value, 0) {
+                0 => Cow::Borrowed(&[]),
+                number => number.to_le_bytes().to_vec().into(),
+            },
+            ValueType::Message(fields) => composite(fields.iter(), &value)?.into(),
+        })
+    }
+}
+
+/// The key that consists of several `fields` of `message`.
+pub(super) fn composite<'a>(
+    fields: impl Iterator<Item = &'a Path>,
+    message: &[u8],
+) -> Result<Vec<u8>, Malformed> {
+    let mut key = Vec::new();
+    for (place, field) in fields.enumerate() {
+        let value = field.key(message)?;
+        // A member of a oneof counts even if it has its default.
+        let is_member = field.steps.last().is_some_and(|s| !s.rivals.is_empty());
+        if !value.is_empty() || is_member && field.find(message)?.is_some() {
+            put_len(&mut key, place);
+            put_len(&mut key, value.len());
+            key.extend_from_slice(&value);
+        }
+    }
+    Ok(key)
+}
+
+impl Step {
+    pub(super) fn find<'a>(
+        &self,
+        message: &'a [u8],
+        value: &ValueType,
+    ) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
+        let mut found: Option<Cow<'a, [u8]>> = None;
+        for record in records(message) {
+            let record = record?;
+            if record.number == self.number && record.wire == value.wire() {
+                let payload = record.payload(message);
+                found = Some(match (found, value) {
+                    (Some(first), ValueType::Message(_)) => [&first[..], payload].concat().into(),
+                    _ => payload.into(),
+                });
+            } else if self.rivals.contains(&record.number) {
+                found = None;
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,346 @@
+//! One caller of the load: takes sessions, sends them in a call, waits for the answer,
+//! and repeats that until the work is done. It is a plain state machine that its
+//! connection drives, so that two thousand callers are two thousand small structs and
+//! not two thousand tasks. Pure: takes `now` as an argument.
+
+use std::{
+    cell::RefCell,
+    ops::Range,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+
+use super::{
+    answer::Verdict,
+    hpack::RequestHead,
+    message::{Messages, Values},
+    plan::{AfterTimeout, Deadline, Form, LoadPlan},
+    tally::Tally,
+};
+
+/// The path that both generations of clients call.
+const CREATE: &str = "/meta.service.mqtt.MqttService/CreateSession";
+/// The paths that clients of etcd call.
+const PUT: &str = "/etcdserverpb.KV/Put";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+
+/// What all callers of a load share; they run on one thread.
+pub(super) type SharedWorkload = Rc<RefCell<Workload>>;
+
+/// Where callers fetch their next sessions and report the last.
+#[derive(Debug)]
+pub(super) struct Workload {
+    pub(super) tally: Tally,
+    messages: Messages,
+    after_timeout: AfterTimeout,
+    timeout: Duration,
+    batch: u64,
+    next: u64,
+    end: u64,
+    closes: Option<Instant>,
+}
+
+impl Workload {
+    /// The workload of `plan`, open from `started` on.
+    pub(super) fn new(plan: &LoadPlan, started: Instant) -> Self {
+        Self {
+            tally: Tally::new(started),
+            messages: Messages::new(plan),
+            after_timeout: plan.after_timeout,
+            timeout: plan.timeout,
+            batch: u64::from(plan.batch_size.get()),
+            next: 0,
+            end: plan.count.unwrap_or(u64::MAX),
+            closes: plan.duration.map(|duration| started + duration),
+        }
+    }
+
+    pub(super) fn of(mut self, values: Values) -> Self {
+        self.messages = self.messages.of(values);
+        self
+    }
+
+    /// How long a caller waits for one answer.
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// When calls stop being sent, if ever.
+    pub(super) fn closes(&self) -> Option<Instant> {
+        self.closes
+    }
+
+    /// Whether calls may still be sent at `now`.
+    pub(super) fn is_open(&self, now: Instant) -> bool {
+        self.closes.is_none_or(|closes| now < closes)
+    }
+
+    /// Whether no more calls will begin.
+    pub(super) fn is_spent(&self, now: Instant) -> bool {
+        self.unsent() == 0 || !self.is_open(now)
+    }
+
+    /// Records that the sessions of `calls` calls were due but will not be sent.
+    pub(super) fn pass_over(&mut self, calls: u64) {
+        let sessions = calls.saturating_mul(self.batch).min(self.unsent());
+        self.next += sessions;
+        self.tally.lateness.on_unsent(sessions);
+    }
+
+    /// Sessions that no caller has fetched.
+    pub(super) fn unsent(&self) -> u64 {
+        self.end - self.next
+    }
+
+    fn fetch(&mut self, now: Instant) -> Option<Range<u64>> {
+        if self.next == self.end || !self.is_open(now) {
+            return None;
+        }
+        let first = self.next;
+        self.next = self.end.min(first.saturating_add(self.batch));
+        Some(first..self.next)
+    }
+}
+
+/// The head of every call of `plan`.
+pub(super) fn request_head(plan: &LoadPlan) -> RequestHead {
+    let (target, timeout) = (plan.target.to_string(), grpc_timeout(plan.timeout));
+    let path = match plan.form {
+        Form::Legacy | Form::Batch => CREATE,
+        Form::Put => PUT,
+        Form::Txn => TXN,
+    };
+    let mut fields = vec![
+        (":path", path),
+        (":authority", &target),
+        ("te", "trailers"),
+        ("content-type", "application/grpc"),
+        (
+            "user-agent",
+            concat!("ferry-bench/", env!("CARGO_PKG_VERSION")),
+        ),
+    ];
+    if plan.deadline == Deadline::Announced {
+        fields.push(("grpc-timeout", &timeout));
+    }
+    RequestHead::new(&fields)
+}
+
+/// At most eight digits, as gRPC asks: milliseconds, or else seconds.
+fn grpc_timeout(timeout: Duration) -> String {
+    let millis = timeout.as_millis();
+    if millis < 100_000_000 {
+        format!("{millis}m")
+    } else {
+        format!("{}S", timeout.as_secs().min(99_999_999))
+    }
+}
+
+/// One caller.
+#[derive(Debug, Default)]
+pub(super) struct Caller {
+    sessions: Range<u64>,
+    stage: Stage,
+}
+
+/// How long a caller still waits for its call.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum CallTimeout {
+    /// It waits for no answer.
+    NotWaiting,
+    /// It waits until this moment.
+    Due(Instant),
+    /// It gave up on the call: the stream must be reset, and the caller can go on.
+    Expired {
+        /// The call's stream.
+        stream: u32,
+    },
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    /// No sessions at hand.
+    #[default]
+    Idle,
+    /// It holds sessions that are to be sent, perhaps again.
+    Loaded,
+    /// The call was sent at `at` on this stream, and was due at `meant`.
+    Sent {
+        meant: Instant,
+        at: Instant,
+        stream: u32,
+    },
+}
+
+impl Caller {
+    /// Whether it holds sessions that are still to be sent.
+    pub(super) fn is_loaded(&self) -> bool {
+        matches!(self.stage, Stage::Loaded)
+    }
+
+    /// Takes the next sessions unless it holds some. Returns whether there is a call to
+    /// send; if not, this caller is done.
+    pub(super) fn load(&mut self, workload: &mut Workload, now: Instant) -> bool {
+        if self.is_loaded() {
+            return workload.is_open(now);
+        }
+        let Some(sessions) = workload.fetch(now) else {
+            return false;
+        };
+        self.sessions = sessions;
+        self.stage = Stage::Loaded;
+        true
+    }
+
+    /// Sends the call, which was due at `meant`, through `open`, which returns its
+    /// stream.
+    pub(super) fn send(
+        &mut self,
+        workload: &mut Workload,
+        (meant, now): (Instant, Instant),
+        open: impl FnOnce(Bytes) -> u32,
+    ) {
+        let stream = open(workload.messages.frame(self.sessions.clone()));
+        self.stage = Stage::Sent {
+            meant,
+            at: now,
+            stream,
+        };
+    }
+
+    /// The call at hand has ended.
+    pub(super) fn settle(&mut self, verdict: Verdict, workload: &mut Workload, now: Instant) {
+        let Stage::Sent { meant, .. } = self.stage else {
+            return;
+        };
+        match verdict {
+            Ok(()) => {
+                let latency = now.saturating_duration_since(meant);
+                workload
+                    .tally
+                    .acknowledge(self.sessions.clone(), latency, now);
+            }
+            Err(error) => workload
+                .tally
+                .fail(self.sessions.end - self.sessions.start, &error, now),
+        }
+        self.stage = Stage::Idle;
+    }
+
+    /// Gives up on the call if its time has passed.
+    pub(super) fn give_up_if_due(&mut self, workload: &mut Workload, now: Instant) -> CallTimeout {
+        let Stage::Sent { at, stream, .. } = self.stage else {
+            return CallTimeout::NotWaiting;
+        };
+        let due = at + workload.timeout;
+        if now < due {
+            return CallTimeout::Due(due);
+        }
+        workload
+            .tally
+            .give_up(self.sessions.end - self.sessions.start, now);
+        self.stage = match workload.after_timeout {
+            AfterTimeout::SameSession => Stage::Loaded,
+            AfterTimeout::NextSession => Stage::Idle,
+        };
+        CallTimeout::Expired { stream }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::tests::plan;
+
+    #[test]
+    fn the_workload_hands_out_every_session_once_and_a_shorter_last_batch() {
+        let mut plan = plan(([127, 0, 0, 1], 1).into());
+        plan.batch_size = 40.try_into().unwrap();
+        let now = Instant::now();
+        let mut workload = Workload::new(&plan, now);
+        assert_eq!(workload.fetch(now), Some(0..40));
+        assert_eq!(workload.fetch(now), Some(40..80));
+        assert_eq!(workload.unsent(), 20);
+        assert_eq!(workload.fetch(now), Some(80..100));
+        assert_eq!(workload.fetch(now), None);
+    }
+
+    #[test]
+    fn the_workload_closes_when_the_duration_is_over() {
+        let mut plan = plan(([127, 0, 0, 1], 1).into());
+        plan.count = None;
+        plan.duration = Some(Duration::from_secs(2));
+        let now = Instant::now();
+        let mut workload = Workload::new(&plan, now);
+        assert!(workload.fetch(now + Duration::from_millis(1_999)).is_some());
+        assert_eq!(workload.fetch(now + Duration::from_secs(2)), None);
+    }
+
+    #[test]
+    fn a_caller_that_gave_up_sends_the_same_session_again_if_asked_to() {
+        for (after, again) in [
+            (AfterTimeout::SameSession, 0..1),
+            (AfterTimeout::NextSession, 1..2),
+        ] {
+            let mut plan = plan(([127, 0, 0, 1], 1).into());
+            plan.after_timeout = after;
+            let now = Instant::now();
+            let (mut workload, mut caller) = (Workload::new(&plan, now), Caller::default());
+            assert!(caller.load(&mut workload, now));
+            caller.send(&mut workload, (now, now), |_| 7);
+            let due = now + plan.timeout;
+            assert_eq!(
+                caller.give_up_if_due(&mut workload, now),
+                CallTimeout::Due(due)
+            );
+            assert_eq!(
+                caller.give_up_if_due(&mut workload, due),
+                CallTimeout::Expired { stream: 7 }
+            );
+            assert_eq!(
+                caller.give_up_if_due(&mut workload, due),
+                CallTimeout::NotWaiting
+            );
+            assert!(caller.load(&mut workload, due));
+            assert_eq!(caller.sessions, again);
+            assert_eq!(workload.tally.timeout, 1);
+        }
+    }
+
+    #[test]
+    fn latency_counts_from_the_time_that_was_meant_and_the_timeout_from_the_sending() {
+        let mut plan = plan(([127, 0, 0, 1], 1).into());
+        plan.timeout = Duration::from_secs(5);
+        let meant = Instant::now();
+        let sent = meant + Duration::from_secs(3);
+        let (mut workload, mut caller) = (Workload::new(&plan, meant), Caller::default());
+        assert!(caller.load(&mut workload, sent));
+        caller.send(&mut workload, (meant, sent), |_| 7);
+        let due = sent + plan.timeout;
+        assert_eq!(
+            caller.give_up_if_due(&mut workload, sent),
+            CallTimeout::Due(due)
+        );
+        caller.settle(Ok(()), &mut workload, sent + Duration::from_secs(1));
+        let latency = workload.tally.latency.max() as f64 / 4e6;
+        assert!((latency - 1.0).abs() < 0.001, "four seconds, not one");
+    }
+
+    #[test]
+    fn sessions_that_are_passed_over_are_not_sent_later() {
+        let plan = plan(([127, 0, 0, 1], 1).into());
+        let mut workload = Workload::new(&plan, Instant::now());
+        workload.pass_over(60);
+        assert_eq!(workload.unsent(), 40);
+        workload.pass_over(60);
+        assert!(workload.is_spent(Instant::now()));
+    }
+
+    #[test]
+    fn grpc_timeout_has_at_most_eight_digits() {
+        assert_eq!(grpc_timeout(Duration::from_millis(250)), "250m");
+        assert_eq!(grpc_timeout(Duration::from_secs(1_000_000)), "1000000S");
+    }
+}

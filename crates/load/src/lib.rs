@@ -1,0 +1,34 @@
+//! ferry's load generator, and its HTTP/2 client.
+//!
+//! This crate is a part of `ferry`, and has no stable interface of its own.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod acknowledged;
+mod answer;
+mod arrivals;
+mod caller;
+mod connection;
+mod cpu;
+mod frame;
+mod hpack;
+mod http2;
+mod lateness;
+mod load;
+mod message;
+mod plan;
+mod report;
+mod tally;
+#[cfg(test)]
+mod tests;
+mod timer;
+mod upload;
+
+pub use acknowledged::Acknowledged;
+pub use arrivals::{Arrivals, Rate};
+pub use connection::CONNECT_TIMEOUT;
+pub use load::{Load, LoadError};
+pub use message::{Messages, Sessions, Values};
+pub use plan::{AfterTimeout, Deadline, Form, LoadPlan, PlanError};
+pub use report::{LatencyMs, Report, milliseconds};
+pub use tally::Progress;

@@ -1,0 +1,463 @@
+//! Describes what happens to the calls of one method, in words that a person can check.
+
+use ferry_layers::{
+    batch::Close,
+    wire::{Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField, rules::Matching},
+};
+use tonic::Code;
+
+use super::describe_reply;
+use crate::{
+    sections::{Method, Mode, OnError, Policy, Upstream, name},
+    yaml::{show_duration, show_size},
+};
+
+/// What `policy` does with one of its methods, as pairs of a topic and a description.
+#[must_use]
+pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
+    let mut lines = Vec::new();
+    let text = &mut lines;
+    let mode = match (method.mode, &policy.upstream) {
+        (Mode::Enforce, _) => "enforce: single calls leave as batches",
+        (Mode::Observe, _) => {
+            "observe: calls are forwarded one by one; ferry counts the batches that they would \
+             have made"
+        }
+        (Mode::Off, Upstream::Remote { .. }) => "off: forwarded, as if it were not listed",
+        (Mode::Off, Upstream::Embedded { .. }) => "off: every call is a proposal of its own",
+    };
+    let of_another_type = |lift: &&Lift| lift.from != method.plan.request_name();
+    let lift = method.plan.lift().filter(of_another_type);
+    let unlifted = lift.filter(|_| method.mode != Mode::Enforce);
+    let unlifted = unlifted.map_or_else(String::new, |lift| {
+        format!(
+            "; {} is not lifted, so an upstream that takes only the batch form refuses it",
+            lift.from
+        )
+    });
+    text.push(("mode", format!("{mode}{unlifted}")));
+    if method.target != method.path {
+        text.push(("calls", format!("{} with each batch", &method.target[1..])));
+    }
+    forms(text, &method.plan);
+    text.push(("refused", refused(method)));
+    let others = method.plan.shared_names();
+    let others = others.chain(method.plan.discriminators().iter().cloned());
+    let mut others: Vec<_> = others.collect();
+    others.sort_unstable();
+    others.dedup();
+    let has_rows = method.plan.rules().table.is_some();
+    if !others.is_empty() && !has_rows {
+        text.push((
+            "partition",
+            format!("{} must be equal within a batch", others.join(", ")),
+        ));
+    }
+    if !has_rows {
+        lists(text, &method.plan);
+    }
+    keys(text, &method.plan);
+    if !method.barrier.is_empty() {
+        text.push(("waits for", waits_for(policy, method)));
+    }
+    text.push(("alone if", alone_if(&method.plan)));
+    let max_reply = show_size(method.max_reply_bytes as u64);
+    let lacks = match &method.plan.reply().lacks[..] {
+        [] => String::new(),
+        lacks => format!("; callers do not get {}", lacks.join(", ")),
+    };
+    let replies = format!("{}{lacks}; at most {max_reply} a batch", reply(method));
+    text.push(("reply", replies));
+    text.extend(describe_reply::lines(method));
+    if let unread @ [_, ..] = &method.plan.reply().unread[..] {
+        let what = "no caller gets this; if it reports failures, name it under reply.status_field \
+                    or reply.errors";
+        text.push(("unread", format!("{}: {what}", unread.join(", "))));
+    }
+    required_of_reply(text, &method.plan);
+    text.push(("on error", on_error(&method.on_error, &method.plan)));
+    if method.may_repeat() && !method.plan.rules().read {
+        let twice = "a retry after UNKNOWN or a timeout can apply a write twice, over a later one";
+        let once = match method.has_write_ids() {
+            true => "ferry's own store applies each write once; in other services, ",
+            false => "",
+        };
+        text.push(("retries", format!("{once}{twice}")));
+    }
+    let window = method.window;
+    let close = match window.close {
+        Close::Adaptive => "at once while the upstream is idle, otherwise at its pace",
+        Close::Fixed => "when it is full or the linger has passed",
+    };
+    let sizes = format!(
+        "at most {} entries or {}; linger {}; closes {close}",
+        window.max_entries,
+        show_size(window.max_bytes as u64),
+        show_duration(window.linger),
+    );
+    text.push(("window", sizes));
+    let (wait, bytes) = (
+        show_duration(method.queue.max_wait),
+        show_size(method.queue.max_bytes as u64),
+    );
+    text.push((
+        "queue",
+        format!(
+            "at most {bytes}, and {} partitions{}, beyond which each call is its own batch; an entry waits \
+             {wait} at most, then it is shed",
+            method.max_partitions,
+            policy.upstream.each()
+        ),
+    ));
+    lines
+}
+
+/// Which calls a call waits for. Also says which of the methods that the policy names it does
+/// not wait for at present, because only batched calls have a place in the order.
+fn waits_for(policy: &Policy, method: &Method) -> String {
+    let others: Vec<_> = method.barrier.iter().map(|path| &path[1..]).collect();
+    let others = others.join(", ");
+    if method.mode != Mode::Enforce {
+        let mode = method.mode.name();
+        return format!(
+            "nothing while its mode is {mode}; with enforce, for earlier calls of {others}"
+        );
+    }
+    let passing = policy.methods.iter();
+    let passing =
+        passing.filter(|other| other.mode != Mode::Enforce && method.barrier.contains(&other.path));
+    let passing = passing.map(|other| {
+        let (name, mode) = (&other.path[1..], other.mode.name());
+        format!("; not for {name} while its mode is {mode}")
+    });
+    let passing: String = passing.collect();
+    format!(
+        "earlier calls of {others} on the same key; unbatched calls bypass the \
+         barrier{passing}"
+    )
+}
+
+/// Topics and descriptions, one pair for each line.
+type Lines = Vec<(&'static str, String)>;
+
+/// What happens to a batch that fails.
+fn on_error(rules: &OnError, plan: &Plan) -> String {
+    let names = |codes: &[Code]| {
+        let names: Vec<_> = codes.iter().map(|code| name(*code)).collect();
+        names.join(", ")
+    };
+    let own = plan.rules().bisect_codes.iter().map(i32::to_string);
+    let standard = rules.bisect.iter().map(|code| name(*code).to_owned());
+    let mut errors = plan.rules().errors.iter();
+    let bisected = match standard.chain(own).collect::<Vec<_>>() {
+        _ if plan.rules().read => "bisected".to_owned(),
+        codes if !codes.is_empty() => format!("bisected on {}", codes.join(", ")),
+        _ if errors.any(|error| error.bisect.is_some()) => "bisected on no status".to_owned(),
+        _ => "never bisected".to_owned(),
+    };
+    let retried = match &rules.retry {
+        None => "never sent again".to_owned(),
+        Some(retry) => {
+            let (attempts, on) = (retry.attempts, names(&retry.on));
+            let unanswered = retry.attempt_timeout.map_or_else(String::new, |timeout| {
+                format!(" and after {} without an answer", show_duration(timeout))
+            });
+            format!("sent {attempts} times at most, again on {on}{unanswered}")
+        }
+    };
+    let unbatch_on = plan.rules().unbatch_on.iter();
+    let unbatched = match unbatch_on.map(|rule| &rule.message).collect::<Vec<_>>() {
+        messages if messages.is_empty() => String::new(),
+        messages => format!("; its calls are forwarded one by one after {messages:?}"),
+    };
+    format!("status, message and details copied to every caller; {bisected}, {retried}{unbatched}")
+}
+
+/// How entries are found in a request, by names and numbers.
+fn forms(text: &mut Lines, plan: &Plan) {
+    let (request, batched) = (plan.request_name(), plan.batched_name());
+    let number = plan.batched_field();
+    if let Some(wrap) = plan.wrap() {
+        let into = match &wrap.field {
+            Some((within, name)) => {
+                format!("{batched}[].{name} (field {number}, in it {within})")
+            }
+            None => format!("{batched}[] (field {number})"),
+        };
+        match plan.lift() {
+            None => {
+                let whole = format!("each {request} as a whole -> {into} of {}", wrap.request);
+                text.push(("wrapped", whole));
+            }
+            Some(lift) => {
+                let fields = lifted(plan, lift);
+                text.push(("lifted", format!("{request}: {fields} of {}", wrap.request)));
+            }
+        }
+        let shared = wrap.share.iter().map(|shared| {
+            let SharedField {
+                name, to, to_name, ..
+            } = shared;
+            format!("{name} -> {to_name} ({to})")
+        });
+        let shared: Vec<_> = shared.collect();
+        if !shared.is_empty() {
+            text.push(("shared", format!("{}, once a batch", shared.join(", "))));
+        }
+        let generated = match (&plan.rules().matching, plan.rules().generated_id) {
+            (Matching::Key(id), Some(_)) => format!("{batched}[].{}", id[0].entry.name),
+            _ => String::new(),
+        };
+        let empty = wrap.empty.iter().filter(|name| **name != generated);
+        let empty: Vec<_> = empty.map(String::as_str).collect();
+        if !empty.is_empty() {
+            text.push(("left empty", empty.join(", ")));
+        }
+        let is_alone = |name: &String| plan.alone_if().iter().any(|(field, _)| field == name);
+        for (name, to) in wrap.unlike.iter().filter(|(name, _)| !is_alone(name)) {
+            let what = format!(
+                "{name} becomes {batched}[].{to}, and only one of them has explicit \
+                 presence; if the service does, add unbatchable_if: [{{field: {name}, is: empty}}]"
+            );
+            text.push(("absent", what));
+        }
+        return;
+    }
+    if plan.rules().table.is_some() {
+        let what = "are joined row by row; all else in them must be equal within a batch, and a \
+                    call whose sizes disagree with its count is not batched";
+        text.push(("rows", format!("{request}: {batched} {what}")));
+        return;
+    }
+    text.push((
+        "batch form",
+        format!(
+            "{request}: field {number} ({batched}) is appended to the batch; each element counts \
+             as an entry"
+        ),
+    ));
+    let Some(lift) = plan.lift() else { return };
+    let both = "both forms may share a batch and leave in the batch form, which the upstream has \
+                to know";
+    text.push((
+        "single form",
+        format!("{}: {}; {both}", lift.from, lifted(plan, lift)),
+    ));
+}
+
+/// Where the fields of a single form go, by names and numbers.
+fn lifted(plan: &Plan, lift: &Lift) -> String {
+    let batched = plan.batched_name();
+    let made = plan.wrap().and_then(|wrap| wrap.entry);
+    let fields = lift.fields.iter().map(|field| {
+        let to = plan.entry_fields().find(|entry| entry.number == field.to);
+        let to = match (made, to) {
+            (Some(Made::Value(_)), _) | (_, None) => format!("{batched}[]"),
+            (_, Some(to)) => format!("{batched}[].{}", to.name),
+        };
+        format!(
+            "field {} ({}) -> {to} ({})",
+            field.from, field.name, field.to
+        )
+    });
+    fields.collect::<Vec<_>>().join(", ")
+}
+
+/// The calls that are answered with INVALID_ARGUMENT, each to its caller alone.
+fn refused(method: &Method) -> String {
+    let forwards = method.plan.rules();
+    let too_large = format!(
+        "a message over {}",
+        show_size(method.max_message_bytes as u64)
+    );
+    match (forwards.forwards_unreadable, forwards.forwards_oversized) {
+        (true, true) => {
+            return format!("nothing: what ferry cannot read is forwarded, and so is {too_large}");
+        }
+        (true, false) => return format!("{too_large}; what ferry cannot read is forwarded"),
+        (false, _) => {}
+    }
+    let mut rules = vec![
+        "not protobuf".to_owned(),
+        "strings that are not UTF-8 (in proto2: forwarded unbatched)".into(),
+    ];
+    for field in method.plan.entry_fields() {
+        match field.require {
+            Require::Nothing => {}
+            Require::Present => rules.push(format!("{} missing", field.name)),
+            Require::Filled => rules.push(format!("{} {}", field.name, field.unfilled())),
+        }
+        if let Some(max) = field.max_len {
+            rules.push(format!("{} over {max} bytes", field.name));
+        }
+    }
+    rules.push(too_large);
+    rules.join("; ")
+}
+
+/// The fields that a batch may be wrong to have only once. The values of a list beside the entries
+/// could belong to them one by one, and then a batch of several calls has too few. And what names a
+/// single call is equal in its copy, which a client may send while the first one waits.
+fn lists(text: &mut Lines, plan: &Plan) {
+    let alone = |name: &str| {
+        let mut rules = plan.alone_if().iter();
+        rules.any(|(field, is)| field == name && *is == FieldState::Present)
+    };
+    let others = plan.other_fields().zip(plan.shared_names());
+    let lists = others.filter(|(field, _)| field.repeated && !field.map);
+    for (_, name) in lists.filter(|(_, name)| !alone(name)) {
+        let what = format!(
+            "{name} is a list and is written once for the whole batch; if it has a value for \
+             each entry, add unbatchable_if: [{{field: {name}, is: present}}]"
+        );
+        text.push(("list", what));
+    }
+    let names_a_call = |name: &String| {
+        let mut parts = ["idempoten", "request_id", "dedup"].iter();
+        parts.any(|part| name.contains(part)) && !alone(name)
+    };
+    for name in plan.shared_names().filter(names_a_call) {
+        let what = format!(
+            "{name} seems to name a single call; a retry could share a batch with the original, \
+             and both would be applied: add unbatchable_if: \
+             [{{field: {name}, is: present}}]"
+        );
+        text.push(("one call", what));
+    }
+}
+
+/// What happens to two entries with the same key.
+fn keys(text: &mut Lines, plan: &Plan) {
+    let keys = plan.entry_key();
+    let equal = match (keys.is_empty(), plan.keys()) {
+        (true, _) => return,
+        (false, KeyUse::Distinct) => {
+            "the second of two entries with the same key waits for the next batch"
+        }
+        (false, KeyUse::Ignore | KeyUse::Note) => {
+            "two entries with the same key may share a batch, in order"
+        }
+    };
+    text.push(("key", format!("{}; {equal}", keys.join(", "))));
+}
+
+/// The calls that are sent alone and unchanged.
+fn alone_if(plan: &Plan) -> String {
+    let mut rules: Vec<_> = plan
+        .alone_if()
+        .iter()
+        .map(|(field, is)| match is {
+            FieldState::Present => format!("{field} is present"),
+            FieldState::Empty => format!("{field} is empty"),
+        })
+        .collect();
+    if plan.wrap().is_none() {
+        let list = format!("{}.", plan.batched_name());
+        let within = |field: &&String| field.starts_with(&*list);
+        let mixed = plan.discriminators().iter().filter(within);
+        rules.extend(mixed.map(|field| format!("its entries differ in {field}")));
+        if plan.keys() == KeyUse::Distinct || matches!(plan.rules().matching, Matching::Key(_)) {
+            rules.push("it has one key twice".into());
+        }
+        if plan.other_fields().any(|field| field.choice.is_some()) {
+            rules.push("it sets two fields of one oneof outside its entries".into());
+        }
+        let batched = plan.batched_name();
+        let mut fields = plan.entry_fields();
+        match plan.lift() {
+            None => rules.push(format!("it has no {batched}")),
+            // An empty message is a single form without its required fields, and refused as
+            // such.
+            Some(_) if fields.any(|field| field.require != Require::Nothing) => {}
+            Some(lift) => rules.push(format!(
+                "it has neither {batched} nor any field of {}",
+                lift.from
+            )),
+        }
+    }
+    // Without a field that is required, it is refused instead.
+    let mut fields = plan.entry_fields();
+    if let (Some(_), Some(lift)) = (plan.wrap(), plan.lift())
+        && fields.all(|field| field.require == Require::Nothing)
+    {
+        let fields: Vec<_> = lift.fields.iter().map(|field| &*field.name).collect();
+        rules.push(format!("it has no field of {}", fields.join(", ")));
+    }
+    rules.push(
+        "it has a field that the descriptors do not have, or a protobuf group, or is larger than a \
+         window"
+            .into(),
+    );
+    rules.join("; ")
+}
+
+/// What each caller gets of the reply.
+fn reply(method: &Method) -> String {
+    let plan = &method.plan;
+    let for_all = match &plan.reply().for_all[..] {
+        [] => String::new(),
+        names => format!(
+            "; about the whole batch, not one call: {}",
+            names.join(", ")
+        ),
+    };
+    if plan.rules().table.is_some() {
+        return format!("each caller gets its own rows, by count{for_all}");
+    }
+    let Some(split) = &plan.reply().split else {
+        return format!("copied to every caller{for_all}");
+    };
+    let name = if split.name == "." {
+        "messages"
+    } else {
+        &split.name
+    };
+    let reply = &plan.reply().name;
+    let by = match plan.rules().matching {
+        Matching::Position(_) => ", by position",
+        Matching::Key(_) | Matching::Index(_) => "",
+    };
+    if plan.wrap().is_none() {
+        let status = plan.rules().statuses.first().map(|_| {
+            "; a caller of the single form gets a failed one as its status, unless the call is \
+             unbatched: then the status is OK and the failure is in the reply"
+        });
+        return format!(
+            "{reply}: each caller gets its own {name}{by}, and everything else \
+             unchanged{}{for_all}",
+            status.unwrap_or_default()
+        );
+    }
+    let mut what = match &split.unwrap {
+        Some((_, within)) => {
+            format!("{reply}: each caller gets its own {name}[].{within}{by}")
+        }
+        None => format!("{reply}: each caller gets its own {name}[]{by}"),
+    };
+    for fill in &split.fill {
+        let (from, to) = (&fill.from_name, &fill.to_name);
+        what += &match fill.message {
+            true => format!("; fields that its {to} lacks are filled from the reply's {from}"),
+            false => format!("; if it has no {to}, it gets the reply's {from}"),
+        };
+    }
+    if !plan.rules().statuses.is_empty() {
+        what += "; if a part has a status of its own, its caller alone gets that status";
+    }
+    what
+}
+
+fn required_of_reply(text: &mut Lines, plan: &Plan) {
+    for held in &plan.reply().require {
+        let must = match held.is {
+            Expected::Flag(flag) => flag.to_string(),
+            Expected::Present => "present".into(),
+        };
+        let code = tonic::Code::from(held.code);
+        let what = format!(
+            "{} must be {must}; otherwise every caller gets: {code}",
+            held.name
+        );
+        text.push(("demands", what));
+    }
+}

@@ -1,0 +1,94 @@
+//! Describes how the replies of a method reach its callers.
+
+use ferry_layers::wire::{
+    Plan,
+    rules::{KeyPair, Matching, Missing, Path},
+};
+
+use crate::sections::{Method, name};
+
+/// The topics and descriptions of what `plan` has beyond its shape.
+pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
+    let (plan, mut lines) = (&method.plan, Vec::new());
+    let rules = plan.rules();
+    if plan.reply().split.is_some() {
+        lines.push(("matched", matched(plan)));
+    }
+    for list in &rules.status_lists {
+        let what = format!(
+            "{} holds the entries' statuses, {}",
+            list.name,
+            by(&list.matching)
+        );
+        lines.push(("statuses", what));
+    }
+    for error in &rules.errors {
+        let then = match (&error.bisect, rules.read, error.is_copied) {
+            (Some(codes), false, _) if !codes.is_empty() => format!("bisected on {codes:?}"),
+            (Some(_), ..) | (_, true, _) => "bisected".into(),
+            (None, _, true) => "copied to every caller".into(),
+            (None, _, false) => "every caller gets it as a status".into(),
+        };
+        let what = format!("{} reports an error of the whole batch; {then}", error.name);
+        lines.push(("errors", what));
+    }
+    if rules.read {
+        let once = match rules.table {
+            None => "equal entries are sent once; ",
+            Some(_) => "",
+        };
+        let what = "a batch that is rejected, or whose reply is too large, is bisected; a call \
+                    whose part is in doubt is sent again by itself";
+        lines.push(("read", format!("{once}{what}")));
+    }
+    lines
+}
+
+/// How parts find their entries, and what becomes of an entry without one.
+fn matched(plan: &Plan) -> String {
+    let rules = plan.rules();
+    let how = match (&rules.matching, rules.generated_id) {
+        (Matching::Key(pairs), Some(_)) => {
+            format!("by an id that ferry generates: {}", keys(pairs))
+        }
+        (matching, _) => by(matching),
+    };
+    let missing = match (rules.missing, plan.wrap()) {
+        _ if matches!(&rules.matching, Matching::Position(clues) if clues.is_empty()) => {
+            return how;
+        }
+        (Some(Missing::Status(code)), _) => name(code.into()),
+        (Some(Missing::Empty), _) | (None, None) => "a reply without it",
+        (Some(Missing::Alone), _) => "the answer to its own call",
+        (None | Some(Missing::Unmatched), _) if rules.read => "the answer to its own call",
+        (None | Some(Missing::Unmatched), _) => "INTERNAL",
+    };
+    format!("{how}; a caller whose entry has no part gets {missing}")
+}
+
+fn by(matching: &Matching) -> String {
+    match matching {
+        Matching::Index(index) => format!("by the position in {}", named(index, "element")),
+        Matching::Key(pairs) => format!("by key: {}", keys(pairs)),
+        Matching::Position(clues) if clues.is_empty() => "by position".into(),
+        Matching::Position(clues) => {
+            let pairs: Vec<_> = clues.iter().map(|clue| clue.key.clone()).collect();
+            format!(
+                "by position, or by key if that shows another order: {}",
+                keys(&pairs)
+            )
+        }
+    }
+}
+
+fn keys(pairs: &[KeyPair]) -> String {
+    let pair = |p: &KeyPair| format!("{} = {}", named(&p.entry, "entry"), named(&p.part, "part"));
+    pairs.iter().map(pair).collect::<Vec<_>>().join(", ")
+}
+
+fn named(path: &Path, holder: &str) -> String {
+    match path.name.as_str() {
+        "" => holder.to_owned(),
+        name => format!("{holder}.{name}"),
+    }
+}

@@ -1,0 +1,185 @@
+//! Describes a policy in words, so that a person can check that it does what was meant.
+
+mod describe_method;
+mod describe_node;
+mod describe_reply;
+mod node_schema;
+mod schema;
+mod set_keys;
+mod tls_files;
+mod warnings;
+
+use std::fmt::Write as _;
+
+use ferry_base::store_settings::{Pipeline, Runtime};
+use ferry_layers::limit::Algorithm;
+
+use crate::{
+    sections::{Health, OtherMetadata, Policy, Upstream, guards, on_error, telemetry},
+    yaml::{show_duration, show_size},
+};
+pub use describe_method::plan;
+pub use describe_node::describe_node;
+pub use schema::schema;
+pub use set_keys::{SetKey, set_keys};
+pub use warnings::warnings;
+
+/// What `policy` does, method by method, as `ferry check` prints it.
+#[must_use]
+pub fn describe(policy: &Policy) -> String {
+    let mut text = String::new();
+    let listen: Vec<_> = policy.listen.iter().map(ToString::to_string).collect();
+    line(&mut text, "listen", &listen.join(", "));
+    line(
+        &mut text,
+        "admin",
+        &policy
+            .admin
+            .map_or("off".into(), |address| address.to_string()),
+    );
+    line(&mut text, "guards", &guards::describe(&policy.guards));
+    let health = match policy.health {
+        Health::Own => "answered by ferry: SERVING while /ready is 200, until ferry drains",
+        Health::Forward => "answered by the upstream",
+    };
+    line(&mut text, "health", health);
+    line(&mut text, "upstream", &upstream(policy));
+    let extensions = policy.extensions();
+    if !extensions.broadcast.is_empty() {
+        let names: Vec<_> = extensions.broadcast.iter().map(|path| &path[1..]).collect();
+        let what = format!("{}: to every endpoint", names.join(", "));
+        line(&mut text, "broadcast", &what);
+    }
+    if let Some(layout) = extensions.validate {
+        let what = format!(
+            "sessions and subscriptions that {} cannot decode are refused; in observe mode only \
+             counted",
+            layout.versions()
+        );
+        line(&mut text, "validate", &what);
+    }
+    line(&mut text, "limit", &limit(policy));
+    line(&mut text, "shed", &shed(policy));
+    let rules = &policy.metadata;
+    let identity = match &rules.identity()[..] {
+        [] => "no key must be equal within a batch".to_owned(),
+        keys => format!("{} must be equal within a batch", keys.join(", ")),
+    };
+    let host = match rules.by_authority() {
+        true => ", and so must the host that clients call (:authority)",
+        false => "",
+    };
+    let other = match rules.other() {
+        OtherMetadata::Alone => "a call with any other key is forwarded unbatched",
+        OtherMetadata::Identity => "any other key must be equal too",
+    };
+    line(
+        &mut text,
+        "metadata",
+        &format!(
+            "{identity}{host}; {} ignored; {other}",
+            rules.ignored().join(", ")
+        ),
+    );
+    line(
+        &mut text,
+        "telemetry",
+        &telemetry::describe(&policy.telemetry),
+    );
+    for method in &policy.methods {
+        writeln!(text, "\n{}", &method.path[1..]).expect("a String takes all that is written");
+        for (name, what) in plan(policy, method) {
+            line(&mut text, &format!("  {name} "), &what);
+        }
+    }
+    text
+}
+
+pub(super) fn line(text: &mut String, name: &str, what: &str) {
+    writeln!(text, "{name:<13}{what}").expect("a String takes all that is written");
+}
+
+fn upstream(policy: &Policy) -> String {
+    let target = match &policy.upstream {
+        Upstream::Embedded {
+            data_dir,
+            pipeline,
+            groups,
+            runtime,
+            log_max,
+        } => {
+            let groups = match groups.get() {
+                1 => "1 group".to_owned(),
+                groups => format!("{groups} groups"),
+            };
+            let runtime = match runtime {
+                Runtime::Shared => "",
+                Runtime::Dedicated => ", a thread each",
+            };
+            let pipeline = match pipeline {
+                Pipeline::Full => "pipelined",
+                Pipeline::Serial => "one proposal at a time",
+            };
+            format!(
+                "embedded Raft in {} ({groups}, {pipeline}{runtime}, a snapshot once the log \
+                 reaches {})",
+                data_dir.display(),
+                show_size(*log_max)
+            )
+        }
+        Upstream::Remote {
+            endpoints,
+            connections,
+            ..
+        } => {
+            let to: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
+            let to = to.join(", ").replace("http://", "");
+            format!("{to}, {connections}; methods not listed are forwarded")
+        }
+    };
+    let leader = policy.leader_hint.as_ref();
+    let leader = leader.map_or("", |_| "; follows the leader named in errors (leader_hint)");
+    let twice: Vec<_> = policy.idempotent.named().collect();
+    let twice = match &twice[..] {
+        [] => String::new(),
+        twice => format!("; idempotent: {}", twice.join(", ")),
+    };
+    let extensions = policy.extensions();
+    let when = |is: bool, text| if is { text } else { "" };
+    let longer = when(
+        policy.keeps_deadlines(),
+        ", or until its callers' deadlines",
+    );
+    let waits = when(extensions.wait_for_ready, "; calls wait for a connection");
+    let http1 = when(extensions.http1, "; HTTP/1.1 is passed on");
+    format!(
+        "{target}{leader}; a batch may take {} at most{longer}{twice}{waits}{http1}",
+        show_duration(policy.batch_timeout)
+    )
+}
+
+fn limit(policy: &Policy) -> String {
+    let (limit, each) = (policy.limit, policy.upstream.each());
+    match limit.algorithm {
+        Algorithm::Fixed => format!("always {} batches in flight{each}", limit.max),
+        adaptive => format!(
+            "{} to {} batches in flight{each} ({}: {})",
+            limit.min,
+            limit.max,
+            adaptive.name(),
+            adaptive.does()
+        ),
+    }
+}
+
+fn shed(policy: &Policy) -> String {
+    let status = on_error::name(policy.shed.code);
+    let pushback = if policy.shed.pushback {
+        "with"
+    } else {
+        "without"
+    };
+    let message = policy.extensions().shed_message.as_ref();
+    let message = message.map_or_else(String::new, |message| format!(" {message:?}"));
+    format!("{status}{message}, {pushback} retry pushback")
+}

@@ -1,0 +1,108 @@
+//! Lists the keys that a file sets, with their lines. Every key that is not listed has its
+//! default.
+//!
+//! The list is made from the tree, so it shows each key in the file's own words, whatever
+//! became of it. Secrets are safe, since a file refers to them only by the names of the files
+//! that hold them.
+
+use std::{fmt, path::Path};
+
+use crate::yaml::{Faults, Node, Value, regular_file, tree};
+
+/// A key that a file sets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetKey {
+    /// Its path in the file, such as `upstream.limit.max` or `methods[0].mode`.
+    pub key: String,
+    /// What it is set to.
+    pub value: String,
+    /// Its line in the file, counted from 1.
+    pub line: u64,
+}
+
+impl fmt::Display for SetKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {} (line {})", self.key, self.value, self.line)
+    }
+}
+
+/// All keys that the policy or node file at `path` sets, in the file's order.
+///
+/// # Errors
+/// If the file cannot be read or is not YAML. Loading the file reports more.
+pub fn set_keys(path: &Path) -> Result<Vec<SetKey>, Faults> {
+    let root = tree::parse(&regular_file::text(path)?);
+    let root = root.map_err(|fault| Faults::one(path, fault))?;
+    let mut all = Vec::new();
+    collect(&root, "", &mut all);
+    Ok(all)
+}
+
+fn collect(node: &Node, path: &str, all: &mut Vec<SetKey>) {
+    match &node.value {
+        Value::Map(entries) if !entries.is_empty() => {
+            for (key, node) in entries {
+                let dot = if path.is_empty() { "" } else { "." };
+                collect(node, &format!("{path}{dot}{}", key.value), all);
+            }
+        }
+        Value::List(nodes) if nodes.iter().any(|node| !is_plain(node)) => {
+            for (i, node) in nodes.iter().enumerate() {
+                collect(node, &format!("{path}[{i}]"), all);
+            }
+        }
+        value => all.push(SetKey {
+            key: path.to_owned(),
+            value: shown(value),
+            line: node.at.line,
+        }),
+    }
+}
+
+fn is_plain(node: &Node) -> bool {
+    !matches!(node.value, Value::List(_) | Value::Map(_))
+}
+
+fn shown(value: &Value) -> String {
+    match value {
+        Value::List(nodes) => {
+            let nodes: Vec<_> = nodes.iter().map(|node| shown(&node.value)).collect();
+            format!("[{}]", nodes.join(", "))
+        }
+        Value::Map(_) => "{}".to_owned(),
+        // In quotes only if it would be hard to see without them.
+        Value::Text(text) if !text.is_empty() && text.chars().all(|c| c.is_ascii_graphic()) => {
+            text.clone()
+        }
+        Value::Text(text) => format!("{text:?}"),
+        plain => plain.kind(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_key_that_is_set_is_listed_once_with_its_line() {
+        let yaml = "version: 1\nupstream:\n  embedded: {}\n  limit: {min: 2,\n    max: 64}\n\
+                    metadata: {identity: [a, b]}\nmethods:\n  - selector: a.B/C\n    mode: off\n  \
+                    - selector: 'a b'\n";
+        let mut all = Vec::new();
+        collect(&tree::parse(yaml).unwrap(), "", &mut all);
+        let told: Vec<_> = all.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            told,
+            [
+                "version 1 (line 1)",
+                "upstream.embedded {} (line 3)",
+                "upstream.limit.min 2 (line 4)",
+                "upstream.limit.max 64 (line 5)",
+                "metadata.identity [a, b] (line 6)",
+                "methods[0].selector a.B/C (line 8)",
+                "methods[0].mode off (line 9)",
+                "methods[1].selector \"a b\" (line 10)",
+            ]
+        );
+    }
+}

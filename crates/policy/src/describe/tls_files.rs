@@ -1,0 +1,69 @@
+//! Checks the TLS files that a policy names, before anybody calls.
+//!
+//! This is not part of loading a policy. Certificates change while ferry runs, and a policy
+//! that happens to be reloaded at that moment is not wrong for it.
+
+use std::path::Path;
+
+use ferry_base::transport::{TlsError, TlsFiles as _};
+
+use crate::{
+    sections::{Policy, Upstream},
+    yaml::{Fault, Node, tree},
+};
+
+impl Policy {
+    /// A fault for each section of the policy whose TLS would not work with the files as they
+    /// are now.
+    #[must_use]
+    pub fn tls_faults(&self) -> Vec<Fault> {
+        let mut faults = Vec::new();
+        let root = tree::parse(&self.text).ok();
+        for (i, listen) in self.listen.iter().enumerate() {
+            let Some(files) = &listen.tls else { continue };
+            let key_of = |path: &Path| match path {
+                path if path == files.cert => "cert",
+                path if path == files.key => "key",
+                _ => "client_ca",
+            };
+            let loaded = files.load();
+            let section = format!("listen[{i}].tls");
+            faults.extend(told(root.as_ref(), &section, key_of, loaded));
+        }
+        let upstream = match &self.upstream {
+            Upstream::Remote { tls, .. } => Some(("upstream.tls", tls)),
+            Upstream::Embedded { .. } => None,
+        };
+        let traces = self.telemetry.traces.as_ref();
+        let traces = traces.map(|traces| ("telemetry.traces.tls", &traces.tls));
+        for (section, files) in upstream.into_iter().chain(traces) {
+            let key_of = |path: &Path| match &files.identity {
+                Some((cert, _)) if path == cert => "cert",
+                Some((_, key)) if path == key => "key",
+                _ => "ca",
+            };
+            faults.extend(told(root.as_ref(), section, key_of, files.load()));
+        }
+        faults
+    }
+}
+
+fn told<'a, C>(
+    root: Option<&Node>,
+    section: &str,
+    key_of: impl Fn(&Path) -> &'a str,
+    loaded: Result<C, TlsError>,
+) -> Option<Fault> {
+    let error = loaded.err()?;
+    let key = match &error {
+        TlsError::File { path, .. } => key_of(path),
+        TlsError::Pair { .. } => "cert",
+    };
+    let what = error.to_string();
+    let what = what.strip_prefix("tls: ").unwrap_or(&what);
+    let key = format!("{section}.{key}");
+    Some(Fault {
+        at: root.and_then(|root| root.place_of(&key)),
+        what: format!("{key}: {what}"),
+    })
+}

@@ -1,0 +1,34 @@
+//! The rules that say which methods batch, and how.
+//!
+//! A policy file is read in three steps, each of which promises more than the last: text
+//! becomes a tree that knows the place of each value (`yaml`), the tree becomes the file's
+//! shape (`sections`), and the shape becomes a [`Policy`] (`load`, with names resolved by
+//! `method`). Whoever holds a [`Policy`] need not check anything again.
+//!
+//! All faults of a file are reported at once, since an operator who has to fix them one at a
+//! time gives up before the last.
+//!
+//! This crate is a part of `ferry`, and has no stable interface of its own.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod describe;
+mod keys;
+mod load;
+mod method;
+mod reload;
+mod sections;
+#[cfg(test)]
+mod tests;
+mod yaml;
+
+pub use describe::{SetKey, describe, describe_node, plan, schema, set_keys};
+pub use reload::{Install, Reload, ReloadCause, ReloadablePolicy, Source};
+pub use sections::{
+    AddressOverrides, Classify, CollectorSettings, Connections, Guards, Health, Idempotent, Listen,
+    MetadataRules, Method, Mode, NodeAdmin, NodeFile, OnError, OtherMetadata, Policy, Retry,
+    Secret, SecretHeader, ShedAnswer, Telemetry, Upstream,
+};
+pub use yaml::{Fault, Faults, FileStamp, Position};
+#[doc(hidden)]
+pub use {describe::warnings, sections::Layout};

@@ -1,0 +1,200 @@
+//! Reads a policy, in the order of its checks.
+
+use std::{path::Path, sync::Arc};
+
+use tonic::Code;
+
+use crate::{
+    method::{self, Descriptors, broadcast},
+    sections::{
+        AddressOverrides, File, Health, Policy, Secret, ShedAnswer, TOKEN_CHARS, Upstream,
+        idempotent, listen, metadata, upstream,
+    },
+    yaml::{At, Faults, FileStamp, Found, regular_file, tree},
+};
+
+const EMBEDDED: &str = include_str!("../embedded.yaml");
+
+impl Policy {
+    /// Checks the policy in `yaml`.
+    ///
+    /// `origin` is its path: it is shown in faults, and the files that the policy names are
+    /// relative to its folder.
+    ///
+    /// # Errors
+    /// Every fault of the file at once.
+    pub fn load(yaml: &str, origin: &Path) -> Result<Self, Faults> {
+        Self::load_with(yaml, origin, AddressOverrides::default())
+    }
+
+    fn load_with(yaml: &str, origin: &Path, overrides: AddressOverrides) -> Result<Self, Faults> {
+        Self::load_for(yaml, origin, overrides, &[])
+    }
+
+    /// Unless `endpoints` is empty, they replace the policy's upstream.
+    fn load_for(
+        yaml: &str,
+        origin: &Path,
+        overrides: AddressOverrides,
+        endpoints: &[String],
+    ) -> Result<Self, Faults> {
+        let mut root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
+        if !endpoints.is_empty() {
+            upstream::replace_endpoints(&mut root, endpoints);
+        }
+        let mut found = Found::default();
+        tree::find_twice(&root, &mut found);
+        let folder = origin.parent().unwrap_or(Path::new(""));
+        let file = File::read(&root, folder, &mut found);
+        let policy = file.and_then(|file| check(file, overrides, folder, &mut found));
+        let mut policy = found.finish(&origin.display().to_string(), policy)?;
+        policy.text = yaml.into();
+        Ok(policy)
+    }
+
+    /// Reads and checks the policy file at `path`.
+    ///
+    /// # Errors
+    /// Every fault of the file at once, or the reason why it cannot be read.
+    pub fn read(path: &Path) -> Result<Self, Faults> {
+        Self::read_with(path, AddressOverrides::default())
+    }
+
+    /// Reads and checks the policy file at `path`, with the addresses in `overrides`.
+    ///
+    /// The policy is checked against those, since they are where ferry will listen.
+    ///
+    /// # Errors
+    /// The same as for [`Policy::read`].
+    pub fn read_with(path: &Path, overrides: AddressOverrides) -> Result<Self, Faults> {
+        Self::read_for(path, overrides, &[])
+    }
+
+    /// [`Policy::read_with`] for an upstream at these `endpoints`, unless there are none.
+    pub(super) fn read_for(
+        path: &Path,
+        overrides: AddressOverrides,
+        endpoints: &[String],
+    ) -> Result<Self, Faults> {
+        let stamp = FileStamp::of(path);
+        let yaml = regular_file::text(path)?;
+        let mut policy = Self::load_for(&yaml, path, overrides, endpoints)?;
+        policy.files.push(stamp);
+        Ok(policy)
+    }
+
+    /// The built-in policy, which is `policies/embedded.yaml`.
+    #[must_use]
+    pub fn embedded() -> Self {
+        let policy = Self::embedded_with(AddressOverrides::default());
+        policy.expect("a test loads the built-in policy")
+    }
+
+    /// The built-in policy with other addresses.
+    ///
+    /// # Errors
+    /// If the addresses exclude each other.
+    pub fn embedded_with(overrides: AddressOverrides) -> Result<Self, Faults> {
+        Self::load_with(EMBEDDED, Path::new("the built-in policy"), overrides)
+    }
+}
+
+/// Checks everything before it gives up, so that all faults are found.
+fn check(
+    file: File,
+    overrides: AddressOverrides,
+    folder: &Path,
+    found: &mut Found,
+) -> Option<Policy> {
+    let listen = listen::check(file.listen, overrides.listen, folder, found);
+    let admin = listen::admin(file.admin.as_ref(), overrides.admin, &listen, found);
+    let token_file = file.admin_token.as_ref();
+    let token_file = token_file.map(|file| folder.join(&file.value));
+    // The stamp is taken before the file is read, so that a later change is noticed.
+    let token_file = token_file.map(|file| FileStamp::of(&file));
+    let admin_token = file.admin_token;
+    let admin_token =
+        admin_token.map(|file| Secret::read(TOKEN_CHARS, &file, folder, "admin.token_file", found));
+    let leader_hint = file.upstream.as_ref().and_then(|upstream| {
+        upstream::leader_hint(upstream.leader_hint.as_ref()?, &upstream.target, found)
+    });
+    let idempotent = file.upstream.as_ref();
+    let idempotent = idempotent.map(|upstream| idempotent::check(&upstream.idempotent, found));
+    let settings = file.upstream.as_ref();
+    let settings = settings.map(|upstream| (upstream.limit, upstream.batch_timeout));
+    let broadcast = file.upstream.as_ref();
+    let broadcast = broadcast.map_or_else(Vec::new, |upstream| upstream.broadcast.clone());
+    let upstream = file.upstream;
+    let upstream = upstream.and_then(|to| upstream::check(to, &listen, folder, found));
+    let mut metadata = metadata::check(
+        &file.metadata,
+        upstream.as_ref().is_some_and(Upstream::is_told_authority),
+        found,
+    );
+    metadata.extensions = file.extensions;
+    let bounded = file
+        .methods
+        .iter()
+        .filter(|method| method.bounds.has_max_wait);
+    let bounded = bounded.map(|method| format!("/{}", method.selector.value));
+    metadata.extensions.with_max_wait = bounded.collect();
+    let descriptions = file.descriptors.iter();
+    let descriptions = descriptions.map(|file| folder.join(&file.value));
+    // A folder changes with every file in it, whether that is imported or not.
+    let descriptions = descriptions.filter(|file| !file.is_dir());
+    let traces = file.telemetry.traces.iter();
+    let secrets = traces.flat_map(|to| to.headers.iter().map(|header| header.file.clone()));
+    let files = descriptions.chain(secrets);
+    let files = files.map(|file| FileStamp::of(&file));
+    let mut files: Vec<_> = files.chain(token_file).collect();
+    let descriptors = Descriptors::open(&file.descriptors, folder, found);
+    // The imported files are known only after the descriptors have been read.
+    files.extend(descriptors.imported.iter().map(|file| FileStamp::of(file)));
+    let embedded = matches!(upstream, Some(Upstream::Embedded { .. }));
+    let methods = method::check_all(file.methods, &descriptors, embedded, found);
+    metadata.extensions.broadcast = broadcast::check(&broadcast, &methods, &descriptors, found);
+    let health = health(file.health, embedded, found);
+    let (limit, batch_timeout) = settings?;
+    Some(Policy {
+        listen: listen.into_iter().map(|listen| listen.value).collect(),
+        guards: file.guards,
+        admin: admin?,
+        admin_token: match admin_token {
+            Some(token) => Some(token?),
+            None => None,
+        },
+        upstream: upstream?,
+        limit: limit?,
+        batch_timeout,
+        leader_hint,
+        idempotent: idempotent.unwrap_or_default(),
+        health,
+        shed: ShedAnswer {
+            code: file
+                .shed_status
+                .map_or(Code::ResourceExhausted, |status| status.value),
+            pushback: file.shed_pushback.is_none_or(|pushback| pushback.value),
+        },
+        metadata,
+        telemetry: file.telemetry,
+        methods,
+        files,
+        text: Arc::default(),
+    })
+}
+
+/// Embedded groups have no health service of their own to forward to.
+fn health(file: Option<At<Health>>, embedded: bool, found: &mut Found) -> Health {
+    if let Some(At { at, .. }) = file
+        .as_ref()
+        .filter(|file| embedded && file.value == Health::Forward)
+    {
+        let what = "health: forward: the embedded groups have no health service; leave the key out";
+        found.add::<()>(*at, what);
+    }
+    match (file, embedded) {
+        (Some(file), _) => file.value,
+        (None, true) => Health::Own,
+        (None, false) => Health::Forward,
+    }
+}

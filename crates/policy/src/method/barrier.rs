@@ -1,0 +1,97 @@
+//! The `barrier` key: the methods whose earlier calls a call waits for.
+
+use std::collections::BTreeSet;
+
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+
+use super::form;
+use crate::{
+    sections::{Method, MethodFile},
+    yaml::{At, Found, nearest},
+};
+
+/// Marks the methods of `files` that wait or are waited for, since their keys are needed.
+/// Returns what each method waits for.
+pub(super) fn read(files: &mut [MethodFile]) -> Vec<Barrier> {
+    let awaited = files.iter().flat_map(|file| &file.barrier);
+    let awaited: BTreeSet<_> = awaited.map(|name| name.value.clone()).collect();
+    for file in &mut *files {
+        file.ordered = !file.barrier.is_empty() || awaited.contains(&file.selector.value);
+    }
+    let read = files.iter().map(|file| Barrier {
+        path: format!("{}.barrier", file.path),
+        of: file.selector.value.clone(),
+        names: file.barrier.clone(),
+    });
+    read.collect()
+}
+
+/// What one method waits for, as written in the file.
+pub(super) struct Barrier {
+    path: String,
+    of: String,
+    names: Vec<At<String>>,
+}
+
+/// Resolves what the methods wait for, once all of them are checked. `keys` are the types of
+/// each method's keys.
+pub(super) fn check(
+    barriers: &[Barrier],
+    methods: &mut [Method],
+    keys: &[Vec<Kind>],
+    found: &mut Found,
+) {
+    for Barrier { path, of, names } in barriers {
+        let mut awaits = Vec::with_capacity(names.len());
+        for (i, At { value: name, at }) in names.iter().enumerate() {
+            if found.is_full() {
+                return; // as in `Section::open`: finding the nearest name takes time
+            }
+            let mut fault = |what: String| {
+                found.add::<()>(*at, format!("{path}[{i}]: {name}: {what}"));
+            };
+            if !barriers.iter().any(|other| other.of == *name) {
+                let known = barriers.iter().map(|other| &*other.of);
+                let meant = nearest(name, known);
+                fault(format!("must be a method of this policy{meant}"));
+                continue;
+            }
+            let keys = |name: &str| {
+                let place = methods.iter().position(|one| one.path[1..] == *name);
+                place.map(|place| &keys[place])
+            };
+            // A method with a fault of its own has already been reported.
+            let (Some(own), Some(other)) = (keys(of), keys(name)) else {
+                continue;
+            };
+            if own.is_empty() || own != other {
+                let what = "must have an entry_key like this method's: as many fields, of the same \
+                            types, and at least one";
+                fault(what.to_owned());
+                continue;
+            }
+            awaits.push(format!("/{name}"));
+        }
+        let mut own = methods.iter_mut();
+        if let Some(own) = own.find(|method| method.path[1..] == **of) {
+            own.barrier = awaits;
+        }
+    }
+}
+
+/// The types of an entry's keys, in order. Types are treated as one if equal values of them
+/// have the same hash (`wire::key_hash`).
+pub(super) fn key_types(entry: &MessageDescriptor, names: &[At<String>]) -> Vec<Kind> {
+    // Names that do not resolve have already been reported.
+    let steps = |name| form::path(entry, name, "", &mut Found::default());
+    let keys = names.iter().filter_map(|name| steps(name)?.pop());
+    let kind = |key: FieldDescriptor| match key.kind() {
+        Kind::Bytes => Kind::String,
+        Kind::Uint64 => Kind::Int64,
+        Kind::Uint32 | Kind::Enum(_) => Kind::Int32,
+        Kind::Sfixed64 => Kind::Fixed64,
+        Kind::Sfixed32 => Kind::Fixed32,
+        kind => kind,
+    };
+    keys.map(kind).collect()
+}

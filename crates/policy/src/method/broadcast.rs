@@ -1,0 +1,34 @@
+//! The `upstream.broadcast` key: methods whose calls go to every endpoint.
+
+use super::descriptors::Descriptors;
+use crate::{
+    sections::{Method, Mode},
+    yaml::{At, Found},
+};
+
+/// The paths of the `named` methods. They need no descriptors, but are checked against any that
+/// there are.
+pub(crate) fn check(
+    named: &[At<String>],
+    methods: &[Method],
+    descriptors: &Descriptors,
+    found: &mut Found,
+) -> Vec<String> {
+    let path = |name: &At<String>| {
+        let path = format!("/{}", name.value);
+        let is_name = |name: &str| !name.is_empty() && !name.contains(['/', '*', ' ']);
+        let parts = name.value.split_once('/');
+        let known = descriptors.method(&name.value).ok();
+        let what = if !parts.is_some_and(|(service, method)| is_name(service) && is_name(method)) {
+            "must be package.Service/Method"
+        } else if known.is_some_and(|m| m.is_client_streaming() || m.is_server_streaming()) {
+            "streams: must have one request and one reply"
+        } else if (methods.iter()).any(|m| m.path == path && m.mode == Mode::Enforce) {
+            "is batched, and a batch goes to one endpoint; keep one of the two"
+        } else {
+            return Some(path);
+        };
+        name.fault("upstream.broadcast", what, found)
+    };
+    named.iter().filter_map(path).collect()
+}

@@ -1,0 +1,460 @@
+//! Resolves names against protobuf descriptors, and describes message types in the form that a
+//! plan needs.
+//!
+//! Each source is a pool of its own. The policy's pools come before the built-in one, so that a
+//! policy can bring its own version of a service that ferry knows. A .proto file is compiled in
+//! this process, so no compiler has to be installed.
+
+use std::{
+    collections::{HashMap, HashSet},
+    fs,
+    path::{Path, PathBuf},
+};
+
+use prost::Message as _;
+use prost_reflect::{
+    Cardinality, DescriptorError, DescriptorPool, FieldDescriptor, Kind as ProtoKind,
+    MessageDescriptor, MethodDescriptor, ServiceDescriptor, Syntax,
+    prost_types::{DescriptorProto, FileDescriptorSet},
+};
+
+use ferry_layers::wire::{Field, Kind, Message, NonPortable, Require};
+use protox::file::{ChainFileResolver, GoogleFileResolver};
+
+use super::{
+    editions,
+    nesting::{ShallowFiles, ShallowImports},
+};
+use crate::yaml::{At, Found, fault, nearest, regular_file};
+
+/// The most bytes that a descriptor file may have.
+const MAX_BYTES: u64 = 32 << 20;
+/// The fault of a .proto file of an edition.
+const EDITION: &str = "editions are supported only in a compiled descriptor set: make one with protoc \
+                       --include_imports --descriptor_set_out, and list that";
+/// How many folders above a .proto file are tried as the root of its imports.
+const MAX_ROOTS: usize = 16;
+
+/// All descriptors that a policy can refer to.
+pub(crate) struct Descriptors {
+    pools: Vec<DescriptorPool>,
+    /// Whether all of the policy's files could be read.
+    is_whole: bool,
+    /// The files that the policy's own files import.
+    pub(crate) imported: Vec<PathBuf>,
+}
+
+impl Descriptors {
+    /// Opens the files that the policy names, relative to `folder`, and then the built-in ones.
+    pub(crate) fn open(files: &[At<String>], folder: &Path, found: &mut Found) -> Self {
+        let (mut pools, mut imported) = (Vec::with_capacity(files.len() + 1), Vec::new());
+        let (mut is_whole, mut read) = (true, HashSet::new());
+        let paths: Vec<_> = files.iter().map(|file| folder.join(&file.value)).collect();
+        // A folder describes nothing itself: imports are looked for in it.
+        let folders = paths.iter().filter(|path| path.is_dir());
+        let folders: Vec<_> = folders.flat_map(fs::canonicalize).collect();
+        for (i, (file, path)) in files.iter().zip(&paths).enumerate() {
+            // With aliases, a short policy can list one file thousands of times.
+            if path.is_dir() || fs::canonicalize(path).is_ok_and(|place| !read.insert(place)) {
+                continue;
+            }
+            match pool(path, &folders, &mut imported) {
+                Ok(pool) => pools.push(pool),
+                Err(why) => {
+                    is_whole = false;
+                    file.fault::<()>(format_args!("descriptors[{i}]"), why, found);
+                }
+            }
+        }
+        for built_in in [
+            ferry_base::proto::DESCRIPTORS,
+            ferry_base::proto::ETCD,
+            ferry_base::proto::SHIPPED,
+        ] {
+            let built_in = DescriptorPool::decode(built_in);
+            pools.push(built_in.expect("the build script wrote these descriptors"));
+        }
+        Self {
+            pools,
+            is_whole,
+            imported,
+        }
+    }
+
+    /// Whether a file that could not be read may describe the service of `selector`. The file
+    /// has a fault of its own, so nobody needs to be told that the service is unknown.
+    pub(super) fn may_lack(&self, selector: &str) -> bool {
+        let mut services = self.pools.iter().flat_map(DescriptorPool::services);
+        let service = selector.split('/').next();
+        !self.is_whole && !services.any(|known| Some(known.full_name()) == service)
+    }
+
+    /// The method that `selector` (`package.Service/Method`) names.
+    pub(super) fn method(&self, selector: &str) -> Result<MethodDescriptor, String> {
+        let form = "must be package.Service/Method, with no slash in front";
+        let (service, method) = selector.split_once('/').ok_or(form)?;
+        if service.is_empty() || method.is_empty() || method.contains('/') {
+            return Err(form.into());
+        }
+        let all = self.services();
+        let Some(owner) = all
+            .iter()
+            .find(|candidate| candidate.full_name() == service)
+        else {
+            let meant = meant_service(service, &all).map_or_else(String::new, |known| {
+                format!("; did you mean {}?", known.full_name())
+            });
+            return Err(format!(
+                "no descriptor has the service {service}{meant}; list its .proto file under descriptors"
+            ));
+        };
+        owner
+            .methods()
+            .find(|candidate| candidate.name() == method)
+            .ok_or_else(|| {
+                let names: Vec<_> = owner
+                    .methods()
+                    .map(|method| method.name().to_owned())
+                    .collect();
+                let meant = nearest(method, names.iter().map(String::as_str));
+                format!(
+                    "{service} has no method {method}{meant}; it has {}",
+                    names.join(", ")
+                )
+            })
+    }
+
+    /// The method that `selector` was probably meant to name.
+    pub(super) fn meant(&self, selector: &str) -> Option<MethodDescriptor> {
+        let (service, method) = selector.trim_start_matches('/').split_once('/')?;
+        let all = self.services();
+        let methods: Vec<_> = meant_service(service, &all)?.methods().collect();
+        let near = fault::meant(method, methods.iter().map(|known| known.name()))?;
+        methods.iter().find(|known| known.name() == near).cloned()
+    }
+
+    fn services(&self) -> Vec<ServiceDescriptor> {
+        let pools = self.pools.iter();
+        pools.flat_map(DescriptorPool::services).collect()
+    }
+
+    /// The message type `name`, given in full or as seen from `package`.
+    pub(super) fn message(&self, name: &str, package: &str) -> Result<MessageDescriptor, String> {
+        let local = format!("{package}.{name}");
+        let named = |name: &str| {
+            let mut pools = self.pools.iter();
+            pools.find_map(|pool| pool.get_message_by_name(name))
+        };
+        // In every file before any other, as another may have one of this name without a package.
+        named(&local).or_else(|| named(name)).ok_or_else(|| {
+            let all: Vec<_> = self
+                .pools
+                .iter()
+                .flat_map(DescriptorPool::all_messages)
+                .collect();
+            // The short name of a type in another package or message does not resolve, so the
+            // hint has to give its full name.
+            let own = name.rsplit('.').next();
+            let elsewhere = all.iter().find(|message| Some(message.name()) == own);
+            let meant = elsewhere.map_or_else(
+                || {
+                    nearest(
+                        name,
+                        all.iter().flat_map(|message| seen_from(message, package)),
+                    )
+                },
+                |message| format!("; did you mean {}?", message.full_name()),
+            );
+            format!("no descriptor has this message{meant}")
+        })
+    }
+}
+
+/// The one of `all` services that `name` was probably meant to be. The package may be missing.
+fn meant_service<'a>(name: &str, all: &'a [ServiceDescriptor]) -> Option<&'a ServiceDescriptor> {
+    let names = |known: &'a ServiceDescriptor| [known.full_name(), known.name()];
+    let near = fault::meant(name, all.iter().flat_map(names))?;
+    let mut all = all.iter();
+    all.find(|known| known.full_name() == near || known.name() == near)
+}
+
+/// The names by which a policy can refer to `message` for a method of `package`.
+fn seen_from<'a>(message: &'a MessageDescriptor, package: &str) -> impl Iterator<Item = &'a str> {
+    let is_near = message.package_name() == package && message.parent_message().is_none();
+    let full = std::iter::once(message.full_name());
+    full.chain(is_near.then(|| message.name()))
+}
+
+/// The pool of one descriptor file, which is read according to its extension.
+fn pool(
+    path: &Path,
+    folders: &[PathBuf],
+    imported: &mut Vec<PathBuf>,
+) -> Result<DescriptorPool, String> {
+    let size = regular_file::size(path).map_err(|error| format!("cannot be read: {error}"))?;
+    if size > MAX_BYTES {
+        return Err(format!(
+            "{size} bytes: must be at most {MAX_BYTES}; leave unused files out of it"
+        ));
+    }
+    if path.extension().is_some_and(|ending| ending == "proto") {
+        return compile(path, folders, imported);
+    }
+    let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"))?;
+    decode(&bytes)
+}
+
+/// The pool of a compiled descriptor set.
+fn decode(bytes: &[u8]) -> Result<DescriptorPool, String> {
+    let set = FileDescriptorSet::decode(bytes).ok();
+    let Some(mut set) = set.filter(|set| !set.file.is_empty()) else {
+        return Err("neither a .proto file nor a compiled descriptor set".into());
+    };
+    editions::as_proto2(&mut set, bytes)?;
+    // The library would end the process if it met another syntax.
+    let known = |syntax: &str| matches!(syntax, "" | "proto2" | "proto3");
+    if let Some(file) = set.file.iter().find(|file| !known(file.syntax())) {
+        let (name, syntax) = (file.name(), file.syntax());
+        return Err(format!(
+            "{name}: {syntax}: must be proto2, proto3 or editions"
+        ));
+    }
+    for file in &mut set.file {
+        forget_json_names(&mut file.message_type);
+    }
+    DescriptorPool::from_file_descriptor_set(set)
+        .map_err(|error| format!("{error:?}{}", remedy(&error)))
+}
+
+fn remedy(error: &DescriptorError) -> &'static str {
+    match error.to_string().contains("has not been added") {
+        true => "; protoc --include_imports makes a complete set",
+        false => "",
+    }
+}
+
+/// The library refuses two fields with the same JSON name, which proto2 allows. ferry reads no JSON.
+fn forget_json_names(messages: &mut [DescriptorProto]) {
+    for message in messages {
+        for field in &mut message.field {
+            field.json_name.clone_from(&field.name);
+        }
+        forget_json_names(&mut message.nested_type);
+    }
+}
+
+/// Compiles a .proto file, and reports which files it imports. The root of its imports is the
+/// nearest folder above it from which all of them are found. They are looked for in the listed
+/// `folders` too; one that holds the file is the first root that is tried.
+fn compile(
+    path: &Path,
+    folders: &[PathBuf],
+    imported: &mut Vec<PathBuf>,
+) -> Result<DescriptorPool, String> {
+    let path = fs::canonicalize(path).map_err(|error| format!("cannot be read: {error}"))?;
+    let named = folders.iter().filter(|folder| path.starts_with(folder));
+    let above = path.ancestors().skip(1).take(MAX_ROOTS);
+    let mut first = None;
+    for root in named.map(PathBuf::as_path).chain(above) {
+        let mut compiler = protox::Compiler::with_file_resolver(files(root, folders));
+        let compiled = compiler.include_imports(true).open_file(&path);
+        let compiled = compiled.map(|compiler| {
+            let imports = compiler.files().filter(|file| file.is_import());
+            let imports = imports.filter_map(|file| file.path().map(Path::to_owned));
+            (compiler.descriptor_pool(), imports.collect::<Vec<_>>())
+        });
+        match compiled {
+            Ok((pool, imports)) => {
+                imported.extend(imports);
+                return Ok(pool);
+            }
+            // Another root may have the import. Any other error would stay the same.
+            Err(error) if error.is_file_not_found() => first = first.or(Some(error)),
+            Err(error) if begins_with_a_mark(&path) => {
+                let told = at_its_place(&error);
+                return Err(format!(
+                    "{told}; save it without the byte order mark it begins with"
+                ));
+            }
+            Err(error) => return Err(at_its_place(&error)),
+        }
+    }
+    let nowhere = "; imports are searched for in the file's folder, in the folders above it, and in \
+                   folders that are listed under descriptors: list the one that has it";
+    Err(first.map_or_else(
+        || "has no folder".into(),
+        |error| at_its_place(&error) + nowhere,
+    ))
+}
+
+/// Where a compiler finds files: in `root`, then in the listed `folders`.
+fn files(root: &Path, folders: &[PathBuf]) -> ShallowImports<ChainFileResolver> {
+    let mut files = ChainFileResolver::new();
+    // Protobuf's own files come first from the compiler, which does not know the syntax that
+    // newer ones on disk are written in.
+    files.add(GoogleFileResolver::new());
+    files.add(ShallowFiles(root.to_owned()));
+    for folder in folders {
+        files.add(ShallowFiles(folder.clone()));
+    }
+    ShallowImports::of(files)
+}
+
+/// Whether the file begins with a byte order mark, which some editors write and the compiler
+/// refuses.
+fn begins_with_a_mark(path: &Path) -> bool {
+    fs::read(path).is_ok_and(|text| text.starts_with(b"\xef\xbb\xbf"))
+}
+
+/// What is wrong with a .proto file, with file, line and column.
+fn at_its_place(error: &protox::Error) -> String {
+    let told = format!("{error:?}");
+    match told.ends_with("but found 'edition'") {
+        true => format!("{told}: {EDITION}"),
+        false => told,
+    }
+}
+
+/// The message types that can be reached from a request, in the form that `wire` needs.
+#[derive(Default)]
+pub(super) struct Types {
+    messages: Vec<Message>,
+    known: HashMap<String, usize>,
+    /// The types whose fields are still to be read. A chain of types may be too long for the stack.
+    unread: Vec<(usize, MessageDescriptor)>,
+}
+
+impl Types {
+    /// Adds a copy of a type that no other use shares, so that rules can be set on its fields.
+    /// Its fields refer to the shared types.
+    pub(super) fn own(&mut self, message: &MessageDescriptor) -> usize {
+        let own = self.add(message);
+        while let Some((index, message)) = self.unread.pop() {
+            let fields = message.fields().map(|field| self.field(&field)).collect();
+            self.messages[index].fields = fields;
+        }
+        own
+    }
+
+    fn add(&mut self, message: &MessageDescriptor) -> usize {
+        let index = self.messages.len();
+        self.messages.push(Message {
+            name: message.full_name().into(),
+            fields: Vec::new(),
+        });
+        self.unread.push((index, message.clone()));
+        index
+    }
+
+    fn shared(&mut self, message: &MessageDescriptor) -> usize {
+        if let Some(&index) = self.known.get(message.full_name()) {
+            return index;
+        }
+        // Registered before its fields are read, because a type may contain itself.
+        self.known
+            .insert(message.full_name().into(), self.messages.len());
+        self.add(message)
+    }
+
+    fn field(&mut self, field: &FieldDescriptor) -> Field {
+        Field {
+            number: field.number(),
+            name: field.name().into(),
+            kind: match field.kind() {
+                _ if field.is_group() => Kind::Group,
+                ProtoKind::Message(message) => Kind::Message(self.shared(&message)),
+                scalar => scalar_kind(&scalar),
+            },
+            repeated: field.is_list() || field.is_map(),
+            require: match field.cardinality() {
+                Cardinality::Required => Require::Present,
+                Cardinality::Optional | Cardinality::Repeated => Require::Nothing,
+            },
+            choice: choice(field),
+            max_len: None,
+            non_portable: non_portable(field),
+            map: field.is_map(),
+        }
+    }
+
+    /// The field with this `number` of the type `message`.
+    pub(super) fn field_mut(&mut self, message: usize, number: u32) -> Option<&mut Field> {
+        self.messages[message]
+            .fields
+            .iter_mut()
+            .find(|field| field.number == number)
+    }
+
+    /// Drops the fields of the type `message` for which `lifted` holds.
+    pub(super) fn forget(&mut self, message: usize, lifted: impl Fn(u32) -> bool) {
+        let fields = &mut self.messages[message].fields;
+        fields.retain(|field| !lifted(field.number));
+    }
+
+    /// All types that were added.
+    pub(super) fn into_messages(self) -> Vec<Message> {
+        self.messages
+    }
+}
+
+/// How a value of `kind` is encoded. A message counts as bytes.
+pub(super) const fn scalar_kind(kind: &ProtoKind) -> Kind {
+    match kind {
+        ProtoKind::String => Kind::Text,
+        ProtoKind::Bytes | ProtoKind::Message(_) => Kind::Bytes,
+        ProtoKind::Fixed32 | ProtoKind::Sfixed32 | ProtoKind::Float => Kind::Fixed32,
+        ProtoKind::Fixed64 | ProtoKind::Sfixed64 | ProtoKind::Double => Kind::Fixed64,
+        ProtoKind::Int64 | ProtoKind::Uint64 | ProtoKind::Sint64 => Kind::Varint,
+        ProtoKind::Int32 | ProtoKind::Uint32 | ProtoKind::Sint32 | ProtoKind::Enum(_) => {
+            Kind::Varint32
+        }
+        ProtoKind::Bool => Kind::Flag,
+    }
+}
+
+/// Whether both are the same type. Each file is a pool of its own, so a type that two files
+/// import has two descriptors.
+pub(super) fn same(one: &MessageDescriptor, other: &MessageDescriptor) -> bool {
+    one.full_name() == other.full_name()
+}
+
+/// The values of `field` that decoders treat differently.
+fn non_portable(field: &FieldDescriptor) -> NonPortable {
+    match field.kind() {
+        _ if field.parent_file().syntax() != Syntax::Proto2 => NonPortable::Nothing,
+        ProtoKind::String => NonPortable::NotUtf8,
+        // In a list, such a value is only missing afterwards, which no decoder refuses.
+        ProtoKind::Enum(kind) if !field.is_list() => {
+            NonPortable::NoneOf(kind.values().map(|value| value.number()).collect())
+        }
+        _ => NonPortable::Nothing,
+    }
+}
+
+/// The index of the oneof that `field` belongs to. The oneof behind an `optional` field does
+/// not count, because it has no other member.
+fn choice(field: &FieldDescriptor) -> Option<u32> {
+    let choice = field.containing_oneof()?;
+    let mut all = choice.parent_message().oneofs();
+    let place = all.position(|one| one == choice)?;
+    u32::try_from(place).ok().filter(|_| !choice.is_synthetic())
+}
+
+/// The field of `message` with this `name`, or an error that suggests the nearest valid name.
+pub(super) fn field(message: &MessageDescriptor, name: &str) -> Result<FieldDescriptor, String> {
+    message.get_field_by_name(name).ok_or_else(|| {
+        let names: Vec<_> = message
+            .fields()
+            .map(|field| field.name().to_owned())
+            .collect();
+        let meant = nearest(name, names.iter().map(String::as_str));
+        match names.is_empty() {
+            true => format!("{} has no fields", message.full_name()),
+            false => format!(
+                "{} has no such field{meant}; it has {}",
+                message.full_name(),
+                names.join(", ")
+            ),
+        }
+    })
+}

@@ -1,0 +1,83 @@
+//! What an entry is, once its method's names are resolved: the caller's whole request, a message
+//! that some of its fields make, one message of a list, or one string or bytes of a list.
+
+use ferry_layers::wire::{Kind, Made, Wrap};
+
+use super::{descriptors::Types, form::Form, kind};
+use crate::{sections::MethodFile, yaml::Found};
+
+impl Form {
+    /// Refuses keys that speak of an entry's fields if entries have none, and a single form
+    /// beside a list that it cannot be written to.
+    pub(super) fn has_fields(&self, file: &MethodFile, found: &mut Found) -> Option<()> {
+        let list = &file.batched_field.value;
+        let of = kind(&self.batched);
+        let of = of.trim_start_matches("repeated ");
+        if let (Some(lift), None) = (&file.lift, &self.wrap)
+            && (self.bare || !self.around.is_empty())
+        {
+            let what =
+                format!("is for a list of messages in the request itself, and not for {list}");
+            return found.add(lift.at, format!("{}.lift: {what}", file.path));
+        }
+        let sizes = file.form.max_field_bytes.first();
+        let keys = [
+            ("entry_key", file.entry_key.first()),
+            ("require", file.require.first()),
+            ("max_field_bytes", sizes.map(|(name, _)| name)),
+        ];
+        let named = keys.into_iter().find_map(|(key, name)| Some((key, name?)));
+        match named.filter(|_| self.bare) {
+            None => Some(()),
+            Some((key, name)) => {
+                let what = format!("an entry of {list} is {of} and has no fields; leave it out");
+                name.fault(format_args!("{}.{key}", file.path), what, found)
+            }
+        }
+    }
+
+    /// Adds the types on the way from the `request` to an entry, and returns the entry's.
+    /// `lifts` says whether some of the request's fields make the entry.
+    pub(super) fn entry_type(
+        &self,
+        types: &mut Types,
+        request: usize,
+        lifts: bool,
+    ) -> Option<(usize, Option<Wrap>)> {
+        let number = self.batched.number();
+        if let Some(wrap) = &self.wrap {
+            if !lifts {
+                return Some((request, Some(wrap.clone())));
+            }
+            let entry = types.own(&self.entry);
+            let made = match self.bare {
+                false => Made::Message(entry),
+                true => {
+                    types.forget(entry, |field| field != number);
+                    types.field_mut(entry, number)?.repeated = false;
+                    Made::Value(entry)
+                }
+            };
+            let entry_of = Some(made);
+            return Some((
+                entry,
+                Some(Wrap {
+                    entry: entry_of,
+                    ..wrap.clone()
+                }),
+            ));
+        }
+        let mut holder = request;
+        for step in &self.around {
+            let within = types.own(step.kind().as_message()?);
+            types.field_mut(holder, step.number())?.kind = Kind::Message(within);
+            holder = within;
+        }
+        if self.bare {
+            return Some((request, None));
+        }
+        let entry = types.own(&self.entry);
+        types.field_mut(holder, number)?.kind = Kind::Message(entry);
+        Some((entry, None))
+    }
+}

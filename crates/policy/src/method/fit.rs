@@ -1,0 +1,79 @@
+//! Whether a message of another method's reply can stand for the reply that callers wait for.
+//!
+//! It can if it is of the same type, or if callers know each of its fields, by name and type.
+//! Fields whose number differs are written under the caller's.
+
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+
+use super::{
+    alike,
+    descriptors::same,
+    lift::{is_choice, unlike},
+};
+
+/// How a message stands for a caller's reply.
+#[derive(Debug, Default)]
+pub(super) struct Fit {
+    /// The numbers of its fields there and in the caller's reply; `None` if both are of one type.
+    pub(super) renumber: Option<Vec<(u32, u32)>>,
+    /// The names of the fields that only the caller's reply has.
+    pub(super) lacks: Vec<String>,
+}
+
+impl Fit {
+    /// Fails with a field that callers do not know. They need not know those that ferry has `read`
+    /// itself: a status, a key, an index.
+    pub(super) fn of(
+        part: &MessageDescriptor,
+        reply: &MessageDescriptor,
+        read: &[u32],
+    ) -> Result<Self, String> {
+        if same(part, reply) {
+            return Ok(Self::default());
+        }
+        let mut renumber = Vec::new();
+        for field in part.fields() {
+            match Self::number(&field, reply) {
+                Some(known) => renumber.push((field.number(), known)),
+                None if read.contains(&field.number()) => {}
+                None => {
+                    let (reply, field) = (reply.name(), field.full_name());
+                    return Err(format!("{reply} has no such field as {field}"));
+                }
+            }
+        }
+        if renumber.is_empty() && read.is_empty() && reply.fields().next().is_some() {
+            return Err(format!("{} has none of its fields", part.name()));
+        }
+        let is_given =
+            |field: &FieldDescriptor| renumber.iter().any(|(_, to)| *to == field.number());
+        let lacks = reply.fields().filter(|field| !is_given(field));
+        let lacks = lacks.map(|field| field.name().to_owned()).collect();
+        Ok(Self {
+            renumber: Some(renumber),
+            lacks,
+        })
+    }
+
+    /// The number under which callers know `field` in their `reply`, if they do.
+    pub(super) fn number(field: &FieldDescriptor, reply: &MessageDescriptor) -> Option<u32> {
+        let known = reply.get_field_by_name(field.name())?;
+        // A member of a oneof may be written to a field outside one, but not the reverse.
+        let leaves_oneof = is_choice(field) && !is_choice(&known) && alike(field, &known);
+        let fits = !field.is_group() && (leaves_oneof || unlike(field, &known).is_none());
+        fits.then(|| known.number())
+    }
+
+    /// What to do about a `part` that does not stand for `reply`, for the reason `why`.
+    pub(super) fn remedy(part: &MessageDescriptor, reply: &MessageDescriptor, why: &str) -> String {
+        let holds = |kind: Kind| {
+            kind.as_message()
+                .is_some_and(|held| Self::of(held, reply, &[]).is_ok())
+        };
+        let mut fields = part.fields().filter(|field| !field.is_list());
+        match fields.any(|field| holds(field.kind())) {
+            true => "name the field that holds it with unwrap".into(),
+            false => format!("{why}, so these calls cannot share a batch"),
+        }
+    }
+}

@@ -1,0 +1,447 @@
+//! Where the entries of a call go: into a list of the request itself, or into the request of
+//! another method. Also resolves the fields, given by path, that keep calls apart.
+
+use ferry_layers::wire::{Condition, FieldState, Lift, Wrap};
+use prost_reflect::{
+    Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Value,
+};
+
+use super::{
+    descriptors::{Descriptors, field, same},
+    kind, share,
+};
+use crate::{
+    sections::MethodFile,
+    yaml::{At, Found, fault},
+};
+
+/// Where the entries of a method go.
+pub(super) struct Form {
+    /// The method that batches call: the listed one, or another.
+    pub(super) target: MethodDescriptor,
+    /// The field of the target's request that holds the entries.
+    pub(super) batched: FieldDescriptor,
+    /// The fields that hold the messages around that one, outermost first.
+    pub(super) around: Vec<FieldDescriptor>,
+    /// The type that has the entry's fields, by which rules refer to them.
+    pub(super) entry: MessageDescriptor,
+    /// Whether entries are strings or bytes. Then `entry` is the type of the request that holds
+    /// them.
+    pub(super) bare: bool,
+    /// How a request becomes an entry, if the target is another method.
+    pub(super) wrap: Option<Wrap>,
+}
+
+impl Form {
+    /// Resolves where the calls of `method` go.
+    pub(super) fn of(
+        file: &MethodFile,
+        method: &MethodDescriptor,
+        descriptors: &Descriptors,
+        found: &mut Found,
+    ) -> Option<Self> {
+        let Some(call) = &file.form.call else {
+            if let Some(wrap) = &file.form.wrap {
+                let what = "is for batches that call another method: name that method with call";
+                return wrap.fault(format_args!("{}.wrap", file.path), what, found);
+            }
+            share::needs_call(file, found)?;
+            let (around, batched, entry) = batched(file, &method.input(), found)?;
+            return Some(Self {
+                target: method.clone(),
+                batched,
+                around,
+                bare: entry.is_none(),
+                entry: entry.unwrap_or_else(|| method.input()),
+                wrap: None,
+            });
+        };
+        let fault = |what: &str, found: &mut Found| {
+            call.fault(format_args!("{}.call", file.path), what, found)
+        };
+        let target = match descriptors.method(&call.value) {
+            Ok(target) => target,
+            Err(why) => {
+                fault(&why, found);
+                let meant = descriptors.meant(&call.value);
+                meant.filter(|target| target.full_name() != method.full_name())?
+            }
+        };
+        if target.is_client_streaming() {
+            return fault("streams its requests: must have one request", found);
+        }
+        let (around, batched, element) = batched(file, &target.input(), found)?;
+        if !around.is_empty() {
+            let what = "lies in another message: with call, it must be the request's own field";
+            let name = &file.batched_field;
+            return name.fault(format_args!("{}.batched_field", file.path), what, found);
+        }
+        if target.full_name() == method.full_name() {
+            return fault("is the method that clients call; leave call out", found);
+        }
+        let share = share::resolve(file, &method.input(), &batched, found).unwrap_or_default();
+        let within = match &file.lift {
+            None => self::wrap(file, method, element.as_ref(), &batched, found)?,
+            Some(_) => None,
+        };
+        if let (Some(_), Some(wrap)) = (&file.lift, &file.form.wrap) {
+            let what = "wraps a whole request, and lift takes some of its fields: keep one of them";
+            return wrap.fault(format_args!("{}.wrap", file.path), what, found);
+        }
+        // Nothing else fills the fields around the entries, so none of them may be required.
+        let must = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
+        let is_shared = |field: &FieldDescriptor| {
+            // As written: what is wrong with it has been reported.
+            let mut written = file.form.share.iter();
+            written.any(|(_, to)| to.value == field.name())
+        };
+        let request = target.input();
+        let unsaid = request.fields().filter(must);
+        let mut unsaid: Vec<_> = unsaid.filter(|field| !is_shared(field)).collect();
+        if let (Some((inner, _)), Some(element)) = (&within, &element) {
+            let around = element.fields().filter(must);
+            unsaid.extend(around.filter(|field| field.number() != *inner));
+        }
+        if let Some(field) = unsaid.first() {
+            let name = field.full_name();
+            let what = format!("requires {name}, which no caller sends; fill it with share");
+            return fault(&what, found);
+        }
+        let wrap = Wrap {
+            request: target.input().full_name().into(),
+            batched: batched.name().into(),
+            empty: share::unfilled(&batched, &share, within.as_ref(), file.lift.as_ref()),
+            unlike: share::unlike_if_absent(&method.input(), element.as_ref(), file.lift.as_ref()),
+            field: within,
+            entry: None, // set with the other types
+            share,
+        };
+        Some(Self {
+            bare: element.is_none(),
+            entry: match &file.lift {
+                None => method.input(),
+                Some(_) => element.unwrap_or_else(|| target.input()),
+            },
+            target,
+            batched,
+            around,
+            wrap: Some(wrap),
+        })
+    }
+}
+
+/// The messages around the batched field, that field, and the type of its entries, if they are
+/// messages.
+#[allow(clippy::type_complexity)]
+fn batched(
+    file: &MethodFile,
+    request: &MessageDescriptor,
+    found: &mut Found,
+) -> Option<(
+    Vec<FieldDescriptor>,
+    FieldDescriptor,
+    Option<MessageDescriptor>,
+)> {
+    let name = &file.batched_field;
+    let at = format!("{}.batched_field", file.path);
+    let list = || meant(request, &name.value).filter(FieldDescriptor::is_list);
+    let mut around = path(request, name, &at, found).or_else(|| Some(vec![list()?]))?;
+    let batched = around.pop()?;
+    for step in &around {
+        one_of_none(step, name, &at, found)?;
+        if step.cardinality() == Cardinality::Repeated || step.is_group() {
+            let what = format!("{} must be a singular message field", step.full_name());
+            return name.fault(at, what, found);
+        }
+    }
+    match batched.kind() {
+        Kind::Message(entry) if batched.is_list() && !batched.is_group() => {
+            Some((around, batched, Some(entry)))
+        }
+        Kind::String | Kind::Bytes if batched.is_list() => Some((around, batched, None)),
+        _ => {
+            let what =
+                "must be a repeated message, string or bytes, since calls are appended to it";
+            name.fault(at, what, found)
+        }
+    }
+}
+
+/// The field of `element` that holds a request of `method`; `Some(None)` if the element is the
+/// request itself.
+fn wrap(
+    file: &MethodFile,
+    method: &MethodDescriptor,
+    element: Option<&MessageDescriptor>,
+    batched: &FieldDescriptor,
+    found: &mut Found,
+) -> Option<Option<(u32, String)>> {
+    let request = method.input();
+    let named = element.zip(file.form.wrap.as_ref());
+    let Some((element, At { value: name, at })) = named else {
+        if element.is_some_and(|element| same(element, &request)) {
+            return Some(None);
+        }
+        let remedy = match element.is_some_and(|element| holds(element, &request)) {
+            true => "name the field between them with wrap",
+            false => "name the fields of a call that make an entry with lift",
+        };
+        let what = format!(
+            "holds {}, and {} takes {}: {remedy}",
+            kind(batched).trim_start_matches("repeated "),
+            method.name(),
+            request.full_name()
+        );
+        let path = format!("{}.batched_field: {}", file.path, batched.name());
+        return found.add(file.batched_field.at, format!("{path}: {what}"));
+    };
+    let path = format!("{}.wrap: {name}", file.path);
+    match field(element, name) {
+        Err(why) => {
+            found.add::<()>(*at, format!("{path}: {why}"));
+            meant(element, name).map(|inner| Some((inner.number(), inner.name().into())))
+        }
+        Ok(inner) => match inner.kind() {
+            Kind::Message(held)
+                if same(&held, &request) && !inner.is_list() && !inner.is_group() =>
+            {
+                Some(Some((inner.number(), inner.name().into())))
+            }
+            _ => {
+                let what = format!("must be one {}, as callers send it", request.full_name());
+                found.add(*at, format!("{path}: {what}"))
+            }
+        },
+    }
+}
+
+/// Whether a field of `message` holds one message of type `held`.
+fn holds(message: &MessageDescriptor, held: &MessageDescriptor) -> bool {
+    let mut fields = message.fields().filter(|field| !field.is_list());
+    fields.any(|field| matches!(field.kind(), Kind::Message(kind) if same(&kind, held)))
+}
+
+/// Resolves `discriminator_fields`, each to field numbers from the request down.
+pub(super) fn discriminators(
+    file: &MethodFile,
+    request: &MessageDescriptor,
+    form: &Form,
+    found: &mut Found,
+) -> Option<Vec<Vec<u32>>> {
+    // How many steps lead to an entry.
+    let outside = match form.wrap {
+        None => form.around.len() + 1,
+        Some(_) => 0,
+    };
+    let paths: Vec<_> = file
+        .form
+        .discriminators
+        .iter()
+        .enumerate()
+        .map(|(i, name)| {
+            let at = format!("{}.discriminator_fields[{i}]", file.path);
+            let steps = path(request, name, &at, found)?;
+            for step in &steps {
+                one_of_none(step, name, &at, found)?;
+            }
+            let mut within = steps.iter().skip(outside);
+            if let Some(list) = within.find(|step| step.cardinality() == Cardinality::Repeated) {
+                let list = list.full_name();
+                let what = format!("{list} is a list: must be a single value; name another field");
+                return name.fault(at, what, found);
+            }
+            Some(numbers(&steps))
+        })
+        .collect();
+    paths.into_iter().collect()
+}
+
+/// Resolves `unbatchable_if`, each to field numbers from the request down.
+pub(super) fn conditions(
+    file: &MethodFile,
+    request: &MessageDescriptor,
+    found: &mut Found,
+) -> Option<Vec<Condition>> {
+    let mut conditions = Vec::with_capacity(file.form.alone_if.len());
+    for (i, (name, is)) in file.form.alone_if.iter().enumerate() {
+        let at = format!("{}.unbatchable_if[{i}].field", file.path);
+        let steps = path(request, name, &at, found);
+        // Whether a field is present does not depend on its default.
+        let steps = steps.filter(|steps| {
+            let mut steps = steps.iter();
+            *is == FieldState::Present
+                || steps.all(|step| zero_if_absent(step, name, &at, found).is_some())
+        });
+        conditions.push(steps.map(|steps| Condition {
+            path: numbers(&steps),
+            is: *is,
+        }));
+    }
+    conditions.into_iter().collect()
+}
+
+/// Checks that lifting leaves the fields that keep calls apart where they are. If the single
+/// form is part of the same message, a lifted field ends up in the entry, where it separates no
+/// calls.
+pub(super) fn stays<'a>(
+    file: &MethodFile,
+    (lift, entry): (&Lift, &MessageDescriptor),
+    discriminators: impl Iterator<Item = &'a [u32]>,
+    alone_if: &'a [Condition],
+    found: &mut Found,
+) -> Option<()> {
+    let form = &file.form;
+    let names = form.discriminators.iter().enumerate();
+    let names = names.map(|(i, name)| (format!("discriminator_fields[{i}]"), name));
+    let conditions = form.alone_if.iter().enumerate();
+    let conditions = conditions.map(|(i, (name, _))| (format!("unbatchable_if[{i}].field"), name));
+    let paths = alone_if.iter().map(|condition| condition.path.as_slice());
+    let all = names.zip(discriminators).chain(conditions.zip(paths));
+    let mut all_stay = Some(());
+    for ((key, name), path) in all {
+        let lifted = lift
+            .fields
+            .iter()
+            .find(|field| path.first() == Some(&field.from));
+        let Some(to) = lifted.and_then(|field| entry.get_field(field.to)) else {
+            continue;
+        };
+        let what = format!(
+            "is lifted to {}.{}, where each entry has its own; leave it out",
+            file.batched_field.value,
+            to.name()
+        );
+        all_stay = name.fault(format_args!("{}.{key}", file.path), what, found);
+    }
+    all_stay
+}
+
+pub(super) fn numbers(steps: &[FieldDescriptor]) -> Vec<u32> {
+    steps.iter().map(FieldDescriptor::number).collect()
+}
+
+/// Resolves a dotted path to its fields.
+pub(super) fn path(
+    request: &MessageDescriptor,
+    name: &At<String>,
+    at: &str,
+    found: &mut Found,
+) -> Option<Vec<FieldDescriptor>> {
+    let mut message = Some(request.clone());
+    let mut steps: Vec<FieldDescriptor> = Vec::new();
+    for step in name.value.split('.') {
+        let Some(within) = message else {
+            let parent = steps.last().map_or("", FieldDescriptor::full_name);
+            let what = format!("{parent} is not a message, so it has no {step}");
+            return name.fault(at, what, found);
+        };
+        let field = match field(&within, step) {
+            Ok(field) => field,
+            Err(why) => return name.fault(at, why, found),
+        };
+        message = match field.kind() {
+            Kind::Message(within) => Some(within),
+            _ => None,
+        };
+        steps.push(field);
+    }
+    Some(steps)
+}
+
+/// The field of `message` that `name` was probably meant to be.
+pub(super) fn meant(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
+    let fields: Vec<_> = message.fields().collect();
+    let near = fault::meant(name, fields.iter().map(|field| field.name()))?;
+    message.get_field_by_name(near)
+}
+
+/// Refuses a member of a oneof: another member can replace its value, so it cannot tell entries
+/// apart.
+pub(super) fn one_of_none(
+    field: &FieldDescriptor,
+    name: &At<String>,
+    at: &str,
+    found: &mut Found,
+) -> Option<()> {
+    let choice = field
+        .containing_oneof()
+        .filter(|choice| !choice.is_synthetic());
+    match choice {
+        None => Some(()),
+        Some(choice) => {
+            let what = format!(
+                "is part of the oneof {}: must be a field outside any oneof",
+                choice.name()
+            );
+            name.fault(at, what, found)
+        }
+    }
+}
+
+/// Refuses a field that is judged by being empty, unless the upstream also reads an absent one
+/// as 0 or empty. Members of a oneof are refused as well.
+pub(super) fn zero_if_absent(
+    field: &FieldDescriptor,
+    name: &At<String>,
+    at: &str,
+    found: &mut Found,
+) -> Option<()> {
+    one_of_none(field, name, at, found)?;
+    match own_default(field) {
+        None => Some(()),
+        Some(what) => name.fault(at, what, found),
+    }
+}
+
+/// Why an absent `field` does not mean 0 or empty, if that is so: proto2 has explicit defaults,
+/// and enumerations whose first value can be any number.
+pub(super) fn own_default(field: &FieldDescriptor) -> Option<&'static str> {
+    if field.cardinality() == Cardinality::Required {
+        return None; // Never absent: a message without it is refused.
+    }
+    let own = match field.default_value() {
+        Value::List(_) | Value::Map(_) => false,
+        Value::EnumNumber(number) => number != 0,
+        value => value != field.kind().default_value(),
+    };
+    own.then_some(
+        "has a custom default: must be a field that is 0, false or empty when it is absent",
+    )
+}
+
+/// The key and the name to blame for a plan that contradicts itself.
+pub(super) fn blame<'a>(
+    file: &'a MethodFile,
+    why: &ferry_layers::wire::PlanError,
+) -> (&'static str, &'a At<String>) {
+    use ferry_layers::wire::PlanError::{EmptyElsewhere, ManyRemembered, NotOneValue};
+    let form = &file.form;
+    let named = |name: &&At<String>, field: &str| name.value.rsplit('.').next() == Some(field);
+    let (key, name) = match why {
+        NotOneValue { field, .. } => {
+            let mut names = form.discriminators.iter();
+            (
+                "discriminator_fields",
+                names.find(|name| named(name, field)),
+            )
+        }
+        ManyRemembered { .. } => match form.discriminators.first() {
+            None => ("entry_key", file.entry_key.first()),
+            first => ("discriminator_fields", first),
+        },
+        EmptyElsewhere { field } => {
+            let mut empty = form
+                .alone_if
+                .iter()
+                .filter(|(_, is)| *is == FieldState::Empty);
+            let one = empty.find(|(name, _)| name.value == *field);
+            ("unbatchable_if", one.map(|(name, _)| name))
+        }
+        // The single form is the only other part that is not judged field by field.
+        _ => (
+            "lift",
+            file.lift.as_ref().and_then(|lift| lift.from.as_ref()),
+        ),
+    };
+    name.map_or(("batched_field", &file.batched_field), |name| (key, name))
+}

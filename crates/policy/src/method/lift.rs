@@ -1,0 +1,284 @@
+//! The `lift` key: an older single form on the same path, whose fields become those of an
+//! entry; or, beside `call`, the caller's request, whose fields become an entry of another method.
+//!
+//! Nothing on the wire says which of the two forms on one path a message has. So a top-level
+//! field that both forms have must mean the same in both, and a field that only one of them has
+//! must tell them apart. And a field of the single form must end up where the upstream reads it,
+//! or callers would be told that it was written.
+
+use ferry_layers::wire::{Lift, LiftedField};
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+
+use super::{
+    alike,
+    descriptors::{Descriptors, field, same},
+    kind,
+    share::may_lack,
+};
+use crate::{
+    sections::LiftFile,
+    yaml::{At, Found, Position},
+};
+
+/// The single form while it is being checked.
+pub(super) struct Single<'a> {
+    path: &'a str,
+    file: &'a LiftFile,
+    request: &'a MessageDescriptor,
+    /// Whether entries go to another method.
+    calls_another: bool,
+    message: MessageDescriptor,
+    /// Fields that keep calls apart, and so stay outside the entries.
+    stays: &'a [At<String>],
+}
+
+impl<'a> Single<'a> {
+    /// The message that `file` names, next to the `request` in batch form.
+    pub(super) fn of(
+        (path, file): (&'a str, &'a LiftFile),
+        request: &'a MessageDescriptor,
+        stays: &'a [At<String>],
+        calls_another: bool,
+        descriptors: &Descriptors,
+        found: &mut Found,
+    ) -> Option<Self> {
+        let single = |message| Self {
+            path,
+            file,
+            request,
+            calls_another,
+            message,
+            stays,
+        };
+        let Some(from) = &file.from else {
+            if calls_another {
+                return Some(single(request.clone()));
+            }
+            let what = "is missing; name the message of the single form";
+            return found.add(file.at, format!("{path}.lift.from: {what}"));
+        };
+        match descriptors.message(&from.value, request.package_name()) {
+            Ok(message) if calls_another && !same(&message, request) => {
+                let what = format!("callers send {}; leave from out", request.full_name());
+                from.fault(format_args!("{path}.lift.from"), what, found)
+            }
+            Ok(message) => Some(single(message)),
+            Err(why) => from.fault(format_args!("{path}.lift.from"), why, found),
+        }
+    }
+
+    /// Where faults of the single form as a whole are told.
+    fn at(&self) -> Position {
+        self.file.from.as_ref().map_or(self.file.at, |from| from.at)
+    }
+
+    /// Resolves which field of a request becomes an entry of `batched`, a list of strings or
+    /// bytes.
+    pub(super) fn value(&self, batched: &FieldDescriptor, found: &mut Found) -> Option<Lift> {
+        let (path, list, of) = (self.path, batched.name(), kind(batched));
+        let of = of.trim_start_matches("repeated ");
+        let [(from, to)] = &self.file.fields[..] else {
+            let what = format!("must be one field, since an entry of {list} is {of}");
+            return found.add(self.at(), format!("{path}.lift.fields: {what}"));
+        };
+        let path = format!("{path}.lift.fields.{}", from.value);
+        let one = match field(&self.message, &from.value) {
+            Ok(one) => one,
+            Err(why) => return found.add(from.at, format!("{path}: {why}")),
+        };
+        if to.value != list {
+            let what = format!("must be {list}, of which it is an entry");
+            return to.fault(path, what, found);
+        }
+        if kind(&one) != of {
+            let what = format!("is {}, an entry of {list} is {of}", kind(&one));
+            return found.add(from.at, format!("{path}: {what}; both must be the same"));
+        }
+        let lifted = LiftedField {
+            from: one.number(),
+            name: one.name().into(),
+            to: batched.number(),
+        };
+        self.complete(vec![lifted], None, found)
+    }
+
+    /// Resolves how the single form becomes an `entry`. `needed` are the fields without which
+    /// no entry is valid.
+    pub(super) fn lifted(
+        &self,
+        entry: &MessageDescriptor,
+        needed: impl Iterator<Item = FieldDescriptor>,
+        found: &mut Found,
+    ) -> Option<Lift> {
+        let mut lifted: Vec<LiftedField> = Vec::with_capacity(self.file.fields.len());
+        for (from, to) in &self.file.fields {
+            let mut fault = |at, what: &str| {
+                let path = self.path;
+                found.add::<()>(at, format!("{path}.lift.fields.{}: {what}", from.value))
+            };
+            let (one, other) = match (field(&self.message, &from.value), field(entry, &to.value)) {
+                (Ok(one), Ok(other)) => (one, other),
+                (Err(why), _) => {
+                    fault(from.at, &why);
+                    continue;
+                }
+                (_, Err(why)) => {
+                    fault(to.at, &format!("{}: {why}", to.value));
+                    continue;
+                }
+            };
+            let lacks = || may_lack(&one, &other).filter(|_| self.calls_another);
+            if let Some(why) = unlike(&one, &other).or_else(lacks) {
+                fault(to.at, &why);
+            } else if lifted.iter().any(|held| held.to == other.number()) {
+                let what = format!("{}: is filled by two fields; keep one of them", to.value);
+                fault(to.at, &what);
+            } else {
+                lifted.push(LiftedField {
+                    from: one.number(),
+                    name: one.name().into(),
+                    to: other.number(),
+                });
+            }
+        }
+        if lifted.len() < self.file.fields.len() {
+            return None;
+        }
+        for field in needed {
+            if !lifted.iter().any(|lifted| lifted.to == field.number()) {
+                let what = format!(
+                    "must fill {}, which is a key or required; add it",
+                    field.name()
+                );
+                let path = self.path;
+                return found.add(self.at(), format!("{path}.lift.fields: {what}"));
+            }
+        }
+        self.complete(lifted, Some(entry), found)
+    }
+
+    /// The single form with these `fields` lifted, if none of the others is misread or lost.
+    fn complete(
+        &self,
+        fields: Vec<LiftedField>,
+        entry: Option<&MessageDescriptor>,
+        found: &mut Found,
+    ) -> Option<Lift> {
+        if let Some(why) = self.contradicts(&fields) {
+            let name = self.file.from.as_ref().map_or("", |from| &from.value);
+            return found.add(self.at(), format!("{}.lift.from: {name}: {why}", self.path));
+        }
+        if let Some(lost) = self.loses(&fields, entry) {
+            return found.add(self.at(), format!("{}.lift.fields: {lost}", self.path));
+        }
+        Some(Lift {
+            from: self.message.full_name().into(),
+            fields,
+        })
+    }
+
+    /// Which field the upstream would not read, because it is neither lifted nor a field of the
+    /// batch form; `None` if there is none.
+    fn loses(&self, lifted: &[LiftedField], entry: Option<&MessageDescriptor>) -> Option<String> {
+        if self.calls_another {
+            return None; // A call that has such a field goes to its own method, as it came.
+        }
+        let is_part = same(&self.message, self.request);
+        let stays = |name: &str| self.stays.iter().any(|field| field.value == name);
+        self.message.fields().find_map(|one| {
+            let name = one.name();
+            if lifted.iter().any(|held| held.from == one.number()) {
+                return None;
+            }
+            match is_part {
+                true => {
+                    let own = entry?.get_field_by_name(name).filter(|_| !stays(name))?;
+                    Some(format!(
+                        "must fill {}, or the upstream may not read the caller's {name}; add it, \
+                         or list {name} under discriminator_fields if it applies to all entries",
+                        own.full_name(),
+                    ))
+                }
+                false if self.request.get_field(one.number()).is_some() => None,
+                false => Some(format!(
+                    "must have {name}, or it would be lost: {} has no such field; add it",
+                    self.request.full_name()
+                )),
+            }
+        })
+    }
+
+    /// Why messages of the single form would be misread as the batch form, apart from their
+    /// lifted fields; `None` if they would not be.
+    fn contradicts(&self, lifted: &[LiftedField]) -> Option<String> {
+        if same(&self.message, self.request) {
+            return None;
+        }
+        let stays = |field: &FieldDescriptor| lifted.iter().all(|held| held.from != field.number());
+        let misread = |one: FieldDescriptor| {
+            let other = self.request.get_field(one.number())?;
+            if other.name() == one.name() && alike(&other, &one) {
+                return other_default(&one, &other);
+            }
+            Some(format!(
+                "its {} is read as {}, which has the same number; the two forms cannot share a path",
+                one.name(),
+                other.full_name(),
+            ))
+        };
+        if let Some(why) = self.message.fields().filter(stays).find_map(misread) {
+            return Some(why);
+        }
+        let lacks = |field: &FieldDescriptor| {
+            field.cardinality() == Cardinality::Required
+                && self.message.get_field(field.number()).is_none()
+        };
+        let lacking = self.request.fields().find(lacks)?;
+        let name = lacking.full_name();
+        Some(format!("has no {name}, which is required"))
+    }
+}
+
+/// Why a value of `one` does not mean the same as a value of `other`; `None` if it does.
+pub(super) fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
+    if !alike(one, other) {
+        let (is, must) = (kind(one), kind(other));
+        let name = other.name();
+        return Some(format!("is {is}, {name} is {must}; both must be the same"));
+    }
+    if is_choice(one) != is_choice(other) {
+        let (one, other) = if is_choice(one) {
+            (one, other)
+        } else {
+            (other, one)
+        };
+        return Some(format!(
+            "{} is in a oneof and {} is not: both must be, or neither",
+            one.full_name(),
+            other.full_name()
+        ));
+    }
+    other_default(one, other)
+}
+
+/// Why a value that a caller leaves out of `one` is read as something else in `other`.
+fn other_default(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
+    // A message's default is an empty message, which never equals one from another file.
+    let is_told = one.cardinality() == Cardinality::Required
+        || matches!(one.kind(), Kind::Message(_))
+        || one.default_value() == other.default_value();
+    (!is_told).then(|| {
+        format!(
+            "{} and {} have different defaults: must have the same, since a caller may leave the \
+             field out",
+            one.full_name(),
+            other.full_name()
+        )
+    })
+}
+
+/// Whether another field's value can replace that of `field`.
+pub(super) fn is_choice(field: &FieldDescriptor) -> bool {
+    let choice = field.containing_oneof();
+    choice.is_some_and(|choice| !choice.is_synthetic())
+}

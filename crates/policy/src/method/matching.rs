@@ -1,0 +1,327 @@
+//! Resolves `reply.match`: how the parts of a reply are matched with entries. Without that key,
+//! finds the fields that entries and parts have in common, by which positions are verified.
+
+use ferry_layers::wire::{
+    WireType,
+    rules::{Clue, KeyPair, Matching, Rules},
+};
+use prost_reflect::Kind;
+
+use super::{
+    form::Form,
+    parts::Parts,
+    value_path::{Place, type_name},
+};
+use crate::{
+    sections::{MatchFile, MethodFile},
+    yaml::{At, Found},
+};
+
+/// The most common fields that are compared in each reply.
+const MAX_CLUES: usize = 8;
+/// The last words of names that identify a record.
+const KEY_WORDS: [&str; 10] = [
+    "id", "key", "name", "digest", "uuid", "uid", "hash", "path", "uri", "url",
+];
+
+/// The entries of a method, and the parts of its replies.
+pub(super) struct Sides<'a> {
+    file: &'a MethodFile,
+    form: &'a Form,
+    parts: &'a Parts,
+    /// An element of the batch's list.
+    element: Place,
+    /// What the policy calls an entry: the element, or the caller's request within it.
+    entry: Place,
+}
+
+impl<'a> Sides<'a> {
+    pub(super) fn of(file: &'a MethodFile, form: &'a Form, parts: &'a Parts) -> Self {
+        let element = Place::root(form.batched.kind());
+        let wrapped = form.wrap.as_ref().and_then(|wrap| wrap.field.as_ref());
+        let wrapped = wrapped.and_then(|(number, _)| element.message()?.get_field(*number));
+        Self {
+            file,
+            form,
+            parts,
+            entry: wrapped.map_or_else(|| element.clone(), |field| element.child(&field)),
+            element,
+        }
+    }
+
+    /// Sets how `rules` match parts with entries.
+    pub(super) fn resolve(&self, rules: &mut Rules, found: &mut Found) -> Option<()> {
+        let at = format!("{}.reply.match", self.file.path);
+        let written = self.file.form.reply.matching.as_ref();
+        rules.matching = match written.map(|written| (&written.value, written.at)) {
+            Some((MatchFile::Position, place)) if self.parts.is_map() => {
+                let what = "position: a map has no order; leave match out, or name its key";
+                return found.add(place, format!("{at}: {what}"));
+            }
+            Some((MatchFile::Position, _)) => Matching::Position(Vec::new()),
+            Some((MatchFile::Index(name), _)) => {
+                let index = self.in_part(name, &format!("{at}.index"), found)?;
+                Matching::Index(index_of(&index, name, &format!("{at}.index"), found)?)
+            }
+            Some((MatchFile::Key(pairs), _)) => {
+                let at = format!("{at}.key");
+                let pairs = pairs.iter().map(|(entry, part)| {
+                    let one = self.entry.resolve(entry, &at, found);
+                    let other = self.in_part(part, &at, found);
+                    key_pair((&one?, entry), (&other?, part), &at, found)
+                });
+                let pairs: Vec<_> = pairs.collect();
+                Matching::Key(pairs.into_iter().collect::<Option<_>>()?)
+            }
+            Some((MatchFile::Id(entry, part), _)) => {
+                let at = format!("{at}.id");
+                let (one, id) = self.generated(entry, &at, found)?;
+                let other = self.in_part(part, &at, found)?;
+                rules.generated_id = Some(id);
+                Matching::Key(vec![key_pair((&one, entry), (&other, part), &at, found)?])
+            }
+            None if self.parts.is_map() => Matching::Key(vec![self.map_key(&at, found)?]),
+            None => {
+                let clues = self.clues();
+                if !clues.iter().any(|clue| clue.identifies) {
+                    rules.warnings.push(format!(
+                        "parts go to callers by position, and ferry cannot verify that, since {} \
+                         repeats no key of its entry; write reply.match: position if the service \
+                         promises the order, or name the key, index or id",
+                        self.parts.name.value
+                    ));
+                }
+                Matching::Position(clues)
+            }
+        };
+        Some(())
+    }
+
+    /// The entry's side of the key that `reply.match` names.
+    pub(super) fn entry_key(&self, found: &mut Found) -> Option<Place> {
+        match &self.file.form.reply.matching.as_ref()?.value {
+            MatchFile::Key(pairs) if pairs.len() == 1 => self.entry.resolve(&pairs[0].0, "", found),
+            MatchFile::Id(entry, _) => self.element.resolve(entry, "", found),
+            _ => None,
+        }
+    }
+
+    /// A value of a part. `key` is that of a map, whose value is the part.
+    fn in_part(&self, name: &At<String>, at: &str, found: &mut Found) -> Option<Place> {
+        match self.parts.is_map() && name.value == "key" {
+            true => self.parts.element.resolve(name, at, found),
+            false => self.parts.part.resolve(name, at, found),
+        }
+    }
+
+    /// The field that ferry fills with an id, which no caller may fill too.
+    fn generated(
+        &self,
+        name: &At<String>,
+        at: &str,
+        found: &mut Found,
+    ) -> Option<(Place, (u32, WireType))> {
+        let id = self.element.resolve(name, at, found)?;
+        let mut lifted = self.file.lift.iter().flat_map(|lift| &lift.fields);
+        let is_made = self.file.lift.is_some() || self.entry != self.element;
+        if self.form.wrap.is_none() || !is_made || lifted.any(|(_, to)| to.value == name.value) {
+            let what = "callers can set this field; match by it with key instead of id";
+            return name.fault(at, what, found);
+        }
+        let wire = match (&id.steps[..], &id.kind) {
+            ([_], Kind::String | Kind::Bytes) => WireType::Len,
+            ([_], _) if id.is_integer() => WireType::Varint,
+            _ => {
+                return name.fault(
+                    at,
+                    "must be a string or an integer of the entry itself",
+                    found,
+                );
+            }
+        };
+        let number = id.steps[0].number();
+        Some((id, (number, wire)))
+    }
+
+    /// What the keys of a map are: the entry itself, its key, or its only field of their type.
+    fn map_key(&self, at: &str, found: &mut Found) -> Option<KeyPair> {
+        let key = self.parts.element.children().into_iter().next()?;
+        let mut candidates = match (&self.file.entry_key[..], self.form.bare) {
+            (_, true) => vec![self.entry.clone()],
+            ([], _) => self.entry.children(),
+            _ => self.written_keys(),
+        };
+        let has_one = candidates.len() == 1;
+        candidates.retain(|one| one.is_like(&key) && (has_one || is_key_name(one.name())));
+        match &candidates[..] {
+            [entry] if self.file.entry_key.len() < 2 => Some(KeyPair {
+                entry: entry.key()?,
+                part: key.key()?,
+            }),
+            _ => {
+                let what = "is missing; say what the keys of the map are: {key: {FIELD: key}}, \
+                            {index: key} or {id: {FIELD: key}}";
+                found.add(self.parts.name.at, format!("{at}: {what}"))
+            }
+        }
+    }
+
+    /// The fields of `entry_key`, whose faults are reported elsewhere.
+    fn written_keys(&self) -> Vec<Place> {
+        let keys = self.file.entry_key.iter();
+        keys.filter_map(|name| self.entry.resolve(name, "", &mut Found::default()))
+            .collect()
+    }
+
+    /// The fields that entries and parts have in common, those that identify first.
+    fn clues(&self) -> Vec<Clue> {
+        let part = &self.parts.part;
+        let unwrap = self.file.form.reply.unwrap.as_ref().map(|name| &name.value);
+        let is_of =
+            |place: &Place, other: &Place| place.message().is_some() && place.is_like(other);
+        // A part's own fields, and those of the record or the request that it holds.
+        let (held, others): (Vec<_>, Vec<_>) = part.children().into_iter().partition(|field| {
+            unwrap.is_some_and(|name| name == field.name())
+                || is_of(field, &self.entry)
+                || self.entry.children().iter().any(|own| is_of(field, own))
+        });
+        let records: Vec<_> = std::iter::once(part).chain(&held).collect();
+        let near: Vec<_> = records.iter().flat_map(|one| one.children()).collect();
+        let far = others.iter().flat_map(Place::children);
+        let far: Vec<_> = far.filter(|field| is_key_name(field.name())).collect();
+        let written = self.written_keys();
+        let mut own = written.clone();
+        for field in self.entry.children() {
+            if records.iter().any(|record| is_of(&field, record)) {
+                own.extend(field.children());
+            }
+            own.push(field);
+        }
+        let mut pairs: Vec<(&Place, &Place, bool)> = Vec::new();
+        for entry in &own {
+            let is_written = written.contains(entry);
+            let identifies = is_written || is_key_name(entry.name());
+            let same = |part: &&Place| part.name() == entry.name();
+            pairs.extend(near.iter().filter(same).map(|p| (entry, p, identifies)));
+            pairs.extend(far.iter().filter(same).map(|p| (entry, p, false)));
+            // `book_id` may become a book's `id`, or the end of its `name`.
+            let is_own_id = |part: &&Place| {
+                let of = part
+                    .steps
+                    .last()
+                    .map(|f| f.parent_message().name().to_lowercase());
+                let id = entry
+                    .name()
+                    .strip_suffix("_id")
+                    .map(|of| of.replace('_', ""));
+                id == of && matches!(part.name(), "id" | "name")
+            };
+            pairs.extend(
+                near.iter()
+                    .filter(is_own_id)
+                    .map(|p| (entry, p, is_written)),
+            );
+        }
+        if self.form.bare {
+            let lifted = self.file.lift.iter().flat_map(|lift| &lift.fields);
+            let list = self.form.batched.name();
+            let mut names = vec![list, list.strip_suffix('s').unwrap_or(list)];
+            names.extend(lifted.map(|(from, _)| &*from.value));
+            pairs.push((&self.entry, part, false));
+            for part in near.iter().chain(&far) {
+                let is_named = names.contains(&part.name());
+                if is_named || is_key_name(part.name()) {
+                    let identifies = is_named && near.contains(part) && is_key_name(part.name());
+                    pairs.push((&self.entry, part, identifies));
+                }
+            }
+        }
+        // A common field is verified before it is trusted, unless the policy has no better key.
+        let has_written = pairs.iter().any(|(e, _, is)| *is && written.contains(e));
+        let mut clues: Vec<Clue> = Vec::new();
+        for (place, (entry, part, identifies)) in pairs.iter().enumerate() {
+            let is_again = pairs[..place]
+                .iter()
+                .any(|(e, p, _)| e == entry && p == part);
+            if let Some((key, other)) = entry.key().zip(part.key())
+                && entry.is_like(part)
+                && can_identify(&entry.kind)
+                && !is_again
+            {
+                clues.push(Clue {
+                    key: KeyPair {
+                        entry: key,
+                        part: other,
+                    },
+                    identifies: *identifies && (!has_written || written.contains(entry)),
+                    is_whole_entry: self.form.bare
+                        || self.entry.message().is_some_and(|m| m.fields().len() == 1),
+                });
+            }
+        }
+        clues.sort_by_key(|clue| !clue.identifies);
+        clues.truncate(MAX_CLUES);
+        clues
+    }
+}
+
+fn is_key_name(name: &str) -> bool {
+    let last = name.rsplit('_').next().unwrap_or(name);
+    KEY_WORDS.contains(&&*last.to_lowercase())
+}
+
+/// Flags, states, measurements and times repeat by chance.
+fn can_identify(kind: &Kind) -> bool {
+    match kind {
+        Kind::Bool | Kind::Enum(_) | Kind::Float | Kind::Double => false,
+        Kind::Message(message) => message.package_name() != "google.protobuf",
+        _ => true,
+    }
+}
+
+/// The path of a field that holds the position of an entry.
+pub(super) fn index_of(
+    index: &Place,
+    name: &At<String>,
+    at: &str,
+    found: &mut Found,
+) -> Option<ferry_layers::wire::rules::Path> {
+    match index.is_integer() && index.steps.len() < 2 {
+        true => Some(index.path()),
+        false => name.fault(at, "must be an integer of the element itself", found),
+    }
+}
+
+/// Checks that both values can be compared as keys.
+pub(super) fn key_pair(
+    (entry, entry_name): (&Place, &At<String>),
+    (part, part_name): (&Place, &At<String>),
+    at: &str,
+    found: &mut Found,
+) -> Option<KeyPair> {
+    if !entry.is_like(part) {
+        let (is, must) = (type_name(&part.kind), type_name(&entry.kind));
+        let name = &entry_name.value;
+        let what = format!("is {is}, and the entry's {name} is {must}: both must be the same");
+        return part_name.fault(at, what, found);
+    }
+    match entry.key().zip(part.key()) {
+        Some((entry, part)) => Some(KeyPair { entry, part }),
+        None => {
+            let what = "has lists or too many fields for a key; name the fields that identify it";
+            entry_name.fault(at, what, found)
+        }
+    }
+}
+
+/// The numbers of the part's own fields that `matching` reads.
+pub(super) fn read_fields(matching: &Matching, is_map: bool) -> Vec<u32> {
+    let paths = match matching {
+        Matching::Position(_) => Vec::new(),
+        Matching::Index(index) => vec![index],
+        Matching::Key(pairs) => pairs.iter().map(|pair| &pair.part).collect(),
+    };
+    let own = paths.into_iter();
+    let own = own.filter_map(|path| path.steps.get(usize::from(is_map)));
+    own.map(|step| step.number).collect()
+}

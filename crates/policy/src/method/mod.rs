@@ -1,0 +1,444 @@
+//! Checks one method of the policy, and turns its names into a plan of field numbers.
+
+mod barrier;
+pub(crate) mod broadcast;
+mod columns;
+mod descriptors;
+mod editions;
+mod entry;
+mod fit;
+mod form;
+mod lift;
+mod matching;
+mod nesting;
+mod parts;
+mod reply;
+mod share;
+mod status_type;
+mod statuses;
+mod value_path;
+
+use std::sync::Arc;
+
+use ferry_base::command::Kind as Write;
+use ferry_layers::wire::{Condition, FieldState, KeyUse, Plan, Require, Shape};
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use self::{
+    descriptors::{Types, field},
+    form::Form,
+    value_path::Place,
+};
+use crate::{
+    sections::{Method, MethodFile, Mode, REPLY_BYTES, SPLIT_BYTES},
+    yaml::{At, Found},
+};
+pub(crate) use descriptors::Descriptors;
+
+/// The embedded group keeps a key's length in 16 bits, as MQTT does.
+const MAX_KEY: usize = 65_535;
+
+/// Checks every method, and returns those without a fault.
+pub(super) fn check_all(
+    mut files: Vec<MethodFile>,
+    descriptors: &Descriptors,
+    embedded: bool,
+    found: &mut Found,
+) -> Vec<Method> {
+    let barriers = barrier::read(&mut files);
+    let mut methods: Vec<Method> = Vec::with_capacity(files.len());
+    let mut keys = Vec::with_capacity(files.len());
+    for file in files {
+        if found.is_full() {
+            break; // as in `Section::open`: finding the nearest name takes time
+        }
+        let (at, path) = (file.selector.at, file.path.clone());
+        let Some((method, key)) = check(file, descriptors, embedded, found) else {
+            continue;
+        };
+        match methods.iter().any(|held| held.path == method.path) {
+            true => {
+                let what = format!(
+                    "{path}.selector: {}: appears twice; keep one of them",
+                    &method.path[1..]
+                );
+                found.add::<()>(at, what);
+            }
+            false => {
+                methods.push(method);
+                keys.push(key);
+            }
+        }
+    }
+    barrier::check(&barriers, &mut methods, &keys, found);
+    methods
+}
+
+/// Checks one method. Returns it together with the types of its keys.
+fn check(
+    file: MethodFile,
+    descriptors: &Descriptors,
+    embedded: bool,
+    found: &mut Found,
+) -> Option<(Method, Vec<Kind>)> {
+    let selector = &file.selector;
+    let mut called = std::iter::once(selector).chain(&file.form.call);
+    if called.any(|name| descriptors.may_lack(&name.value)) {
+        return None;
+    }
+    let method = match descriptors.method(&selector.value) {
+        Ok(method) => method,
+        Err(why) => {
+            selector.fault::<()>(format_args!("{}.selector", file.path), why, found);
+            descriptors.meant(&selector.value)?
+        }
+    };
+    let name = format!("{}/{}", method.parent_service().full_name(), method.name());
+    let write = match (embedded, Write::of_selector(&name)) {
+        (false, _) => None,
+        (true, Some(write)) => Some(write),
+        (true, None) => {
+            let served = Write::ALL.map(Write::selector).join(", ");
+            let what = format!("the embedded group takes {served}; name endpoints for others");
+            return selector.fault(format_args!("{}.selector", file.path), what, found);
+        }
+    };
+    if method.is_client_streaming() || method.is_server_streaming() {
+        let what =
+            "streams: must have one request and one reply; take it off the list to forward it";
+        return selector.fault(format_args!("{}.selector", file.path), what, found);
+    }
+    let form = Form::of(&file, &method, descriptors, found)?;
+    if let (true, Some(call)) = (embedded, &file.form.call) {
+        let what = "the embedded group takes each write by its own path; leave the key out";
+        return call.fault(format_args!("{}.call", file.path), what, found);
+    }
+    if let (true, Some(at)) = (embedded, file.form.read) {
+        let what = "the embedded group batches only writes; leave the key out";
+        return found.add(at, format!("{}.read: {what}", file.path));
+    }
+    let plan = plan(&file, &method, &form, (descriptors, write), found)?;
+    let default_bytes = match plan.reply().split.is_some() || plan.rules().table.is_some() {
+        true => SPLIT_BYTES,
+        false => REPLY_BYTES,
+    };
+    let method = Method {
+        path: format!("/{}", selector.value),
+        target: format!(
+            "/{}/{}",
+            form.target.parent_service().full_name(),
+            form.target.name()
+        ),
+        mode: file.mode.as_ref().map_or(Mode::Enforce, |mode| mode.value),
+        plan: Arc::new(plan),
+        window: file.bounds.window,
+        queue: file.bounds.queue,
+        max_partitions: file.bounds.max_partitions,
+        barrier: Vec::new(),
+        on_error: file.on_error,
+        max_message_bytes: file.bounds.max_message_bytes,
+        max_reply_bytes: file.form.reply.max_bytes.unwrap_or(default_bytes as usize),
+    };
+    Some((method, barrier::key_types(&form.entry, &file.entry_key)))
+}
+
+/// Resolves the names in `file` into the plan for `method`. `write` is the method's write to
+/// the embedded groups, if there are any.
+fn plan(
+    file: &MethodFile,
+    method: &MethodDescriptor,
+    form: &Form,
+    (descriptors, write): (&Descriptors, Option<Write>),
+    found: &mut Found,
+) -> Option<Plan> {
+    let (request, entry) = (method.input(), &form.entry);
+    if let Some(write) = write.filter(|write| write.batched_field() != form.batched.number()) {
+        let At { value: name, at } = &file.batched_field;
+        let what = format!(
+            "{}.batched_field: {name}: is field {}; the embedded group reads entries from field {}",
+            file.path,
+            form.batched.number(),
+            write.batched_field()
+        );
+        return found.add(*at, what);
+    }
+    form.has_fields(file, found)?;
+    let keys = entry_fields(
+        entry,
+        &file.entry_key,
+        &format!("{}.entry_key", file.path),
+        found,
+    );
+    let required = entry_fields(
+        entry,
+        &file.require,
+        &format!("{}.require", file.path),
+        found,
+    );
+    let required = required.and_then(|required| own(required, file, found));
+    let lift = file.lift.as_ref().map(|lift| {
+        let keys = keys.iter().flatten().filter_map(|steps| steps.first());
+        let needed = keys.chain(required.iter().flatten());
+        let always = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
+        let needed = needed.cloned().chain(entry.fields().filter(always));
+        let calls_another = form.wrap.is_some();
+        let single = lift::Single::of(
+            (&file.path, lift),
+            &request,
+            &file.form.discriminators,
+            calls_another,
+            descriptors,
+            found,
+        )?;
+        match form.bare {
+            true => single.value(&form.batched, found),
+            false => single.lifted(entry, needed, found),
+        }
+    });
+    let discriminators = form::discriminators(file, &request, form, found);
+    let alone_if = form::conditions(file, &request, found);
+    let at = file
+        .form
+        .call
+        .as_ref()
+        .map_or(file.selector.at, |call| call.at);
+    let reply = reply::check(file, at, method, form, found);
+    let use_of_keys = key_use(file, found);
+    let bounds = max_field_bytes(file, entry, found);
+    let (keys, required) = (scalar(keys?, file, found)?, required?);
+    for (field, name) in required.iter().zip(&file.require) {
+        form::zero_if_absent(field, name, &format!("{}.require", file.path), found)?;
+    }
+    let lift = match lift {
+        Some(lift) => Some(lift?),
+        None => None,
+    };
+    let (discriminators, mut alone_if) = (discriminators?, alone_if?);
+    if let Some(lift) = lift
+        .as_ref()
+        .filter(|lift| form.wrap.is_none() && lift.from == request.full_name())
+    {
+        let paths = discriminators.iter().map(Vec::as_slice);
+        form::stays(file, (lift, entry), paths, &alone_if, found)?;
+    }
+    let mut types = Types::default();
+    let request_type = types.own(&request);
+    if let Some(lift) = lift.iter().find(|lift| lift.from == request.full_name()) {
+        // The single form is part of the same message: its fields are lifted into the entry, so
+        // they no longer keep calls apart.
+        types.forget(request_type, |number| {
+            lift.fields.iter().any(|lifted| lifted.from == number)
+        });
+    }
+    let (entry_type, wrap) = form.entry_type(&mut types, request_type, lift.is_some())?;
+    // With `call`, the caller's own method refuses a call without its required fields.
+    let lifted = lift.iter().filter(|_| form.wrap.is_some());
+    for field in lifted.flat_map(|lift| &lift.fields) {
+        let own = request.get_field(field.from);
+        if own.is_some_and(|own| own.cardinality() == Cardinality::Required) {
+            types.field_mut(entry_type, field.to)?.require = Require::Present;
+        }
+    }
+    for field in &required {
+        types.field_mut(entry_type, field.number())?.require = Require::Filled;
+    }
+    for (number, bound) in bounds? {
+        types.field_mut(entry_type, number)?.max_len = Some(bound);
+    }
+    // Whatever the policy says: a record without a name, or with one that is too long, would be
+    // written and could not be read.
+    if let Some(write) = write {
+        // A bound on the message that holds a key bounds the key.
+        let keys = keys.iter().filter_map(|steps| steps.first());
+        let keys = keys.map(FieldDescriptor::number);
+        for key in keys.chain(write.names().iter().chain(write.group_key()).copied()) {
+            let field = types.field_mut(entry_type, key)?;
+            field.max_len = Some(field.max_len.map_or(MAX_KEY, |bound| bound.min(MAX_KEY)));
+            if write.names().contains(&key) {
+                field.require = Require::Filled;
+            }
+        }
+    }
+    // Whatever the policy says: if a conditional write were merged, its condition would be
+    // judged together with calls that have none.
+    let condition = write.and_then(Write::condition).map(|path| Condition {
+        path: path.to_vec(),
+        is: FieldState::Present,
+    });
+    alone_if.extend(condition.filter(|condition| !alone_if.contains(condition)));
+    let (reply, mut rules) = reply?;
+    alone_if.extend(columns::guard(form, &mut rules));
+    // A check that the policy declares must not be passed by a call that it cannot read.
+    let has_checks = !required.is_empty() || !file.form.max_field_bytes.is_empty();
+    rules.forwards_unreadable = write.is_none() && !has_checks;
+    rules.forwards_oversized = rules.forwards_unreadable && !file.bounds.has_max_message_bytes;
+    rules.saves_offsets = file.selector.value == Write::SaveOffsetData.selector();
+    let shape = Shape {
+        messages: types.into_messages(),
+        request: request_type,
+        batched_field: form.batched.number(),
+        around: form.around.iter().map(FieldDescriptor::number).collect(),
+        lift,
+        wrap,
+        entry_key: keys.iter().map(|steps| form::numbers(steps)).collect(),
+        keys: use_of_keys?,
+        discriminators,
+        alone_if,
+        reply,
+    };
+    match Plan::with_rules(shape, rules) {
+        Ok(plan) => Some(plan),
+        Err(why) => {
+            let (key, name) = form::blame(file, &why);
+            found.add(name.at, format!("{}.{key}: {why}", file.path))
+        }
+    }
+}
+
+/// What the keys are used for. If each may occur only once in a batch, the method must have
+/// some.
+fn key_use(file: &MethodFile, found: &mut Found) -> Option<KeyUse> {
+    match &file.form.keys {
+        Some(At {
+            value: KeyUse::Distinct,
+            at,
+        }) if file.entry_key.is_empty() => {
+            let what = "next_batch: needs entry_key; name the fields that form an entry's key";
+            found.add(*at, format!("{}.on_duplicate_key: {what}", file.path))
+        }
+        Some(At {
+            value: KeyUse::Distinct,
+            ..
+        }) => Some(KeyUse::Distinct),
+        _ if file.ordered => Some(KeyUse::Note),
+        keys => Some(keys.as_ref().map_or(KeyUse::Ignore, |keys| keys.value)),
+    }
+}
+
+/// The size bounds of the entry's fields, by field number.
+fn max_field_bytes(
+    file: &MethodFile,
+    entry: &MessageDescriptor,
+    found: &mut Found,
+) -> Option<Vec<(u32, usize)>> {
+    let mut bounds = Vec::with_capacity(file.form.max_field_bytes.len());
+    for (At { value: name, at }, bound) in &file.form.max_field_bytes {
+        let path = format!("{}.max_field_bytes.{name}", file.path);
+        match field(entry, name) {
+            Err(why) => found.add::<()>(*at, format!("{path}: {why}")),
+            Ok(field) if !matches!(field.kind(), Kind::String | Kind::Bytes | Kind::Message(_)) => {
+                let what = format!("is {}: must be text, bytes or a message", kind(&field));
+                found.add::<()>(*at, format!("{path}: {what}"))
+            }
+            Ok(field) if field.cardinality() == Cardinality::Repeated => {
+                let what = "must be a single value, since the bound would apply to each value of a \
+                            list and not to their sum";
+                found.add::<()>(*at, format!("{path}: is {}: {what}", kind(&field)))
+            }
+            Ok(field) => {
+                bounds.push((field.number(), *bound));
+                continue;
+            }
+        };
+    }
+    (bounds.len() == file.form.max_field_bytes.len()).then_some(bounds)
+}
+
+/// The fields that `names` refers to by dotted path from the `entry`, each a single value;
+/// `None` if any is invalid.
+fn entry_fields(
+    entry: &MessageDescriptor,
+    names: &[At<String>],
+    path: &str,
+    found: &mut Found,
+) -> Option<Vec<Vec<FieldDescriptor>>> {
+    let mut fields = Vec::with_capacity(names.len());
+    for (i, name) in names.iter().enumerate() {
+        let path = format!("{path}[{i}]");
+        let Some(steps) = form::path(entry, name, &path, found) else {
+            continue;
+        };
+        let is_list = |step: &FieldDescriptor| step.cardinality() == Cardinality::Repeated;
+        let what = match fields.contains(&steps) {
+            true => "appears twice; keep one of them",
+            false if steps.iter().any(is_list) => "must be a single value; name another field",
+            false => {
+                fields.push(steps);
+                continue;
+            }
+        };
+        name.fault::<()>(path, what, found);
+    }
+    (fields.len() == names.len()).then_some(fields)
+}
+
+/// Checks that all `required` fields are the entry's own.
+fn own(
+    required: Vec<Vec<FieldDescriptor>>,
+    file: &MethodFile,
+    found: &mut Found,
+) -> Option<Vec<FieldDescriptor>> {
+    let own = |(mut steps, name): (Vec<_>, &At<String>)| match steps.len() {
+        1 => steps.pop(),
+        _ => {
+            let what = "must be the entry's own field, not one within it";
+            name.fault(format_args!("{}.require", file.path), what, found)
+        }
+    };
+    required.into_iter().zip(&file.require).map(own).collect()
+}
+
+/// The scalars that `keys` consist of. A message stands for its fields, since its encodings differ
+/// and would count as different keys.
+fn scalar(
+    keys: Vec<Vec<FieldDescriptor>>,
+    file: &MethodFile,
+    found: &mut Found,
+) -> Option<Vec<Vec<FieldDescriptor>>> {
+    let path = format!("{}.entry_key", file.path);
+    let mut scalars = Vec::new();
+    for (steps, written) in keys.into_iter().zip(&file.entry_key) {
+        let kind = steps.last()?.kind();
+        let mut rest = vec![Place { steps, kind }];
+        if rest[0].key().is_none() {
+            let what = "has lists or too many fields for a key; name the fields that identify it";
+            return written.fault(path, what, found);
+        }
+        while let Some(place) = rest.pop() {
+            if let Some(what) = place.steps.iter().find_map(form::own_default) {
+                return written.fault(path, what, found);
+            }
+            match place.message() {
+                Some(_) => rest.extend(place.children().into_iter().rev()),
+                None => scalars.push(place.steps),
+            }
+        }
+    }
+    Some(scalars)
+}
+
+/// Whether values of `one` are encoded like values of `other`.
+pub(super) fn alike(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
+    kind(one) == kind(other)
+}
+
+/// A field's type as the .proto file writes it.
+pub(super) fn kind(field: &FieldDescriptor) -> String {
+    let kind = match field.kind() {
+        // Each map has an entry type with a name of its own, even if two maps are of the same
+        // type.
+        Kind::Message(entry) if field.is_map() => {
+            let (key, value) = (entry.map_entry_key_field(), entry.map_entry_value_field());
+            return format!("map<{}, {}>", kind(&key), kind(&value));
+        }
+        // It is encoded in another way than a message of the same type.
+        Kind::Message(message) if field.is_group() => format!("group {}", message.full_name()),
+        Kind::Message(message) => message.full_name().to_owned(),
+        Kind::Enum(kind) => kind.full_name().to_owned(),
+        other => format!("{other:?}").to_lowercase(),
+    };
+    match field.is_list() {
+        true => format!("repeated {kind}"),
+        false => kind,
+    }
+}

@@ -1,0 +1,204 @@
+//! Bounds how deeply a .proto file may nest, before the compiler reads it. The compiler recurses
+//! for each level, and would overflow its stack.
+
+use std::{
+    cell::RefCell,
+    collections::HashMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use protox::{
+    Error,
+    file::{File, FileResolver, IncludeFileResolver},
+};
+
+/// The most levels of messages, of an option's value, and of an option's name together. It also
+/// bounds a chain of imports.
+const DEPTH_MAX: usize = 64;
+
+/// The .proto files below a folder, except those that nest too deeply.
+pub(super) struct ShallowFiles(pub(super) PathBuf);
+
+impl ShallowFiles {
+    fn all(&self) -> IncludeFileResolver {
+        IncludeFileResolver::new(self.0.clone())
+    }
+}
+
+impl FileResolver for ShallowFiles {
+    fn resolve_path(&self, path: &Path) -> Option<String> {
+        self.all().resolve_path(path)
+    }
+
+    fn open_file(&self, name: &str) -> Result<File, Error> {
+        let path = self.0.join(name);
+        // The compiler says why a file cannot be read.
+        match path.is_file() && fs::read(&path).is_ok_and(|text| is_too_deep(&text)) {
+            false => self.all().open_file(name),
+            true => Err(Error::new(TooDeep(name.to_owned(), "messages or options"))),
+        }
+    }
+}
+
+/// The files of another resolver, except those at the end of too long a chain of imports.
+pub(super) struct ShallowImports<R> {
+    files: R,
+    /// For each imported file, how many files lead to it. The compiler opens files depth first,
+    /// so the last file to import one is the one that it is opened for.
+    depths: RefCell<HashMap<String, usize>>,
+}
+
+impl<R> ShallowImports<R> {
+    pub(super) fn of(files: R) -> Self {
+        let depths = RefCell::default();
+        Self { files, depths }
+    }
+}
+
+impl<R: FileResolver> FileResolver for ShallowImports<R> {
+    fn resolve_path(&self, path: &Path) -> Option<String> {
+        self.files.resolve_path(path)
+    }
+
+    fn open_file(&self, name: &str) -> Result<File, Error> {
+        let mut depths = self.depths.borrow_mut();
+        let depth = depths.get(name).copied().unwrap_or(0);
+        if depth > DEPTH_MAX {
+            return Err(Error::new(TooDeep(name.to_owned(), "imports")));
+        }
+        let file = self.files.open_file(name)?;
+        let imports = file.file_descriptor_proto().dependency.iter();
+        depths.extend(imports.map(|import| (import.clone(), depth + 1)));
+        Ok(file)
+    }
+}
+
+#[derive(thiserror::Error)]
+#[error("{0}: {1} nest more than {DEPTH_MAX} levels deep")]
+struct TooDeep(String, &'static str);
+
+/// The compiler's errors are shown in their `Debug` form.
+impl std::fmt::Debug for TooDeep {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+/// Counts open brackets and the dots of a name, outside comments and strings.
+fn is_too_deep(mut text: &[u8]) -> bool {
+    let (mut brackets, mut dots) = (0_usize, 0);
+    while let [first, rest @ ..] = text {
+        text = rest;
+        match (first, rest) {
+            (b'/', [b'/', ..]) | (b'#', _) => text = after(rest, b"\n"),
+            (b'/', [b'*', rest @ ..]) => text = after(rest, b"*/"),
+            (b'"' | b'\'', _) => text = after_string(rest, *first),
+            (b'{' | b'[' | b'<', _) => (brackets, dots) = (brackets + 1, 0),
+            (b'}' | b']' | b'>', _) => (brackets, dots) = (brackets.saturating_sub(1), 0),
+            (b';' | b',' | b'=' | b':', _) => dots = 0,
+            (b'.', _) => dots += 1,
+            _ => {}
+        }
+        if brackets + dots > DEPTH_MAX {
+            return true;
+        }
+    }
+    false
+}
+
+fn after<'a>(text: &'a [u8], end: &[u8]) -> &'a [u8] {
+    let found = text.windows(end.len()).position(|window| window == end);
+    found.map_or(&[], |at| &text[at + end.len()..])
+}
+
+fn after_string(mut text: &[u8], quote: u8) -> &[u8] {
+    loop {
+        text = match text {
+            [b'\\', _, rest @ ..] => rest,
+            [end, rest @ ..] if *end == quote || *end == b'\n' => return rest,
+            [_, rest @ ..] => rest,
+            [] => return text,
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::sections::Policy;
+
+    /// Loads a policy whose request has a field of the type `C0`, which `types` defines.
+    fn load(types: &str) -> Result<Policy, String> {
+        load_beside(types, [])
+    }
+
+    fn load_beside(
+        types: &str,
+        files: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Policy, String> {
+        let home = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            std::fs::write(home.path().join(name), text).unwrap();
+        }
+        let proto = format!(
+            "syntax = 'proto3'; package s; import 'google/protobuf/descriptor.proto';
+             service O {{ rpc P(A) returns (R); rpc Q(B) returns (R); }}
+             message A {{ C0 c = 1; }} message R {{}} message B {{ repeated A a = 1; }} {types}"
+        );
+        std::fs::write(home.path().join("s.proto"), proto).unwrap();
+        let policy = "version: 1\nupstream: {endpoints: ['http://127.0.0.1:1']}\n\
+                      descriptors: [s.proto]\n\
+                      methods: [{selector: s.O/P, call: s.O/Q, batched_field: a}]\n";
+        Policy::load(policy, &home.path().join("p.yaml")).map_err(|faults| faults.to_string())
+    }
+
+    #[test]
+    fn a_long_chain_of_messages_needs_no_deep_stack() {
+        let link = |n| format!("message C{n} {{ C{} c = 1; }}\n", n + 1);
+        let chain: String = (0..5_000).map(link).collect();
+        load(&(chain + "message C5000 {}")).unwrap();
+    }
+
+    #[test]
+    fn a_long_chain_of_imports_is_refused() {
+        let chain = |last: usize| {
+            let file = |n| {
+                let import = format!("import public '{}.proto';", n + 1);
+                let text = if n == last { "" } else { &import };
+                (format!("{n}.proto"), format!("syntax = 'proto3'; {text}"))
+            };
+            load_beside("import '1.proto'; message C0 {}", (1..=last).map(file))
+        };
+        chain(64).unwrap();
+        let told = chain(5_000).unwrap_err();
+        assert!(told.contains("imports nest more than 64 levels"), "{told}");
+    }
+
+    #[test]
+    fn deep_messages_and_options_are_refused_and_those_within_the_bound_load() {
+        let option = "message C0 { C0 c = 1; int32 n = 2; }
+                      extend google.protobuf.FileOptions { C0 o = 5000; } option (o)";
+        let shapes = |n: usize| {
+            [
+                "message C0 {".repeat(n) + &"}".repeat(n),
+                format!("{option} = {{ {}{} }};", "c {".repeat(n), "}".repeat(n)),
+                format!("{option} = {{ {}{} }};", "c <".repeat(n), ">".repeat(n)),
+                format!("{option}{}.n = 1;", ".c".repeat(n)),
+            ]
+        };
+        for types in shapes(20_000) {
+            let told = load(&types).unwrap_err();
+            assert!(told.contains("more than 64 levels deep"), "{told}");
+        }
+        // The compiler has a lower bound for messages, which it checks after parsing.
+        for types in shapes(63).into_iter().skip(1).chain(shapes(30)) {
+            load(&types).unwrap();
+        }
+        let brackets = "{".repeat(100);
+        let quoted = format!("option go_package = '\\'{brackets}';");
+        load(&format!(
+            "message C0 {{}} {quoted} /* {brackets} */ // {brackets}"
+        ))
+        .unwrap();
+    }
+}

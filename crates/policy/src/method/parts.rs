@@ -1,0 +1,280 @@
+//! Resolves `reply.subresponse_field`: the list, map or stream of parts, and how a part becomes
+//! its caller's reply.
+
+use ferry_layers::wire::{
+    Fill, SplitShape, StatusShape,
+    rules::{Missing, Path, Rules, Stream},
+};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::{
+    alike,
+    fit::Fit,
+    form::{self, Form},
+    kind,
+    matching::{Sides, read_fields},
+    reply::{named, no_list_for_all, none_of},
+    statuses,
+    value_path::{Place, single},
+};
+use crate::{
+    sections::{MethodFile, ReplyFile},
+    yaml::{At, Found},
+};
+
+/// Where a reply has its parts.
+pub(super) struct Parts {
+    pub(super) name: At<String>,
+    pub(super) number: u32,
+    /// An element of their list.
+    pub(super) element: Place,
+    /// The part: the element, or its value if the list is a map.
+    pub(super) part: Place,
+    stream: Option<Stream>,
+}
+
+impl Parts {
+    pub(super) fn of(
+        path: &str,
+        name: &At<String>,
+        target: &MethodDescriptor,
+        found: &mut Found,
+    ) -> Option<Self> {
+        let (reply, path) = (target.output(), format!("{path}.reply.subresponse_field"));
+        let is_streamed = target.is_server_streaming();
+        if name.value == "." && is_streamed {
+            let element = Place::root(Kind::Message(reply));
+            return Some(Self {
+                name: name.clone(),
+                number: Stream::PARTS,
+                part: element.clone(),
+                element,
+                stream: Some(Stream::Parts),
+            });
+        }
+        let meant = || form::meant(&reply, &name.value).filter(FieldDescriptor::is_list);
+        let list = named(&reply, name, &path, found).or_else(meant)?;
+        let element = Place::root(list.kind());
+        let has_length = matches!(element.kind, Kind::Message(_) | Kind::String | Kind::Bytes);
+        if single(&list) || list.is_group() || !has_length {
+            return name.fault(path, NO_PARTS, found);
+        }
+        let value = element.children().pop().filter(|_| list.is_map());
+        Some(Self {
+            name: name.clone(),
+            number: list.number(),
+            part: value.unwrap_or_else(|| element.clone()),
+            element,
+            stream: is_streamed.then_some(Stream::Lists),
+        })
+    }
+
+    pub(super) fn is_map(&self) -> bool {
+        self.part != self.element
+    }
+}
+
+const NO_PARTS: &str = "must be a repeated message, one for each entry";
+
+/// A reply that is split into parts.
+pub(super) struct Splitting<'a> {
+    pub(super) whole: &'a MethodFile,
+    pub(super) form: &'a Form,
+    pub(super) reply: &'a MessageDescriptor,
+    pub(super) parts: Parts,
+}
+
+impl Splitting<'_> {
+    fn file(&self) -> &ReplyFile {
+        &self.whole.form.reply
+    }
+
+    /// Adds to `rules`. Returns the shape, the fields that callers of `method` do not get, and
+    /// the fields of a part that nobody reads.
+    pub(super) fn check(
+        &self,
+        method: &MethodDescriptor,
+        rules: &mut Rules,
+        found: &mut Found,
+    ) -> Option<(SplitShape, Vec<String>, Vec<String>)> {
+        let (path, file, parts) = (&*self.whole.path, self.file(), &self.parts);
+        (rules.is_map, rules.stream) = (parts.is_map(), parts.stream);
+        let has_own_fields = parts.stream != Some(Stream::Parts);
+        if !has_own_fields {
+            let what = "is about fields beside the parts, and this stream has only parts";
+            none_of(&["fill", "require", "errors"], (path, file), what, found)?;
+        }
+        let sides = Sides::of(self.whole, self.form, parts);
+        let matched = sides.resolve(rules, found);
+        let reply = Some(self.reply).filter(|_| has_own_fields);
+        let mut read = statuses::written(self.whole, (reply, parts), &sides, rules, found)?;
+        matched?;
+        let mut split = SplitShape {
+            subresponse: parts.number,
+            name: parts.name.value.clone(),
+            status: standard_status(rules),
+            ..SplitShape::default()
+        };
+        let has_status = file.status.is_some();
+        let fields = parts.part.message().into_iter().flat_map(|p| p.fields());
+        let fields: Vec<_> = fields.filter(|f| !read.contains(&f.number())).collect();
+        if self.form.wrap.is_none() {
+            let what = "is for batches that call another method: without call, each caller gets \
+                        the reply with its own sub-responses; leave it out";
+            none_of(&["unwrap", "fill"], (path, file), what, found)?;
+            let remedy = "write replicate: true beside subresponse_field if that is right; else \
+                          its calls cannot share a batch";
+            let lists = rules.status_lists.iter().map(|list| list.number);
+            let lists: Vec<_> = lists.chain([parts.number]).collect();
+            no_list_for_all(
+                (path, parts.name.at),
+                file,
+                self.reply,
+                &lists,
+                remedy,
+                found,
+            )?;
+            // Where each part has a status, a caller would take the lack of one for a success.
+            let has_statuses = has_status || fields.iter().any(|f| statuses::is_one(parts, f));
+            if has_statuses && file.matching.is_none() && !parts.is_map() {
+                rules.missing.get_or_insert(Missing::Unmatched);
+            }
+            // A caller of the single form does not look for a status in the parts.
+            for field in fields
+                .iter()
+                .filter(|_| self.whole.lift.is_some() && !has_status)
+            {
+                statuses::guess_in_part(parts, field, rules);
+            }
+            return Some((split, Vec::new(), Vec::new()));
+        }
+        let Some(element) = parts.part.message() else {
+            let at = format_args!("{path}.reply.subresponse_field");
+            return parts.name.fault(at, NO_PARTS, found);
+        };
+        read.extend(read_fields(&rules.matching, parts.is_map()));
+        let (unwrap, part) = self.part(element, found)?;
+        let mut unread = Vec::new();
+        let reply = method.output();
+        let own = unwrap.as_ref().and_then(|(own, _)| element.get_field(*own));
+        let is_given = |field: &FieldDescriptor| match &own {
+            Some(own) => field == own,
+            None => Fit::number(field, &reply).is_some(),
+        };
+        // A part that is found by a key may have more than a direct call gets, such as that key.
+        if own.is_some() || file.matching.is_some() && fields.iter().any(is_given) {
+            // The other members of its oneof are no danger: a part with one of them is an error.
+            let choice = own.as_ref().and_then(FieldDescriptor::containing_oneof);
+            for field in fields.iter().filter(|field| !is_given(field)) {
+                let is_other_choice = choice.is_some() && field.containing_oneof() == choice;
+                if !read.contains(&field.number())
+                    && !statuses::guess_in_part(parts, field, rules)
+                    && !is_other_choice
+                {
+                    unread.push(format!("{}[].{}", split.name, field.name()));
+                }
+                read.push(field.number());
+            }
+        }
+        if own.is_some() {
+            // They are beside the caller's reply, not in it.
+            read.clear();
+        }
+        let Fit { renumber, lacks } = match Fit::of(&part, &reply, &read) {
+            Ok(fit) => fit,
+            Err(why) => {
+                let at = file.unwrap.as_ref().unwrap_or(&parts.name).at;
+                let what = format!(
+                    "is {}, and callers of {} get {}: {}",
+                    part.full_name(),
+                    method.name(),
+                    reply.full_name(),
+                    Fit::remedy(&part, &reply, &why)
+                );
+                return found.add(at, format!("{path}.reply: a part {what}"));
+            }
+        };
+        let fill = file.fill.iter();
+        let fill: Vec<_> = fill
+            .map(|(from, to)| self.fill(&reply, from, to, found))
+            .collect();
+        split.fill = fill.into_iter().collect::<Option<_>>()?;
+        let unfilled = |name: &String| split.fill.iter().all(|fill| fill.to_name != *name);
+        let lacks = lacks.into_iter().filter(unfilled).collect();
+        (split.unwrap, split.renumber) = (unwrap, renumber);
+        Some((split, lacks, unread))
+    }
+
+    /// The part of a sub-response that is the caller's reply, and its type.
+    #[allow(clippy::type_complexity)]
+    fn part(
+        &self,
+        element: &MessageDescriptor,
+        found: &mut Found,
+    ) -> Option<(Option<(u32, String)>, MessageDescriptor)> {
+        let Some(name) = &self.file().unwrap else {
+            return Some((None, element.clone()));
+        };
+        let path = format!("{}.reply.unwrap", self.whole.path);
+        let meant = || form::meant(element, &name.value).filter(single);
+        let inner = named(element, name, &path, found).or_else(meant)?;
+        match inner.kind() {
+            Kind::Message(part) if single(&inner) => {
+                Some((Some((inner.number(), inner.name().into())), part))
+            }
+            _ => {
+                let what =
+                    "must be a single message and not a list, since it is one caller's reply";
+                name.fault(path, what, found)
+            }
+        }
+    }
+
+    fn fill(
+        &self,
+        part: &MessageDescriptor,
+        from: &At<String>,
+        to: &At<String>,
+        found: &mut Found,
+    ) -> Option<Fill> {
+        let path = format!("{}.reply.fill.{}", self.whole.path, from.value);
+        let (outer, inner) = (
+            named(self.reply, from, &path, found),
+            named(part, to, &path, found),
+        );
+        let (outer, inner) = (outer?, inner?);
+        if !single(&outer) || !single(&inner) || !alike(&outer, &inner) {
+            let what = format!(
+                "is {}, {} is {}: both must be single values of the same type",
+                kind(&outer),
+                to.value,
+                kind(&inner)
+            );
+            return found.add(to.at, format!("{path}: {what}"));
+        }
+        Some(Fill {
+            from: outer.number(),
+            from_name: outer.name().into(),
+            to: inner.number(),
+            to_name: inner.name().into(),
+            message: matches!(outer.kind(), Kind::Message(_)),
+        })
+    }
+}
+
+/// The status of a part as a [`SplitShape`] has it, if it is like `google.rpc.Status`.
+fn standard_status(rules: &Rules) -> Option<StatusShape> {
+    let only = |path: &Path| match &path.steps[..] {
+        [step] => Some(step.number),
+        _ => None,
+    };
+    let rule = rules.statuses.first()?;
+    let is_standard = rule.otherwise.is_none() && rule.mapped.is_empty() && rule.ok == [0];
+    let [code] = &rule.codes[..] else { return None };
+    Some(StatusShape {
+        field: only(&rule.at).filter(|_| is_standard)?,
+        code: only(code)?,
+        message: only(rule.message.as_ref()?)?,
+        details: rule.details,
+    })
+}

@@ -1,0 +1,308 @@
+//! Resolves the `reply` key, from names to field numbers: how a batch's reply is split among
+//! its callers.
+
+use std::collections::HashSet;
+
+use ferry_layers::wire::{
+    Expected, ReplyCheck, ReplyShape,
+    rules::{Missing, Rules, Stream},
+};
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::{
+    columns,
+    descriptors::field,
+    fit::Fit,
+    form::{Form, own_default},
+    kind,
+    parts::{Parts, Splitting},
+    statuses,
+};
+use crate::{
+    sections::{HeldFile, MethodFile, ReplyFile},
+    yaml::{At, Found, Position},
+};
+
+/// What callers are told if the reply lacks what it must have and the policy names no other
+/// status.
+const INTERNAL: i32 = 13;
+
+/// Resolves the `reply` of `method`, whose batches have this `form`. Faults of the reply as a whole
+/// are reported `at`.
+pub(super) fn check(
+    whole: &MethodFile,
+    at: Position,
+    method: &MethodDescriptor,
+    form: &Form,
+    found: &mut Found,
+) -> Option<(ReplyShape, Rules)> {
+    let (path, file, target) = (&*whole.path, &whole.form.reply, &form.target);
+    let (reply, is_same) = (target.output(), form.wrap.is_none());
+    let held: Vec<_> = file
+        .require
+        .iter()
+        .enumerate()
+        .map(|(i, held)| self::held(&format!("{path}.reply.require[{i}]"), held, &reply, found))
+        .collect();
+    let mut rules = Rules {
+        read: whole.form.read.is_some(),
+        missing: missing(whole, found)?,
+        bisect_codes: whole.rejections.bisect_codes.clone(),
+        unbatch_on: whole.rejections.unbatch_on.clone(),
+        table: columns::table(whole, form, found)?,
+        has_default_bound: file.max_bytes.is_none(),
+        ..Rules::default()
+    };
+    let (split, lacks, unread) = match &file.subresponse {
+        Some(_) if let (Some(at), false) = (file.replicate, is_same) => {
+            let what = "cannot be combined with subresponse_field: keep one of them";
+            return found.add(at, format!("{path}.reply.replicate: {what}"));
+        }
+        Some(name) => {
+            let splitting = Splitting {
+                whole,
+                form,
+                reply: &reply,
+                parts: Parts::of(path, name, target, found)?,
+            };
+            let (split, lacks, unread) = splitting.check(method, &mut rules, found)?;
+            (Some(split), lacks, unread)
+        }
+        None => {
+            let keys = [
+                "unwrap",
+                "fill",
+                "status_field",
+                "status",
+                "match",
+                "missing",
+            ];
+            let what = "needs sub-responses: name their field with subresponse_field";
+            none_of(&keys, (path, file), what, found)?;
+            if target.is_server_streaming() {
+                let what = "the reply is streamed: name its parts with subresponse_field";
+                return found.add(at, format!("{path}.reply: {what}"));
+            }
+            // A copy goes to callers as it came, so its fields must have their numbers.
+            let fit = Fit::of(&reply, &method.output(), &[]);
+            let Some(fit) = fit
+                .ok()
+                .filter(|fit| fit.renumber.iter().flatten().all(|(from, to)| from == to))
+            else {
+                return found.add(at, unsplit(path, method, target));
+            };
+            if whole.form.tensors.is_none() && file.columns.is_none() {
+                let remedy = "name the field of its parts with subresponse_field, or write reply: \
+                              {replicate: true} if that is right";
+                no_list_for_all((path, at), file, &reply, &[], remedy, found)?;
+            }
+            (None, fit.lacks, Vec::new())
+        }
+    };
+    let own = method.output();
+    let must = |name: &&String| {
+        let field = own.get_field_by_name(name);
+        field.is_some_and(|field| field.cardinality() == Cardinality::Required)
+    };
+    if let Some(name) = lacks.iter().find(must) {
+        let name = format!("{}.{name}", own.full_name());
+        let what = format!("{name} is required, and callers would not get it");
+        return found.add(at, format!("{path}.reply: {what}"));
+    }
+    let require: Vec<ReplyCheck> = held.into_iter().collect::<Option<_>>()?;
+    // Callers of another method get nothing but their parts, and what fills them.
+    let filled: Vec<_> = split.iter().flat_map(|s| &s.fill).map(|f| f.from).collect();
+    let gets = |number| is_same || split.is_none() || filled.contains(&number);
+    statuses::errors(whole, &reply, gets, &mut rules, found)?;
+    let (mut for_all, mut unread_of_reply) = (Vec::new(), Vec::new());
+    let has_own_fields = rules.stream != Some(Stream::Parts);
+    let mut fields: Vec<_> = reply.fields().filter(|_| has_own_fields).collect();
+    fields.sort_by_key(|field| field.cardinality() != Cardinality::Repeated);
+    for field in fields {
+        let (number, name) = (field.number(), field.name().to_owned());
+        let mut rows = rules.table.iter().flat_map(|table| &table.reply);
+        if split
+            .as_ref()
+            .is_some_and(|split| split.subresponse == number)
+            || rules.status_lists.iter().any(|list| list.number == number)
+            || rows.any(|(own, _)| *own == number)
+        {
+            continue;
+        }
+        let is_read = require.iter().any(|held| held.number == number)
+            || rules.errors.iter().any(|error| error.name == name);
+        let is_list = field.cardinality() == Cardinality::Repeated;
+        // A copy of a list of statuses would give a caller those of the others. Beside statuses
+        // for single entries, a flag or a count of errors only sums them up.
+        let has_statuses = !(rules.statuses.is_empty() && rules.status_lists.is_empty());
+        let may_hide = split.is_some() && !is_read && (is_list || !gets(number) && !has_statuses);
+        if may_hide && statuses::guess_in_reply(&field, &mut rules) {
+            continue;
+        }
+        match (is_same || split.is_none(), is_read || gets(number)) {
+            (true, _) if is_list && split.is_none() => {
+                rules.warnings.push(format!(
+                    "every caller gets all of {name}; if that has a result for each entry, name it \
+                     with reply.subresponse_field"
+                ));
+                for_all.push(name);
+            }
+            (true, _) => for_all.push(name),
+            (false, false) => unread_of_reply.push(name),
+            (false, true) => {}
+        }
+    }
+    warn(whole, &mut rules);
+    let shape = ReplyShape {
+        name: reply.full_name().into(),
+        for_all,
+        unread: [unread_of_reply, unread].concat(),
+        require,
+        split,
+        lacks,
+    };
+    Some((shape, rules))
+}
+
+fn missing(file: &MethodFile, found: &mut Found) -> Option<Option<Missing>> {
+    match &file.form.reply.missing {
+        Some(At {
+            value: Missing::Alone,
+            at,
+        }) if file.form.read.is_none() => {
+            let what = "alone: needs read: true, since a write would be sent twice";
+            found.add(*at, format!("{}.reply.missing: {what}", file.path))
+        }
+        missing => Some(missing.as_ref().map(|missing| missing.value)),
+    }
+}
+
+/// Warns if one caller's mistake can fail the others: a batch method without statuses for single
+/// entries rejects the whole batch.
+fn warn(file: &MethodFile, rules: &mut Rules) {
+    let isolates = rules.read
+        || !(rules.statuses.is_empty() && rules.status_lists.is_empty())
+        || !(file.on_error.bisect.is_empty() && rules.bisect_codes.is_empty())
+        || rules.errors.iter().any(|error| error.bisect.is_some());
+    if let (Some(call), false) = (&file.form.call, isolates) {
+        rules.warnings.push(format!(
+            "if {} rejects a batch because of one call, all calls of that batch fail; write \
+             on_error: {{atomic: true, bisect: [INVALID_ARGUMENT]}} if it applies nothing then, or \
+             read: true",
+            call.value
+        ));
+    }
+}
+
+fn unsplit(path: &str, method: &MethodDescriptor, target: &MethodDescriptor) -> String {
+    let remedy = match target.output().fields().any(|field| field.is_list()) {
+        true => "name the field of its parts with subresponse_field",
+        false => "it has no part for each entry, so these calls cannot share a batch",
+    };
+    format!(
+        "{path}.reply: {} answers {}, and callers of {} get {}: {remedy}",
+        target.name(),
+        target.output().full_name(),
+        method.name(),
+        method.output().full_name()
+    )
+}
+
+/// Refuses lists in `reply` outside of its `parts`, unless the policy allows them: each caller
+/// gets a copy of all that is not a part.
+pub(super) fn no_list_for_all(
+    (path, at): (&str, Position),
+    file: &ReplyFile,
+    reply: &MessageDescriptor,
+    parts: &[u32],
+    remedy: &str,
+    found: &mut Found,
+) -> Option<()> {
+    match list_in(reply, parts) {
+        Some(list) if file.replicate.is_none() => {
+            let name = list.full_name();
+            let what = format!("{name} is a list, and each caller would get all of it: {remedy}");
+            found.add(at, format!("{path}.reply: {what}"))
+        }
+        _ => Some(()),
+    }
+}
+
+/// Finds a list in `reply`, at any depth, except for its fields `parts`. A list may hold
+/// something for each entry, which would then reach the wrong callers.
+fn list_in(reply: &MessageDescriptor, parts: &[u32]) -> Option<FieldDescriptor> {
+    let mut seen = HashSet::from([reply.full_name().to_owned()]);
+    let mut rest = vec![reply.clone()];
+    while let Some(message) = rest.pop() {
+        for field in message.fields() {
+            match field.kind() {
+                _ if message == *reply && parts.contains(&field.number()) => {}
+                _ if field.cardinality() == Cardinality::Repeated => return Some(field),
+                Kind::Message(within) if seen.insert(within.full_name().into()) => {
+                    rest.push(within);
+                }
+                _ => {}
+            }
+        }
+    }
+    None
+}
+
+/// Refuses the first of these `keys` that is set. All of them are about the parts of a reply.
+pub(super) fn none_of(
+    keys: &[&str],
+    (path, file): (&str, &ReplyFile),
+    what: &str,
+    found: &mut Found,
+) -> Option<()> {
+    let names = [
+        ("unwrap", file.unwrap.as_ref().map(|name| name.at)),
+        ("fill", file.fill.first().map(|(from, _)| from.at)),
+        ("status_field", file.status.as_ref().map(|name| name.at)),
+        ("status", file.status_type.place.as_ref().map(|key| key.at)),
+        ("match", file.matching.as_ref().map(|key| key.at)),
+        ("missing", file.missing.as_ref().map(|key| key.at)),
+        ("require", file.require.first().map(|held| held.field.at)),
+        ("errors", file.errors.first().map(|error| error.field.at)),
+    ];
+    let mut refused = names.into_iter().filter(|(key, _)| keys.contains(key));
+    match refused.find_map(|(key, at)| Some((key, at?))) {
+        None => Some(()),
+        Some((key, at)) => found.add(at, format!("{path}.reply.{key}: {what}")),
+    }
+}
+
+fn held(
+    path: &str,
+    file: &HeldFile,
+    reply: &MessageDescriptor,
+    found: &mut Found,
+) -> Option<ReplyCheck> {
+    let path = format!("{path}.field");
+    let one = named(reply, &file.field, &path, found)?;
+    if matches!(file.is, Expected::Flag(_)) && (one.kind() != Kind::Bool || one.is_list()) {
+        let what = format!("is {}: must be bool to be true or false", kind(&one));
+        return file.field.fault(path, what, found);
+    }
+    if let (Expected::Flag(_), Some(what)) = (file.is, own_default(&one)) {
+        return file.field.fault(path, what, found);
+    }
+    Some(ReplyCheck {
+        number: one.number(),
+        name: one.name().into(),
+        is: file.is,
+        code: file.code.unwrap_or(INTERNAL),
+    })
+}
+
+pub(super) fn named(
+    message: &MessageDescriptor,
+    name: &At<String>,
+    path: &str,
+    found: &mut Found,
+) -> Option<FieldDescriptor> {
+    match field(message, &name.value) {
+        Ok(field) => Some(field),
+        Err(why) => name.fault(path, why, found),
+    }
+}

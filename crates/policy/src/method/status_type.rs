@@ -1,0 +1,375 @@
+//! Works out how a status of a service's own type is read: from what the policy says, and for the
+//! rest from the names of its fields and codes.
+
+use ferry_layers::wire::{
+    frame::STATUS_NAMES,
+    rules::{Fails, Path, StatusRule},
+};
+use prost_reflect::{EnumDescriptor, Kind};
+
+use super::value_path::Place;
+use crate::{
+    sections::{StatusFile, codes},
+    yaml::{At, Found},
+};
+
+const UNKNOWN: i32 = 2;
+/// Success in gRPC and in HTTP.
+const OK_NUMBERS: [i64; 5] = [0, 200, 201, 202, 204];
+const CODE_NAMES: [&str; 7] = [
+    "code",
+    "status_code",
+    "error_code",
+    "err_code",
+    "errno",
+    "status",
+    "result",
+];
+const TEXT_NAMES: [&str; 9] = [
+    "message",
+    "error_message",
+    "msg",
+    "err_msg",
+    "reason",
+    "error",
+    "description",
+    "detail",
+    "text",
+];
+const SUCCESS_WORDS: [&str; 6] = [
+    "ok",
+    "success",
+    "succeeded",
+    "successful",
+    "accepted",
+    "noerror",
+];
+const FAILURE_WORDS: [&str; 11] = [
+    "err",
+    "error",
+    "errors",
+    "failed",
+    "failure",
+    "failures",
+    "fault",
+    "exception",
+    "rejected",
+    "rejections",
+    "unprocessed",
+];
+/// Further words in the names of codes that mean failure.
+const CODE_WORDS: [&str; 12] = [
+    "invalid",
+    "denied",
+    "not",
+    "conflict",
+    "exists",
+    "duplicate",
+    "timeout",
+    "exceeded",
+    "aborted",
+    "unavailable",
+    "forbidden",
+    "fail",
+];
+
+/// A value that may be a status.
+pub(super) struct Candidate<'a> {
+    /// Where it is in a part, in an element of a list, or in the reply.
+    pub(super) place: &'a Place,
+    /// The name of its field or its list.
+    pub(super) name: &'a str,
+    /// It is there only if something failed.
+    pub(super) only_if_failed: bool,
+}
+
+impl Candidate<'_> {
+    /// The rule for a value that the policy does not name, if it looks like a status.
+    pub(super) fn guess(&self) -> Option<StatusRule> {
+        let is_status = has_word(self.name, &["status", "statuses", "code", "codes", "errno"]);
+        let looks_like_one = match &self.place.kind {
+            Kind::Message(own) => is_status || self.is_error() || has_word(own.name(), &["status"]),
+            Kind::Bool => self.is_error() || has_word(self.name, &SUCCESS_WORDS),
+            Kind::Enum(_) => is_status || self.is_error() || self.name.starts_with("result"),
+            Kind::String => self.is_error() || has_word(self.name, &["status", "statuses"]),
+            // Not `country_code`.
+            _ => self.is_error() || CODE_NAMES[..6].contains(&self.name.trim_end_matches('s')),
+        };
+        let unwritten = StatusFile::default();
+        looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))?
+    }
+
+    fn is_error(&self) -> bool {
+        let own = self.place.message().map_or("", |own| own.name());
+        has_word(self.name, &FAILURE_WORDS) || has_word(own, &FAILURE_WORDS)
+    }
+
+    /// The rule for it; `None` without a fault if nothing in it says that something failed.
+    pub(super) fn rule(&self, file: &StatusFile, found: &mut Found) -> Option<StatusRule> {
+        let at = file.place.as_ref().map_or("", |place| &place.value);
+        let (holder, within) = self.holder();
+        let named = |names: &[&str], fits: fn(&Place) -> bool| {
+            let children = within.children();
+            let named = names
+                .iter()
+                .flat_map(|n| children.iter().filter(move |c| c.name() == *n));
+            named
+                .filter(|child| fits(child))
+                .cloned()
+                .collect::<Vec<_>>()
+        };
+        let is_scalar = self.place.message().is_none();
+        // A number or a text is a field of its holder, beside others.
+        let own = Place {
+            steps: self.place.steps[holder.steps.len()..].to_vec(),
+            kind: self.place.kind.clone(),
+        };
+        let mut code = Vec::new();
+        for name in &file.code {
+            let place = within.resolve(name, &format!("{at}.code"), found)?;
+            if !is_code(&place) {
+                let what = "must be an integer, an enum or a bool";
+                return name.fault(format_args!("{at}.code"), what, found);
+            }
+            code.push(place);
+        }
+        if code.is_empty() {
+            code = match is_scalar {
+                true => Vec::from_iter(is_code(&own).then(|| own.clone())),
+                false => named(&[&CODE_NAMES[..], &SUCCESS_WORDS[..3]].concat(), is_code),
+            };
+            // A flag for success cannot share its `ok` with a number.
+            let is_flag = code.first().is_some_and(|first| first.kind == Kind::Bool);
+            code.retain(|place| (place.kind == Kind::Bool) == is_flag);
+        }
+        let message = match &file.message {
+            Some(name) => match within.resolve(name, &format!("{at}.message"), found)? {
+                text if is_text(&text) => Some(text),
+                _ => return name.fault(format_args!("{at}.message"), "must be a string", found),
+            },
+            None if is_text(&own) => Some(own.clone()),
+            None => named(&TEXT_NAMES, is_text).into_iter().next(),
+        };
+        let is_standard = is_standard(self.place);
+        let mut rule = StatusRule {
+            at: holder.path(),
+            details: (is_standard && has_details(self.place)).then_some(3),
+            ok: match &file.ok {
+                Some(ok) => numbers(ok, &code, &format!("{at}.ok"), found)?,
+                None if is_standard => vec![0],
+                None => code.first().map_or_else(Vec::new, |c| self.successes(c)),
+            },
+            otherwise: match &file.otherwise {
+                Some(same) if same.value == "same" => None,
+                Some(name) => Some(status(name, &format!("{at}.else"), found)?),
+                None => (!is_standard).then_some(UNKNOWN),
+            },
+            codes: code.iter().map(Place::path).collect(),
+            message: message.as_ref().map(Place::path),
+            ..StatusRule::default()
+        };
+        for (own, name) in &file.codes {
+            let at = format!("{at}.codes");
+            let own = numbers(std::slice::from_ref(own), &code, &at, found)?;
+            rule.mapped.push((own[0], status(name, &at, found)?));
+        }
+        if file.otherwise.is_none() && !is_standard {
+            rule.mapped.extend(enums(&code).flat_map(by_name));
+        }
+        let has_success = file.ok.is_some() || enums(&code).any(|own| success_of(own).is_some());
+        let mut members = self.place.steps.last().into_iter();
+        let is_member = members.any(|f| f.containing_oneof().is_some_and(|o| !o.is_synthetic()));
+        rule.fails = match (code.is_empty(), is_scalar) {
+            _ if is_standard || has_success => Fails::ByCode,
+            _ if self.only_if_failed || is_member && self.is_error() => Fails::IfPresent,
+            (false, true) => Fails::ByCode,
+            (true, true) if !is_text(&own) => return None,
+            (true, true) if !self.is_error() && self.name.contains("status") => Fails::ByWords,
+            (true, true) => Fails::IfFilled,
+            _ if self.is_error() => Fails::IfFilled,
+            (false, false) => Fails::ByCode,
+            (true, false) => return file.place.as_ref().map(|_| filled(rule)),
+        };
+        if is_scalar && rule.fails != Fails::ByCode {
+            // The value itself must be there or filled, not its holder.
+            let value = Place::root(self.place.kind.clone());
+            let only = |is: bool| is.then(|| value.path());
+            rule.codes = Vec::from_iter(only(is_code(&value)));
+            rule.message = only(is_text(&value));
+            rule.at = self.place.path();
+        }
+        Some(rule)
+    }
+
+    /// The message whose fields are the status's code and text: as a place, and as their root.
+    fn holder(&self) -> (Place, Place) {
+        let mut holder = self.place.clone();
+        if holder.message().is_none()
+            && let Some(field) = holder.steps.pop()
+        {
+            holder.kind = Kind::Message(field.parent_message().clone());
+        }
+        let within = Place::root(holder.kind.clone());
+        (holder, within)
+    }
+
+    /// The values of `code` that mean success, by their names.
+    fn successes(&self, code: &Place) -> Vec<i64> {
+        match &code.kind {
+            Kind::Bool => {
+                let name = Some(code.name()).filter(|name| !name.is_empty());
+                vec![i64::from(!has_word(
+                    name.unwrap_or(self.name),
+                    &FAILURE_WORDS,
+                ))]
+            }
+            Kind::Enum(own) => {
+                let is_failure =
+                    |name: &str| has_word(name, &CODE_WORDS) || has_word(name, &FAILURE_WORDS);
+                let first = own.values().next().map(|value| value.number());
+                let ok = own.values().filter(|value| {
+                    let name = short_name(own, value.name());
+                    let is_unset = has_word(&name, &["unspecified", "none"]);
+                    match success_of(own) {
+                        Some(_) => is_success(&name) || is_unset && Some(value.number()) == first,
+                        None if self.is_error() || has_word(code.name(), &["code"]) => {
+                            value.number() == 0
+                        }
+                        // States such as CREATED and UPDATED.
+                        None => !is_failure(&name),
+                    }
+                });
+                ok.map(|value| value.number().into()).collect()
+            }
+            _ if self.is_error() && !self.name.contains("code") => vec![0],
+            _ => OK_NUMBERS.to_vec(),
+        }
+    }
+}
+
+fn filled(rule: StatusRule) -> StatusRule {
+    StatusRule {
+        fails: Fails::IfFilled,
+        ..rule
+    }
+}
+
+fn is_code(place: &Place) -> bool {
+    place.is_integer() || matches!(place.kind, Kind::Enum(_) | Kind::Bool)
+}
+
+fn is_text(place: &Place) -> bool {
+    place.kind == Kind::String
+}
+
+/// Whether it has a code and a message as `google.rpc.Status` does.
+fn is_standard(place: &Place) -> bool {
+    let Some(own) = place.message() else {
+        return false;
+    };
+    let kind = |name| own.get_field_by_name(name).map(|field| field.kind());
+    let has_code = kind("code").is_some_and(|code| match code {
+        Kind::Enum(codes) => codes.full_name() == "google.rpc.Code",
+        kind => kind == Kind::Int32,
+    });
+    has_code && kind("message") == Some(Kind::String)
+}
+
+/// Whether clients can decode it as `google.rpc.Status`, as they do with details.
+fn has_details(place: &Place) -> bool {
+    let field = |number| place.message()?.get_field(number);
+    let names = [1, 2, 3].map(|number| field(number).map(|f| f.name().to_owned()));
+    let details = field(3)
+        .filter(|details| details.is_list())
+        .map(|f| f.kind());
+    let is_any = |kind: Kind| kind.as_message().is_some_and(|m| m.full_name() == ANY);
+    names == ["code", "message", "details"].map(|name| Some(name.to_owned()))
+        && details.is_some_and(is_any)
+}
+
+const ANY: &str = "google.protobuf.Any";
+
+/// The lower-case words of a name in snake case or camel case.
+fn words(name: &str) -> Vec<String> {
+    let mut spaced = String::with_capacity(name.len() + 4);
+    let mut after_lower = false;
+    for letter in name.chars() {
+        if after_lower && letter.is_uppercase() {
+            spaced.push('_');
+        }
+        after_lower = letter.is_lowercase();
+        spaced.extend(letter.to_lowercase());
+    }
+    spaced.split('_').map(str::to_owned).collect()
+}
+
+fn has_word(name: &str, among: &[&str]) -> bool {
+    words(name).iter().any(|word| among.contains(&&**word))
+}
+
+/// The name of a `value` in lower snake case, without the name of its enum in front.
+fn short_name(of: &EnumDescriptor, value: &str) -> String {
+    let (name, prefix) = (words(value).join("_"), words(of.name()).join("_") + "_");
+    name.strip_prefix(&prefix).unwrap_or(&name).to_owned()
+}
+
+fn is_success(name: &str) -> bool {
+    name == "no_error" || has_word(name, &SUCCESS_WORDS) && !has_word(name, &["not", "partial"])
+}
+
+fn success_of(codes: &EnumDescriptor) -> Option<i32> {
+    let mut values = codes.values();
+    let success = values.find(|value| is_success(&short_name(codes, value.name())));
+    success.map(|value| value.number())
+}
+
+fn enums(code: &[Place]) -> impl Iterator<Item = &EnumDescriptor> {
+    code.iter().filter_map(|place| place.kind.as_enum())
+}
+
+/// The gRPC codes of those values of an enum that are named like them.
+fn by_name(codes: &EnumDescriptor) -> Vec<(i64, i32)> {
+    let named = codes.values().filter_map(|value| {
+        let name = short_name(codes, value.name()).to_uppercase();
+        let code = STATUS_NAMES
+            .iter()
+            .position(|known| name.ends_with(known))?;
+        Some((value.number().into(), i32::try_from(code).ok()?)).filter(|_| code > 0)
+    });
+    named.collect()
+}
+
+fn status(name: &At<String>, at: &str, found: &mut Found) -> Option<i32> {
+    let known = codes().into_iter().find(|(known, _)| *known == name.value);
+    let what = "must be a gRPC status other than OK, such as INVALID_ARGUMENT";
+    known
+        .map(|(_, code)| code as i32)
+        .or_else(|| name.fault(at, what, found))
+}
+
+/// The numbers of codes that are written as numbers, or as names of the enums among `code`.
+fn numbers(names: &[At<String>], code: &[Place], at: &str, found: &mut Found) -> Option<Vec<i64>> {
+    let number = |name: &At<String>| {
+        let named = enums(code).find_map(|own| own.get_value_by_name(&name.value));
+        let number = named.map(|value| value.number().into());
+        let what = "must be a number, or a name of the code's enum";
+        (number.or_else(|| name.value.parse().ok())).or_else(|| name.fault(at, what, found))
+    };
+    names.iter().map(number).collect()
+}
+
+/// The same for the codes of a status at `place` that is read by `rule`.
+pub(super) fn numbers_of(
+    names: &[At<String>],
+    (place, codes): (&Place, &[Path]),
+    at: &str,
+    found: &mut Found,
+) -> Option<Vec<i64>> {
+    let root = Place::root(place.kind.clone());
+    let fields = root.children().into_iter();
+    let mut code: Vec<_> = fields
+        .filter(|f| codes.iter().any(|c| c.name == f.name()))
+        .collect();
+    code.push(root);
+    numbers(names, &code, at, found)
+}

@@ -1,0 +1,278 @@
+//! Resolves where a reply reports failures: `reply.status_field` and `reply.errors`, and every
+//! field that looks like a status and that no caller would get otherwise.
+
+use ferry_layers::wire::rules::{ErrorRule, Matching, Rules, StatusList, StatusRule};
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+
+use super::{
+    descriptors::field,
+    matching::{Sides, index_of, key_pair},
+    parts::Parts,
+    status_type::{Candidate, numbers_of},
+    value_path::{Place, single},
+};
+use crate::{
+    sections::{MethodFile, StatusFile},
+    yaml::{At, Found},
+};
+
+const NO_STATUS: &str = "has no code or text by which a failure shows; describe it under status";
+const INDEX_NAMES: [&str; 5] = ["index", "idx", "position", "entry_index", "request_index"];
+
+/// Adds the rule for `reply.status_field`. Returns the numbers of the part's fields that it reads.
+pub(super) fn written(
+    file: &MethodFile,
+    (reply, parts): (Option<&MessageDescriptor>, &Parts),
+    sides: &Sides<'_>,
+    rules: &mut Rules,
+    found: &mut Found,
+) -> Option<Vec<u32>> {
+    let (at, status) = (
+        format!("{}.reply.status_field", file.path),
+        &file.form.reply.status_type,
+    );
+    let Some(name) = &file.form.reply.status else {
+        let what = "needs status_field, which names the status";
+        return match &status.place {
+            Some(place) => found.add(place.at, format!("{}: {what}", place.value)),
+            None => Some(Vec::new()),
+        };
+    };
+    let first = name.value.split('.').next().unwrap_or_default();
+    let in_part = parts
+        .part
+        .message()
+        .and_then(|part| part.get_field_by_name(first));
+    let beside = reply.and_then(|reply| reply.get_field_by_name(&name.value));
+    let beside = beside.filter(|list| list.cardinality() == Cardinality::Repeated);
+    if let (None, Some(list)) = (in_part, beside.filter(|list| list.number() != parts.number)) {
+        let listed = Listed::of(&list);
+        let matching = listed.matching(status, sides, found)?;
+        let rule = listed.candidate(&matching).rule(status, found);
+        let rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
+        rules.status_lists.push(listed.with(matching, rule));
+        return Some(Vec::new());
+    }
+    if let Some(key) = status.index.as_ref().or(status.key.as_ref()) {
+        let what = "is for a list of statuses beside the parts; for the parts, use match";
+        return key.fault(format_args!("{}.reply.status", file.path), what, found);
+    }
+    let place = parts.part.resolve(name, &at, found)?;
+    let is_part = place == parts.part;
+    let candidate = Candidate {
+        place: &place,
+        name: if is_part {
+            &parts.name.value
+        } else {
+            place.name()
+        },
+        only_if_failed: is_part,
+    };
+    let rule = candidate.rule(status, found);
+    let rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
+    let own = parts.part.steps.len();
+    let mut read: Vec<u32> = match place.steps.get(own) {
+        Some(field) => vec![field.number()],
+        None => (parts.part.message().iter().flat_map(|part| part.fields()))
+            .map(|field| field.number())
+            .collect(),
+    };
+    if rule.at.steps.len() == own {
+        let text = rule.message.iter().filter_map(|text| text.steps.first());
+        read.extend(text.map(|step| step.number));
+    }
+    rules.statuses.push(rule);
+    Some(read)
+}
+
+/// Adds the rules of `reply.errors`. `gets` says whether callers get a field of the reply.
+pub(super) fn errors(
+    file: &MethodFile,
+    reply: &MessageDescriptor,
+    gets: impl Fn(u32) -> bool,
+    rules: &mut Rules,
+    found: &mut Found,
+) -> Option<()> {
+    for (i, error) in file.form.reply.errors.iter().enumerate() {
+        let at = format!("{}.reply.errors[{i}]", file.path);
+        let own = field(reply, &error.field.value).map_err(|why| why.to_string());
+        let own = own.and_then(|own| match single(&own) {
+            true => Ok(own),
+            false => Err("must be a single value; a list belongs under status_field".into()),
+        });
+        let own = match own {
+            Ok(own) => own,
+            Err(why) => return error.field.fault(format_args!("{at}.field"), why, found),
+        };
+        let place = Place::root(Kind::Message(reply.clone())).child(&own);
+        let status = in_field(&place).rule(&error.status, found);
+        let status = status.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
+        let bisect = match &error.bisect {
+            Some(bisect) if !file.rejections.is_atomic && !rules.read => {
+                let what = "must have on_error.atomic: true, which confirms that the upstream \
+                            applies nothing of such a batch";
+                return found.add(bisect.at, format!("{at}.bisect: {what}"));
+            }
+            Some(codes) => {
+                let at = format!("{at}.bisect");
+                Some(numbers_of(
+                    &codes.value,
+                    (&place, &status.codes),
+                    &at,
+                    found,
+                )?)
+            }
+            None => None,
+        };
+        rules.errors.push(ErrorRule {
+            name: own.name().into(),
+            is_copied: gets(own.number()),
+            status,
+            bisect,
+        });
+    }
+    Some(())
+}
+
+/// Whether the part's `field` looks like a status.
+pub(super) fn is_one(parts: &Parts, field: &FieldDescriptor) -> bool {
+    guess_in_part(parts, field, &mut Rules::default())
+}
+
+/// Reads the part's `field` as a status if it looks like one, and says whether it does.
+pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rules: &mut Rules) -> bool {
+    // A list of errors is a failure as soon as it has an element, like a message in two halves.
+    let place = parts.part.child(field);
+    let is_readable = !field.is_group() && (single(field) || place.message().is_some());
+    let rule = in_field(&place).guess().filter(|_| is_readable);
+    note(
+        rule.is_some(),
+        &format!("{}[].{}", parts.name.value, field.name()),
+        rules,
+    );
+    rules.statuses.extend(rule.clone());
+    rule.is_some()
+}
+
+/// The same for a `field` of the reply: a list of statuses, or an error of the whole batch.
+pub(super) fn guess_in_reply(field: &FieldDescriptor, rules: &mut Rules) -> bool {
+    let is_status = if single(field) {
+        let place = Place::root(Kind::Message(field.parent_message().clone())).child(field);
+        let rule = in_field(&place).guess().map(|status| ErrorRule {
+            name: field.name().into(),
+            status,
+            ..ErrorRule::default()
+        });
+        rule.map(|rule| rules.errors.push(rule)).is_some()
+    } else {
+        let listed = Listed::of(field);
+        let index = listed.index();
+        let matching = index.map_or_else(Matching::default, |index| Matching::Index(index.path()));
+        let rule = listed.candidate(&matching).guess();
+        let rule = rule.filter(|_| !field.is_group());
+        let list = rule.map(|rule| listed.with(matching, rule));
+        list.map(|list| rules.status_lists.push(list)).is_some()
+    };
+    note(is_status, field.name(), rules);
+    is_status
+}
+
+fn note(is_status: bool, name: &str, rules: &mut Rules) {
+    if is_status {
+        rules.warnings.push(format!(
+            "{name} looks like a status, and the policy does not name it; ferry reads it by the \
+             names of its fields and codes: confirm that with reply.status_field or reply.errors"
+        ));
+    }
+}
+
+fn in_field(place: &Place) -> Candidate<'_> {
+    Candidate {
+        place,
+        name: place.name(),
+        only_if_failed: false,
+    }
+}
+
+/// A list or a map of the reply that holds statuses.
+struct Listed<'a> {
+    list: &'a FieldDescriptor,
+    element: Place,
+    /// The element, its value if it is of a map, or the status that it holds beside an index.
+    status: Place,
+}
+
+impl<'a> Listed<'a> {
+    fn of(list: &'a FieldDescriptor) -> Self {
+        let element = Place::root(list.kind());
+        let mut held = element.children().into_iter().filter(|field| {
+            let is_status = field.message().is_some() && matches!(field.name(), "status" | "error");
+            is_status || list.is_map() && field.name() == "value"
+        });
+        Self {
+            list,
+            status: held.next().unwrap_or_else(|| element.clone()),
+            element,
+        }
+    }
+
+    /// The field that names the position of an element's entry, going by its name.
+    fn index(&self) -> Option<Place> {
+        // A list such as `failed_indexes`.
+        if self.element.is_integer() && self.list.name().contains("ind") {
+            return Some(self.element.clone());
+        }
+        self.element.children().into_iter().find(|field| {
+            field.is_integer() && (self.list.is_map() || INDEX_NAMES.contains(&field.name()))
+        })
+    }
+
+    fn matching(
+        &self,
+        file: &StatusFile,
+        sides: &Sides<'_>,
+        found: &mut Found,
+    ) -> Option<Matching> {
+        let at = file.place.as_ref().map_or("", |place| &place.value);
+        let resolve = |name: &At<String>, found: &mut Found| self.element.resolve(name, at, found);
+        match (&file.index, &file.key) {
+            (Some(_), Some(key)) => key.fault(at, "keep one of index and key", found),
+            (Some(name), None) => Some(Matching::Index(index_of(
+                &resolve(name, found)?,
+                name,
+                at,
+                found,
+            )?)),
+            (None, Some(name)) => {
+                let Some(entry) = sides.entry_key(&mut Found::default()) else {
+                    return name.fault(at, "needs reply.match with one key, or an id", found);
+                };
+                let pair = key_pair((&entry, name), (&resolve(name, found)?, name), at, found)?;
+                Some(Matching::Key(vec![pair]))
+            }
+            (None, None) => Some(
+                self.index()
+                    .map_or_else(Matching::default, |index| Matching::Index(index.path())),
+            ),
+        }
+    }
+
+    fn candidate(&self, matching: &Matching) -> Candidate<'_> {
+        let is_located = !matches!(matching, Matching::Position(_));
+        Candidate {
+            place: &self.status,
+            name: self.list.name(),
+            only_if_failed: is_located && !self.list.name().contains("status"),
+        }
+    }
+
+    fn with(&self, matching: Matching, status: StatusRule) -> StatusList {
+        StatusList {
+            number: self.list.number(),
+            name: self.list.name().into(),
+            wire: self.element.path().value.wire(),
+            matching,
+            status,
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! The policy in force, and how a new one replaces it: parse, check, build, and only then swap,
+//! all or nothing.
+//!
+//! If a file does not load, or changes what cannot be changed, the log and the admin pages say
+//! so and the old policy stays in force. A call is served to its end by the policy under which
+//! it was accepted: a swap replaces the dispatcher for the next call, never the one that a
+//! call has already passed.
+
+mod restart_only;
+
+use std::{
+    collections::VecDeque,
+    fmt,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use arc_swap::ArcSwap;
+use ferry_layers::lock::lock;
+use prometheus::{IntCounterVec, IntGauge};
+
+use crate::{
+    sections::{AddressOverrides, Mode, Policy},
+    yaml::{Faults, FileStamp, is_settled},
+};
+
+/// How often the files are checked. A change takes effect at the second check that sees it, so
+/// within two of these.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A policy that was refused is read again at every third check, even if its files look
+/// unchanged: something that it names and that was missing may exist by now.
+const RETRY_CHECKS: u32 = 3;
+/// How many reloads are remembered for the admin pages.
+const REMEMBERED: usize = 32;
+
+/// Where a policy comes from: a file, and the addresses of the command line that override it.
+#[derive(Clone, Debug)]
+pub struct Source {
+    path: PathBuf,
+    overrides: AddressOverrides,
+    endpoints: Vec<String>,
+}
+
+impl Source {
+    /// The file at `path`, with `overrides` in the place of what it says.
+    #[must_use]
+    pub const fn new(path: PathBuf, overrides: AddressOverrides) -> Self {
+        Self {
+            path,
+            overrides,
+            endpoints: Vec::new(),
+        }
+    }
+
+    /// The same with these `endpoints` in the place of the file's upstream, unless there are none.
+    #[doc(hidden)]
+    pub fn with_endpoints(self, endpoints: Vec<String>) -> Self {
+        Self { endpoints, ..self }
+    }
+
+    /// Reads the policy as it is now.
+    ///
+    /// # Errors
+    /// Every fault of the file at once.
+    pub fn read(&self) -> Result<Policy, Faults> {
+        Policy::read_for(&self.path, self.overrides, &self.endpoints)
+    }
+
+    /// The path of the policy file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// What asked for a reload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ReloadCause {
+    /// A file changed.
+    File,
+    /// SIGHUP.
+    Signal,
+    /// `POST /reload`, or the program that embeds ferry.
+    Request,
+}
+
+/// One reload and its result.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct Reload {
+    /// When it happened, in seconds since 1970.
+    pub unix_seconds: u64,
+    /// What asked for it.
+    pub cause: ReloadCause,
+    /// Whether the new policy is in force.
+    pub accepted: bool,
+    /// Why it is not: every fault that was found.
+    pub faults: Vec<String>,
+}
+
+/// Builds what a policy describes and replaces the old one with it, or returns why that failed
+/// and changes nothing.
+pub type Install = Box<dyn Fn(&Policy) -> Result<(), String> + Send + Sync>;
+
+/// The policy in force, and the means to replace it.
+pub struct ReloadablePolicy {
+    source: Option<Source>,
+    in_force: ArcSwap<Policy>,
+    install: Install,
+    reloads: IntCounterVec,
+    /// 1 while the last reload was refused.
+    refused: IntGauge,
+    /// Held during a reload, so that reloads happen one after the other.
+    turn: tokio::sync::Mutex<()>,
+    recent: Mutex<VecDeque<Reload>>,
+    /// What the files looked like when they were last read.
+    read: Mutex<Vec<FileStamp>>,
+}
+
+impl ReloadablePolicy {
+    /// Starts with `policy` in force.
+    ///
+    /// Others are read from `source`, if there is one, and put into force by `install`. The
+    /// counter counts reloads by result; the gauge is 1 while the last one was refused.
+    #[must_use]
+    pub fn new(
+        policy: Policy,
+        source: Option<Source>,
+        install: Install,
+        (reloads, refused): (IntCounterVec, IntGauge),
+    ) -> Self {
+        for result in [true, false] {
+            reloads.with_label_values(&[label(result)]);
+        }
+        Self {
+            source,
+            read: Mutex::new(policy.files.clone()),
+            in_force: ArcSwap::from_pointee(policy),
+            install,
+            reloads,
+            refused,
+            turn: tokio::sync::Mutex::default(),
+            recent: Mutex::default(),
+        }
+    }
+
+    /// The policy in force.
+    #[must_use]
+    pub fn policy(&self) -> Arc<Policy> {
+        self.in_force.load_full()
+    }
+
+    /// The last reloads, oldest first.
+    #[must_use]
+    pub fn recent(&self) -> Vec<Reload> {
+        lock(&self.recent).iter().cloned().collect()
+    }
+
+    /// Reads the policy file again.
+    ///
+    /// When this returns, the new policy is in force if nothing was wrong with it, and else
+    /// the old one still is.
+    pub async fn reload(&self, cause: ReloadCause) -> Reload {
+        let _turn = self.turn.lock().await;
+        let outcome = self.replace().await;
+        self.note(cause, outcome)
+    }
+
+    /// The same for a policy that was refused. It is reported again only if the result has
+    /// changed.
+    async fn retry_refused(&self) {
+        let _turn = self.turn.lock().await;
+        if !self.was_refused() {
+            return; // Another reload succeeded while this one waited for its turn.
+        }
+        let outcome = self.replace().await;
+        let told = lock(&self.recent).back().map(|last| last.faults.clone());
+        if outcome.as_ref().err() != told.as_ref() {
+            self.note(ReloadCause::File, outcome);
+        }
+    }
+
+    fn was_refused(&self) -> bool {
+        let recent = lock(&self.recent);
+        recent.back().is_some_and(|last| !last.accepted)
+    }
+
+    /// Reports the result of a reload in the metrics, in the log and to the admin pages.
+    fn note(&self, cause: ReloadCause, outcome: Result<(), Vec<String>>) -> Reload {
+        let reload = Reload {
+            unix_seconds: unix_seconds(),
+            cause,
+            accepted: outcome.is_ok(),
+            faults: outcome.err().unwrap_or_default(),
+        };
+        self.reloads
+            .with_label_values(&[label(reload.accepted)])
+            .inc();
+        // Without a file there is nothing that a restart would fail to load.
+        if self.source.is_some() {
+            self.refused.set(i64::from(!reload.accepted));
+        }
+        match reload.accepted {
+            true => tracing::info!(?cause, "the policy was reloaded"),
+            false => {
+                let faults = reload.faults.join("\n");
+                tracing::warn!(
+                    ?cause,
+                    "the policy was not reloaded, and the old one stays in force: {faults}"
+                );
+            }
+        }
+        let mut recent = lock(&self.recent);
+        if recent.len() == REMEMBERED {
+            recent.pop_front();
+        }
+        recent.push_back(reload.clone());
+        reload
+    }
+
+    /// Puts one method of the current policy into another mode, until the policy's own file
+    /// changes.
+    ///
+    /// # Errors
+    /// If the policy has no such method, or if the changed policy cannot be put into force.
+    pub async fn switch(&self, selector: &str, mode: Mode) -> Result<(), String> {
+        let _turn = self.turn.lock().await;
+        let mut policy = Policy::clone(&self.policy());
+        let mut methods = policy.methods.iter_mut();
+        let Some(method) = methods.find(|method| method.path[1..] == *selector) else {
+            let known: Vec<_> = policy.methods.iter().map(|m| &m.path[1..]).collect();
+            return Err(format!(
+                "method \"{selector}\": must be one of the policy's: {}",
+                known.join(", ")
+            ));
+        };
+        let before = std::mem::replace(&mut method.mode, mode).name();
+        (self.install)(&policy)?;
+        self.in_force.store(Arc::new(policy));
+        let mode = mode.name();
+        tracing::warn!(
+            "{selector}: mode changed from {before} to {mode}, until the policy's file changes"
+        );
+        Ok(())
+    }
+
+    async fn replace(&self) -> Result<(), Vec<String>> {
+        let Some(source) = self.source.clone() else {
+            let what = "ferry was started without a policy file; start it with --policy FILE";
+            return Err(vec![what.to_owned()]);
+        };
+        let old = self.policy();
+        // Taken before the files are read, so that a change in between is noticed later. A
+        // network mount may not answer, so no thread that serves calls asks it.
+        let files = old.files.clone();
+        let stamps = move || files.iter().map(FileStamp::refreshed).collect::<Vec<_>>();
+        match tokio::task::spawn_blocking(stamps).await {
+            Ok(seen) => *lock(&self.read) = seen,
+            Err(error) => return Err(vec![format!("the policy loader failed: {error}")]),
+        }
+        let read = tokio::task::spawn_blocking(move || source.read()).await;
+        let mut new = match read {
+            Ok(Ok(new)) => new,
+            Ok(Err(faults)) => return Err(faults.to_string().lines().map(String::from).collect()),
+            Err(error) => return Err(vec![format!("the policy loader failed: {error}")]),
+        };
+        let fixed = restart_only::differences(&old, &new);
+        if !fixed.is_empty() {
+            return Err(fixed);
+        }
+        // If the policy's own file says the same as before, another file has changed, such as a
+        // token or a descriptor set. Modes that differ from the file were set by `switch`, and
+        // stay. The texts are compared and not the stamps, because where all files are mounted
+        // from one place, a change to any of them replaces them all.
+        if new.text == old.text {
+            for method in &mut new.methods {
+                let mut before = old.methods.iter();
+                let before = before.find(|before| before.path == method.path);
+                method.mode = before.map_or(method.mode, |before| before.mode);
+            }
+        }
+        (self.install)(&new).map_err(|why| vec![why])?;
+        lock(&self.read).clone_from(&new.files);
+        self.in_force.store(Arc::new(new));
+        Ok(())
+    }
+
+    /// Checks the policy's files for ever, and reloads when they have changed.
+    pub async fn watch(&self) {
+        let (mut last, mut checks) = (None, 0);
+        while self.source.is_some() {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let read = lock(&self.read).clone();
+            let files = read.clone();
+            let stamps = move || files.iter().map(FileStamp::refreshed).collect::<Vec<_>>();
+            // This fails only when the runtime ends, and this task with it.
+            let Ok(now) = tokio::task::spawn_blocking(stamps).await else {
+                return;
+            };
+            let is_new = now != read;
+            if is_settled(&mut last, &read, now) {
+                self.reload(ReloadCause::File).await;
+                checks = 0;
+            } else if !is_new && self.was_refused() {
+                checks += 1;
+                if checks % RETRY_CHECKS == 0 {
+                    self.retry_refused().await;
+                }
+            }
+        }
+    }
+}
+
+impl fmt::Debug for ReloadablePolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReloadablePolicy")
+            .field("source", &self.source)
+            .finish_non_exhaustive()
+    }
+}
+
+const fn label(accepted: bool) -> &'static str {
+    match accepted {
+        true => "accepted",
+        false => "refused",
+    }
+}
+
+#[allow(clippy::disallowed_methods)] // only shown to people; nothing depends on it
+fn unix_seconds() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_secs())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use prometheus::Opts;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reload_looks_at_no_file_on_a_thread_that_serves() {
+        // Linux resolves this to a folder of the thread that asks, so the stamp tells who looked.
+        let file = Path::new("/proc/thread-self/comm");
+        let own = std::fs::canonicalize(file).expect("Linux has it");
+        let mut policy = Policy::embedded();
+        policy.files = vec![FileStamp::of(file)];
+        let nowhere = Source::new(
+            "/nonexistent/ferry.yaml".into(),
+            AddressOverrides::default(),
+        );
+        let reloads = IntCounterVec::new(Opts::new("reloads", "reloads"), &["result"]);
+        let refused = IntGauge::new("refused", "refused");
+        let counted = (reloads.expect("a metric"), refused.expect("a metric"));
+        let live = ReloadablePolicy::new(policy, Some(nowhere), Box::new(|_| Ok(())), counted);
+        assert!(!live.reload(ReloadCause::Signal).await.accepted);
+        let seen = format!("{:?}", lock(&live.read));
+        assert!(!seen.contains(&own.display().to_string()), "{seen}");
+    }
+}

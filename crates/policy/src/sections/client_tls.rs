@@ -1,0 +1,66 @@
+//! The `tls` section for a service that ferry calls: an upstream or a collector.
+
+use std::path::Path;
+
+use ferry_base::transport::ClientFiles;
+use rustls::pki_types::ServerName;
+
+use crate::{
+    keys::CLIENT_TLS,
+    yaml::{At, Found, Position, Section},
+};
+
+/// The section as written in the file.
+#[derive(Debug, Default)]
+pub(super) struct ClientTlsFile {
+    path: String,
+    /// Its place in the file, if it is there.
+    pub(super) at: Option<Position>,
+    ca: Option<At<String>>,
+    cert: Option<At<String>>,
+    key: Option<At<String>>,
+    server_name: Option<At<String>>,
+}
+
+impl ClientTlsFile {
+    /// Whether it says which name a server has to prove.
+    pub(super) fn names_server(&self) -> bool {
+        self.server_name.is_some()
+    }
+}
+
+/// Reads the `tls` section of `of`; all fields are empty if it has none.
+pub(super) fn read(of: &Section<'_>, found: &mut Found) -> ClientTlsFile {
+    let Some(tls) = of.section("tls", &CLIENT_TLS, found) else {
+        return ClientTlsFile::default();
+    };
+    for (key, beside) in [("cert", "key"), ("key", "cert")] {
+        if tls.node(key).is_some() {
+            tls.require(beside, "name the certificate and its key together", found);
+        }
+    }
+    ClientTlsFile {
+        ca: tls.text("ca", found),
+        cert: tls.text("cert", found),
+        key: tls.text("key", found),
+        server_name: tls.text("server_name", found),
+        at: Some(tls.at),
+        path: tls.path,
+    }
+}
+
+/// Checks the section. The files that it names are relative to the policy's `folder`.
+pub(super) fn check(file: ClientTlsFile, folder: &Path, found: &mut Found) -> ClientFiles {
+    let path = |text: At<String>| folder.join(text.value);
+    if let Some(name) = &file.server_name
+        && ServerName::try_from(name.value.as_str()).is_err()
+    {
+        let what = "must be a DNS name or an IP address";
+        name.fault::<()>(format_args!("{}.server_name", file.path), what, found);
+    }
+    ClientFiles {
+        ca: file.ca.map(path),
+        identity: file.cert.map(path).zip(file.key.map(path)),
+        server_name: file.server_name.map(|name| name.value),
+    }
+}

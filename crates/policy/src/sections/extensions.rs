@@ -1,0 +1,45 @@
+//! Settings of a whole policy that have no field in [`Policy`]. All of its fields are public, so
+//! another one would break programs that construct it or match on it.
+
+use super::{layout::Layout, metadata::MetadataRules, rules::Policy, upstream::BATCH_TIMEOUT};
+
+/// They travel in the policy's `metadata`, whose fields are private.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Extensions {
+    /// The file has `upstream.batch_timeout`.
+    pub(super) has_batch_timeout: bool,
+    /// `metadata.drop_from_replies`.
+    pub dropped: Vec<String>,
+    /// `upstream.wait_for_ready`.
+    pub wait_for_ready: bool,
+    /// The paths of the methods that have `queue.max_wait` in the file.
+    pub with_max_wait: Vec<String>,
+    /// `upstream.http1`.
+    pub http1: bool,
+    /// The paths of `upstream.broadcast`.
+    pub broadcast: Vec<String>,
+    /// `upstream.validate`.
+    pub validate: Option<Layout>,
+    /// `shed.message`.
+    pub shed_message: Option<String>,
+}
+
+impl MetadataRules {
+    #[doc(hidden)]
+    pub const fn extensions(&self) -> &Extensions {
+        &self.extensions
+    }
+}
+
+impl Policy {
+    #[doc(hidden)]
+    pub const fn extensions(&self) -> &Extensions {
+        &self.metadata.extensions
+    }
+
+    /// Whether `batch_timeout` gives way to callers' deadlines, as its default does.
+    #[doc(hidden)]
+    pub fn keeps_deadlines(&self) -> bool {
+        self.batch_timeout == BATCH_TIMEOUT && !self.extensions().has_batch_timeout
+    }
+}

@@ -1,0 +1,256 @@
+//! The addresses that ferry listens on, for calls and for the admin pages.
+
+use std::{
+    fmt,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::{Path, PathBuf},
+};
+
+use ferry_base::transport::{ListenAddress, ServerFiles};
+
+use super::file::{AdminFile, ListenFile, ServerTlsFile};
+use crate::yaml::{At, Found, Position};
+
+const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1229);
+const ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9901);
+
+/// Addresses from the command line, which override those of a policy file.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AddressOverrides {
+    /// Replaces everything that `listen` names.
+    pub listen: Option<SocketAddr>,
+    /// Replaces `admin`.
+    pub admin: Option<SocketAddr>,
+}
+
+/// Where calls arrive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listen {
+    /// The socket.
+    pub address: ListenAddress,
+    /// The files for its TLS; `None` for unencrypted connections.
+    pub tls: Option<ServerFiles>,
+}
+
+impl From<SocketAddr> for Listen {
+    fn from(address: SocketAddr) -> Self {
+        Self {
+            address: ListenAddress::Tcp(address),
+            tls: None,
+        }
+    }
+}
+
+impl Listen {
+    /// Whether calls to `endpoint` would arrive at this listener, as far as the address tells.
+    pub(super) fn is_at(&self, endpoint: &str) -> bool {
+        let address = match &self.address {
+            ListenAddress::Unix(path) => {
+                let socket = endpoint.strip_prefix("unix:");
+                return socket.is_some_and(|socket| Path::new(socket) == path);
+            }
+            ListenAddress::Tcp(address) => *address,
+        };
+        let Ok(uri) = endpoint.parse::<http::Uri>() else {
+            return false;
+        };
+        let host = uri.host().unwrap_or_default();
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let host: IpAddr = match host {
+            "localhost" if address.is_ipv6() => Ipv6Addr::LOCALHOST.into(),
+            "localhost" => Ipv4Addr::LOCALHOST.into(),
+            host => match host.parse() {
+                Ok(host) => host,
+                Err(_) => return false,
+            },
+        };
+        let all = address.ip().is_unspecified() && (host.is_loopback() || host.is_unspecified());
+        uri.port_u16() == Some(address.port())
+            && address.port() != 0
+            && (host == address.ip() || all && (address.is_ipv6() || host.is_ipv4()))
+    }
+}
+
+/// Whether two sockets exclude each other: they have the same address, or one of them listens
+/// on all addresses. All of IPv6 include those of IPv4.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let has = |all: SocketAddr, one: SocketAddr| {
+        all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4())
+    };
+    let same = one.ip() == other.ip() || has(one, other) || has(other, one);
+    one.port() != 0 && one.port() == other.port() && same
+}
+
+impl fmt::Display for Listen {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.address.fmt(to)?;
+        match &self.tls {
+            None => Ok(()),
+            Some(tls) if tls.client_ca.is_some() => to.write_str(" (TLS, clients too)"),
+            Some(_) => to.write_str(" (TLS)"),
+        }
+    }
+}
+
+/// Where calls arrive: at `replacement` if it is given, else where the file says.
+pub(crate) fn check(
+    file: Option<Vec<ListenFile>>,
+    replacement: Option<SocketAddr>,
+    folder: &Path,
+    found: &mut Found,
+) -> Vec<At<Listen>> {
+    let listed = file.map(|file| listed(file, folder, found));
+    let at = Position { line: 1, column: 1 };
+    let one = |value| vec![At { value, at }];
+    match (listed, replacement) {
+        (Some(listed), None) => listed,
+        (listed, Some(address)) => one(moved(&listed.unwrap_or_default(), address)),
+        (None, None) => one(LISTEN.into()),
+    }
+}
+
+/// A listener at `address` that replaces those of the policy. If one of them uses TLS, so does
+/// this one: another address is no permission for unencrypted calls.
+fn moved(listed: &[At<Listen>], address: SocketAddr) -> Listen {
+    let mut listed = listed.iter();
+    Listen {
+        tls: listed.find_map(|listen| listen.value.tls.clone()),
+        ..Listen::from(address)
+    }
+}
+
+/// Checks every listener; no two may overlap. Files are relative to the policy's `folder`.
+fn listed(listed: Vec<ListenFile>, folder: &Path, found: &mut Found) -> Vec<At<Listen>> {
+    let mut listen: Vec<At<Listen>> = Vec::with_capacity(listed.len());
+    for (i, one) in listed.into_iter().enumerate() {
+        let path = format!("listen[{i}]");
+        let Some(At { value: place, at }) = place(&one, &path, found) else {
+            continue;
+        };
+        let key = match &place {
+            ListenAddress::Tcp(_) => "address",
+            ListenAddress::Unix(_) => "unix",
+        };
+        let mut places = listen.iter().map(|held| &held.value.address);
+        let taken = places.find(|held| match (held, &place) {
+            (ListenAddress::Tcp(held), ListenAddress::Tcp(address)) => overlap(*held, *address),
+            _ => **held == place,
+        });
+        if let Some(held) = taken {
+            let what = match *held == place {
+                true => "appears twice; keep one of them".to_owned(),
+                false => format!("overlaps {held}; keep one of them, or choose another port"),
+            };
+            found.add::<()>(at, format!("{path}.{key}: {place}: {what}"));
+        }
+        let tls = one.tls.map(|tls| files(tls, folder));
+        listen.push(At {
+            value: Listen {
+                address: place,
+                tls,
+            },
+            at,
+        });
+    }
+    listen
+}
+
+fn place(one: &ListenFile, path: &str, found: &mut Found) -> Option<At<ListenAddress>> {
+    match (&one.address, &one.unix) {
+        (Some(_), Some(unix)) => found.add(
+            unix.at,
+            format!("{path}.unix: cannot be combined with {path}.address; keep one of them"),
+        ),
+        (Some(text), None) => Some(At {
+            value: ListenAddress::Tcp(address(text, &format!("{path}.address"), found)?),
+            at: text.at,
+        }),
+        (None, Some(text)) if text.value.is_empty() => found.add(
+            text.at,
+            format!("{path}.unix: is empty; name a path, such as /run/ferry.sock"),
+        ),
+        (None, Some(text)) => Some(At {
+            value: ListenAddress::Unix(PathBuf::from(&text.value)),
+            at: text.at,
+        }),
+        (None, None) => None,
+    }
+}
+
+fn files(tls: ServerTlsFile, folder: &Path) -> ServerFiles {
+    let file = |text: At<String>| folder.join(text.value);
+    ServerFiles {
+        cert: file(tls.cert),
+        key: file(tls.key),
+        client_ca: tls.client_ca.map(file),
+    }
+}
+
+/// The admin address; `Some(None)` if it is switched off, `None` if it is invalid.
+pub(crate) fn admin(
+    file: Option<&At<AdminFile>>,
+    replacement: Option<SocketAddr>,
+    listen: &[At<Listen>],
+    found: &mut Found,
+) -> Option<Option<SocketAddr>> {
+    let own = match file {
+        None => Some(ADMIN),
+        Some(At { value, at }) => match value {
+            AdminFile::Off => None,
+            AdminFile::Address(text) => {
+                let (value, at) = (text.clone(), *at);
+                Some(address(&At { value, at }, "admin.address", found)?)
+            }
+        },
+    };
+    let Some(address) = replacement.or(own) else {
+        return Some(None);
+    };
+    let taken = |held: &&At<Listen>| match held.value.address {
+        ListenAddress::Tcp(held) => overlap(held, address),
+        ListenAddress::Unix(_) => false,
+    };
+    if let Some(held) = listen.iter().find(taken) {
+        let at = file.map_or(held.at, |file| file.at);
+        let default = match (file, replacement) {
+            (None, None) => ", the default",
+            _ => "",
+        };
+        let what = "calls arrive there; choose another port";
+        return found.add(at, format!("admin.address: {address}{default}: {what}"));
+    }
+    Some(Some(address))
+}
+
+fn address(text: &At<String>, path: &str, found: &mut Found) -> Option<SocketAddr> {
+    let what = "must be IP:port, such as 127.0.0.1:1229 or [::1]:1229";
+    let address = text.value.parse().ok();
+    address.or_else(|| text.fault(path, what, found))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_address_is_no_leave_to_speak_in_the_clear() {
+        let address: SocketAddr = "127.0.0.1:1".parse().expect("an address");
+        let at = Position { line: 1, column: 1 };
+        let plain = At {
+            value: Listen::from(address),
+            at,
+        };
+        let tls = ServerFiles {
+            cert: "cert.pem".into(),
+            key: "key.pem".into(),
+            client_ca: Some("ca.pem".into()),
+        };
+        let mut secret = plain.clone();
+        secret.value.tls = Some(tls.clone());
+        let other: SocketAddr = "127.0.0.1:2".parse().expect("an address");
+        let replacement = moved(&[plain.clone(), secret], other);
+        assert_eq!(replacement.address, Listen::from(other).address);
+        assert_eq!(replacement.tls, Some(tls));
+        assert_eq!(moved(&[plain], other), Listen::from(other));
+    }
+}

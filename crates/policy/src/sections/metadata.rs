@@ -1,0 +1,373 @@
+//! What a call's metadata means for the batch that the call may join.
+//!
+//! A batch has one set of metadata. So a key either belongs to the identity (equal in all calls
+//! of the batch), or is ignored because the upstream does not need it, or makes its call go
+//! alone. The usual per-call keys are ignored by default; otherwise ferry would batch nothing
+//! behind a service mesh.
+
+use std::cmp::Ordering;
+
+use super::{extensions::Extensions, file::MetadataFile};
+use crate::yaml::{At, Found};
+
+/// What to do with a metadata key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Classify {
+    /// Its value must be equal within a batch.
+    Identity,
+    /// It is not passed to the upstream, and separates no calls.
+    Ignore,
+    /// A call that has it goes alone.
+    Alone,
+}
+
+/// What to do with metadata that no rule names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OtherMetadata {
+    /// The call goes alone.
+    Alone,
+    /// It belongs to the identity.
+    Identity,
+}
+
+/// The identity unless the policy names other keys: the credentials by which calls are
+/// admitted.
+const IDENTITY: [&str; 2] = ["authorization", "token"];
+/// Also part of the identity, unless the policy ignores them: whom the proxies of a mesh
+/// declare the caller to be.
+const VOUCHED: [&str; 2] = ["l5d-client-id", "x-forwarded-client-cert"];
+/// In the policy's lists, this stands for the certificate of a client of a TLS listener, not
+/// for a metadata key.
+const CERTIFICATE: &str = "client_certificate";
+/// In the policy's lists, this stands for the host that a call is addressed to. A batch passes
+/// it on.
+const AUTHORITY: &str = ":authority";
+/// Ignored unless the policy makes them identity. `content-length` describes the frame that the
+/// call came in, which its entry leaves behind. `accept-encoding` is added to every call by
+/// gRPC's libraries for JavaScript, and by older ones for C++ and Python. The others come from
+/// tracers and meshes.
+const IGNORED: [&str; 25] = [
+    "accept-encoding",
+    "b3",
+    "baggage",
+    "content-length",
+    "content-type",
+    "correlation-context",
+    "elastic-apm-traceparent",
+    "ferry-explain",
+    "grpc-*",
+    "l5d-dst-canonical",
+    "request-id",
+    "sentry-trace",
+    "sw8*",
+    "te",
+    "traceparent",
+    "tracestate",
+    "uber-trace-id",
+    "user-agent",
+    "x-amzn-trace-id",
+    "x-b3-*",
+    "x-cloud-trace-context",
+    "x-datadog-*",
+    "x-envoy-*",
+    "x-forwarded-proto",
+    "x-request-id",
+];
+
+/// The checked `metadata` section.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MetadataRules {
+    /// In the order of [`order`].
+    named: Vec<(String, Classify)>,
+    ignore_prefixes: Vec<String>,
+    other: OtherMetadata,
+    certificate: bool,
+    authority: bool,
+    pub(crate) extensions: Extensions,
+}
+
+impl MetadataRules {
+    /// Makes rules from lower-case names.
+    ///
+    /// A name in `ignore` may end in `*`.
+    #[must_use]
+    pub fn new<S: AsRef<str>>(identity: &[S], ignore: &[S], other: OtherMetadata) -> Self {
+        let built_in = IGNORED.iter().map(|name| (*name).to_owned());
+        let ignored: Vec<_> = built_in.chain(owned(ignore)).collect();
+        let prefixes = ignored
+            .iter()
+            .filter_map(|name| name.strip_suffix('*').map(str::to_owned));
+        let whole = ignored.iter().filter(|name| !name.ends_with('*')).cloned();
+        let identity = owned(identity).map(|name| (name, Classify::Identity));
+        let whole = whole.map(|name| (name, Classify::Ignore));
+        let mut named: Vec<_> = identity.chain(whole).collect();
+        // The sort is stable: if a name is in both lists, the first is kept, which is identity.
+        named.sort_by(|(a, _), (b, _)| order(a, b));
+        named.dedup_by(|(later, _), (first, _)| later == first);
+        Self {
+            ignore_prefixes: sorted(prefixes),
+            named,
+            other,
+            certificate: true,
+            authority: false,
+            extensions: Extensions::default(),
+        }
+    }
+
+    /// What the key `name` means, given in lower case as in HTTP/2.
+    ///
+    /// A key that the policy names as identity is identity even if it would be ignored by
+    /// default.
+    #[must_use]
+    pub fn classify(&self, name: &str) -> Classify {
+        let found = self.named.binary_search_by(|(held, _)| order(held, name));
+        if let Ok(place) = found {
+            return self.named[place].1;
+        }
+        let mut prefixes = self.ignore_prefixes.iter();
+        if prefixes.any(|prefix| name.starts_with(prefix.as_str())) {
+            return Classify::Ignore;
+        }
+        match self.other {
+            OtherMetadata::Alone => Classify::Alone,
+            OtherMetadata::Identity => Classify::Identity,
+        }
+    }
+
+    /// Whether callers with different TLS certificates never share a batch.
+    #[must_use]
+    pub fn by_certificate(&self) -> bool {
+        self.certificate
+    }
+
+    /// Whether calls that are addressed to different hosts never share a batch.
+    ///
+    /// A batch then also names the host of its calls.
+    #[must_use]
+    pub fn by_authority(&self) -> bool {
+        self.authority
+    }
+
+    /// The keys that must be equal within a batch, sorted.
+    #[must_use]
+    pub fn identity(&self) -> Vec<String> {
+        sorted(self.of_class(Classify::Identity))
+    }
+
+    /// The keys that are ignored, sorted; prefixes end in `*`.
+    #[must_use]
+    pub fn ignored(&self) -> Vec<String> {
+        let prefixes = self
+            .ignore_prefixes
+            .iter()
+            .map(|prefix| format!("{prefix}*"));
+        sorted(self.of_class(Classify::Ignore).chain(prefixes))
+    }
+
+    fn of_class(&self, class: Classify) -> impl Iterator<Item = String> {
+        let named = self.named.iter().filter(move |(_, held)| *held == class);
+        named.map(|(name, _)| name.clone())
+    }
+
+    /// What happens to a call with any other key.
+    #[must_use]
+    pub fn other(&self) -> OtherMetadata {
+        self.other
+    }
+}
+
+/// By length first. The keys of each call are looked up here, and few names have the same
+/// length as one of them, so few are compared.
+fn order(a: &str, b: &str) -> Ordering {
+    a.len().cmp(&b.len()).then_with(|| a.cmp(b))
+}
+
+fn owned<S: AsRef<str>>(names: &[S]) -> impl Iterator<Item = String> {
+    names.iter().map(|name| name.as_ref().to_owned())
+}
+
+fn sorted(names: impl Iterator<Item = String>) -> Vec<String> {
+    let mut names: Vec<_> = names.collect();
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+/// Checks the rules in `file`, which may name each key only once. `passes_authority` is whether
+/// the upstream is told which host a call is addressed to.
+pub(crate) fn check(
+    file: &MetadataFile,
+    passes_authority: bool,
+    found: &mut Found,
+) -> MetadataRules {
+    let names = |list: &[At<String>], key: &str, star: bool, found: &mut Found| -> Vec<String> {
+        for (i, name) in list.iter().enumerate() {
+            let plain = if star {
+                name.value.strip_suffix('*').unwrap_or(&name.value)
+            } else {
+                &name.value
+            };
+            if plain.contains('*') {
+                let what = match star {
+                    true => "a * may only be the last character of a name",
+                    false => "must be a whole key: only names under ignore may end in *",
+                };
+                let value = &name.value;
+                found.add::<()>(name.at, format!("metadata.{key}[{i}]: \"{value}\": {what}"));
+            } else if plain != AUTHORITY && http::HeaderName::from_bytes(plain.as_bytes()).is_err()
+            {
+                let (value, what) = (
+                    &name.value,
+                    "must be a metadata key: letters, digits, - _ .",
+                );
+                found.add::<()>(name.at, format!("metadata.{key}[{i}]: \"{value}\": {what}"));
+            }
+        }
+        list.iter()
+            .map(|name| name.value.to_ascii_lowercase())
+            .collect()
+    };
+    let mut identity = match &file.identity {
+        Some(list) => names(list, "identity", false, found),
+        None => IDENTITY.map(str::to_owned).to_vec(),
+    };
+    let ignore = names(&file.ignore, "ignore", true, found);
+    let is_ignored = |name: &str| {
+        ignore.iter().any(|held| match held.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => name == held,
+        })
+    };
+    let vouched = VOUCHED.into_iter().filter(|name| !is_ignored(name));
+    identity.extend(vouched.map(str::to_owned));
+    for (name, written) in ignore.iter().zip(&file.ignore) {
+        if identity.contains(name) {
+            let what = match &file.identity {
+                Some(_) => "is listed under identity too; keep it in one of the two lists",
+                None => "keeps callers apart by default; write an identity list without it, too",
+            };
+            found.add::<()>(written.at, format!("metadata.ignore: {name}: {what}"));
+        }
+    }
+    let other = file.other.as_ref();
+    let other = other.map_or(OtherMetadata::Alone, |other| other.value);
+    // If the policy asks for it, it separates callers even where the upstream is not told.
+    let by_authority = identity.iter().any(|name| name == AUTHORITY)
+        || passes_authority && !ignore.iter().any(|name| name == AUTHORITY);
+    identity.retain(|name| name != CERTIFICATE && name != AUTHORITY);
+    let mut rules = MetadataRules::new(&identity, &ignore, other);
+    // A certificate is a credential, so it separates callers unless the policy ignores it.
+    rules.certificate = !ignore.iter().any(|name| name == CERTIFICATE);
+    rules.authority = by_authority;
+    rules
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::yaml::Position;
+
+    #[test]
+    fn calls_behind_a_mesh_still_batch() {
+        let rules = MetadataRules::new(&["authorization"], &[], OtherMetadata::Alone);
+        for name in [
+            "user-agent",
+            "te",
+            "content-type",
+            "content-length",
+            "grpc-timeout",
+            "grpc-encoding",
+            "grpc-accept-encoding",
+            "grpc-trace-bin",
+            "traceparent",
+            "tracestate",
+            "baggage",
+            "x-request-id",
+            "x-envoy-attempt-count",
+            "x-forwarded-proto",
+            "x-b3-traceid",
+            "b3",
+        ] {
+            assert_eq!(rules.classify(name), Classify::Ignore, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_call_with_metadata_that_no_rule_names_goes_alone() {
+        let rules = MetadataRules::new(&["authorization"], &[], OtherMetadata::Alone);
+        assert_eq!(rules.classify("authorization"), Classify::Identity);
+        assert_eq!(rules.classify("x-tenant"), Classify::Alone);
+        assert_eq!(rules.classify("grpcx"), Classify::Alone);
+        let rules = MetadataRules::new::<&str>(&[], &[], OtherMetadata::Identity);
+        assert_eq!(rules.classify("x-tenant"), Classify::Identity);
+    }
+
+    #[test]
+    fn who_a_mesh_says_that_the_caller_is_separates_callers_whatever_else_does() {
+        let list = |names: &[&str]| {
+            let at = Position { line: 1, column: 1 };
+            let name = |name: &&str| At {
+                value: (*name).to_owned(),
+                at,
+            };
+            names.iter().map(name).collect::<Vec<_>>()
+        };
+        let classes = |ignore: &[&str]| {
+            let file = MetadataFile {
+                identity: Some(list(&["x-tenant"])),
+                ignore: list(ignore),
+                other: None,
+            };
+            let mut found = Found::default();
+            let rules = check(&file, false, &mut found);
+            assert!(found.finish("", Some(())).is_ok(), "{ignore:?}");
+            VOUCHED.map(|name| rules.classify(name))
+        };
+        assert_eq!(classes(&[]), [Classify::Identity; 2]);
+        assert_eq!(
+            classes(&["x-forwarded-*", "l5d-client-id"]),
+            [Classify::Ignore; 2]
+        );
+        assert_eq!(classes(&["l5d-*"]), [Classify::Ignore, Classify::Identity]);
+    }
+
+    #[test]
+    fn who_asks_for_the_host_as_identity_gets_it_whether_or_not_the_upstream_is_told() {
+        let list = |names: &[&str]| {
+            let names = names.iter().map(|name| At {
+                value: (*name).to_owned(),
+                at: Position { line: 1, column: 1 },
+            });
+            names.collect::<Vec<_>>()
+        };
+        for (identity, ignore, told, parts) in [
+            (None, &[][..], true, true),
+            (None, &[], false, false),
+            (None, &[":authority"], true, false),
+            (Some(&[":authority"][..]), &[], true, true),
+            (Some(&[":authority"][..]), &[], false, true),
+        ] {
+            let file = MetadataFile {
+                identity: identity.map(list),
+                ignore: list(ignore),
+                other: None,
+            };
+            let mut found = Found::default();
+            let rules = check(&file, told, &mut found);
+            assert_eq!(
+                rules.by_authority(),
+                parts,
+                "{identity:?} {ignore:?} {told}"
+            );
+            assert!(!rules.identity().iter().any(|name| name == AUTHORITY));
+        }
+    }
+
+    #[test]
+    fn identity_outranks_what_is_ignored_from_the_start() {
+        let rules = MetadataRules::new(&["user-agent", "grpc-tags-bin"], &[], OtherMetadata::Alone);
+        assert_eq!(rules.classify("user-agent"), Classify::Identity);
+        assert_eq!(rules.classify("grpc-tags-bin"), Classify::Identity);
+        assert_eq!(rules.classify("grpc-timeout"), Classify::Ignore);
+    }
+}

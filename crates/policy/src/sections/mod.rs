@@ -1,0 +1,44 @@
+//! The sections of a policy and of a node file: their shape as written, and their checked types.
+
+mod bounds;
+mod client_tls;
+mod connections;
+mod extensions;
+mod file;
+mod guard_limits;
+pub(crate) mod guards;
+pub(crate) mod idempotent;
+mod layout;
+pub(crate) mod listen;
+pub(crate) mod metadata;
+mod node;
+pub(crate) mod on_error;
+mod read;
+mod read_form;
+mod read_reply;
+mod rules;
+mod secret;
+mod shed;
+pub(crate) mod telemetry;
+mod traces;
+pub(crate) mod upstream;
+
+pub(crate) use bounds::{REPLY_BYTES, SPLIT_BYTES};
+pub use connections::Connections;
+pub(crate) use file::{File, LiftFile, MethodFile};
+pub use guard_limits::Guards;
+pub use idempotent::Idempotent;
+pub use layout::Layout;
+pub use listen::{AddressOverrides, Listen};
+pub use metadata::{Classify, MetadataRules, OtherMetadata};
+pub use node::{NodeAdmin, NodeFile};
+pub use on_error::{OnError, Retry};
+pub(crate) use on_error::{codes, name};
+pub(crate) use read_form::{HeldFile, ReplyFile};
+pub(crate) use read_reply::{ColumnsFile, MatchFile, StatusFile, ValuesFile};
+pub use rules::{Health, Method, Mode, Policy, Upstream};
+pub use secret::Secret;
+pub(crate) use secret::TOKEN_CHARS;
+pub use shed::ShedAnswer;
+pub use telemetry::Telemetry;
+pub use traces::{CollectorSettings, SecretHeader};

@@ -1,0 +1,191 @@
+//! The `on_error` key: which failed batches are sent again, and how.
+
+use std::time::Duration;
+
+use ferry_layers::wire::{
+    frame::STATUS_NAMES,
+    rules::{Bound, Unbatch},
+};
+use tonic::Code;
+
+use crate::{
+    keys::{ON_ERROR, RETRY, UNBATCH},
+    yaml::{Found, Node, Section, Value, show_duration},
+};
+
+const ATTEMPTS: u64 = 3;
+const ATTEMPTS_BOUND: u64 = 16;
+const BACKOFF: Duration = Duration::from_millis(25);
+const BACKOFF_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(10));
+const ATTEMPT_BOUNDS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(600));
+
+/// Statuses after which a batch may have been applied, or was never looked at. None of them
+/// means that one of its entries is at fault.
+const NO_REJECTION: [Code; 5] = [
+    Code::Cancelled,
+    Code::Unknown,
+    Code::DeadlineExceeded,
+    Code::ResourceExhausted,
+    Code::Unavailable,
+];
+
+/// The checked `on_error` section.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OnError {
+    /// Statuses with which the upstream rejects a batch because of some of its entries, and
+    /// applies none of them. The halves of such a batch are tried separately.
+    pub bisect: Vec<Code>,
+    /// When a batch is sent again unchanged; `None` for never.
+    pub retry: Option<Retry>,
+}
+
+/// When a batch is sent again, which is allowed only if that does no harm.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Retry {
+    /// How often a batch is sent at most, including the first time.
+    pub attempts: u32,
+    /// The statuses after which it is sent again.
+    pub on: Vec<Code>,
+    /// The mean pause before the second attempt. It doubles with each attempt.
+    pub backoff: Duration,
+    /// How long to wait for an answer before the batch is sent again. The first attempt may
+    /// still take effect, even after a later write of the same key.
+    pub attempt_timeout: Option<Duration>,
+}
+
+impl OnError {
+    /// Whether a failed batch is never sent again, neither whole nor in halves.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        self.bisect.is_empty() && self.retry.is_none()
+    }
+}
+
+/// The keys of `on_error` that [`OnError`] has no field for.
+#[derive(Debug)]
+pub(crate) struct Rejections {
+    pub(crate) is_atomic: bool,
+    pub(crate) bisect_codes: Vec<i32>,
+    pub(crate) unbatch_on: Vec<Unbatch>,
+}
+
+/// Reads the rules of `method`. A batch ends after `batch_timeout`, whatever they say.
+pub(super) fn read(
+    method: &Section<'_>,
+    batch_timeout: Duration,
+    found: &mut Found,
+) -> (OnError, Rejections) {
+    let on_error = method.part("on_error", &ON_ERROR, found);
+    let atomic = on_error.flag("atomic", found);
+    let atomic = atomic.is_some_and(|atomic| atomic.value);
+    let bisect = on_error.choices("bisect", &codes(), found);
+    for code in &bisect {
+        let what = if NO_REJECTION.contains(&code.value) {
+            "does not identify a bad entry; take it off the list"
+        } else if !atomic {
+            "must have atomic: true beside it, which confirms that the upstream applies nothing of \
+             a batch that it rejects; add it, or take the status off the list"
+        } else {
+            continue;
+        };
+        let (path, name) = (on_error.path_of("bisect"), name(code.value));
+        found.add::<()>(code.at, format!("{path}: {name}: {what}"));
+    }
+    let bisect: Vec<_> = bisect.iter().map(|code| code.value).collect();
+    let retry = on_error.section("retry", &RETRY, found);
+    let retry = retry.and_then(|section| self::retry(&section, &bisect, batch_timeout, found));
+    let own = on_error.codes("bisect_codes", found).into_iter().flatten();
+    let own = own.filter_map(|code| {
+        let number = code.value.parse::<u16>().ok();
+        let what = match number.filter(|number| usize::from(*number) >= STATUS_NAMES.len()) {
+            Some(number) if atomic => return Some(i32::from(number)),
+            Some(_) => "must have atomic: true beside it",
+            None => "must be a number from 17 to 65535; list standard statuses under bisect",
+        };
+        code.fault(on_error.path_of("bisect_codes"), what, found)
+    });
+    let rejections = Rejections {
+        is_atomic: atomic,
+        bisect_codes: own.collect(),
+        unbatch_on: unbatch_on(&on_error, atomic, found),
+    };
+    (OnError { bisect, retry }, rejections)
+}
+
+fn unbatch_on(on_error: &Section<'_>, is_atomic: bool, found: &mut Found) -> Vec<Unbatch> {
+    let list = on_error.list("unbatch_on", found).unwrap_or_default();
+    if !list.is_empty() && !is_atomic {
+        let what = "must have atomic: true beside it, or its calls may be applied twice";
+        on_error.fault::<()>("unbatch_on", what, found);
+    }
+    let bounds = [("max_entries", Bound::Entries), ("max_bytes", Bound::Bytes)];
+    let read = |(i, node)| {
+        let path = format!("{}[{i}]", on_error.path_of("unbatch_on"));
+        let rule = Section::open(node, &path, &UNBATCH, found)?;
+        let lower = rule.choice("lower", &bounds, found);
+        rule.require("message", "write a part of the error's message", found)?;
+        match rule.text("message", found)?.value {
+            message if message.is_empty() => {
+                rule.fault("message", "is empty, and would match every error", found)
+            }
+            message => Some(Unbatch {
+                message,
+                lower: lower.map(|lower| lower.value),
+            }),
+        }
+    };
+    list.iter().enumerate().filter_map(read).collect()
+}
+
+fn retry(
+    retry: &Section<'_>,
+    bisect: &[Code],
+    batch_timeout: Duration,
+    found: &mut Found,
+) -> Option<Retry> {
+    let on = retry.choices("on", &codes(), found);
+    let idempotent = retry.flag("idempotent", found);
+    let attempts = retry.count_to("attempts", ATTEMPTS_BOUND, found);
+    let backoff = retry.duration_in("backoff", BACKOFF_BOUNDS, found);
+    let attempt_timeout = retry.duration_in("attempt_timeout", ATTEMPT_BOUNDS, found);
+    // Otherwise the batch would end before it could be sent again.
+    if let Some(attempt) = attempt_timeout.filter(|attempt| *attempt >= batch_timeout) {
+        let (attempt, batch) = (show_duration(attempt), show_duration(batch_timeout));
+        let what = format!("must be shorter than upstream.batch_timeout, which is {batch}");
+        retry.fault::<()>("attempt_timeout", format!("{attempt}: {what}"), found);
+    }
+    if !idempotent.is_some_and(|flag| flag.value) {
+        let what = "must have idempotent: true, which confirms that applying a batch twice does no \
+                    harm; add it, or leave retry out";
+        return found.add(retry.at, format!("{}: {what}", retry.path));
+    }
+    // Names that are no status have been reported.
+    let is_empty = |on: &Node| matches!(&on.value, Value::List(list) if list.is_empty());
+    if retry.node("on").is_none_or(is_empty) {
+        let what = "must have at least 1 status under on; write on: [UNAVAILABLE]";
+        return found.add(retry.at, format!("{}: {what}", retry.path));
+    }
+    if let Some(code) = on.iter().find(|code| bisect.contains(&code.value)) {
+        let (path, name) = (retry.path_of("on"), name(code.value));
+        let what = "is listed under bisect too; keep one of them";
+        return found.add(code.at, format!("{path}: {name}: {what}"));
+    }
+    Some(Retry {
+        attempts: u32::try_from(attempts.unwrap_or(ATTEMPTS)).ok()?,
+        on: on.iter().map(|code| code.value).collect(),
+        backoff: backoff.unwrap_or(BACKOFF),
+        attempt_timeout,
+    })
+}
+
+/// All statuses other than OK, by their names in a policy.
+pub(crate) fn codes() -> Vec<(&'static str, Code)> {
+    let all = STATUS_NAMES.iter().zip(0..).skip(1);
+    all.map(|(name, code)| (*name, Code::from_i32(code)))
+        .collect()
+}
+
+/// The name of `code` in a policy.
+pub(crate) const fn name(code: Code) -> &'static str {
+    STATUS_NAMES[code as usize]
+}

@@ -1,0 +1,162 @@
+//! Runs calls through a policy's plan and a model of a server, with decoded messages on both sides.
+
+use std::{path::Path, sync::LazyLock};
+
+use bytes::{Bytes, BytesMut};
+use ferry_layers::wire::{
+    Piece, Scan,
+    rules::{Divided, Failure},
+};
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
+
+use crate::sections::{Method, Policy};
+
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    let own = protox::compile(["store.proto"], ["src/policy/tests"]).unwrap();
+    let mut pool = DescriptorPool::decode(ferry_base::proto::SHIPPED).unwrap();
+    pool.add_file_descriptor_set(own).unwrap();
+    pool
+});
+
+/// What a caller gets.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Answer {
+    Reply(DynamicMessage),
+    Status(i32),
+    Unmatched,
+    Alone,
+    Bisected,
+}
+
+/// One method of a policy.
+pub(crate) struct Batched {
+    pub(super) method: Method,
+    own: MethodDescriptor,
+    target: MethodDescriptor,
+}
+
+pub(crate) fn policy(method: &str) -> Result<Policy, crate::yaml::Faults> {
+    let yaml = format!(
+        "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [store.proto]\n\
+         methods:\n  - {{{method}}}"
+    );
+    Policy::load(&yaml, Path::new("crates/policy/src/tests/test.yaml"))
+}
+
+impl Batched {
+    /// The method that has these `keys` in a policy.
+    pub(super) fn of(keys: &str) -> Self {
+        let policy = policy(keys).unwrap_or_else(|faults| panic!("{faults}"));
+        Self::new(policy.methods[0].clone())
+    }
+
+    pub(super) fn new(method: Method) -> Self {
+        let described = |path: &str| {
+            let (service, name) = path[1..].split_once('/').unwrap();
+            let service = POOL.get_service_by_name(service).unwrap();
+            service.methods().find(|m| m.name() == name).unwrap()
+        };
+        Self {
+            own: described(&method.path),
+            target: described(&method.target),
+            method,
+        }
+    }
+
+    /// The reply of the callers' own method that `text` stands for.
+    pub(super) fn reply(&self, text: &str) -> Answer {
+        Answer::Reply(DynamicMessage::parse_text_format(self.own.output(), text).unwrap())
+    }
+
+    pub(super) fn request(&self, text: &str) -> DynamicMessage {
+        DynamicMessage::parse_text_format(self.own.input(), text).unwrap()
+    }
+
+    /// The piece of a call; `None` if it goes alone.
+    pub(super) fn piece(&self, call: &str) -> Option<Piece> {
+        let message = self.request(call).encode_to_vec().into();
+        match self.method.plan.scan(&message).unwrap() {
+            Scan::Merge(piece) => Some(piece),
+            Scan::Alone(..) => None,
+        }
+    }
+
+    /// The answers to `calls`, which are cut into batches as a window would. `server` returns the
+    /// messages of its reply to one batch.
+    pub(super) fn answers(
+        &self,
+        calls: &[String],
+        mut server: impl FnMut(&DynamicMessage) -> Vec<String>,
+    ) -> Vec<Answer> {
+        let mut answers = vec![Answer::Alone; calls.len()];
+        let pieces = calls.iter().enumerate();
+        let pieces = pieces.filter_map(|(place, call)| Some((place, self.piece(call)?)));
+        let mut waiting: Vec<_> = pieces.collect();
+        while let Some((_, first)) = waiting.first().cloned() {
+            let mut taken: Vec<u64> = Vec::new();
+            let batch = waiting.extract_if(.., |(_, piece)| {
+                let keys = piece.match_keys().unwrap_or_default();
+                let fits = piece.partition() == first.partition();
+                let fits = fits && keys.iter().all(|key| !taken.contains(key));
+                taken.extend(keys.iter().filter(|_| fits));
+                fits
+            });
+            let (places, batch): (Vec<_>, Vec<_>) = batch.unzip();
+            let batch: Vec<_> = batch.iter().collect();
+            for (place, answer) in places.into_iter().zip(self.one(&batch, &mut server)) {
+                answers[place] = answer;
+            }
+        }
+        answers
+    }
+
+    fn one(
+        &self,
+        batch: &[&Piece],
+        server: &mut impl FnMut(&DynamicMessage) -> Vec<String>,
+    ) -> Vec<Answer> {
+        let plan = &self.method.plan;
+        let (mut merged, mut reply) = (BytesMut::new(), BytesMut::new());
+        plan.merge(batch.iter().copied(), &mut merged);
+        assert_eq!(merged.len(), plan.merged_len(batch.iter().copied()));
+        for text in server(&DynamicMessage::decode(self.target.input(), merged).unwrap()) {
+            let message = DynamicMessage::parse_text_format(self.target.output(), &text);
+            let message = message.unwrap().encode_to_vec();
+            match plan.rules().stream {
+                Some(stream) => stream.append(&message, &mut reply),
+                None => reply.extend_from_slice(&message),
+            }
+        }
+        let decoded =
+            |part: Bytes| Answer::Reply(DynamicMessage::decode(self.own.output(), part).unwrap());
+        let answer = |part| match part {
+            Ok(part) => decoded(part),
+            Err(Failure::Status(status)) => Answer::Status(status.code),
+            Err(Failure::Unmatched(_)) => Answer::Unmatched,
+            Err(Failure::Alone) => Answer::Alone,
+        };
+        match plan.divide(&reply.freeze(), batch, true) {
+            Ok(Divided::Each(parts)) => parts.into_iter().map(answer).collect(),
+            Ok(Divided::Same(reply)) => vec![decoded(reply); batch.len()],
+            Ok(Divided::Rejected(_)) => vec![Answer::Bisected; batch.len()],
+            Err(_) => vec![Answer::Unmatched; batch.len()],
+        }
+    }
+}
+
+/// The value at a dotted `path` of `message`.
+pub(crate) fn at(message: &DynamicMessage, path: &str) -> Value {
+    let root = Value::Message(message.clone());
+    path.split('.').fold(root, |value, name| {
+        let field = value.as_message().unwrap().get_field_by_name(name);
+        field.unwrap().into_owned()
+    })
+}
+
+/// The messages of the list at `path`.
+pub(crate) fn messages(message: &DynamicMessage, path: &str) -> Vec<DynamicMessage> {
+    let list = at(message, path);
+    let list = list.as_list().unwrap().iter();
+    list.map(|one| one.as_message().unwrap().clone()).collect()
+}

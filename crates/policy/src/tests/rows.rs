@@ -1,0 +1,274 @@
+//! Columns and tensors, under the shipped policies: a model of each server answers a call
+//! directly and in a batch, and both answers must be equal.
+
+use std::path::Path;
+
+use proptest::prelude::*;
+use prost_reflect::{DynamicMessage, Value};
+
+use crate::{
+    describe::warnings,
+    sections::Policy,
+    tests::batches::{Answer, Batched, at, messages, policy},
+};
+
+fn shipped(name: &str) -> Batched {
+    let policy = Policy::read(Path::new(&format!("../../policies/{name}.yaml"))).unwrap();
+    Batched::new(policy.methods[0].clone())
+}
+
+fn list(message: &DynamicMessage, path: &str) -> Vec<Value> {
+    at(message, path).as_list().unwrap().to_vec()
+}
+
+/// A row: its id, and its text unless that is null. Its vectors follow from the id.
+type Row = (i64, Option<u8>);
+
+fn insert(rows: &[Row], dim: usize) -> String {
+    let each = |of: &dyn Fn(&Row) -> String| rows.iter().map(of).collect::<String>();
+    format!(
+        "num_rows: {} \
+         fields_data {{ field_name: 'id' scalars {{ long_data {{ {} }} }} }} \
+         fields_data {{ field_name: 't' scalars {{ string_data {{ {} }} }} {} }} \
+         fields_data {{ field_name: 'v' vectors {{ dim: {dim} float_vector {{ {} }} }} }} \
+         fields_data {{ field_name: 'b' vectors {{ dim: 16 binary_vector: '{}' }} }}",
+        rows.len(),
+        each(&|(id, _)| format!("data: {id} ")),
+        each(&|(_, text)| text.map_or_else(String::new, |text| format!("data: '{text}' "))),
+        each(&|(_, text)| format!("valid_data: {} ", text.is_some())),
+        each(&|(id, _)| format!("data: {} ", id % 100).repeat(dim)),
+        each(&|(id, _)| format!("{:02}", id.rem_euclid(100))),
+    )
+}
+
+/// Reads the rows, and checks that the request is exactly what they make.
+fn stored(batched: &Batched, request: &DynamicMessage) -> Vec<Row> {
+    let columns = messages(request, "fields_data");
+    let mut texts = list(&columns[1], "scalars.string_data.data").into_iter();
+    let ids = list(&columns[0], "scalars.long_data.data");
+    let rows = ids
+        .iter()
+        .zip(list(&columns[1], "valid_data"))
+        .map(|(id, valid)| {
+            let mut text = || texts.next().unwrap().as_str().unwrap().parse().unwrap();
+            (
+                id.as_i64().unwrap(),
+                valid.as_bool().unwrap().then(&mut text),
+            )
+        });
+    let rows: Vec<_> = rows.collect();
+    let dim = at(&columns[2], "vectors.dim").as_i64().unwrap();
+    assert_eq!(*request, batched.request(&insert(&rows, dim as usize)));
+    rows
+}
+
+fn inserted(rows: &[Row]) -> String {
+    let ids: String = rows.iter().map(|(id, _)| format!("data: {id} ")).collect();
+    let index = |(index, (id, _)): (usize, &Row)| match id % 3 {
+        0 => format!("err_index: {index} "),
+        _ => format!("succ_index: {index} "),
+    };
+    let indexes: String = rows.iter().enumerate().map(index).collect();
+    let count = rows.len();
+    format!("status {{}} IDs {{ int_id {{ {ids} }} }} {indexes} insert_cnt: {count} timestamp: 7")
+}
+
+/// A request or a reply whose `tensors` have these rows: one of numbers, one of texts.
+fn tensors(rows: &[u8], width: usize, raw: bool, (tensors, contents): (&str, &str)) -> String {
+    let each = |of: &dyn Fn(&u8) -> String| rows.iter().map(of).collect::<String>();
+    let text = |row: &u8| "x".repeat(usize::from(*row % 4));
+    let (mut numbers, mut texts, mut rest) = (String::new(), String::new(), String::new());
+    if raw {
+        let numbers = each(&|row| format!("\\{row:03o}\\000\\000\\000").repeat(width));
+        let texts = each(&|row| format!("\\{:03o}\\000\\000\\000{}", row % 4, text(row)));
+        rest = format!("{contents}: '{numbers}' {contents}: '{texts}'");
+    } else {
+        let values = each(&|row| format!("int_contents: {row} ").repeat(width));
+        numbers = format!("contents {{ {values} }}");
+        texts = format!(
+            "contents {{ {} }}",
+            each(&|row| format!("bytes_contents: '{}' ", text(row)))
+        );
+    }
+    let len = rows.len();
+    format!(
+        "model_name: 'm' \
+         {tensors} {{ name: 'n' datatype: 'INT32' shape: [{len}, {width}] {numbers} }} \
+         {tensors} {{ name: 't' datatype: 'BYTES' shape: [{len}] {texts} }} {rest}"
+    )
+}
+
+const INPUTS: (&str, &str) = ("inputs", "raw_input_contents");
+const OUTPUTS: (&str, &str) = ("outputs", "raw_output_contents");
+
+proptest! {
+    #[test]
+    fn columns_are_joined_row_by_row_and_each_caller_gets_the_results_of_its_rows(
+        calls in prop::collection::vec((prop::collection::vec(any::<Row>(), 1..4), 1..3_usize), 1..8),
+    ) {
+        let batched = shipped("milvus");
+        let texts: Vec<_> = calls.iter().map(|(rows, dim)| insert(rows, *dim)).collect();
+        let (mut all, mut batches) = (Vec::new(), 0);
+        let answers = batched.answers(&texts, |request| {
+            let rows = stored(&batched, request);
+            all.extend_from_slice(&rows);
+            batches += 1;
+            vec![inserted(&rows)]
+        });
+        for ((rows, _), answer) in calls.iter().zip(answers) {
+            prop_assert_eq!(answer, batched.reply(&inserted(rows)));
+        }
+        let mut sent: Vec<_> = calls.iter().flat_map(|(rows, _)| rows.clone()).collect();
+        sent.sort_unstable();
+        all.sort_unstable();
+        prop_assert_eq!(all, sent);
+        prop_assert!(batches <= 2, "one for each dimension");
+    }
+
+    #[test]
+    fn tensors_are_joined_along_their_first_dimension_typed_or_raw(
+        calls in prop::collection::vec((prop::collection::vec(any::<u8>(), 1..4), 1..3_usize, any::<bool>()), 1..10),
+        raw_reply: bool,
+    ) {
+        let batched = shipped("kserve");
+        let call = |(id, (rows, width, raw)): (usize, &(Vec<u8>, usize, bool))| {
+            format!("id: '{id}' {}", tensors(rows, *width, *raw, INPUTS))
+        };
+        let texts: Vec<_> = calls.iter().enumerate().map(call).collect();
+        let mut batches = 0;
+        let answers = batched.answers(&texts, |request| {
+            let first = &messages(request, "inputs")[0];
+            let width = list(first, "shape")[1].as_i64().unwrap() as usize;
+            let raw = list(request, "raw_input_contents");
+            let rows: Vec<u8> = match raw.first() {
+                Some(raw) => raw.as_bytes().unwrap().iter().copied().step_by(4 * width).collect(),
+                None => (list(first, "contents.int_contents").iter().step_by(width))
+                    .map(|value| value.as_i32().unwrap() as u8)
+                    .collect(),
+            };
+            let mut anonymous = request.clone();
+            anonymous.clear_field_by_name("id");
+            assert_eq!(anonymous, batched.request(&tensors(&rows, width, !raw.is_empty(), INPUTS)));
+            batches += 1;
+            vec![format!("id: 'batch' {}", tensors(&rows, 3, raw_reply, OUTPUTS))]
+        });
+        for (id, ((rows, ..), answer)) in calls.iter().zip(answers).enumerate() {
+            let direct = format!("id: '{id}' {}", tensors(rows, 3, raw_reply, OUTPUTS));
+            prop_assert_eq!(answer, batched.reply(&direct));
+        }
+        prop_assert!(batches <= 4, "one for each width and encoding");
+    }
+}
+
+#[test]
+fn a_call_whose_sizes_disagree_with_its_count_goes_alone() {
+    let (milvus, sound) = (shipped("milvus"), insert(&[(1, Some(7)), (2, None)], 2));
+    assert!(milvus.piece(&sound).is_some());
+    for (from, to) in [
+        ("num_rows: 2", "num_rows: 1"),
+        ("num_rows: 2", ""),
+        ("long_data { data: 1", "long_data { data: 1 data: 1"),
+        ("long_data { data: 1 data: 2", "long_data {"),
+        ("valid_data: false", "valid_data: true"),
+        ("valid_data: false", ""),
+        ("dim: 2", "dim: 4"),
+        ("dim: 16", "dim: 12"),
+        ("'0102'", "'01020'"),
+        ("num_rows: 2", "num_rows: 2 hash_keys: 1"),
+    ] {
+        assert!(sound.contains(from), "{from}");
+        assert!(
+            milvus.piece(&sound.replace(from, to)).is_none(),
+            "{from} -> {to}"
+        );
+    }
+    let kserve = shipped("kserve");
+    for (raw, from, to) in [
+        (false, "[2, 2]", "[1, 4]"),
+        (false, "[2, 2]", "[2, 3]"),
+        (false, "[2, 2]", "[2, -2]"),
+        (false, "shape: [2]", ""),
+        (false, "model_name: 'm'", "raw_input_contents: 'x'"),
+        (true, "INT32", "INT64"),
+        (true, "INT32", "INT4"),
+        (true, "xx'", "x'"),
+        (true, "model_name: 'm'", "raw_input_contents: 'x'"),
+    ] {
+        let sound = tensors(&[1, 2], 2, raw, INPUTS);
+        assert!(
+            sound.contains(from) && kserve.piece(&sound).is_some(),
+            "{from}"
+        );
+        assert!(
+            kserve.piece(&sound.replace(from, to)).is_none(),
+            "{from} -> {to}"
+        );
+    }
+}
+
+#[test]
+fn calls_whose_names_types_or_other_dimensions_differ_have_different_partitions() {
+    let (kserve, sound) = (shipped("kserve"), tensors(&[1], 4, true, INPUTS));
+    let partition = |text: &str| kserve.piece(text).unwrap().partition().clone();
+    for (from, to) in [
+        ("'n'", "'o'"),
+        ("INT32", "FP32"),
+        ("[1, 4]", "[1, 2, 2]"),
+        ("'m'", "'l'"),
+    ] {
+        assert_ne!(
+            partition(&sound),
+            partition(&sound.replace(from, to)),
+            "{to}"
+        );
+    }
+}
+
+#[test]
+fn a_reply_without_one_result_for_each_row_is_no_callers_answer() {
+    let milvus = shipped("milvus");
+    let calls = [insert(&[(1, None)], 1), insert(&[(2, None)], 1)];
+    let answers = |reply: &str| milvus.answers(&calls, |_| vec![reply.to_owned()]);
+    assert_eq!(
+        answers(&inserted(&[(1, None)])),
+        [Answer::Unmatched, Answer::Unmatched]
+    );
+    assert_eq!(
+        answers("status { code: 1100 }"),
+        [Answer::Bisected, Answer::Bisected]
+    );
+    let gone = "status { code: 100 reason: 'no such collection' }";
+    assert_eq!(answers(gone), [milvus.reply(gone), milvus.reply(gone)]);
+}
+
+#[test]
+fn a_policy_that_appends_columns_or_tensors_like_entries_batches_none_of_them() {
+    let milvus = "milvus.proto.milvus.MilvusService/Insert, batched_field: fields_data";
+    let kserve = "inference.GRPCInferenceService/ModelInfer, batched_field: inputs";
+    for (keys, call) in [
+        (milvus, insert(&[(1, None)], 1)),
+        (kserve, tensors(&[1], 1, false, INPUTS)),
+    ] {
+        let keys = format!("selector: {keys}, reply: replicate");
+        assert!(Batched::of(&keys).piece(&call).is_none());
+        assert!(
+            warnings(&policy(&keys).unwrap())
+                .concat()
+                .contains("would corrupt a batch")
+        );
+    }
+}
+
+#[test]
+fn no_shipped_policy_has_a_warning() {
+    let files = std::fs::read_dir("policies")
+        .unwrap()
+        .map(|file| file.unwrap().path());
+    let files: Vec<_> = files
+        .filter(|path| path.extension().unwrap() == "yaml")
+        .collect();
+    assert!(files.len() >= 9);
+    for path in files {
+        assert_eq!(warnings(&Policy::read(&path).unwrap()), [""; 0], "{path:?}");
+    }
+}

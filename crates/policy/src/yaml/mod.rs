@@ -1,0 +1,18 @@
+//! From text to a tree that knows the place of each value, and the errors of a file.
+
+pub(crate) mod fault;
+pub(crate) mod regular_file;
+mod section;
+pub(crate) mod tree;
+pub(crate) mod units;
+mod watch;
+
+pub use fault::{Fault, Faults, Position};
+pub(crate) use fault::{Found, nearest};
+pub(crate) use section::Section;
+#[cfg(test)]
+pub(crate) use section::was_asked;
+pub(crate) use tree::{At, Node, Value};
+pub(crate) use units::{show_duration, show_size};
+pub use watch::FileStamp;
+pub(crate) use watch::is_settled;

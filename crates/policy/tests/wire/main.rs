@@ -1,0 +1,14 @@
+//! Scan, merge and split under plans that policies make, compared with real decoders.
+
+mod reference;
+mod reference_forms;
+mod reference_maps;
+mod reference_other;
+#[allow(dead_code, reason = "the core's own tests use more of it")]
+#[path = "../../../core/src/wire/tests/support.rs"]
+mod support;
+
+use bytes::{Bytes, BytesMut};
+use ferry_layers::wire::*;
+
+use self::support::*;

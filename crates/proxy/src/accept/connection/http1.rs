@@ -1,0 +1,85 @@
+//! Serves a connection that speaks HTTP/1, where the policy passes such requests on.
+
+use std::{convert::Infallible, pin::pin, sync::Arc};
+
+use ferry_base::telemetry::Refusal;
+use futures_util::FutureExt;
+use http::{Request, Response, StatusCode};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::watch,
+};
+
+use crate::{
+    accept::request::{
+        IncomingBody, Requests,
+        response::{self, ResponseBody},
+    },
+    clients::{ClientConnection, drain_begins, header_bytes},
+};
+
+/// hyper's smallest read buffer.
+const MIN_BUFFER_BYTES: usize = 8 << 10;
+
+/// Whether HTTP/1 is passed on under the policy in force.
+pub(crate) type SpeaksHttp1 = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// Serves `socket` until its client leaves or a drain ends it. The head of each request must come
+/// within `frame_timeout`, which therefore also ends an idle connection.
+pub(super) async fn serve<IO, F, Fut>(
+    socket: IO,
+    client: &Arc<ClientConnection>,
+    drain: &mut watch::Receiver<bool>,
+    answer: F,
+) where
+    IO: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Fn(Request<IncomingBody>) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
+{
+    let guards = client.guards();
+    let (requests, max_bytes) = (Requests::of_http1(client), guards.max_header_bytes as usize);
+    let service = service_fn(|request: Request<Incoming>| {
+        let request = request.map(|body| IncomingBody::new(body, Arc::clone(&requests)));
+        let path = request
+            .uri()
+            .path_and_query()
+            .map_or(0, |p| p.as_str().len());
+        let answered = match header_bytes(request.headers()) + path > max_bytes {
+            false => answer(request).left_future(),
+            true => {
+                client.refuse(Refusal::Headers);
+                let why = format!("the headers must have at most {max_bytes} bytes\n");
+                let code = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+                std::future::ready(response::http(code, why)).right_future()
+            }
+        };
+        answered.map(Ok::<_, Infallible>)
+    });
+    // It has one request at a time.
+    client.set_streams(1);
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(guards.frame_timeout)
+        .max_headers(guards.max_headers)
+        .max_buf_size(max_bytes.max(MIN_BUFFER_BYTES))
+        .auto_date_header(false)
+        .serve_connection(TokioIo::new(socket), service);
+    let mut connection = pin!(connection);
+    let served = tokio::select! {
+        biased; // a request that has come by now is served
+        served = &mut connection => served,
+        () = drain_begins(drain) => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    client.set_streams(0);
+    if let Err(error) = served {
+        if error.is_parse_too_large() {
+            client.refuse_for(Refusal::Headers, &error);
+        }
+        tracing::debug!(%error, "an HTTP/1 connection ended with an error");
+    }
+}

@@ -1,0 +1,186 @@
+//! The life of a connection: it is served, checked now and then, and in the end asked to
+//! leave.
+//!
+//! Whatever takes too long is found by a periodic check, not by a timer for each thing that
+//! may. However many calls a connection carries, it is checked once a second, or more often
+//! only if its timeouts are shorter than two seconds.
+
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use ferry_base::telemetry::Refusal;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+
+use super::inline::Inline;
+use crate::{
+    accept::{guard::FrameMonitor, request::Requests},
+    clients::{ClientConnection, Idle, StreamTable},
+};
+
+/// Why a connection is no longer served.
+pub(super) enum Closed<T> {
+    /// It ended, with this result.
+    Ended(T),
+    /// A frame began and did not come whole in time.
+    FrameTimeout,
+    /// It was asked to leave and did not: its client does not respond.
+    Unresponsive,
+    /// It was asked to leave and has not, and too many such connections keep room for streams.
+    TooMuchRoom,
+}
+
+/// One connection, its streams, and what bounds its life.
+pub(super) struct Lifecycle<'a, C> {
+    inline: Inline<C>,
+    client: &'a ClientConnection,
+    monitor: &'a FrameMonitor,
+    requests: Arc<Requests>,
+    table: StreamTable,
+    checks: Interval,
+    /// How many streams had ever been opened by the last check.
+    streams_opened: u64,
+    /// How long it has had no call.
+    idle_for: Duration,
+    /// Its place in line to make room for others, while it is idle.
+    idle: Option<Idle<'a>>,
+    leaving: Option<Leaving>,
+}
+
+/// A connection that was asked to leave.
+struct Leaving {
+    asked: Instant,
+    /// Since when it has had no open stream and has taken no bytes.
+    quiet_since: Instant,
+}
+
+impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
+    pub(super) fn new(
+        inline: Inline<C>,
+        client: &'a ClientConnection,
+        monitor: &'a FrameMonitor,
+        requests: Arc<Requests>,
+    ) -> Self {
+        let every = client.guards().check_interval();
+        let mut checks = interval_at(Instant::now() + every, every);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            inline,
+            client,
+            monitor,
+            requests,
+            table: StreamTable::new(client.guards().max_streams),
+            checks,
+            streams_opened: 0,
+            idle_for: Duration::ZERO,
+            idle: None,
+            leaving: None,
+        }
+    }
+
+    /// Serves the connection until it ends.
+    ///
+    /// It is asked to `leave` when `drain` begins, when it has been idle for too long, when
+    /// it is idle and others want in, or when it keeps too much room for streams. It then gets a
+    /// GOAWAY, and calls that were accepted are still answered.
+    /// After that, its client has as long to leave as it has for a frame.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut drain: Pin<&mut impl Future<Output = ()>>,
+        mut leave: impl FnMut(&mut C),
+    ) -> Poll<Closed<C::Output>> {
+        loop {
+            let ended = Pin::new(&mut self.inline).poll(cx);
+            // Streams that are polled here do not count: an answer ends its stream here, but
+            // the HTTP/2 machine keeps it until the client takes it.
+            let (open, resets) = self.monitor.accepted(self.inline.opened());
+            self.client.set_streams(open);
+            let in_use = open.max(self.requests.unfinished());
+            self.table.observe(in_use, resets);
+            if let Poll::Ready(ended) = ended {
+                return Poll::Ready(Closed::Ended(ended));
+            }
+            let check_due = self.checks.poll_tick(cx).is_ready();
+            if check_due {
+                // A client that takes no answers may be read again once others have ended their
+                // calls (`monitor.rs`), and they wake nobody here.
+                self.inline.wake_machine();
+                let frame_timeout = self.client.guards().frame_timeout;
+                if self.monitor.is_incomplete_for(frame_timeout) {
+                    return Poll::Ready(Closed::FrameTimeout);
+                }
+            }
+            let is_oversized = check_due && self.is_oversized();
+            if let Some(leaving) = &mut self.leaving {
+                if !check_due {
+                    return Poll::Pending;
+                }
+                let patience = self.client.guards().frame_timeout;
+                if is_oversized && leaving.asked.elapsed() >= patience {
+                    // Nobody else is closed for this room while its client is told why.
+                    self.client.set_spare_streams(0, true);
+                    return Poll::Ready(Closed::TooMuchRoom);
+                }
+                // The last part of a reply that is read slowly waits in the HTTP/2 machine,
+                // after its stream here has ended.
+                if self.monitor.has_written() || self.inline.open() > 0 {
+                    leaving.quiet_since = Instant::now();
+                } else if leaving.quiet_since.elapsed() >= patience {
+                    return Poll::Ready(Closed::Unresponsive);
+                }
+                continue; // polls for the next check
+            }
+            let unused = check_due && self.is_unused();
+            let idle = self.idle.as_mut();
+            let is_evicted = idle.is_some_and(|idle| idle.is_evicted(cx));
+            if is_evicted {
+                self.client.start_leaving();
+            }
+            let unwanted = unused || is_evicted || is_oversized;
+            if unwanted {
+                self.client.refuse(Refusal::Idle);
+            }
+            if unwanted || drain.as_mut().poll(cx).is_ready() {
+                let asked = Instant::now();
+                self.leaving = Some(Leaving {
+                    asked,
+                    quiet_since: asked,
+                });
+                self.client.set_spare_streams(self.table.spare(), true);
+                self.idle = None;
+                leave(self.inline.connection().get_mut());
+            } else if !check_due {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Checks whether it keeps more room for streams than the listener can spare.
+    fn is_oversized(&mut self) -> bool {
+        self.table.advance(self.checks.period());
+        let is_leaving = self.leaving.is_some();
+        self.client
+            .set_spare_streams(self.table.spare(), is_leaving);
+        self.client.exceeds_spare_share()
+    }
+
+    /// Checks whether there has been no call for too long.
+    fn is_unused(&mut self) -> bool {
+        let is_idle = self.inline.open() == 0 && self.inline.opened() == self.streams_opened;
+        self.streams_opened = self.inline.opened();
+        if !is_idle {
+            self.idle_for = Duration::ZERO;
+            self.idle = None;
+            return false;
+        }
+        self.idle_for += self.checks.period();
+        let client = self.client;
+        self.idle.get_or_insert_with(|| Idle::new(client.clients()));
+        self.idle_for >= self.client.guards().idle_timeout
+    }
+}

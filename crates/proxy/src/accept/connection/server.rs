@@ -1,0 +1,352 @@
+//! The listener: accepts connections, gives each a task of its own, and drains them.
+//!
+//! A client that had connected before a drain began is still served. Where the socket is kept
+//! open for the next process, clients that were not accepted yet are left to that process.
+
+use std::{future::Future, io, pin::pin, sync::Arc, time::Duration};
+
+use arc_swap::ArcSwap;
+use bytes::BytesMut;
+use ferry_base::{
+    telemetry::{Refusal, Refusals},
+    transport::{
+        ACCEPT_PAUSE, BACKLOG, ClientCertificate, GracefulClose, ListenAddress, Listener,
+        ReadAhead, ServerTls, Stream,
+    },
+};
+use ferry_policy::Guards;
+use futures_util::FutureExt;
+use http::{Request, Response};
+use rustls::ServerConfig;
+use tokio::{
+    io::AsyncReadExt,
+    sync::watch,
+    task::{JoinSet, coop::unconstrained},
+    time::timeout,
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+
+use super::{super::connection, Port, http1::SpeaksHttp1};
+use crate::{
+    accept::request::{IncomingBody, response::ResponseBody},
+    clients::{ClientConnection, Clients, handshake_grace_ends, listener_closes},
+};
+
+/// Bytes that are read before the TLS handshake: a client's hello, or most of it.
+const HELLO: usize = 1 << 10;
+
+/// A listening server.
+#[derive(Debug)]
+pub struct Server {
+    address: ListenAddress,
+    tls: Option<ServerTls>,
+    draining: watch::Sender<bool>,
+    accepting: tokio::task::JoinHandle<JoinSet<()>>,
+}
+
+impl Server {
+    /// Answers every call that arrives on `listener` with `answer`, inside TLS if `tls` is
+    /// given.
+    ///
+    /// The future of `answer` is polled inside the connection's task: it may parse, enqueue
+    /// and await, and must leave longer work to other tasks. A connection keeps the `guards`
+    /// that were in force when it began; what they refuse is counted in `refusals`.
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    pub fn on<F, Fut>(
+        listener: Listener,
+        tls: Option<ServerTls>,
+        guards: Arc<ArcSwap<Guards>>,
+        refusals: Arc<Refusals>,
+        answer: F,
+    ) -> Self
+    where
+        F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
+    {
+        Self::with_http1(listener, tls, guards, refusals, answer, Arc::new(|| false))
+    }
+
+    /// The same, but `answer` also gets the requests of HTTP/1 connections that begin while
+    /// `speaks_http1` holds.
+    pub fn with_http1<F, Fut>(
+        listener: Listener,
+        tls: Option<ServerTls>,
+        guards: Arc<ArcSwap<Guards>>,
+        refusals: Arc<Refusals>,
+        answer: F,
+        speaks_http1: SpeaksHttp1,
+    ) -> Self
+    where
+        F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
+    {
+        let address = listener.address().clone();
+        let port = Port {
+            is_unix: !matches!(address, ListenAddress::Tcp(_)),
+            speaks_http1,
+        };
+        let (draining, drain) = watch::channel(false);
+        let clients = Clients::new(refusals, drain.clone());
+        let accepting = accept(listener, port, tls.clone(), guards, clients, drain, answer);
+        Self {
+            address,
+            tls,
+            draining,
+            accepting: tokio::spawn(accepting),
+        }
+    }
+
+    /// The listener's TLS, if it has any; it can be changed while the listener runs.
+    #[must_use]
+    pub fn tls(&self) -> Option<&ServerTls> {
+        self.tls.as_ref()
+    }
+
+    /// The address that it listens on. For port 0, this has the port that the system chose.
+    #[must_use]
+    pub fn address(&self) -> &ListenAddress {
+        &self.address
+    }
+
+    /// Stops intake (the socket closes, connections get GOAWAY), lets accepted calls be
+    /// answered, and closes what is left after `patience`. Returns how many connections had to
+    /// be closed.
+    pub async fn drain(self, patience: Duration) -> usize {
+        self.drain_until(tokio::time::sleep(patience)).await
+    }
+
+    /// The same, with as long as it takes until `over`.
+    pub async fn drain_until(self, over: impl Future<Output = ()>) -> usize {
+        // The receivers may all be gone: then there is nothing to drain.
+        let _ = self.draining.send(true);
+        let Ok(mut connections) = self.accepting.await else {
+            return 0;
+        };
+        let all_ended = async { while connections.join_next().await.is_some() {} };
+        tokio::select! {
+            biased;
+            () = all_ended => return 0,
+            () = over => {}
+        }
+        connections.len()
+    }
+}
+
+async fn accept<F, Fut>(
+    listener: Listener,
+    port: Port,
+    tls: Option<ServerTls>,
+    guards: Arc<ArcSwap<Guards>>,
+    clients: Arc<Clients>,
+    drain: watch::Receiver<bool>,
+    answer: F,
+) -> JoinSet<()>
+where
+    F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
+    Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
+{
+    let mut connections = JoinSet::new();
+    let admit = |(socket, peer): (Box<dyn Stream>, String), connections: &mut JoinSet<()>| {
+        let guards = guards.load_full();
+        // A connection too many is closed at once, so that its client does not wait for an
+        // answer that never comes.
+        if !clients.has_room(connections.len(), &guards) {
+            return clients.refuse(Refusal::Connections, &peer);
+        }
+        let socket = GracefulClose::new(socket, guards.frame_timeout);
+        let client = clients.admit(peer, guards);
+        let mut tls = tls.as_ref().map(ServerTls::config);
+        if let Some(config) = tls.as_mut().filter(|_| (port.speaks_http1)()) {
+            Arc::make_mut(config)
+                .alpn_protocols
+                .push(b"http/1.1".to_vec());
+        }
+        let (mut drain, answer, port) = (drain.clone(), answer.clone(), port.clone());
+        connections.spawn(async move {
+            let secured = secured(Box::new(socket), tls, &client, &mut drain).await;
+            let Some((socket, certificate)) = secured else {
+                return;
+            };
+            connection::serve_on(&port, socket, certificate, client, drain, answer).await;
+        });
+    };
+    let mut closes = pin!(listener_closes(drain.clone(), listener.is_inherited()));
+    loop {
+        tokio::select! {
+            biased;
+            () = &mut closes => break,
+            // Connections are reaped as they end.
+            Some(_) = connections.join_next() => {}
+            accepted = listener.accept() => match accepted {
+                Ok(newcomer) => admit(newcomer, &mut connections),
+                Err(error) => {
+                    clients.record_accept_error(listener.address(), &error);
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            },
+        }
+    }
+    if listener.is_inherited() {
+        return connections;
+    }
+    // Accepts those that are already in line, but not everybody who comes after them.
+    for _ in 0..BACKLOG {
+        // Unconstrained: tokio's budget would run out before the line does.
+        match unconstrained(listener.accept()).now_or_never() {
+            Some(Ok(newcomer)) => admit(newcomer, &mut connections),
+            Some(Err(_left)) => {}
+            None => break,
+        }
+    }
+    connections
+}
+
+/// The socket that calls go over, once its client may begin: inside TLS, if the listener has any.
+/// `None` if the handshake fails or takes too long, or if a drain stops waiting for it.
+async fn secured(
+    socket: Box<dyn Stream>,
+    tls: Option<Arc<ServerConfig>>,
+    client: &ClientConnection,
+    drain: &mut watch::Receiver<bool>,
+) -> Option<(Box<dyn Stream>, Option<ClientCertificate>)> {
+    client.cool_down().await;
+    let Some(tls) = tls else {
+        return Some((socket, None));
+    };
+    let within = client.guards().handshake_timeout;
+    let shaken = tokio::select! {
+        biased; // a client whose handshake is done by now is served
+        shaken = timeout(within, handshake(socket, tls)) => shaken,
+        () = handshake_grace_ends(drain) => return None,
+    };
+    match shaken {
+        Ok(Ok(Some(socket))) => {
+            let certificates = socket.get_ref().1.peer_certificates();
+            let peer = certificates.and_then(|chain| chain.first());
+            let peer = peer.map(ClientCertificate::of);
+            Some((Box::new(socket), peer))
+        }
+        Ok(Ok(None)) => None,
+        Ok(Err(error)) => {
+            client.refuse_for(Refusal::Tls, &error);
+            None
+        }
+        Err(_) => {
+            client.refuse(Refusal::Handshake);
+            None
+        }
+    }
+}
+
+/// `None` if the client left before it said anything. A probe that opens a connection and
+/// closes it is not a failed handshake.
+async fn handshake(
+    mut socket: Box<dyn Stream>,
+    tls: Arc<ServerConfig>,
+) -> io::Result<Option<TlsStream<ReadAhead<Box<dyn Stream>>>>> {
+    let mut hello = BytesMut::with_capacity(HELLO);
+    if !matches!(socket.read_buf(&mut hello).await, Ok(1..)) {
+        return Ok(None);
+    }
+    let socket = ReadAhead::with_prefix(hello[..].into(), socket);
+    TlsAcceptor::from(tls).accept(socket).await.map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{net::TcpListener, task::Poll};
+
+    use ferry_layers::clock::now;
+    use futures_util::{future::join_all, poll};
+    use tokio::{
+        io::{AsyncWriteExt, duplex},
+        net::TcpStream,
+    };
+
+    use super::*;
+
+    /// More clients than can wait at a listener for which no backlog is set.
+    const CLIENTS: usize = 300;
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn who_was_cut_waits_when_it_comes_back_and_other_machines_do_not() {
+        let clients = Clients::of_a_test();
+        let (_drain, drains) = watch::channel(false);
+        // How long a client waits until it is served, if it says this and hangs up.
+        let waits = async |peer: &str, says: &[u8]| {
+            let (mut own, socket) = duplex(1 << 20);
+            let opening = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+            let said = own.write_all(&[opening, says].concat()).await;
+            said.expect("there is room");
+            own.shutdown().await.expect("it is open");
+            let (client, came) = (clients.admit(peer.into(), Arc::default()), now());
+            let served = secured(Box::new(socket), None, &client, &mut drains.clone()).await;
+            let waited = now() - came;
+            let (socket, _) = served.expect("there is no TLS");
+            let answer = async |_| std::future::pending::<Response<ResponseBody>>().await;
+            connection::serve(socket, None, client, drains.clone(), answer).await;
+            waited
+        };
+        // A call, GET / over http, and empty DATA frames for it; frames of no known type.
+        let call = [0, 0, 3, 1, 4, 0, 0, 0, 1, 0x82, 0x84, 0x86];
+        let empty = [&call[..], &[0, 0, 0, 0, 0, 0, 0, 0, 1].repeat(200)].concat();
+        let unknown = [0, 0, 0, 0xfa, 0, 0, 0, 0, 0].repeat(50_000);
+        for flood in [empty, unknown] {
+            assert_eq!(waits("127.0.0.1:1", &flood).await, Duration::ZERO);
+            assert_eq!(waits("127.0.0.2:2", b"").await, Duration::ZERO);
+            assert!(waits("127.0.0.1:3", b"").await > Duration::ZERO);
+            assert_eq!(waits("127.0.0.1:4", b"").await, Duration::ZERO);
+        }
+    }
+
+    #[tokio::test]
+    async fn whoever_connects_to_a_kept_socket_in_a_drain_is_left_to_the_next_process() {
+        let socket = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
+        let address = socket.local_addr().expect("it is bound");
+        let next = socket.try_clone().expect("it is open");
+        let listener = Listener::inherited(socket).expect("it listens");
+        let answer = async |_| Response::new(ResponseBody::Nothing);
+        let server = Server::on(listener, None, Arc::default(), Arc::default(), answer);
+        let mut drain = pin!(server.drain(PATIENCE));
+        assert_eq!(poll!(&mut drain), Poll::Pending, "it has been told");
+        // The system connects it; this thread's other tasks do not run meanwhile.
+        let client = std::net::TcpStream::connect_timeout(&address, PATIENCE);
+        let client = client.expect("there is room in line").local_addr();
+        drain.await;
+        let (_, peer) = next.accept().expect("it still stands in line");
+        assert_eq!(Some(peer), client.ok());
+    }
+
+    #[tokio::test]
+    async fn whoever_had_connected_when_a_drain_begins_is_served() {
+        let answer = async |_| Response::new(ResponseBody::Nothing);
+        let any = ListenAddress::Tcp(([127, 0, 0, 1], 0).into());
+        let listener = Listener::bind(&any).await;
+        let listener = listener.expect("loopback has free ports");
+        let server = Server::on(listener, None, Arc::default(), Arc::default(), answer);
+        let ListenAddress::Tcp(address) = *server.address() else {
+            panic!("it listens on TCP");
+        };
+        // The system connects them; this thread's other tasks do not run meanwhile.
+        let connect = |_| std::net::TcpStream::connect_timeout(&address, PATIENCE);
+        let sockets: Result<Vec<_>, _> = (0..CLIENTS).map(connect).collect();
+        let sockets = sockets.expect("there is room in line");
+        let calls = sockets.into_iter().map(async |socket| {
+            socket.set_nonblocking(true).expect("it is a socket");
+            let socket = TcpStream::from_std(socket).expect("in a runtime");
+            let (mut calls, connection) = h2::client::handshake(socket).await?;
+            tokio::spawn(connection);
+            let (answer, _) = calls.send_request(Request::default(), true)?;
+            answer.await
+        });
+        let (answers, closed) = tokio::join!(join_all(calls), server.drain(PATIENCE));
+        let answers: Result<Vec<_>, _> = answers.into_iter().collect();
+        assert_eq!(
+            (answers.map(|answers| answers.len()).ok(), closed),
+            (Some(CLIENTS), 0)
+        );
+    }
+}

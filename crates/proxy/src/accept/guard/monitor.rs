@@ -1,0 +1,412 @@
+//! A socket whose frames are monitored on their way to the HTTP/2 machine.
+//!
+//! It stops reading a client that floods it, or that has too many calls open and takes no
+//! answers, and fails once `abuse.rs` says that the connection must end.
+
+use std::{
+    future::Future,
+    io,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use ferry_layers::{clock::now, lock::lock};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Sleep, sleep},
+};
+
+use super::abuse::{Abuse, AbuseDetector};
+use crate::clients::{ClientConnection, ReadBudget};
+
+/// Bytes of the answers to a few pings, 17 each.
+const PONGS: usize = 256;
+
+/// What has been seen of one connection; shared by its socket and its task.
+#[derive(Clone, Debug)]
+pub(crate) struct FrameMonitor {
+    state: Arc<Mutex<State>>,
+    client: Arc<ClientConnection>,
+}
+
+#[derive(Debug)]
+struct State {
+    detector: AbuseDetector,
+    abuse: Option<Abuse>,
+    /// Bytes written to the client since [`FrameMonitor::has_written`] last said so.
+    written: usize,
+}
+
+impl FrameMonitor {
+    pub(crate) fn new(client: &Arc<ClientConnection>) -> Self {
+        let guards = client.guards();
+        let detector = AbuseDetector::new(
+            guards.max_control_frames,
+            guards.max_resets,
+            guards.max_streams,
+        );
+        let state = State {
+            detector,
+            abuse: None,
+            written: 0,
+        };
+        Self {
+            state: Arc::new(Mutex::new(state)),
+            client: Arc::clone(client),
+        }
+    }
+
+    /// Wraps `io`, and monitors its frames.
+    pub(crate) fn wrap<IO>(&self, io: IO) -> MonitoredSocket<IO> {
+        MonitoredSocket {
+            io,
+            monitor: self.clone(),
+            throttled: None,
+            is_full: false,
+            paused: false,
+        }
+    }
+
+    pub(crate) fn budget(&self) -> &ReadBudget {
+        self.client.budget()
+    }
+
+    /// Why the connection must end, if it must.
+    pub(crate) fn abuse(&self) -> Option<Abuse> {
+        self.lock().abuse
+    }
+
+    /// Whether a frame or a header block has been incomplete for at least `span`. Has to be asked
+    /// once a second.
+    pub(crate) fn is_incomplete_for(&self, span: Duration) -> bool {
+        let (now, detector) = (now(), &mut self.lock().detector);
+        detector.look(now);
+        detector.is_incomplete_for(span, now)
+    }
+
+    /// Whether the client has taken anything since this was last true. The answers to a few
+    /// pings do not count.
+    pub(crate) fn has_written(&self) -> bool {
+        let mut state = self.lock();
+        let is_more = state.written > PONGS;
+        if is_more {
+            state.written = 0;
+        }
+        is_more
+    }
+
+    /// All that was read has been handled, and `calls` calls have come of it since the
+    /// beginning. Returns how many are still open, including those whose answers wait for
+    /// their client; and how many streams ferry has reset.
+    pub(crate) fn accepted(&self, calls: u64) -> (usize, usize) {
+        let mut state = self.lock();
+        if let Err(abuse) = state.detector.accepted(calls) {
+            // Nothing more is read of this client.
+            state.abuse = Some(abuse);
+        }
+        (state.detector.open(), state.detector.resets_written())
+    }
+
+    fn throttle(&self) -> Option<Duration> {
+        self.lock().detector.throttle(now())
+    }
+
+    /// Contended only if a connection moved threads in mid-poll, which it does not.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    fn read(&self, bytes: &[u8]) -> Result<(), Abuse> {
+        let mut state = self.lock();
+        if let Some(abuse) = state.abuse {
+            return Err(abuse);
+        }
+        let frames = state.detector.read(bytes, now());
+        self.client.suspect(state.detector.is_resetting());
+        match frames {
+            Ok(frames) => self.budget().spend(frames, bytes.len()),
+            Err(abuse) => state.abuse = Some(abuse),
+        }
+        frames.map(|_| ())
+    }
+}
+
+/// The monitored socket itself.
+#[derive(Debug)]
+pub(crate) struct MonitoredSocket<IO> {
+    io: IO,
+    monitor: FrameMonitor,
+    /// Until when its client is not read, if it is held up.
+    throttled: Option<Pin<Box<Sleep>>>,
+    /// The client takes no more bytes: the last write was pending.
+    is_full: bool,
+    /// The client is not read until it takes bytes again.
+    paused: bool,
+}
+
+impl<IO> MonitoredSocket<IO> {
+    /// Ready once the client may be read: it has waited, or answers have paid for it.
+    fn poll_throttled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while self.monitor.lock().detector.is_throttled() {
+            if let Some(throttled) = &mut self.throttled {
+                ready!(throttled.as_mut().poll(cx));
+            }
+            self.throttled = self.monitor.throttle().map(|delay| Box::pin(sleep(delay)));
+        }
+        self.throttled = None;
+        Poll::Ready(())
+    }
+}
+
+impl<IO: AsyncRead + Unpin> AsyncRead for MonitoredSocket<IO> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.monitor.budget().is_spent() {
+            // No waker is registered: `Inline` sees the spent budget too, and polls again after
+            // the others have had theirs.
+            return Poll::Pending;
+        }
+        ready!(self.poll_throttled(cx));
+        if self.is_full && self.monitor.client.exceeds_stream_share() {
+            // Any call that it makes now would be refused, and the refusal kept with all the
+            // answers that it has not taken yet.
+            self.paused = true;
+            return Poll::Pending;
+        }
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.io).poll_read(cx, buffer);
+        if read.is_pending() {
+            self.monitor.lock().detector.caught_up();
+        }
+        ready!(read)?;
+        if self.monitor.read(&buffer.filled()[before..]).is_err() {
+            buffer.set_filled(before);
+            let what = "a guard closes the connection";
+            return Poll::Ready(Err(io::Error::other(what)));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<IO: AsyncWrite + Unpin> MonitoredSocket<IO> {
+    /// Notes that the first `written` of `bytes` went out.
+    fn wrote(
+        &mut self,
+        cx: &Context<'_>,
+        bytes: &[u8],
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        self.is_full = written.is_pending();
+        let mut may_read = !self.is_full && std::mem::take(&mut self.paused);
+        if let Poll::Ready(Ok(taken)) = written {
+            let mut state = self.monitor.lock();
+            state.written += taken;
+            state.detector.wrote(&bytes[..taken]);
+            may_read |= self.throttled.is_some() && !state.detector.is_throttled();
+        }
+        if may_read {
+            cx.waker().wake_by_ref();
+        }
+        written
+    }
+}
+
+impl<IO: AsyncWrite + Unpin> AsyncWrite for MonitoredSocket<IO> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.io).poll_write(cx, bytes);
+        self.wrote(cx, bytes, written)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use ferry_policy::Guards;
+    use futures_util::poll;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex},
+        time::Instant,
+    };
+
+    use super::*;
+    use crate::clients::Clients;
+
+    const CONTROL: u32 = 100;
+    const PREFACE: [u8; 24] = [0; 24];
+    const PING: [u8; 17] = [0, 0, 8, 6, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
+    fn monitored<IO>(io: IO) -> (FrameMonitor, MonitoredSocket<IO>) {
+        let guards = Arc::new(Guards {
+            max_control_frames: CONTROL,
+            ..Guards::default()
+        });
+        let accepted = Clients::of_a_test().admit("a client".into(), guards);
+        let monitor = FrameMonitor::new(&accepted);
+        let socket = monitor.wrap(io);
+        (monitor, socket)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_is_read_no_faster_than_its_burst_a_second_and_then_cut() {
+        let (mut client, server) = duplex(PING.len() * 10);
+        let (monitor, mut socket) = monitored(server);
+        let flood = tokio::spawn(async move {
+            client.write_all(&PREFACE).await?;
+            let mut sent = 0_u32;
+            while client.write_all(&PING).await.is_ok() {
+                sent += 1;
+            }
+            Ok::<_, io::Error>(sent)
+        });
+        let (begun, mut buffer) = (Instant::now(), [0; 170]);
+        let at_once = loop {
+            let before = begun.elapsed();
+            let read = socket.read(&mut buffer).await;
+            assert!(read.expect("nothing is cut yet") > 0, "it goes on");
+            monitor.budget().refill();
+            if begun.elapsed() > before {
+                break before;
+            }
+        };
+        assert_eq!(at_once, Duration::ZERO, "a beginning is not held up");
+        while matches!(socket.read(&mut buffer).await, Ok(1..)) {
+            monitor.budget().refill();
+        }
+        let took = begun.elapsed();
+        assert!(
+            (900..1_300).contains(&took.as_millis()),
+            "the burst took {took:?}"
+        );
+        assert_eq!(monitor.abuse(), Some(Abuse::Control));
+        drop(socket);
+        let sent = flood.await.expect("it ends").expect("it began");
+        assert!((10 * CONTROL..13 * CONTROL).contains(&sent), "{sent}");
+    }
+
+    /// These calls, each made and reset, as they arrive together at a server that reads late.
+    fn given_up(calls: std::ops::Range<u32>) -> Vec<u8> {
+        let both = |call: u32| {
+            let stream = (2 * call + 1).to_be_bytes();
+            let made = [&[0, 0, 1, 1, 5][..], &stream, &[0x83]].concat();
+            let reset = [&[0, 0, 4, 3, 0][..], &stream, &[0, 0, 0, 8]].concat();
+            [made, reset].concat()
+        };
+        calls.flat_map(both).collect()
+    }
+
+    /// Reads all `said` bytes that a client has sent, and tells how long that took.
+    async fn read(socket: &mut MonitoredSocket<DuplexStream>, said: usize) -> Duration {
+        let begun = Instant::now();
+        let read = socket.read_exact(&mut vec![0; said]).await;
+        read.expect("nothing is cut");
+        socket.monitor.budget().refill();
+        begun.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_that_were_given_up_while_their_client_was_not_read_do_not_hold_it_up_again() {
+        let (mut client, server) = duplex(1 << 20);
+        let (_monitor, mut socket) = monitored(server);
+        let mut say = async |said: &[u8]| {
+            client.write_all(said).await.expect("there is room");
+            read(&mut socket, said.len()).await
+        };
+        // As many as callers may have given up while ferry was not reading.
+        let first = [&PREFACE[..], &given_up(0..400)].concat();
+        assert_eq!(say(&first).await, Duration::ZERO);
+        let delay = say(&given_up(400..800)).await;
+        assert!(delay > Duration::from_millis(100), "{delay:?}");
+        assert_eq!(say(&given_up(800..801)).await, Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_is_held_up_is_read_again_as_soon_as_answers_have_paid() {
+        let (mut client, server) = duplex(1 << 20);
+        let (_monitor, mut socket) = monitored(server);
+        let said = [&PREFACE[..], &given_up(0..400)].concat();
+        client.write_all(&said).await.expect("there is room");
+        read(&mut socket, said.len()).await;
+        client.write_all(&PING).await.expect("there is room");
+        let mut buffer = [0; PING.len()];
+        {
+            let mut more = pin!(socket.read(&mut buffer));
+            assert!(poll!(&mut more).is_pending(), "it is held up");
+        }
+        socket
+            .write_all(&[0; 10 << 10])
+            .await
+            .expect("there is room");
+        assert_eq!(read(&mut socket, PING.len()).await, Duration::ZERO);
+    }
+
+    #[tokio::test]
+    async fn who_has_too_many_calls_open_is_not_read_while_it_takes_no_answers() {
+        let (mut client, server) = duplex(PREFACE.len());
+        let guards = Arc::new(Guards {
+            max_streams_total: 1,
+            ..Guards::default()
+        });
+        let accepted = Clients::of_a_test().admit("a client".into(), guards);
+        let mut socket = FrameMonitor::new(&accepted).wrap(server);
+        client.write_all(&PREFACE).await.expect("there is room");
+        accepted.set_streams(1);
+        read(&mut socket, PREFACE.len()).await;
+        let answers = [0; 30];
+        let taken = socket.write(&answers).await.expect("there is room");
+        assert!(poll!(pin!(socket.write(&answers[taken..]))).is_pending());
+        client.write_all(&PING).await.expect("there is room");
+        let mut buffer = [0; PING.len()];
+        {
+            let mut more = pin!(socket.read(&mut buffer));
+            assert!(poll!(&mut more).is_pending(), "its answers come first");
+        }
+        client
+            .read_exact(&mut buffer)
+            .await
+            .expect("they are there");
+        let rest = socket.write_all(&answers[taken..]).await;
+        rest.expect("there is room");
+        read(&mut socket, PING.len()).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frame_that_is_held_up_by_us_is_not_late() {
+        let (mut client, server) = duplex(1 << 20);
+        let (monitor, mut socket) = monitored(server);
+        let pings = PING.repeat(5 * CONTROL as usize);
+        let half = &PING[..12];
+        let said = [&PREFACE[..], &pings, half].concat();
+        client.write_all(&said).await.expect("there is room");
+        let mut buffer = vec![0; said.len()];
+        socket.read_exact(&mut buffer).await.expect("it is there");
+        monitor.budget().refill();
+        let more = socket.read(&mut buffer);
+        assert!(
+            tokio::time::timeout(Duration::from_millis(1), more)
+                .await
+                .is_err()
+        );
+        tokio::time::advance(Duration::from_millis(300)).await;
+        assert!(!monitor.is_incomplete_for(Duration::from_millis(100)));
+        tokio::time::advance(Duration::from_millis(300)).await;
+        assert!(monitor.is_incomplete_for(Duration::from_millis(100)));
+    }
+}

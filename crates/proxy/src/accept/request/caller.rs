@@ -1,0 +1,210 @@
+//! What the head of a call says of its caller: whether it speaks gRPC, how long it waits, who
+//! it is, and whether it asks what becomes of its call.
+
+use std::{sync::Arc, time::Instant};
+
+use ferry_base::transport::ClientCertificate;
+use ferry_layers::{batch::TraceContext, clock::now};
+use ferry_policy::{Classify, MetadataRules};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header,
+    request::Parts,
+    uri::{Authority, PathAndQuery, Scheme},
+};
+use tonic::Status;
+
+use super::response::{self, ResponseBody};
+use crate::{
+    call::{Identity, status::excerpt, timeout},
+    telemetry::{self, EXPLAIN, TRACEPARENT},
+};
+
+/// The content type of every gRPC call. The name of an encoding may follow it.
+const GRPC: &[u8] = b"application/grpc";
+
+/// When the caller stops waiting. Its time runs from the arrival of the call's head, not from
+/// that of the last byte.
+pub(super) fn deadline(headers: &HeaderMap) -> Option<Instant> {
+    let timeout = timeout(headers)?;
+    now().checked_add(timeout)
+}
+
+/// The refusal of a request that is not a gRPC call, in HTTP's own terms. gRPC over HTTP/2 is
+/// a POST of `application/grpc`, which the name of an encoding may follow (`+proto`).
+pub(super) fn not_grpc<B>(request: &Request<B>) -> Option<Response<ResponseBody>> {
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    let content_type = content_type.map_or(&b""[..], |value| value.as_bytes());
+    let encoding = content_type.strip_prefix(GRPC);
+    if request.method() != http::Method::POST {
+        let method = excerpt(request.method().as_str());
+        let why = format!("method {method}: must be POST, as gRPC is\n");
+        let mut response = response::http(StatusCode::METHOD_NOT_ALLOWED, why);
+        let post = HeaderValue::from_static("POST");
+        response.headers_mut().insert(header::ALLOW, post);
+        Some(response)
+    } else if !matches!(encoding, Some([] | [b'+' | b';', ..])) {
+        let content_type = content_type.escape_ascii().to_string();
+        let why = format!(
+            "content-type \"{}\": must be application/grpc; use a gRPC client\n",
+            excerpt(&content_type)
+        );
+        Some(response::http(StatusCode::UNSUPPORTED_MEDIA_TYPE, why))
+    } else {
+        None
+    }
+}
+
+/// Moves what `host` says to `:authority`, unless that is there, and removes `host`.
+///
+/// A proxy that was called over HTTP/1 may pass on `host` in place of `:authority`, or beside
+/// it (RFC 9113, 8.3.1). Servers that get both may refuse the call, and a batch would take
+/// `host` for metadata.
+pub(super) fn take_host<B>(request: &mut Request<B>) {
+    let Some(host) = request.headers_mut().remove(header::HOST) else {
+        return;
+    };
+    if request.uri().authority().is_some() {
+        return;
+    }
+    let mut uri = request.uri().clone().into_parts();
+    uri.scheme.get_or_insert(Scheme::HTTP);
+    uri.authority = Authority::try_from(host.as_bytes()).ok();
+    if let Ok(uri) = Uri::from_parts(uri) {
+        *request.uri_mut() = uri;
+    }
+}
+
+/// Takes from the head of a call what must not be passed on.
+///
+/// HTTP/2 can do without `content-length`. A lifted body differs in length from the one that came,
+/// and Envoy closes the connection if that header is empty or there twice. Where the policy ignores
+/// hosts, the upstream is called by its own name, as it is with a batch.
+pub(super) fn trim<B>(request: &mut Request<B>, rules: &MetadataRules) {
+    request.headers_mut().remove(header::CONTENT_LENGTH);
+    if !rules.by_authority()
+        && let Some(path) = request.uri().path_and_query().cloned()
+    {
+        *request.uri_mut() = path.into();
+    }
+}
+
+/// The refusal of a call whose head HTTP/2 forbids (RFC 9113, 8.3.1), although ferry's own HTTP/2
+/// machine takes it. Passed on, it would cost others their calls: Envoy closes the connection.
+pub(super) fn malformed(uri: &Uri) -> Option<Status> {
+    let authority = uri.authority().map_or("", Authority::as_str);
+    let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
+    if authority.contains('@') {
+        let why = ":authority: must be a host and its port; remove the userinfo before the @";
+        return Some(Status::invalid_argument(why));
+    }
+    (!path.starts_with('/')).then(|| Status::invalid_argument(":path: must begin with /"))
+}
+
+/// Why a call goes alone if its message is not protobuf.
+pub(super) const ENCODING: &str = "encoding";
+
+/// Whether the message of a gRPC call is protobuf. A message in another encoding (`+json`) can
+/// be read only by the server that it is meant for.
+pub(super) fn is_protobuf(headers: &HeaderMap) -> bool {
+    let content_type = headers.get(header::CONTENT_TYPE);
+    let content_type = content_type.map_or(&b""[..], |value| value.as_bytes());
+    let encoding = content_type.strip_prefix(GRPC);
+    let encoding = encoding.map(|rest| rest.strip_prefix(b"+proto").unwrap_or(rest));
+    matches!(encoding, Some([] | [b';', ..]))
+}
+
+/// Why a call goes alone if it has metadata that no batch can carry.
+pub(super) const METADATA: &str = "metadata";
+
+/// The call has metadata that no batch can carry, under this key.
+pub(super) struct AloneKey(pub(super) HeaderName);
+
+/// What a batch has to know of a caller.
+pub(super) struct Caller {
+    /// The metadata that identifies it.
+    pub(super) identity: Option<Arc<Identity>>,
+    /// The authority that its call is addressed to, where that counts.
+    pub(super) authority: Option<Authority>,
+    /// It asks what becomes of its call.
+    pub(super) wants_explain: bool,
+    /// Its span, if it has one that is recorded.
+    pub(super) trace: Option<TraceContext>,
+    /// It has a span that is not recorded.
+    pub(super) is_unrecorded: bool,
+}
+
+/// Reads the metadata in one pass. Nearly all calls have none that counts, and then nothing is
+/// allocated.
+pub(super) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, AloneKey> {
+    let authority = head.uri.authority().filter(|_| rules.by_authority());
+    let mut identity: Option<HeaderMap> = None;
+    let (mut wants_explain, mut trace, mut is_unrecorded) = (false, None, false);
+    for (name, value) in &head.headers {
+        match rules.classify(name.as_str()) {
+            Classify::Ignore => match name.as_str() {
+                EXPLAIN => wants_explain = true,
+                TRACEPARENT => {
+                    trace = TraceContext::sampled(value.as_bytes());
+                    is_unrecorded = trace.is_none();
+                }
+                _ => {}
+            },
+            Classify::Alone => return Err(AloneKey(name.clone())),
+            Classify::Identity => {
+                let identity = identity.get_or_insert_default();
+                identity.append(name, value.clone());
+            }
+        }
+    }
+    let peer = head.extensions.get::<ClientCertificate>();
+    let peer = peer.filter(|_| rules.by_certificate());
+    if peer.is_some() {
+        identity.get_or_insert_default();
+    }
+    let of_peer = peer.map_or(&[][..], ClientCertificate::digest);
+    Ok(Caller {
+        identity: identity.map(|headers| Arc::new(Identity::new(headers, of_peer))),
+        authority: authority.cloned(),
+        wants_explain,
+        trace,
+        is_unrecorded,
+    })
+}
+
+/// What a caller that asks is told of a call that was in no batch: that it was forwarded, or
+/// why it went `alone` and because of which metadata.
+pub(super) fn explained(
+    rules: &MetadataRules,
+    headers: &HeaderMap,
+    alone: Option<&str>,
+) -> HeaderValue {
+    let Some(reason) = alone else {
+        return telemetry::explained("forwarded", None);
+    };
+    let keeps = |name: &&HeaderName| rules.classify(name.as_str()) == Classify::Alone;
+    match headers.keys().find(keeps).filter(|_| reason == METADATA) {
+        Some(key) => telemetry::explained("alone", Some(&format!("{reason}, key={key}"))),
+        None => telemetry::explained("alone", Some(reason)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_in_http1s_words_names_whom_the_call_is_for_and_is_no_metadata() {
+        let named = |uri: &str| {
+            let mut request = Request::builder()
+                .uri(uri)
+                .header("host", "meta.example:1228")
+                .body(())
+                .expect("a request");
+            take_host(&mut request);
+            assert!(request.headers().is_empty());
+            request.uri().to_string()
+        };
+        assert_eq!(named("/s.S/M"), "http://meta.example:1228/s.S/M");
+        assert_eq!(named("http://other/s.S/M"), "http://other/s.S/M");
+    }
+}

@@ -1,0 +1,223 @@
+//! The body of a call as it arrives, and the client that sends it.
+
+use std::{
+    error::Error,
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use ferry_base::telemetry::Refusal;
+use futures_util::future::BoxFuture;
+use http::HeaderMap;
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use hyper::body::Incoming;
+use tonic::{Code, Status};
+
+use super::response::{self, ResponseBody};
+use crate::{call::status, clients::ClientConnection, upstream::read_late_end};
+
+/// The body of a call, as it is handed to whatever answers the call.
+#[derive(Debug)]
+pub struct IncomingBody {
+    body: Incoming,
+    requests: Arc<Requests>,
+    /// What was read of it and put back. Boxed, since few calls have any.
+    put_back: Option<Box<Bytes>>,
+}
+
+/// The requests of one connection. Each body has a reference to it, so they need no other count.
+#[derive(Debug)]
+pub(crate) struct Requests {
+    from: Arc<ClientConnection>,
+    is_http1: bool,
+}
+
+impl Requests {
+    pub(crate) fn of(client: &Arc<ClientConnection>) -> Arc<Self> {
+        let from = Arc::clone(client);
+        Arc::new(Self {
+            from,
+            is_http1: false,
+        })
+    }
+
+    pub(crate) fn of_http1(client: &Arc<ClientConnection>) -> Arc<Self> {
+        let from = Arc::clone(client);
+        Arc::new(Self {
+            from,
+            is_http1: true,
+        })
+    }
+
+    /// How many bodies are still read, also of calls that have their answer.
+    pub(crate) fn unfinished(self: &Arc<Self>) -> usize {
+        // Not the references of the connection's service and of its lifecycle.
+        Arc::strong_count(self).saturating_sub(2)
+    }
+}
+
+impl IncomingBody {
+    pub(crate) fn new(body: Incoming, requests: Arc<Requests>) -> Self {
+        Self {
+            body,
+            requests,
+            put_back: None,
+        }
+    }
+
+    /// Makes the bytes that were `read` of it come once more.
+    pub(super) fn put_back(mut self, read: Bytes) -> Self {
+        self.put_back = (!read.is_empty()).then(|| Box::new(read));
+        self
+    }
+
+    pub(super) fn from(&self) -> &Arc<ClientConnection> {
+        &self.requests.from
+    }
+
+    /// The status to refuse the call with, if its headers or its client exceed a guard.
+    pub(super) fn refused(&self, headers: &HeaderMap) -> Option<Status> {
+        let guards = self.from().guards();
+        let (refusal, what) = if headers.len() > guards.max_headers {
+            let (have, most) = (headers.len(), guards.max_headers);
+            let what = format!("{have} headers: must be at most {most}; send fewer");
+            (Refusal::Headers, what)
+        } else if self.from().exceeds_stream_share() {
+            let most = guards.max_streams_total;
+            let what = format!(
+                "{most} calls are open on this listener, its maximum, and this connection has more \
+                 than its share of them; make fewer calls at once"
+            );
+            (Refusal::Streams, what)
+        } else if self.from().exceeds_unread_share() {
+            self.from().refuse(Refusal::UnfinishedBytes);
+            return Some(status::too_many_unread());
+        } else {
+            return None;
+        };
+        self.from().refuse(refusal);
+        let key = refusal.key().expect("a bound is a key of the policy");
+        let what = format!("{what}, or raise {key} in the policy");
+        Some(Status::new(Code::ResourceExhausted, what))
+    }
+
+    /// Answers a call that is refused by its head. Its end may still be on its way, and would
+    /// otherwise count as a fault of its client (`upstream/late_end.rs`).
+    pub(super) fn refuse(self, status: Status) -> http::Response<ResponseBody> {
+        if !self.is_end_stream() {
+            tokio::spawn(read_late_end(self));
+        }
+        response::status(status)
+    }
+}
+
+/// Gives the connection a chance to notice that the call has already been reset.
+///
+/// A call that is passed on and reset at once is work for the upstream, which may close a
+/// connection that others share because of it. Only calls of a `suspect` client pay for this.
+pub(super) fn yield_if_suspect<T>(
+    suspect: bool,
+    call: impl Future<Output = T> + Send + 'static,
+) -> BoxFuture<'static, T> {
+    if !suspect {
+        return Box::pin(call);
+    }
+    Box::pin(async {
+        tokio::task::yield_now().await;
+        call.await
+    })
+}
+
+impl HttpBody for IncomingBody {
+    type Data = Bytes;
+    type Error = Box<dyn Error + Send + Sync>;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if let Some(read) = self.put_back.take() {
+            return Poll::Ready(Some(Ok(Frame::data(*read))));
+        }
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        Poll::Ready(match frame {
+            // hyper takes a reset with NO_ERROR for the end of the body. Envoy passes on every
+            // cancellation in this way, and half an upload must not be taken for all of it.
+            None if !self.body.is_end_stream() && !self.requests.is_http1 => {
+                Some(Err(h2::Error::from(h2::Reason::CANCEL).into()))
+            }
+            frame => frame.map(|frame| frame.map_err(Into::into)),
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.put_back.is_none() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self.put_back {
+            Some(_) => SizeHint::default(),
+            None => self.body.size_hint(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_policy::Guards;
+    use http::{Request, Response};
+    use http_body_util::BodyExt;
+    use tokio::{
+        io::duplex,
+        sync::{mpsc, watch},
+    };
+
+    use super::*;
+    use crate::accept::connection;
+
+    /// How a body ends.
+    type Last = fn(&mut h2::SendStream<Bytes>);
+
+    #[tokio::test]
+    async fn a_caller_that_gives_up_and_has_no_error_has_not_ended_its_call() {
+        let (client, server) = duplex(1 << 20);
+        let (read, mut came) = mpsc::unbounded_channel();
+        let answer = move |request: Request<IncomingBody>| {
+            // Read as by a proxy: in another task than the connection's.
+            let (read, body) = (read.clone(), request.into_body().collect());
+            tokio::spawn(async move { read.send(body.await.map(|body| body.to_bytes())) });
+            async { Response::new(ResponseBody::Nothing) }
+        };
+        let accepted = ClientConnection::of_a_test(Guards::default());
+        let (_drain, drains) = watch::channel(false);
+        tokio::spawn(connection::serve(server, None, accepted, drains, answer));
+        let handshake = h2::client::handshake(client).await;
+        let (mut calls, connection) = handshake.expect("it speaks HTTP/2");
+        tokio::spawn(connection);
+        let ways: [(Last, bool); 4] = [
+            (|body| body.send_reset(h2::Reason::NO_ERROR), false),
+            (|body| body.send_reset(h2::Reason::CANCEL), false),
+            (
+                |body| body.send_data(Bytes::new(), true).expect("open"),
+                true,
+            ),
+            (
+                |body| body.send_trailers(HeaderMap::new()).expect("open"),
+                true,
+            ),
+        ];
+        for (number, (last, is_whole)) in ways.into_iter().enumerate() {
+            let call = calls.send_request(Request::default(), false);
+            let (answer, mut body) = call.expect("a well-formed request");
+            let part = Bytes::from_static(b"a part");
+            body.send_data(part.clone(), false).expect("open");
+            answer.await.expect("it was taken");
+            last(&mut body);
+            let came = came.recv().await.expect("it is read to its end");
+            assert_eq!(came.ok(), is_whole.then_some(part), "{number}");
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! Observes calls that are passed on untouched, and finds out what the policy would have made
+//! of each, had its method batched.
+//!
+//! The caller's frames go on as they come. References to them are kept, up to the method's
+//! bound, until the last one has come. Then the message is judged as the dispatcher would
+//! judge it, and the result is sent to the shadow's task, which models the windows.
+//!
+//! Nothing here waits. A call goes unseen, and is counted as unseen, if the shadow's task is
+//! behind, if too much is kept of calls that have not come whole, or if enough has been
+//! decoded for its client in this turn.
+
+use std::{
+    mem,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use ferry_layers::{
+    batch::{Coalesce as _, Shadow, ShadowBatch, ShadowCall, ShadowRules, Weight},
+    clock::now,
+    wire::{
+        KeyUse,
+        frame::{self, HEADER},
+    },
+};
+use ferry_policy::MetadataRules;
+use http::Request;
+use http_body::{Body, Frame, SizeHint};
+use tokio::sync::mpsc;
+
+use super::{
+    caller::{self, AloneKey, Caller},
+    dispatch::DispatchMethod,
+    incoming_body::IncomingBody,
+    inspect::{self, Finding},
+    read_body::BodyBuffer,
+};
+use crate::{
+    call::inflate::Encoding,
+    clients::ReadBudget,
+    pipeline::{CallRules, Partition},
+    telemetry::ObservedMetrics,
+};
+
+/// How many calls the shadow's task may be behind.
+const QUEUE_MAX: usize = 4_096;
+/// Bytes that may be kept of all calls that have not come whole. Past it, calls go unseen:
+/// memory is not there for what is only observed.
+const KEPT_MAX: usize = 64 << 20;
+/// Calls that the shadow's task takes at once.
+const AT_ONCE: usize = 256;
+/// How often the shadow's time advances when nobody calls.
+const CATCH_UP: Duration = Duration::from_secs(1);
+/// How often the log says what was observed.
+const REPORT: Duration = Duration::from_secs(60);
+
+/// Looks at calls of observed methods.
+#[derive(Debug)]
+pub struct Observer {
+    methods: Vec<DispatchMethod<ObservedMetrics>>,
+    metadata: MetadataRules,
+    shadow: mpsc::Sender<ShadowEvent>,
+    kept: Arc<AtomicUsize>,
+}
+
+/// What the shadow's task is told.
+#[derive(Debug)]
+enum ShadowEvent {
+    /// A call that would have stood in a window.
+    Call(Instant, Partition, ShadowCall),
+    /// The head of the upstream's answer came this long after a call of this method was passed
+    /// on.
+    Answer(usize, Duration),
+}
+
+impl Observer {
+    /// Starts to observe calls of `methods`. Their windows would follow `rules`, which are in
+    /// the same order. `limit` is how many batches might be in flight, if that is fixed. `kept`
+    /// counts the bytes that are kept, together with those of other observers. A task models the
+    /// windows until the observer is dropped.
+    #[must_use]
+    pub fn start(
+        methods: Vec<DispatchMethod<ObservedMetrics>>,
+        rules: CallRules,
+        metadata: MetadataRules,
+        limit: Option<usize>,
+        kept: Arc<AtomicUsize>,
+    ) -> Arc<Self> {
+        let (shadow, events) = mpsc::channel(QUEUE_MAX);
+        let metrics = methods.iter().map(|method| Arc::clone(&method.metrics));
+        let metrics = metrics.collect();
+        let (window, partitions) = (rules.clone(), rules);
+        let rules = ShadowRules {
+            window: Box::new(move |partition| window.window(partition)),
+            partition_limit: Box::new(move |partition| partitions.partition_limit(partition)),
+            kind: Box::new(Partition::method),
+            limit,
+        };
+        tokio::spawn(run_shadow(Shadow::new(rules, now()), events, metrics));
+        Arc::new(Self {
+            methods,
+            metadata,
+            shadow,
+            kept,
+        })
+    }
+
+    /// Returns the call as it came, with a body that is observed.
+    pub(super) fn observe(
+        self: &Arc<Self>,
+        method: usize,
+        request: Request<IncomingBody>,
+    ) -> Request<ObservedBody> {
+        let grpc = caller::not_grpc(&request).is_none();
+        let (head, body) = request.into_parts();
+        let observed = ObservedCall {
+            observer: Arc::clone(self),
+            method,
+            grpc,
+            protobuf: caller::is_protobuf(&head.headers),
+            caller: caller::caller(&self.metadata, &head),
+            deadline: caller::deadline(&head.headers),
+            encoding: Encoding::of(&head.headers),
+            kept: BodyBuffer::default(),
+            counted: 0,
+        };
+        let observed = Some(observed);
+        Request::from_parts(head, ObservedBody { body, observed })
+    }
+
+    /// A call of this method was answered `latency` after it was passed on.
+    pub(super) fn answered(&self, method: usize, latency: Duration) {
+        // If the queue is full, this sample is lost; the next one will do.
+        let _ = self.shadow.try_send(ShadowEvent::Answer(method, latency));
+    }
+}
+
+/// What is known of a call on its way.
+struct ObservedCall {
+    observer: Arc<Observer>,
+    method: usize,
+    grpc: bool,
+    protobuf: bool,
+    /// Who the caller is, or the metadata that would have kept its call alone.
+    caller: Result<Caller, AloneKey>,
+    deadline: Option<Instant>,
+    encoding: Encoding,
+    /// The bytes of its body; nothing is added once it is too large.
+    kept: BodyBuffer,
+    /// How many of those bytes count in the sum of all that is kept.
+    counted: usize,
+}
+
+impl ObservedCall {
+    fn rules(&self) -> &DispatchMethod<ObservedMetrics> {
+        &self.observer.methods[self.method]
+    }
+
+    /// Whether more has come than the method takes.
+    fn is_too_large(&self) -> bool {
+        self.kept.bytes().len() > HEADER + self.rules().max_message_bytes
+    }
+
+    fn on_data(&mut self, bytes: &Bytes) {
+        if !self.is_too_large() {
+            self.kept.add(bytes.clone());
+        }
+    }
+
+    /// The rest is still to come. Returns whether what is here may be kept until then.
+    fn waits(&mut self) -> bool {
+        let more = self.kept.bytes().len() - self.counted;
+        self.counted += more;
+        self.observer.kept.fetch_add(more, Relaxed) + more <= KEPT_MAX
+    }
+
+    /// The whole body has come, during this turn of its client.
+    fn ended(mut self, budget: &ReadBudget) {
+        let whole = mem::take(&mut self.kept).whole();
+        let (rules, bytes) = (self.rules(), whole.len());
+        let bound = rules.max_message_bytes;
+        let plan = rules.plan.rules();
+        if !self.grpc && !plan.forwards_unreadable {
+            return rules.metrics.on_refused("not a gRPC call");
+        }
+        if !self.grpc || !self.protobuf {
+            return rules.metrics.on_alone(caller::ENCODING, 1);
+        }
+        if bytes > HEADER + bound && plan.forwards_oversized {
+            return rules.metrics.on_alone(inspect::TOO_LARGE, 1);
+        }
+        if bytes > HEADER + bound {
+            let status = crate::call::status::too_large(bytes - HEADER, bound);
+            return rules.metrics.on_refused(status.message());
+        }
+        if frame::is_compressed(&whole) && !budget.may_decode() {
+            return rules.metrics.on_unseen();
+        }
+        let piece = match inspect::inspect(&rules.plan, bound, || self.encoding, budget, &whole) {
+            Finding::Merge(piece) => piece,
+            Finding::Alone(reason, _) => return rules.metrics.on_alone(reason, 1),
+            Finding::Refused(status) => return rules.metrics.on_refused(status.message()),
+        };
+        let caller = match &self.caller {
+            Ok(caller) => caller,
+            Err(AloneKey(key)) => {
+                rules.metrics.on_alone_key(key.as_str());
+                return rules.metrics.on_alone(caller::METADATA, piece.entries());
+            }
+        };
+        let keys = match (piece.match_keys(), rules.plan.keys()) {
+            (Some(keys), _) => keys.into(),
+            (None, KeyUse::Distinct) => piece.key_hashes().into(),
+            (None, KeyUse::Ignore | KeyUse::Note) => Box::default(),
+        };
+        let call = ShadowCall {
+            weight: Weight {
+                entries: piece.entries(),
+                overhead: 0,
+                bytes: piece.merged_len(),
+            },
+            deadline: self.deadline,
+            keys,
+        };
+        // A copy, which does not keep the message in memory.
+        let other = Bytes::copy_from_slice(piece.partition());
+        let (identity, host) = (caller.identity.as_deref(), caller.authority.clone());
+        let partition = Partition::of(self.method, 0, identity, host, other);
+        let event = ShadowEvent::Call(now(), partition, call);
+        if self.observer.shadow.try_send(event).is_err() {
+            rules.metrics.on_unseen();
+        }
+    }
+}
+
+impl Drop for ObservedCall {
+    fn drop(&mut self) {
+        self.observer.kept.fetch_sub(self.counted, Relaxed);
+    }
+}
+
+/// A body that is observed on its way through.
+pub(super) struct ObservedBody {
+    body: IncomingBody,
+    observed: Option<ObservedCall>,
+}
+
+impl ObservedBody {
+    fn on_end(&mut self) {
+        if let Some(observed) = self.observed.take() {
+            observed.ended(self.body.from().budget());
+        }
+    }
+
+    fn on_pause(&mut self) {
+        if let Some(unseen) = self.observed.take_if(|observed| !observed.waits()) {
+            unseen.rules().metrics.on_unseen();
+        }
+    }
+}
+
+impl Drop for ObservedBody {
+    fn drop(&mut self) {
+        // Whoever passes the body on need not poll it again after its last frame.
+        if self.body.is_end_stream() {
+            self.on_end();
+        } else if let Some(observed) = &self.observed {
+            observed.rules().metrics.on_unseen();
+        }
+    }
+}
+
+impl Body for ObservedBody {
+    type Data = Bytes;
+    type Error = <IncomingBody as Body>::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        match &polled {
+            Poll::Ready(Some(Ok(frame))) => {
+                if let (Some(bytes), Some(observed)) = (frame.data_ref(), &mut self.observed) {
+                    observed.on_data(bytes);
+                }
+                match self.body.is_end_stream() {
+                    true => self.on_end(),
+                    false => self.on_pause(),
+                }
+            }
+            Poll::Ready(None) => self.on_end(),
+            Poll::Ready(Some(Err(_))) | Poll::Pending => {}
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// Models the windows of the observed calls until the observer is gone.
+async fn run_shadow(
+    mut shadow: Shadow<Partition>,
+    mut events: mpsc::Receiver<ShadowEvent>,
+    metrics: Vec<Arc<ObservedMetrics>>,
+) {
+    let mut left = |partition: &Partition, batch: ShadowBatch| {
+        metrics[partition.method()].on_batch(&batch);
+    };
+    let mut reported: Vec<_> = metrics.iter().map(|method| method.counts()).collect();
+    let mut report_at = tokio::time::Instant::now() + REPORT;
+    let mut calls = Vec::with_capacity(AT_ONCE);
+    loop {
+        let taken = events.recv_many(&mut calls, AT_ONCE);
+        let taken = tokio::time::timeout(CATCH_UP, taken).await;
+        for event in calls.drain(..) {
+            match event {
+                ShadowEvent::Answer(method, latency) => shadow.answered(method, latency),
+                ShadowEvent::Call(at, partition, call) => {
+                    let (method, entries) = (partition.method(), call.weight.entries);
+                    if shadow.arrived(at, partition, call, &mut left) {
+                        metrics[method].on_overflowed(entries);
+                    }
+                }
+            }
+        }
+        // Only when no call waits to be seen: one that still does would come too late.
+        if taken.is_err() {
+            shadow.advance(now(), &mut left);
+        }
+        let over = taken == Ok(0);
+        if over {
+            shadow.drain(now(), &mut left);
+        }
+        if over || report_at <= tokio::time::Instant::now() {
+            report_at = tokio::time::Instant::now() + REPORT;
+            for (method, reported) in metrics.iter().zip(&mut reported) {
+                let counts = method.counts();
+                if let Some(line) = counts.since(reported) {
+                    tracing::info!("{}: observed: {line}", method.path());
+                }
+                *reported = counts;
+            }
+        }
+        if over {
+            return;
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The answer to a batched call, with the headers and trailers that the upstream sent.
+//!
+//! An error keeps its form: Trailers-Only, or headers and then trailers. Clients retry only the
+//! first (gRFC A6).
+
+use std::{convert::Infallible, sync::Arc};
+
+use bytes::Bytes;
+use ferry_layers::{batch::BatchError, wire::frame};
+use futures_util::stream;
+use http::{HeaderMap, HeaderName, Response, header};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use tonic::{Status, body::Body};
+
+use super::response::{self, GRPC, OK, ResponseBody, hold_large};
+use crate::{
+    call::{
+        Origin, origin,
+        status::{self, PUSHBACK, ShedAnswer},
+    },
+    clients::ClientConnection,
+    pipeline::write_status,
+    telemetry::ReplyMetadata,
+};
+
+/// The answer with a caller's `message`, whose batch's reply had this `metadata`.
+pub(super) fn success(
+    message: &[u8],
+    metadata: Option<&ReplyMetadata>,
+    to: &Arc<ClientConnection>,
+) -> Response<ResponseBody> {
+    let Some(metadata) = metadata else {
+        return response::message(message);
+    };
+    if metadata.trailers.is_empty() {
+        let mut response = response::message(message);
+        let headers = metadata.headers.iter().flatten();
+        for (name, value) in headers {
+            response.headers_mut().append(name, value.clone());
+        }
+        return response;
+    }
+    let mut metadata = metadata.clone();
+    metadata.trailers.insert(Status::GRPC_STATUS, OK);
+    let message = to.hold_unread(frame::framed(message));
+    answer(metadata, Some(message), to)
+}
+
+/// The answer for an entry that got no message. A shed caller is told to come again after a random
+/// time, so that callers do not all come at once.
+pub(super) fn failure(
+    error: BatchError<Status>,
+    (shed, shed_message): (ShedAnswer, Option<&str>),
+    of_reply: Option<&ReplyMetadata>,
+    to: &Arc<ClientConnection>,
+) -> Response<ResponseBody> {
+    let message = shed_message.filter(|_| matches!(error, BatchError::Shed { .. }));
+    let mut status = status::of_batch(error, shed, fastrand::f64());
+    if let Some(message) = message {
+        status = Status::with_metadata(status.code(), message, status.metadata().clone());
+    }
+    let metadata = match origin(&status) {
+        Some(Origin::Upstream {
+            sent: Some(sent),
+            is_shared,
+            ..
+        }) => {
+            let mut metadata = sent.clone();
+            let pushback = status.metadata().as_ref().get(PUSHBACK);
+            if let Some(jittered) =
+                pushback.filter(|_| *is_shared && sent.trailers.contains_key(PUSHBACK))
+            {
+                metadata.trailers.insert(PUSHBACK, jittered.clone());
+            }
+            metadata
+        }
+        Some(Origin::Entry(code)) => {
+            let mut metadata = of_reply.cloned().unwrap_or_default();
+            // A server sends no headers before an error unless it has metadata for them.
+            let is_own = |headers: &HeaderMap| !headers.keys().all(is_automatic);
+            metadata.headers = metadata.headers.filter(is_own);
+            write_status(&mut metadata.trailers, *code, &status);
+            metadata
+        }
+        _ => return response::status(status),
+    };
+    answer(metadata, None, to)
+}
+
+/// Whether servers and proxies add this header to every answer.
+fn is_automatic(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    matches!(name, "date" | "server") || name.starts_with("grpc-") || name.starts_with("x-envoy-")
+}
+
+fn answer(
+    ReplyMetadata {
+        headers,
+        mut trailers,
+    }: ReplyMetadata,
+    message: Option<Bytes>,
+    to: &Arc<ClientConnection>,
+) -> Response<ResponseBody> {
+    let (headers, body) = match (headers, message) {
+        (None, None) => (trailers, ResponseBody::Nothing),
+        (headers, message) => {
+            hold_large(&mut trailers, to);
+            let frames = message.map(Frame::data).into_iter();
+            let frames = frames.chain([Frame::trailers(trailers)]);
+            let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>)));
+            let body = ResponseBody::Local(Body::new(body).into());
+            (headers.unwrap_or_default(), body)
+        }
+    };
+    let mut response = Response::new(body);
+    *response.headers_mut() = headers;
+    response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::HashSet, time::Duration};
+
+    use ferry_layers::batch::ShedReason;
+    use ferry_policy::Guards;
+    use http::HeaderValue;
+    use tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn callers_that_are_shed_together_are_told_to_come_again_at_different_times() {
+        let to = ClientConnection::of_a_test(Guards::default());
+        let told = |_| {
+            let shed = BatchError::Shed {
+                reason: ShedReason::QueueWait,
+                retry_after: Duration::from_secs(1),
+            };
+            let answer = ShedAnswer {
+                code: Code::ResourceExhausted,
+                pushback: true,
+            };
+            failure(shed, (answer, None), None, &to).headers()[status::PUSHBACK].clone()
+        };
+        let times: HashSet<HeaderValue> = (0..100).map(told).collect();
+        assert!(times.len() > 1, "{times:?}");
+    }
+}

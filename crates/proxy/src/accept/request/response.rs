@@ -1,0 +1,234 @@
+//! What goes back to a caller: one message, a status, or an upstream's reply.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use ferry_layers::wire::frame;
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use tonic::{Status, body::Body};
+
+use crate::{
+    clients::{ClientConnection, SMALL},
+    forward::{ForwardedBody, LocalReply, RemoteBody},
+    telemetry::AccessLine,
+};
+
+pub(super) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+const TEXT: HeaderValue = HeaderValue::from_static("text/plain");
+pub(super) const OK: HeaderValue = HeaderValue::from_static("0");
+
+/// What a client that speaks HTTP/1 is told, in HTTP/1.
+pub(crate) const HTTP_1: &str = "this port speaks gRPC: use HTTP/2 without TLS, with prior \
+                                 knowledge, or set upstream.http1 in ferry's policy\n";
+
+/// A reply's body: one message and its trailers, nothing, or what an upstream
+/// streams.
+#[allow(clippy::large_enum_variant)] // a box would cost each forwarded call an allocation
+#[derive(Debug, Default)]
+pub enum ResponseBody {
+    /// One framed message, and after it `grpc-status: 0`.
+    Message(Bytes),
+    /// The message has gone out, and only its trailers are left.
+    Trailers,
+    /// Everything has gone out, or the status was in the headers.
+    #[default]
+    Nothing,
+    /// From a remote upstream, passed on as it comes.
+    Remote(RemoteBody),
+    /// From a service of this process, or from ferry itself.
+    Local(LocalReply),
+    /// One of these two, with a line in the access log.
+    Logged(Box<Logged>),
+}
+
+impl From<ForwardedBody> for ResponseBody {
+    #[inline]
+    fn from(body: ForwardedBody) -> Self {
+        match body {
+            ForwardedBody::Nothing => Self::Nothing,
+            ForwardedBody::Remote(body) => Self::Remote(body),
+            ForwardedBody::Local(body) => Self::Local(body),
+        }
+    }
+}
+
+/// A forwarded body that writes its line in the access log when it ends.
+#[derive(Debug)]
+pub struct Logged {
+    body: ResponseBody,
+    line: Box<AccessLine>,
+}
+
+/// The answer to a unary call that went well: `message` in its frame, then `grpc-status: 0`.
+#[must_use]
+pub fn message(message: &[u8]) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::Message(frame::framed(message)));
+    response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
+    response
+}
+
+/// The answer to a call that failed: a status, in headers alone.
+#[must_use]
+pub fn status(status: Status) -> Response<ResponseBody> {
+    status.into_http()
+}
+
+/// The answer to a request that is not a gRPC call: an HTTP status and a line of text.
+pub(crate) fn http(code: StatusCode, line: String) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::Local(Body::new(line).into()));
+    *response.status_mut() = code;
+    response.headers_mut().insert(header::CONTENT_TYPE, TEXT);
+    response
+}
+
+/// Counts the large parts of an answer until `to` has taken them. No upstream's flow control
+/// holds back the head of an answer, or a message that was made here.
+pub(super) fn count_unread(
+    mut response: Response<ResponseBody>,
+    to: &Arc<ClientConnection>,
+) -> Response<ResponseBody> {
+    hold_large(response.headers_mut(), to);
+    response.map(|body| match body {
+        ResponseBody::Message(message) => ResponseBody::Message(to.hold_unread(message)),
+        other => other,
+    })
+}
+
+/// Counts the large values of `headers` until `to` has taken them.
+pub(super) fn hold_large(headers: &mut HeaderMap, to: &Arc<ClientConnection>) {
+    for value in headers.values_mut() {
+        if value.len() >= SMALL {
+            let counted = to.hold_unread(Bytes::copy_from_slice(value.as_bytes()));
+            // This never fails, since the bytes were a header's value.
+            if let Ok(mut counted) = HeaderValue::from_maybe_shared(counted) {
+                counted.set_sensitive(value.is_sensitive());
+                *value = counted;
+            }
+        }
+    }
+}
+
+/// Notes how the call of `line` was answered, if it has one, or arranges for its end to be
+/// noted: the status of a forwarded call may come in its trailers.
+pub(super) fn logged(
+    line: Option<Box<AccessLine>>,
+    response: Response<ResponseBody>,
+) -> Response<ResponseBody> {
+    let Some(mut line) = line else {
+        return response;
+    };
+    line.on_head(response.status().as_u16());
+    if let Some(status) = status_in(response.headers()) {
+        line.on_status(status);
+    }
+    response.map(|body| match body {
+        ResponseBody::Remote(_) | ResponseBody::Local(_) => {
+            ResponseBody::Logged(Box::new(Logged { body, line }))
+        }
+        ResponseBody::Message(message) => {
+            line.on_status(0);
+            ResponseBody::Message(message)
+        }
+        other => other,
+    })
+}
+
+fn status_in(headers: &HeaderMap) -> Option<u32> {
+    let status = headers.get(Status::GRPC_STATUS)?;
+    status.to_str().ok()?.parse().ok()
+}
+
+impl Logged {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        match &polled {
+            Poll::Ready(Some(Ok(frame))) => {
+                if let Some(status) = frame.trailers_ref().and_then(status_in) {
+                    self.line.on_status(status);
+                }
+            }
+            Poll::Ready(Some(Err(status))) => self.line.on_status(status.code() as u32),
+            Poll::Ready(None) | Poll::Pending => {}
+        }
+        polled
+    }
+}
+
+impl HttpBody for ResponseBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        match &mut *self {
+            Self::Remote(body) => return Pin::new(body).poll_frame(cx),
+            Self::Local(body) => return Pin::new(body).poll_frame(cx),
+            Self::Logged(logged) => return logged.poll_frame(cx),
+            Self::Message(_) | Self::Trailers | Self::Nothing => {}
+        }
+        Poll::Ready(match std::mem::take(&mut *self) {
+            Self::Message(message) => {
+                *self = Self::Trailers;
+                Some(Ok(Frame::data(message)))
+            }
+            Self::Trailers => {
+                let mut trailers = HeaderMap::with_capacity(1);
+                trailers.insert(Status::GRPC_STATUS, OK);
+                Some(Ok(Frame::trailers(trailers)))
+            }
+            _ => None,
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Message(_) | Self::Trailers => false,
+            Self::Nothing => true,
+            Self::Remote(body) => body.is_end_stream(),
+            Self::Local(body) => body.is_end_stream(),
+            Self::Logged(logged) => logged.body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Remote(body) => body.size_hint(),
+            Self::Local(body) => body.size_hint(),
+            Self::Logged(logged) => logged.body.size_hint(),
+            // hyper would make a `content-length` of it: two allocations for each call, and no
+            // gRPC client asks for it.
+            Self::Message(_) | Self::Trailers | Self::Nothing => SizeHint::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_policy::Guards;
+
+    use super::*;
+
+    #[test]
+    fn what_is_long_of_an_answers_head_counts_until_it_is_let_go_of() {
+        let from = ClientConnection::of_a_test(Guards {
+            max_unfinished_bytes: 2 * SMALL,
+            ..Guards::default()
+        });
+        let of = |length: usize| count_unread(status(Status::unknown("x".repeat(length))), &from);
+        let short = [of(SMALL - 1), of(SMALL - 1), of(SMALL - 1)];
+        assert!(!from.exceeds_byte_share());
+        let long = of(2 * SMALL);
+        assert!(from.exceeds_byte_share());
+        let told = Status::from_header_map(long.headers()).expect("it is one still");
+        assert_eq!(told.message().len(), 2 * SMALL);
+        drop((short, long));
+        assert!(!from.exceeds_byte_share());
+    }
+}

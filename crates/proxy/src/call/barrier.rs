@@ -1,0 +1,353 @@
+//! Makes calls wait for earlier calls of other methods on the same keys, where the policy
+//! says that the methods conflict.
+//!
+//! A call of a method that others wait for holds a guard. The guard lives in the call and in
+//! the batch that carries it, and ends when the last copy of either is dropped. So it ends
+//! at the right time however the call does: with an answer, with a refusal, because its
+//! caller leaves the window, or with a batch that is late. A later call gets two things at
+//! once: the earlier guards that it has to wait for, and a guard of its own. So calls on one
+//! key pass in the order in which they came, and no two wait for each other.
+//!
+//! Calls of one method and key form one generation as long as nobody starts to wait for
+//! them in between. A generation is waited for as a whole, and ends only after those before
+//! it. So however many calls are under way, a new one waits for one guard per key and
+//! method.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, OnceLock, Weak},
+    time::Instant,
+};
+
+use ferry_layers::{lock::lock, wire::key_hash};
+use tokio::{sync::watch, time::timeout_at};
+
+/// A method and one of its keys, as hashes. If two pairs collide, their calls wait for each
+/// other, which costs a moment and breaks no promise.
+type MethodKey = (u64, u64);
+
+/// What a barrier demands of the calls of one method.
+#[derive(Clone, Debug)]
+pub struct BarrierRule {
+    own: u64,
+    awaited: bool,
+    awaits: Vec<u64>,
+}
+
+impl BarrierRule {
+    /// The rule for calls of `path`, which wait for calls of the methods in `awaits`.
+    ///
+    /// `awaited` says whether calls of another method wait for these.
+    #[must_use]
+    pub fn new<'a>(path: &str, awaited: bool, awaits: impl IntoIterator<Item = &'a str>) -> Self {
+        let hash = |path: &str| key_hash([path.as_bytes()]);
+        Self {
+            own: hash(path),
+            awaited,
+            awaits: awaits.into_iter().map(hash).collect(),
+        }
+    }
+}
+
+/// A call's place in the order of its keys.
+///
+/// It is held until all clones are dropped.
+#[derive(Clone, Debug)]
+pub struct BarrierGuard {
+    _own: Arc<[Arc<Generation>]>,
+}
+
+/// Calls of one method and key that are waited for as a whole. They are over when this is
+/// dropped.
+#[derive(Debug, Default)]
+struct Generation {
+    /// Made when somebody begins to wait. It is larger than all else here, and a call may have
+    /// very many keys.
+    ends: OnceLock<watch::Sender<()>>,
+    /// The generation after this one, kept alive so that it cannot end first.
+    next: OnceLock<Arc<Self>>,
+}
+
+impl Drop for Generation {
+    fn drop(&mut self) {
+        // Iterative, because dropping a long chain recursively would overflow the stack.
+        let mut next = self.next.take();
+        while let Some(mut last) = next.and_then(Arc::into_inner) {
+            next = last.next.take();
+        }
+    }
+}
+
+/// The latest generation of a method and key.
+#[derive(Debug)]
+struct Latest {
+    generation: Weak<Generation>,
+    /// Somebody waits for this generation, so no further call may join it.
+    awaited: bool,
+}
+
+impl Latest {
+    fn is_under_way(&self) -> bool {
+        self.generation.strong_count() > 0
+    }
+}
+
+/// The earlier calls that a call has to wait for.
+#[derive(Debug)]
+pub struct EarlierCalls(Vec<watch::Receiver<()>>);
+
+impl EarlierCalls {
+    /// Whether there are no earlier calls to wait for.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Waits until all earlier calls are over, or until `deadline`.
+    ///
+    /// Returns whether they are over.
+    pub async fn finished(self, deadline: Option<Instant>) -> bool {
+        let all = async {
+            for mut end in self.0 {
+                // Nothing is ever sent: an error means that the generation is over.
+                while end.changed().await.is_ok() {}
+            }
+        };
+        match deadline {
+            None => {
+                all.await;
+                true
+            }
+            Some(deadline) => timeout_at(deadline.into(), all).await.is_ok(),
+        }
+    }
+}
+
+/// The calls under way, by method and key.
+#[derive(Debug, Default)]
+pub struct Barriers(Mutex<Generations>);
+
+#[derive(Debug, Default)]
+struct Generations {
+    held: HashMap<MethodKey, Latest>,
+    /// Calls registered since the map was last cleared of those that are over.
+    registered: usize,
+}
+
+impl Barriers {
+    /// Registers a call with these keys.
+    ///
+    /// Returns its own guard, if any other method waits for it, and the calls that it has to
+    /// wait for.
+    pub fn enter(&self, rule: &BarrierRule, keys: &[u64]) -> (Option<BarrierGuard>, EarlierCalls) {
+        let mut generations = lock(&self.0);
+        let mut earlier = Vec::new();
+        for method_key in rule
+            .awaits
+            .iter()
+            .flat_map(|method| keys.iter().map(|key| (*method, *key)))
+        {
+            if let Some(last) = generations.held.get_mut(&method_key)
+                && let Some(generation) = last.generation.upgrade()
+            {
+                last.awaited = true;
+                let ends = generation.ends.get_or_init(watch::Sender::default);
+                earlier.push(ends.subscribe());
+            }
+        }
+        if !rule.awaited {
+            return (None, EarlierCalls(earlier));
+        }
+        let own = keys.iter().map(|key| generations.join((rule.own, *key)));
+        let own = own.collect();
+        generations.registered += keys.len();
+        // Rare enough to cost each call little, frequent enough that finished calls never
+        // make up most of the map.
+        if generations.registered > generations.held.len() / 2 + 1_024 {
+            generations.registered = 0;
+            generations.held.retain(|_, last| last.is_under_way());
+        }
+        (Some(BarrierGuard { _own: own }), EarlierCalls(earlier))
+    }
+}
+
+impl Generations {
+    /// The generation that a call joins if it comes to `method_key` now.
+    fn join(&mut self, method_key: MethodKey) -> Arc<Generation> {
+        let last = self.held.get(&method_key);
+        let under_way = last.and_then(|last| Some((last.awaited, last.generation.upgrade()?)));
+        let earlier = match under_way {
+            Some((false, open)) => return open,
+            Some((true, earlier)) => Some(earlier),
+            None => None,
+        };
+        let own = Arc::<Generation>::default();
+        if let Some(earlier) = earlier {
+            // It is the latest of its key, so it has no successor yet.
+            let _ = earlier.next.set(Arc::clone(&own));
+        }
+        let last = Latest {
+            generation: Arc::downgrade(&own),
+            awaited: false,
+        };
+        self.held.insert(method_key, last);
+        own
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    fn both() -> [BarrierRule; 2] {
+        [
+            BarrierRule::new("/s.S/Set", true, ["/s.S/Delete"]),
+            BarrierRule::new("/s.S/Delete", true, ["/s.S/Set"]),
+        ]
+    }
+
+    #[tokio::test]
+    async fn a_call_waits_for_what_came_before_it_on_its_key_and_for_nothing_else() {
+        let barriers = Barriers::default();
+        let [set, delete] = both();
+        let (first, earlier) = barriers.enter(&set, &[1]);
+        assert!(earlier.is_empty());
+        assert!(barriers.enter(&set, &[1]).1.is_empty(), "of its own method");
+        assert!(barriers.enter(&delete, &[2]).1.is_empty(), "of another key");
+        let (_second, earlier) = barriers.enter(&delete, &[2, 1]);
+        let mut waits = Box::pin(earlier.finished(None));
+        assert!((&mut waits).now_or_never().is_none());
+        let copy = first.clone();
+        drop(first);
+        assert!((&mut waits).now_or_never().is_none(), "a copy is under way");
+        drop(copy);
+        waits.await;
+    }
+
+    #[tokio::test]
+    async fn a_call_of_several_keys_waits_until_all_of_them_are_free() {
+        for last in [0, 1] {
+            let barriers = Barriers::default();
+            let [set, delete] = both();
+            let mut sets = [1, 2].map(|key| barriers.enter(&set, &[key]).0);
+            let (_own, earlier) = barriers.enter(&delete, &[1, 2]);
+            let mut waits = Box::pin(earlier.finished(None));
+            sets[1 - last] = None;
+            assert!((&mut waits).now_or_never().is_none(), "{last} is left");
+            sets[last] = None;
+            assert!(waits.now_or_never().is_some());
+        }
+    }
+
+    #[tokio::test]
+    async fn calls_of_both_methods_pass_in_the_order_in_which_they_came() {
+        let barriers = Barriers::default();
+        let [set, delete] = both();
+        let mut guards = Vec::new();
+        let mut waits = Vec::new();
+        for n in 0..6 {
+            let rule = if n % 2 == 0 { &set } else { &delete };
+            let (guard, earlier) = barriers.enter(rule, &[7]);
+            guards.push(guard);
+            waits.push(Box::pin(earlier.finished(None)));
+        }
+        for n in 0..6 {
+            for later in waits.iter_mut().skip(1) {
+                assert!(later.now_or_never().is_none(), "{n} is under way");
+            }
+            waits.remove(0).await;
+            guards.remove(0);
+        }
+    }
+
+    #[test]
+    fn a_method_that_waits_for_itself_has_one_call_of_a_key_under_way() {
+        let (barriers, rule) = (
+            Barriers::default(),
+            BarrierRule::new("/s.S/Set", true, ["/s.S/Set"]),
+        );
+        let (first, earlier) = barriers.enter(&rule, &[1, 1]);
+        assert!(earlier.is_empty(), "nor does it wait for itself");
+        let (_second, earlier) = barriers.enter(&rule, &[1]);
+        let mut waits = Box::pin(earlier.finished(None));
+        assert!(waits.as_mut().now_or_never().is_none());
+        drop(first);
+        assert!(waits.now_or_never().is_some());
+        assert!(barriers.enter(&rule, &[2]).1.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nobody_waits_at_a_barrier_past_its_deadline() {
+        let barriers = Barriers::default();
+        let [set, delete] = both();
+        let _first = barriers.enter(&set, &[1]);
+        let now = tokio::time::Instant::now();
+        let deadline = now + Duration::from_secs(3);
+        let (_, earlier) = barriers.enter(&delete, &[1]);
+        assert!(!earlier.finished(Some(deadline.into_std())).await);
+        assert_eq!(now.elapsed(), Duration::from_secs(3));
+    }
+
+    #[test]
+    fn what_is_over_is_let_go() {
+        let barriers = Barriers::default();
+        let [set, _] = both();
+        for key in 0..100_000 {
+            let _ = barriers.enter(&set, &[key]);
+        }
+        let held = barriers.0.lock().expect("nobody panicked").held.len();
+        assert!(held < 4_096, "{held}");
+    }
+
+    #[test]
+    fn only_calls_that_somebody_waits_for_cost_the_memory_of_a_signal() {
+        let barriers = Barriers::default();
+        let [set, delete] = both();
+        let keys: Vec<u64> = (0..1_000).collect();
+        let _guards = [barriers.enter(&set, &keys), barriers.enter(&delete, &[7])];
+        let generations = barriers.0.lock().expect("nobody panicked");
+        let under_way = generations.held.values();
+        let under_way = under_way.filter_map(|last| last.generation.upgrade());
+        let signals = under_way.filter(|generation| generation.ends.get().is_some());
+        assert_eq!(signals.count(), 1);
+    }
+
+    #[tokio::test]
+    async fn however_many_calls_of_a_key_are_under_way_each_waits_for_one_guard_a_method() {
+        let barriers = Barriers::default();
+        let [set, delete] = both();
+        let (mut guards, mut awaited) = (Vec::new(), 0);
+        for n in 0..10_000 {
+            // In twos, so that some calls of one method follow each other as well.
+            let rule = if n / 2 % 2 == 0 { &set } else { &delete };
+            let (guard, earlier) = barriers.enter(rule, &[7]);
+            guards.push(guard);
+            awaited += earlier.0.len();
+        }
+        assert!(awaited <= guards.len(), "{awaited}");
+    }
+
+    #[tokio::test]
+    async fn who_leaves_its_place_lets_nobody_pass_those_before_it() {
+        let barriers = Barriers::default();
+        let [set, delete] = both();
+        let (first, _) = barriers.enter(&set, &[1]);
+        // Each came after the first one and left before it, which makes a long chain.
+        for _ in 0..100_000 {
+            drop(barriers.enter(&delete, &[1]));
+            drop(barriers.enter(&set, &[1]));
+        }
+        let (_last, earlier) = barriers.enter(&delete, &[1]);
+        let mut waits = Box::pin(earlier.finished(None));
+        assert!(
+            (&mut waits).now_or_never().is_none(),
+            "the first is under way"
+        );
+        drop(first);
+        waits.await;
+    }
+}

@@ -1,0 +1,174 @@
+//! A call as the windows hold it, and what every stage needs of it: its status, its compression.
+
+mod barrier;
+mod decoders;
+mod grpc_timeout;
+pub mod inflate;
+mod origin;
+mod reply;
+pub mod status;
+mod submit;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use ferry_layers::{
+    batch::Batch,
+    limit::{Classify, Outcome},
+    wire::{Piece, Plan},
+};
+use http::{HeaderMap, uri::Authority};
+use tonic::{Code, Status};
+use tower::util::BoxCloneSyncService;
+
+use crate::telemetry::CallRecord;
+pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
+pub(crate) use decoders::DECODERS;
+pub use grpc_timeout::timeout;
+pub use origin::from_upstream;
+pub(crate) use origin::{Origin, is_from_upstream, origin};
+pub use reply::BatchReply;
+pub(crate) use reply::{of_entry, of_split};
+pub use submit::Submit;
+
+/// Any service that takes batches.
+pub type Batches = BoxCloneSyncService<Batch<Call>, BatchReply, Status>;
+
+/// One call as a window holds it: bytes, not a decoded message.
+#[derive(Clone, Debug)]
+pub struct Call {
+    /// The index of its method in the policy.
+    pub method: usize,
+    /// The Raft group that all of its entries belong to; 0 where there are no groups.
+    pub group: u32,
+    /// Its message, scanned.
+    pub piece: Piece,
+    /// The metadata that identifies its caller, the same for the whole partition;
+    /// `None` if there is none.
+    pub identity: Option<Arc<Identity>>,
+    /// The host that the call is addressed to, the same for the whole partition; `None`
+    /// where the upstream is not told.
+    pub authority: Option<Authority>,
+    /// When its caller stops waiting.
+    pub deadline: Option<Instant>,
+    /// Where to record what becomes of the call, if anybody asked.
+    pub record: Option<Arc<CallRecord>>,
+    /// Whether its caller has a span that is not recorded.
+    pub is_unrecorded: bool,
+    /// Its place in the order of calls on its keys, if other methods wait for this one.
+    pub barrier_guard: Option<BarrierGuard>,
+}
+
+/// The metadata that identifies a caller.
+#[derive(Debug)]
+pub struct Identity {
+    /// The headers that the upstream is sent.
+    pub headers: HeaderMap,
+    /// The same metadata in a canonical form: two keys are equal exactly when the
+    /// metadata is, whatever order the headers came in.
+    pub key: Bytes,
+}
+
+impl Identity {
+    /// The identity made of `headers` and the digest of the caller's certificate, which
+    /// is empty if the caller has none.
+    #[must_use]
+    pub fn new(headers: HeaderMap, certificate: &[u8]) -> Self {
+        let mut names: Vec<_> = headers.keys().collect();
+        names.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
+        let mut key = Vec::new();
+        let mut part = |bytes: &[u8]| {
+            key.extend_from_slice(&(bytes.len() as u64).to_be_bytes());
+            key.extend_from_slice(bytes);
+        };
+        // No header has an empty name, so no header can be mistaken for a certificate.
+        part(b"");
+        part(certificate);
+        for name in names {
+            for value in headers.get_all(name) {
+                part(name.as_str().as_bytes());
+                part(value.as_bytes());
+            }
+        }
+        Self {
+            key: key.into(),
+            headers,
+        }
+    }
+}
+
+/// How the batches of one method are merged, and where they are sent.
+#[derive(Clone, Debug)]
+pub struct BatchMethod {
+    /// The method's path, `/package.Service/Method`.
+    pub path: String,
+    /// How its messages merge.
+    pub plan: Arc<Plan>,
+    /// The most bytes that the reply to a batch may have.
+    pub max_reply_bytes: usize,
+    /// How long to wait for an answer before the batch is sent again, if the policy
+    /// allows that.
+    pub attempt_timeout: Option<Duration>,
+}
+
+/// Translates a gRPC status into the outcome that the limiter learns from.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ByStatus;
+
+impl<R> Classify<R, Status> for ByStatus {
+    fn classify(&self, result: &Result<R, Status>) -> Outcome {
+        match result.as_ref().map_err(Status::code) {
+            Ok(_) => Outcome::Success,
+            Err(Code::ResourceExhausted) => Outcome::Exhausted,
+            Err(Code::DeadlineExceeded) => Outcome::TimedOut,
+            Err(Code::Unavailable) => Outcome::Unavailable,
+            Err(_) => Outcome::Failed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity(pairs: &[(&'static str, &'static str)]) -> Bytes {
+        let mut headers = HeaderMap::new();
+        for (name, value) in pairs {
+            headers.append(*name, value.parse().expect("a header value"));
+        }
+        Identity::new(headers, b"").key
+    }
+
+    #[test]
+    fn equal_credentials_are_one_identity_in_any_order_of_keys() {
+        assert_eq!(
+            identity(&[("token", "t"), ("authorization", "a")]),
+            identity(&[("authorization", "a"), ("token", "t")])
+        );
+    }
+
+    #[test]
+    fn callers_of_different_certificates_are_never_one_identity() {
+        let of = |certificate| Identity::new(HeaderMap::new(), certificate).key;
+        assert_eq!(of(b"a"), of(b"a"));
+        assert_ne!(of(b"a"), of(b"b"));
+        assert_ne!(of(b"a"), of(b""));
+    }
+
+    #[test]
+    fn different_credentials_are_never_one_identity() {
+        let one = identity(&[("token", "ab")]);
+        for other in [
+            identity(&[("token", "a")]),
+            identity(&[("token", "a"), ("token", "b")]),
+            identity(&[("tokena", "b")]),
+            identity(&[("authorization", "ab")]),
+            identity(&[]),
+        ] {
+            assert_ne!(one, other);
+        }
+    }
+}

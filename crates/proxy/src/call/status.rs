@@ -1,0 +1,230 @@
+//! The one table of what can go wrong, and the gRPC status that a caller gets for it.
+
+use std::time::Duration;
+
+use ferry_layers::{
+    batch::BatchError,
+    wire::{ScanError, frame::FrameError},
+};
+use tonic::{Code, Status, metadata::MetadataValue};
+
+pub use ferry_policy::ShedAnswer;
+
+use super::inflate::InflateError;
+
+/// The trailer that tells a client when to try again, in milliseconds.
+pub const PUSHBACK: &str = "grpc-retry-pushback-ms";
+
+/// Bytes of a caller's own words that its answer repeats. They are few, since an answer is
+/// kept until it is read.
+const EXCERPT: usize = 200;
+
+/// The beginning of `said`, which is all that an answer repeats of it.
+#[must_use]
+pub fn excerpt(said: &str) -> &str {
+    &said[..said.floor_char_boundary(EXCERPT)]
+}
+
+/// The status for a call whose body is not exactly one message. gRPC asks for UNIMPLEMENTED
+/// where the number of messages is wrong, and for INTERNAL where a frame is broken.
+#[must_use]
+pub fn of_frame(error: FrameError) -> Status {
+    let code = match error {
+        FrameError::NoMessage | FrameError::MoreThanOne(_) => Code::Unimplemented,
+        FrameError::Truncated { .. } | FrameError::Flag(_) => Code::Internal,
+    };
+    Status::new(code, error.to_string())
+}
+
+/// The status for a message that is not valid for its method, and so cannot be part of any
+/// batch.
+#[must_use]
+pub fn of_scan(error: &ScanError) -> Status {
+    Status::new(Code::InvalidArgument, error.to_string())
+}
+
+/// The status for a compressed message that cannot be read.
+#[must_use]
+pub fn of_inflate(error: &InflateError) -> Status {
+    let code = match error {
+        InflateError::TooLarge { .. } => Code::ResourceExhausted,
+        InflateError::Broken { .. } => Code::Internal,
+    };
+    Status::new(code, error.to_string())
+}
+
+/// The status for a message that is longer than its method takes.
+#[must_use]
+pub fn too_large(bytes: usize, bound: usize) -> Status {
+    Status::new(
+        Code::ResourceExhausted,
+        format!(
+            "message of at least {bytes} bytes: must be at most {bound}; send less, or raise \
+             max_message_bytes in the policy"
+        ),
+    )
+}
+
+/// The status for a message that did not come whole before its caller's deadline, or before
+/// ferry's own timeout.
+#[must_use]
+pub fn message_timeout() -> Status {
+    let what = "the message did not arrive completely in time; send it faster, or raise the call's \
+                deadline or guards.message_timeout in the policy";
+    Status::new(Code::DeadlineExceeded, what)
+}
+
+/// The status for a message that has come in part, from a client that has too many of those.
+#[must_use]
+pub fn too_many_unfinished() -> Status {
+    let what = "unfinished messages hold too much memory, and this connection has more than its \
+                share of them; finish one message before you begin the next, or raise \
+                guards.max_unfinished_bytes in the policy";
+    Status::new(Code::ResourceExhausted, what)
+}
+
+/// The status for a client that does not read the answers it already has. It gets this in
+/// place of another one.
+#[must_use]
+pub fn too_many_unread() -> Status {
+    let what = "unread answers hold too much memory, and this connection has more than its share \
+                of them; read the answers before you make more calls, or raise \
+                guards.max_unfinished_bytes in the policy";
+    Status::new(Code::ResourceExhausted, what)
+}
+
+/// The status for an entry that got no answer of its own.
+///
+/// `spread`, from 0 to 1, places this caller within the jitter of the pushback, so that
+/// callers that are refused together do not come back together.
+#[must_use]
+pub fn of_batch(error: BatchError<Status>, shed: ShedAnswer, spread: f64) -> Status {
+    match error {
+        BatchError::Upstream(mut status) => {
+            let told = status.metadata().get(PUSHBACK);
+            let told = told.and_then(|told| told.to_str().ok()?.parse().ok());
+            // A negative number, which forbids to come again, stays as it is. Jitter only
+            // lengthens the others: the upstream wants no call before that time.
+            if let Some(told) = told.filter(|told| *told > 0) {
+                let pushback = pushback_ms(Duration::from_millis(told), 0.5 + spread / 2.0);
+                status
+                    .metadata_mut()
+                    .insert(PUSHBACK, MetadataValue::from(pushback));
+            }
+            status
+        }
+        BatchError::Own(status) => status,
+        BatchError::DeadlineExceeded => Status::new(Code::DeadlineExceeded, error.to_string()),
+        BatchError::TimedOut => Status::deadline_exceeded(format!(
+            "{error}; a batch ends at its callers' deadlines, or after upstream.batch_timeout"
+        )),
+        BatchError::Closed => Status::new(Code::Unavailable, error.to_string()),
+        BatchError::Unsplittable { .. } => Status::new(Code::Internal, error.to_string()),
+        BatchError::Shed { retry_after, .. } => {
+            let mut status = Status::new(shed.code, error.to_string());
+            if shed.pushback {
+                let pushback = pushback_ms(retry_after, spread);
+                status
+                    .metadata_mut()
+                    .insert(PUSHBACK, MetadataValue::from(pushback));
+            }
+            status
+        }
+        // Unanswered, and whatever else says nothing of the outcome.
+        _ => Status::new(Code::Unknown, error.to_string()),
+    }
+}
+
+/// Whether the upstream's status says that nothing took effect.
+pub(crate) fn is_refusal(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::Unavailable | Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied
+    )
+}
+
+/// How long the backlog takes to drain, times U(0.5, 1.5), but at least a millisecond.
+fn pushback_ms(drain: Duration, spread: f64) -> u64 {
+    let jittered = drain.mul_f64(0.5 + spread.clamp(0.0, 1.0));
+    u64::try_from(jittered.as_millis())
+        .unwrap_or(u64::MAX)
+        .max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_layers::batch::ShedReason::{self, Deadline, QueueBytes, QueueWait};
+
+    use super::*;
+
+    const SHED: ShedAnswer = ShedAnswer {
+        code: Code::ResourceExhausted,
+        pushback: true,
+    };
+
+    fn shed(reason: ShedReason, retry_after: Duration) -> BatchError<Status> {
+        BatchError::Shed {
+            reason,
+            retry_after,
+        }
+    }
+
+    #[test]
+    fn pushback_is_jittered_per_caller() {
+        let told = |spread| {
+            let status = of_batch(shed(QueueWait, Duration::from_millis(100)), SHED, spread);
+            let pushback = status.metadata().get(PUSHBACK).expect("it was asked for");
+            pushback.to_str().expect("a number").to_owned()
+        };
+        assert_eq!(told(0.0), "50");
+        assert_eq!(told(0.5), "100");
+        assert_eq!(told(1.0), "150");
+    }
+
+    #[test]
+    fn whatever_the_reason_for_shedding_the_policys_status_is_told_with_a_pushback() {
+        for reason in [QueueBytes, QueueWait, Deadline] {
+            // Even where the backlog is nearly gone, callers are not told to come back at
+            // once.
+            let status = of_batch(shed(reason, Duration::ZERO), SHED, 0.5);
+            assert_eq!(status.code(), Code::ResourceExhausted, "{reason:?}");
+            let pushback = status.metadata().get(PUSHBACK).expect("it was asked for");
+            assert_eq!(pushback.to_str().expect("a number"), "1", "{reason:?}");
+        }
+    }
+
+    #[test]
+    fn a_policy_can_shed_with_unavailable_and_without_pushback() {
+        let quiet = ShedAnswer {
+            code: Code::Unavailable,
+            pushback: false,
+        };
+        let status = of_batch(shed(QueueBytes, Duration::from_millis(100)), quiet, 0.5);
+        assert_eq!(status.code(), Code::Unavailable);
+        assert!(status.metadata().get(PUSHBACK).is_none());
+    }
+
+    #[test]
+    fn a_call_that_may_have_taken_effect_is_never_told_to_come_again() {
+        let (entries, parts) = (2, 1);
+        for (error, code) in [
+            (BatchError::DeadlineExceeded, Code::DeadlineExceeded),
+            (BatchError::TimedOut, Code::DeadlineExceeded),
+            (BatchError::Unsplittable { entries, parts }, Code::Internal),
+            (BatchError::Unanswered, Code::Unknown),
+        ] {
+            let status = of_batch(error, SHED, 0.5);
+            assert_eq!(status.code(), code, "{status}");
+        }
+    }
+
+    #[test]
+    fn a_failed_batch_gives_each_caller_code_message_and_details() {
+        let upstream = Status::with_details(Code::Aborted, "why", bytes::Bytes::from_static(b"d"));
+        let status = of_batch(BatchError::Upstream(upstream), SHED, 0.5);
+        assert_eq!(
+            (status.code(), status.message(), status.details()),
+            (Code::Aborted, "why", &b"d"[..])
+        );
+    }
+}

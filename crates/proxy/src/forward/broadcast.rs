@@ -1,0 +1,149 @@
+//! Sends a unary call to every endpoint, for methods whose effect stays with the server that takes
+//! them, such as a heartbeat.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use ferry_base::transport::TlsError;
+use ferry_policy::{Idempotent, Policy, Upstream};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Full, Limited};
+use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Status, body::Body, service::Routes};
+
+use super::{Forward, hide_leader, with_retry_hint};
+use crate::{
+    call::timeout,
+    upstream::{LeaderTracker, RemoteClient, pool::status_in},
+};
+
+/// The most bytes of a request or a reply, both of which are held whole. It is gRPC's default.
+const MESSAGE_BYTES: usize = 4 << 20;
+
+/// The methods that go to every endpoint, and the service that sends them there.
+#[derive(Clone, Debug)]
+pub struct Broadcast {
+    paths: Vec<String>,
+    to: Forward,
+}
+
+struct Endpoints {
+    /// One for each endpoint, with connections of its own.
+    clients: Vec<RemoteClient>,
+    tracker: Option<LeaderTracker>,
+    idempotent: Idempotent,
+    /// For callers without a deadline.
+    timeout: Duration,
+}
+
+impl Broadcast {
+    /// What `policy` broadcasts, if anything. Its other calls go to `forward`.
+    pub fn of(policy: &Policy, forward: &Forward) -> Result<Option<Self>, TlsError> {
+        let paths = policy.extensions().broadcast.clone();
+        let (
+            Upstream::Remote {
+                endpoints,
+                tls,
+                connections,
+            },
+            Forward::Remote(_, tracker),
+            [_, ..],
+        ) = (&policy.upstream, forward, &paths[..])
+        else {
+            return Ok(None);
+        };
+        let client = |to| RemoteClient::new(vec![to], tls.clone(), *connections);
+        let endpoints = Arc::new(Endpoints {
+            clients: endpoints
+                .iter()
+                .cloned()
+                .map(client)
+                .collect::<Result<_, _>>()?,
+            tracker: tracker.clone(),
+            idempotent: policy.idempotent.clone(),
+            timeout: policy.batch_timeout,
+        });
+        let service = tower::service_fn(move |request| {
+            let answer = Arc::clone(&endpoints).answer(request);
+            async { Ok::<_, Infallible>(answer.await.unwrap_or_else(Status::into_http)) }
+        });
+        let routes = Routes::from(axum::Router::new().fallback_service(service));
+        let to = Forward::Local(Box::new(routes));
+        Ok(Some(Self { paths, to }))
+    }
+
+    /// Where a call of `path` goes, if it is broadcast.
+    pub(super) fn to(&self, path: &str) -> Option<&Forward> {
+        let is_named = self.paths.iter().any(|named| named == path);
+        is_named.then_some(&self.to)
+    }
+}
+
+impl Endpoints {
+    /// The first OK reply. If there is none, a server's own error is preferred to ferry's.
+    async fn answer(
+        self: Arc<Self>,
+        request: Request<axum::body::Body>,
+    ) -> Result<Response<Body>, Status> {
+        let deadline = Instant::now() + timeout(request.headers()).unwrap_or(self.timeout);
+        let (head, body) = request.into_parts();
+        let body = Limited::new(body, MESSAGE_BYTES).collect().await;
+        let body = body.map_err(unread)?.to_bytes();
+        // Tasks, so that slower endpoints still get the call after the caller has its answer.
+        let send = |at| {
+            let request = Request::from_parts(head.clone(), Full::new(body.clone()));
+            tokio::spawn(timeout_at(
+                deadline,
+                Arc::clone(&self).ask(at, request, deadline),
+            ))
+        };
+        let mut answers: FuturesUnordered<_> = (0..self.clients.len()).map(send).collect();
+        let mut failure = Err(Status::deadline_exceeded("no endpoint answered in time"));
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(Ok(Ok((true, reply)))) => return Ok(reply),
+                Ok(Ok(answer)) if failure.is_err() => failure = answer.map(|(_, reply)| reply),
+                _ => {}
+            }
+        }
+        let is_idempotent = self.idempotent.has(head.uri.path());
+        failure.map_err(|status| with_retry_hint(status, is_idempotent))
+    }
+
+    /// The whole reply of the endpoint `at`, and whether its status is OK.
+    async fn ask(
+        self: Arc<Self>,
+        at: usize,
+        request: Request<Full<Bytes>>,
+        deadline: Instant,
+    ) -> Result<(bool, Response<Body>), Status> {
+        let tracker = self.tracker.as_ref();
+        let leader_call = tracker.map(|tracker| tracker.pick(request.uri().path()));
+        let reply = self.clients[at].send(request, Some(deadline)).await?;
+        let (mut head, body) = reply.into_parts();
+        let body = Limited::new(body, MESSAGE_BYTES)
+            .collect()
+            .await
+            .map_err(unread)?;
+        let mut trailers = body.trailers().cloned();
+        let status = trailers.as_mut().unwrap_or(&mut head.headers);
+        let is_ok = status_in(status).is_some_and(|status| status.code() == Code::Ok);
+        hide_leader(status, leader_call.as_ref(), false);
+        let body = Full::new(body.to_bytes());
+        let body = match trailers {
+            Some(trailers) => Body::new(body.with_trailers(async { Some(Ok(trailers)) })),
+            None => Body::new(body),
+        };
+        Ok((is_ok, Response::from_parts(head, body)))
+    }
+}
+
+fn unread(error: Box<dyn std::error::Error + Send + Sync>) -> Status {
+    match error.is::<http_body_util::LengthLimitError>() {
+        true => Status::resource_exhausted(format!(
+            "a broadcast call and its reply may have at most {MESSAGE_BYTES} bytes"
+        )),
+        false => Status::from_error(error),
+    }
+}

@@ -1,0 +1,124 @@
+//! Counts forwarded calls by the code that they end with: each call once, even if its caller
+//! leaves it. An upstream that hangs ends no call by itself, and would otherwise look like one
+//! that nobody calls.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use ferry_layers::wire::frame::{STATUS_NAMES, status_of_http};
+use http::{HeaderMap, StatusCode};
+use http_body::Frame;
+use prometheus::{Histogram, IntCounter};
+use tonic::{Code, Status};
+
+use crate::telemetry::ForwardedMetrics;
+
+/// A counter for each code. They are looked up once, since a look-up for each call would cost
+/// more than the counting.
+#[derive(Debug)]
+pub(super) struct Counts {
+    codes: [IntCounter; STATUS_NAMES.len()],
+    none: IntCounter,
+    /// Until the head of the reply.
+    seconds: Histogram,
+}
+
+impl Counts {
+    pub(super) fn new(forwarded: ForwardedMetrics) -> Self {
+        let calls = &forwarded.calls;
+        Self {
+            codes: STATUS_NAMES.map(|name| calls.with_label_values(&[name.to_ascii_lowercase()])),
+            none: calls.with_label_values(&["none"]),
+            seconds: forwarded.seconds,
+        }
+    }
+}
+
+/// A number that no status has.
+const NONE: usize = usize::MAX;
+
+/// Counts one call, once: by its status, as `none` if its reply ends without one, and as
+/// cancelled if its caller leaves first. It holds `None` once the call is counted.
+#[derive(Debug, Default)]
+pub(super) struct Count(Option<Arc<Counts>>);
+
+impl Count {
+    pub(super) const fn of(counts: Arc<Counts>) -> Self {
+        Self(Some(counts))
+    }
+
+    pub(super) fn on(&mut self, code: usize) {
+        if let Some(counts) = self.0.take() {
+            counts.codes.get(code).unwrap_or(&counts.none).inc();
+        }
+    }
+
+    /// The head of the reply has come, so long after the call.
+    pub(super) fn on_head(&self, after: Duration) {
+        if let Some(counts) = &self.0 {
+            counts.seconds.observe(after.as_secs_f64());
+        }
+    }
+
+    /// The answer is in HTTP's own terms. It is counted by its gRPC status if `headers` have
+    /// one, and otherwise by the one that clients make of `status`.
+    pub(super) fn on_http(&mut self, status: StatusCode, headers: &HeaderMap) {
+        match headers.contains_key(Status::GRPC_STATUS) {
+            true => self.on_status(headers),
+            false => self.on(status_of_http(status.as_u16())),
+        }
+    }
+
+    /// Counts the call by the status in `headers`, without reading its message.
+    pub(super) fn on_status(&mut self, headers: &HeaderMap) {
+        let status = headers.get(Status::GRPC_STATUS);
+        let code = status.and_then(|status| status.to_str().ok()?.parse().ok());
+        self.on(code.unwrap_or(NONE));
+    }
+
+    /// A part of the reply has come, or its end, for which `part` is `None`. `over` says
+    /// whether the reply ends with this part.
+    pub(super) fn on_part(&mut self, part: Option<&Result<Frame<Bytes>, Status>>, over: bool) {
+        match part {
+            Some(Err(status)) => self.on(status.code() as usize),
+            Some(Ok(frame)) => match frame.trailers_ref() {
+                Some(trailers) => self.on_status(trailers),
+                None if over => self.on(NONE),
+                None => {}
+            },
+            None => self.on(NONE),
+        }
+    }
+}
+
+impl Drop for Count {
+    fn drop(&mut self) {
+        self.on(Code::Cancelled as usize);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::telemetry::Metrics;
+
+    #[test]
+    fn every_code_is_counted_under_its_own_name() {
+        let forwarded = Metrics::default().forwarded().expect("they are new");
+        let calls = forwarded.calls.clone();
+        let counts = Arc::new(Counts::new(forwarded));
+        for number in 0..STATUS_NAMES.len() {
+            let code = Code::from_i32(i32::try_from(number).expect("a small number"));
+            assert_eq!(code as usize, number);
+            let mut name = String::new();
+            for letter in format!("{code:?}").chars() {
+                if letter.is_uppercase() && !name.is_empty() {
+                    name.push('_');
+                }
+                name.push(letter.to_ascii_lowercase());
+            }
+            Count::of(Arc::clone(&counts)).on(number);
+            assert_eq!(calls.with_label_values(&[&name]).get(), 1, "{name}");
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! Forwards an HTTP/1 request, with its body and that of the response streamed.
+
+use ferry_layers::{clock::now, wire::frame::status_of_http};
+use http::{Method, Request, Response, StatusCode};
+use tonic::body::Body;
+
+use super::{Forward, Forwarder, counts::Count};
+
+impl Forwarder {
+    /// Passes `request` on. It is counted by the gRPC code that its HTTP status stands for.
+    pub(crate) async fn forward_http1(
+        self,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, (StatusCode, String)> {
+        let (arrived, mut count) = (now(), Count::of(self.counts));
+        let answer = match (&self.to.0, request.method()) {
+            (Forward::Local(_), _) | (_, &Method::CONNECT) => Err((
+                StatusCode::NOT_IMPLEMENTED,
+                "ferry does not pass this request on".into(),
+            )),
+            (Forward::Remote(client, _), _) => client.send_http1(request).await,
+        };
+        let status = match &answer {
+            Ok(response) => {
+                count.on_head(now() - arrived);
+                response.status()
+            }
+            Err((code, _)) => *code,
+        };
+        count.on(match status.as_u16() {
+            ..400 => 0,
+            failed => status_of_http(failed),
+        });
+        answer.map(|response| response.map(Body::new))
+    }
+}

@@ -1,0 +1,263 @@
+//! Calls to the services of this process.
+//!
+//! No upstream gathers the messages of these calls, or holds back their answers. So both are
+//! bounded here, for each client.
+
+use std::{
+    error::Error,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Instant,
+};
+
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use tokio::task::JoinSet;
+use tonic::{Code, Status, body::Body, service::Routes};
+use tower::ServiceExt;
+
+use super::counts::Count;
+use crate::{
+    call::{DECODERS, inflate::Encoding, status},
+    clients::{ClientConnection, IncompleteMessage, header_bytes},
+    health,
+};
+
+/// Lets a service of this process answer.
+///
+/// A compressed message may stand for a thousand times its bytes, and is decoded in one go. So
+/// such a call gets a task of its own, and the other tasks of the thread do not wait for it.
+pub(super) async fn call_local(routes: Routes, request: Request<Body>) -> Response<Body> {
+    let path = request.uri().path().to_owned();
+    let is_compressed = Encoding::of(request.headers()) != Encoding::Other;
+    let answer = routes.oneshot(request);
+    let Ok(response) = match is_compressed {
+        false => answer.await,
+        true => {
+            // The task is dropped with its caller.
+            let mut task = JoinSet::new();
+            task.spawn(DECODERS.run_future(answer));
+            match task.join_next().await {
+                Some(Ok(answered)) => answered,
+                _ => Ok(Status::internal("the call failed inside ferry").into_http()),
+            }
+        }
+    };
+    name_unknown_method(&path, response)
+}
+
+/// Names the method that this process does not serve. The services themselves only say that
+/// there is none.
+fn name_unknown_method(path: &str, response: Response<Body>) -> Response<Body> {
+    let status = Status::from_header_map(response.headers());
+    let unknown =
+        |status: &Status| status.code() == Code::Unimplemented && status.message().is_empty();
+    if !status.as_ref().is_some_and(unknown) {
+        return response;
+    }
+    let why = match path.starts_with(health::PREFIX) {
+        true => "ferry's own health service has only Check and Watch; call one of those",
+        false => {
+            "the embedded group has no such method; call one that it has, or set endpoints in the \
+             policy's upstream, and other methods are forwarded there"
+        }
+    };
+    let why = format!("method {}: {why}", status::excerpt(path));
+    Status::unimplemented(why).into_http()
+}
+
+/// The body of a request on its way to such a service. The service keeps what has come of its
+/// one message until the rest arrives, so that part is counted and the wait is timed.
+pub(super) struct LocalRequest<B> {
+    body: B,
+    from: Arc<ClientConnection>,
+    /// Bytes of the call's headers.
+    head: usize,
+    deadline: Option<Instant>,
+    came: usize,
+    /// Boxed, since nearly all messages are small and come whole.
+    incomplete: Option<Box<IncompleteMessage>>,
+}
+
+impl<B> LocalRequest<B> {
+    pub(super) fn new(
+        body: B,
+        headers: &HeaderMap,
+        deadline: Option<Instant>,
+        from: &Arc<ClientConnection>,
+    ) -> Self {
+        Self {
+            body,
+            from: Arc::clone(from),
+            head: header_bytes(headers),
+            deadline,
+            came: 0,
+            incomplete: None,
+        }
+    }
+}
+
+impl<B> HttpBody for LocalRequest<B>
+where
+    B: HttpBody<Data = Bytes> + Unpin,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    type Data = Bytes;
+    type Error = Box<dyn Error + Send + Sync>;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let this = &mut *self;
+        if let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) {
+            if let Some(Ok(frame)) = &frame {
+                this.came += frame.data_ref().map_or(0, Bytes::len);
+            }
+            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+        }
+        let new = || Box::new(IncompleteMessage::new(&this.from, this.head, this.deadline));
+        let incomplete = this.incomplete.get_or_insert_with(new);
+        let given_up = ready!(incomplete.poll(cx, this.came));
+        Poll::Ready(Some(Err(given_up.into())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// The body of a reply that is made in this process.
+#[derive(Debug)]
+pub struct LocalReply {
+    body: Body,
+    count: Count,
+    /// The client that it goes to, if a service made it. What ferry says itself is short, and
+    /// not counted.
+    to: Option<Arc<ClientConnection>>,
+}
+
+impl From<Body> for LocalReply {
+    /// For a body that belongs to no call, or to one that is counted already.
+    fn from(body: Body) -> Self {
+        Self {
+            body,
+            count: Count::default(),
+            to: None,
+        }
+    }
+}
+
+impl LocalReply {
+    pub(super) const fn new(body: Body, count: Count, to: Arc<ClientConnection>) -> Self {
+        Self {
+            body,
+            count,
+            to: Some(to),
+        }
+    }
+
+    /// Passes on a part of the body. If its client leaves too much unread, the reply ends
+    /// here.
+    fn part(&mut self, part: Frame<Bytes>) -> Result<Frame<Bytes>, Status> {
+        let (bytes, to) = match (part.into_data(), &self.to) {
+            (Ok(bytes), Some(to)) => (bytes, to),
+            (Ok(bytes), None) => return Ok(Frame::data(bytes)),
+            (Err(trailers), _) => return Ok(trailers),
+        };
+        if let Some(bytes) = to.try_hold_unread(bytes) {
+            return Ok(Frame::data(bytes));
+        }
+        self.body = Body::empty();
+        let mut trailers = HeaderMap::new();
+        status::too_many_unread().add_header(&mut trailers)?;
+        Ok(Frame::trailers(trailers))
+    }
+}
+
+impl HttpBody for LocalReply {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let frame = frame.map(|frame| frame.and_then(|part| self.part(part)));
+        let over = self.body.is_end_stream();
+        self.count.on_part(frame.as_ref(), over);
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{convert::Infallible, sync::mpsc, time::Duration};
+
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn compressed_calls_to_the_nodes_own_service_have_a_task_each() {
+        // The test itself does not run in a task.
+        let service = tower::service_fn(async |_: Request<axum::body::Body>| {
+            let status = match tokio::task::try_id() {
+                Some(_) => Status::ok("a task"),
+                None => Status::ok("the caller's"),
+            };
+            Ok::<_, Infallible>(status.into_http::<Body>())
+        });
+        let routes = Routes::from(axum::Router::new().fallback_service(service));
+        for (encoding, done_by) in [
+            (None, "the caller's"),
+            (Some("identity"), "the caller's"),
+            (Some("gzip"), "a task"),
+        ] {
+            let mut request = Request::new(Body::empty());
+            if let Some(encoding) = encoding {
+                let encoding = encoding.parse().expect("a header's value");
+                request.headers_mut().insert("grpc-encoding", encoding);
+            }
+            let answer = call_local(routes.clone(), request).await;
+            let status = Status::from_header_map(answer.headers()).expect("it has a status");
+            assert_eq!(status.message(), done_by, "{encoding:?}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn while_a_compressed_call_is_decoded_the_other_tasks_of_its_thread_go_on() {
+        // Stands for a service whose message takes as long to decode.
+        let service = tower::service_fn(async |_: Request<axum::body::Body>| {
+            let (other, heard) = mpsc::channel();
+            tokio::spawn(async move { other.send(()) });
+            let status = match heard.recv_timeout(Duration::from_secs(10)) {
+                Ok(()) => Status::ok("they go on"),
+                Err(_) => Status::ok("they wait"),
+            };
+            Ok::<_, Infallible>(status.into_http::<Body>())
+        });
+        let routes = Routes::from(axum::Router::new().fallback_service(service));
+        let mut request = Request::new(Body::empty());
+        let gzip = HeaderValue::from_static("gzip");
+        request.headers_mut().insert("grpc-encoding", gzip);
+        let answer = call_local(routes, request).await;
+        let status = Status::from_header_map(answer.headers()).expect("it has a status");
+        assert_eq!(status.message(), "they go on");
+    }
+}

@@ -1,0 +1,452 @@
+//! Forwards every call that does not batch, byte for byte and with the trailers of its reply.
+//!
+//! Bodies pass through as streams of frames, in both directions, so neither a message's bytes
+//! nor its flow control is touched. If a caller resets its stream, the upstream's is reset
+//! too, and the other way round.
+//!
+//! ferry speaks for the upstream only where the upstream is gone, or where a drain ends a
+//! stream that has fallen silent. It then sends a status, since a stream that merely breaks
+//! tells a caller nothing.
+
+mod broadcast;
+mod counts;
+mod http1;
+mod idle_stream;
+mod local;
+
+use std::{
+    collections::BTreeMap,
+    error::Error,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Instant,
+};
+
+use bytes::Bytes;
+use ferry_base::telemetry::CertificateExpiry;
+use ferry_layers::clock::now;
+use ferry_policy::Idempotent;
+use http::{HeaderMap, Request, Response, StatusCode};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use tonic::{Code, Status, body::Body, service::Routes};
+
+pub use self::broadcast::Broadcast;
+pub use self::local::LocalReply;
+use self::{
+    counts::{Count, Counts},
+    idle_stream::{IdleStream, MessageCounter, Unanswered},
+    local::{LocalRequest, call_local},
+};
+use crate::{
+    clients::ClientConnection,
+    telemetry::ForwardedMetrics,
+    upstream::{
+        LeaderCall, LeaderTracker, RemoteClient, ReplyBody, WaitsForReady,
+        pool::{is_connection_lost, status_in},
+    },
+};
+
+/// Where forwarded calls go.
+#[derive(Clone, Debug)]
+pub enum Forward {
+    /// To a remote upstream: to whichever endpoint leads, if the policy says how to tell which
+    /// one does.
+    Remote(RemoteClient, Option<LeaderTracker>),
+    /// To the services of this process. Methods that they do not know are UNIMPLEMENTED.
+    Local(Box<Routes>),
+}
+
+/// The body of a forwarded call's reply.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each call an allocation"
+)]
+#[derive(Debug, Default)]
+pub(crate) enum ForwardedBody {
+    /// The status is in the headers.
+    #[default]
+    Nothing,
+    Remote(RemoteBody),
+    Local(LocalReply),
+}
+
+/// Forwards calls and counts them.
+#[derive(Clone, Debug)]
+pub struct Forwarder {
+    /// And which calls may be made twice or go to every endpoint. Shared, since each call has a clone, and in one
+    /// piece, since all threads count the clones.
+    to: Arc<(Forward, Idempotent, Option<Broadcast>)>,
+    counts: Arc<Counts>,
+    /// Calls wait for a connection until their deadline.
+    waits_for_ready: bool,
+}
+
+impl Forwarder {
+    /// Forwards to `to`, and records calls in `forwarded`.
+    #[must_use]
+    pub fn new(to: Forward, forwarded: ForwardedMetrics) -> Self {
+        let counts = Arc::new(Counts::new(forwarded));
+        Self {
+            to: Arc::new((to, Idempotent::default(), None)),
+            counts,
+            waits_for_ready: false,
+        }
+    }
+
+    /// Makes calls wait through an outage if `waits`. Returns the upstream to wait for, too.
+    pub fn waiting_for_ready(mut self, waits: bool) -> (Self, Option<RemoteClient>) {
+        self.waits_for_ready = waits;
+        let upstream = match &self.to.0 {
+            Forward::Remote(client, _) if waits => Some(client.clone()),
+            _ => None,
+        };
+        (self, upstream)
+    }
+
+    /// Marks the `idempotent` methods as safe to call twice: if a connection is lost, their
+    /// callers get UNAVAILABLE, on which clients call again.
+    #[must_use]
+    pub fn idempotent(mut self, idempotent: &Idempotent) -> Self {
+        Arc::make_mut(&mut self.to).1 = idempotent.clone();
+        self
+    }
+
+    /// Sends the methods of `broadcast` to every endpoint.
+    pub fn broadcasting(mut self, broadcast: Option<Broadcast>) -> Self {
+        Arc::make_mut(&mut self.to).2 = broadcast;
+        self
+    }
+
+    /// Whether calls leave this process.
+    pub(crate) fn is_remote(&self) -> bool {
+        matches!(self.to.0, Forward::Remote(..))
+    }
+
+    /// Why no call can be passed on now. `None` if one can, or if a lost connection is being
+    /// made again.
+    #[must_use]
+    pub fn unreachable(&self) -> Option<String> {
+        match &self.to.0 {
+            Forward::Remote(client, _) => client.unreachable(),
+            Forward::Local(_) => None,
+        }
+    }
+
+    /// Whether each endpoint of the upstream can be reached, as far as is known.
+    #[must_use]
+    pub fn endpoints_up(&self) -> BTreeMap<String, bool> {
+        match &self.to.0 {
+            Forward::Remote(client, _) => client.endpoints_up(),
+            Forward::Local(_) => BTreeMap::new(),
+        }
+    }
+
+    /// When the certificate that the upstream is shown expires, if it is shown one.
+    pub fn certificate_expiry(&self) -> Option<CertificateExpiry> {
+        match &self.to.0 {
+            Forward::Remote(client, _) => client.certificate_expiry(),
+            Forward::Local(_) => None,
+        }
+    }
+
+    /// Passes on one call that comes `from` this client, and its answer back as it comes. The
+    /// upstream is told how much time remains until `deadline`.
+    pub(crate) async fn forward<B>(
+        self,
+        request: Request<B>,
+        deadline: Option<Instant>,
+        from: Arc<ClientConnection>,
+    ) -> Response<ForwardedBody>
+    where
+        B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let arrived = now();
+        let mut count = Count::of(self.counts);
+        let (to, idempotent, broadcast) = &*self.to;
+        let broadcast = broadcast.as_ref().and_then(|b| b.to(request.uri().path()));
+        match broadcast.unwrap_or(to) {
+            Forward::Remote(client, tracker) => {
+                let deadline = deadline.map(Into::into);
+                let idempotent = idempotent.has(request.uri().path());
+                let tracker = tracker.as_ref();
+                let leader_call = tracker.map(|tracker| tracker.pick(request.uri().path()));
+                let unanswered = Unanswered::default();
+                let mut request = request.map(|body| unanswered.count(body));
+                if self.waits_for_ready && !is_health_check(request.uri().path()) {
+                    request.extensions_mut().insert(WaitsForReady);
+                }
+                let answer = match &leader_call {
+                    Some(leader_call) => leader_call.forward(request, deadline).await,
+                    None => client.send(request, deadline).await,
+                };
+                match answer {
+                    Ok(response) => {
+                        count.on_head(now() - arrived);
+                        remote_reply(response, leader_call, count, (unanswered, idempotent), from)
+                    }
+                    Err(status) => {
+                        let status = with_retry_hint(status, idempotent);
+                        count.on(status.code() as usize);
+                        status.into_http()
+                    }
+                }
+            }
+            Forward::Local(routes) => {
+                let (head, body) = request.into_parts();
+                let body = LocalRequest::new(body, &head.headers, deadline, &from);
+                let request = Request::from_parts(head, Body::new(body));
+                let response = call_local(Routes::clone(routes), request).await;
+                count.on_head(now() - arrived);
+                let in_head = response.headers().contains_key(Status::GRPC_STATUS);
+                if in_head || response.body().is_end_stream() {
+                    count.on_status(response.headers());
+                }
+                response.map(|body| ForwardedBody::Local(LocalReply::new(body, count, from)))
+            }
+        }
+    }
+}
+
+/// A health check asks how things are now, and must not wait until they are better.
+fn is_health_check(path: &str) -> bool {
+    path.starts_with("/grpc.health.v1.Health/")
+}
+
+/// Passes a reply on, which is counted once its status has come.
+fn remote_reply(
+    mut response: Response<ReplyBody>,
+    leader_call: Option<LeaderCall>,
+    mut count: Count,
+    (unanswered, idempotent): (Unanswered, bool),
+    from: Arc<ClientConnection>,
+) -> Response<ForwardedBody> {
+    if response.status() != StatusCode::OK {
+        count.on_http(response.status(), response.headers());
+    }
+    let ended = response.body().is_end_stream();
+    if ended {
+        hide_leader(response.headers_mut(), leader_call.as_ref(), false);
+        count.on_status(response.headers());
+    }
+    response.map(|body| {
+        ForwardedBody::Remote(RemoteBody {
+            body,
+            count,
+            leader_call,
+            messages: MessageCounter::default(),
+            unanswered,
+            idempotent,
+            idle: IdleStream::Active(from),
+            ended,
+        })
+    })
+}
+
+/// The body of a remote upstream's reply, passed on as it comes.
+#[derive(Debug)]
+pub struct RemoteBody {
+    body: ReplyBody,
+    count: Count,
+    leader_call: Option<LeaderCall>,
+    messages: MessageCounter,
+    unanswered: Unanswered,
+    /// The call may be made twice.
+    idempotent: bool,
+    idle: IdleStream,
+    /// Noted with each part of it: to ask takes the lock of the upstream's connection, which all
+    /// calls share.
+    ended: bool,
+}
+
+impl RemoteBody {
+    /// Passes a reset on as a reset. If the connection to the upstream was lost, the caller's
+    /// own connection is still there, so the caller gets a status that says what is known.
+    fn broken(&mut self, status: Status) -> Result<Frame<Bytes>, Status> {
+        self.ended = true;
+        if status
+            .source()
+            .is_some_and(|source| source.is::<h2::Error>())
+        {
+            return Err(status);
+        }
+        let mut trailers = HeaderMap::new();
+        status.add_header(&mut trailers)?;
+        Ok(Frame::trailers(trailers))
+    }
+}
+
+impl HttpBody for RemoteBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.ended {
+            return Poll::Ready(None);
+        }
+        let Poll::Ready(mut frame) = Pin::new(&mut self.body).poll_frame(cx) else {
+            // The upstream may be at work on an answer.
+            if self.unanswered.is_pending(&self.messages) {
+                return Poll::Pending;
+            }
+            ready!(self.idle.poll_timeout(cx));
+            self.count.on(Code::Unavailable as usize);
+            return Poll::Ready(Some(self.broken(idle_status())));
+        };
+        self.idle.on_data();
+        let idempotent = self.idempotent;
+        frame = frame.map(|frame| frame.map_err(|status| with_retry_hint(status, idempotent)));
+        if let Some(Ok(frame)) = &mut frame {
+            if let Some(part) = frame.data_ref() {
+                self.messages.pass(part);
+                // An empty frame answers nothing.
+                if !part.is_empty() {
+                    self.unanswered.on_reply();
+                }
+            } else if let Some(trailers) = frame.trailers_mut() {
+                hide_leader(
+                    trailers,
+                    self.leader_call.as_ref(),
+                    self.messages.count() > 0,
+                );
+            }
+        }
+        let over = self.body.is_end_stream();
+        self.count.on_part(frame.as_ref(), over);
+        self.ended = over;
+        Poll::Ready(match frame {
+            Some(Err(status)) => Some(self.broken(status)),
+            frame => frame,
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.ended
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// The status that a client gets for a call that the upstream failed. `idempotent` says
+/// whether the call may be made again.
+fn with_retry_hint(status: Status, idempotent: bool) -> Status {
+    match idempotent && is_connection_lost(&status) {
+        true => Status::unavailable(status.message()),
+        false => status,
+    }
+}
+
+/// The status for a client whose reply is ended by a drain. It is UNAVAILABLE even after much
+/// of the reply: all of that was answered, and any other code ends the watches of etcd's
+/// clients.
+fn idle_status() -> Status {
+    Status::unavailable("ferry is shutting down and has ended this idle stream: open it again")
+}
+
+/// Keeps a leader's address from callers, who would follow it past ferry; ferry sends the next
+/// call there itself. `spoke` says whether the reply had messages before.
+fn hide_leader(status: &mut HeaderMap, leader_call: Option<&LeaderCall>, spoke: bool) {
+    let Some(leader_call) = leader_call.filter(|_| status.contains_key(Status::GRPC_MESSAGE))
+    else {
+        return;
+    };
+    let came = status_in(status);
+    if let Some(hidden) = came.and_then(|came| leader_call.status_for_caller(&came, spoke)) {
+        status.remove(Status::GRPC_STATUS_DETAILS);
+        // This never fails, since the text is our own and fits a header.
+        let _ = hidden.add_header(status);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{convert::Infallible, future::pending};
+
+    use ferry_base::transport::{ClientFiles, Endpoint};
+    use ferry_policy::{Connections, Guards};
+    use futures_util::{FutureExt, stream};
+    use http_body_util::{BodyExt, StreamBody};
+    use regex::Regex;
+
+    use super::*;
+    use crate::telemetry::Metrics;
+
+    /// Never answers one path. On the others it says one word, and then either nothing or the
+    /// end.
+    async fn speak(request: Request<axum::body::Body>) -> Response<Body> {
+        let word = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from_static(
+            b"word",
+        )))]);
+        match request.uri().path() {
+            "/silent" => pending().await,
+            "/ends" => Response::new(Body::new(StreamBody::new(word))),
+            _ => {
+                let more = stream::StreamExt::chain(word, stream::pending());
+                Response::new(Body::new(StreamBody::new(more)))
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn every_forwarded_call_is_counted_once_however_it_ends() {
+        let forwarded = Metrics::default().forwarded().expect("they are new");
+        let counted = forwarded.calls.clone();
+        let service = tower::service_fn(|request| speak(request).map(Ok::<_, Infallible>));
+        let routes = axum::Router::new().fallback_service(service).into();
+        let forwarder = Forwarder::new(Forward::Local(Box::new(routes)), forwarded);
+        let call = |path: &'static str| {
+            let mut request = Request::new(Body::empty());
+            *request.uri_mut() = http::Uri::from_static(path);
+            forwarder.clone().forward(
+                request,
+                None,
+                ClientConnection::of_a_test(Guards::default()),
+            )
+        };
+        let counts = || ["cancelled", "none"].map(|code| counted.with_label_values(&[code]).get());
+        assert!(call("/silent").now_or_never().is_none(), "it is left");
+        assert_eq!(counts(), [1, 0]);
+        let local = async |path| match call(path).await.into_body() {
+            ForwardedBody::Local(body) => body,
+            other => panic!("{other:?}"),
+        };
+        let mut speaks = local("/speaks").await;
+        speaks.frame().await.expect("a word").expect("no error");
+        assert_eq!(counts(), [1, 0], "it goes on");
+        drop(speaks);
+        assert_eq!(counts(), [2, 0]);
+        let whole = local("/ends").await.collect().await;
+        assert_eq!(whole.expect("no error").to_bytes(), "word");
+        assert_eq!(counts(), [2, 1], "it has no status");
+    }
+
+    #[tokio::test]
+    async fn a_leaders_address_is_kept_from_callers_whatever_the_code_that_it_comes_with() {
+        let endpoint = Endpoint::Url("http://127.0.0.1:1".parse().expect("a URI"));
+        let hint = Regex::new("the leader is ([^ ]+)").expect("a regex");
+        let client = RemoteClient::new(
+            vec![endpoint],
+            ClientFiles::default(),
+            Connections::default(),
+        );
+        let tracker = client.and_then(|client| LeaderTracker::new(&client, hint));
+        let tracker = tracker.expect("no TLS, no fault");
+        for code in [Code::Unavailable, Code::Internal, Code::FailedPrecondition] {
+            let details = Bytes::from_static(b"10.0.0.3:1228");
+            let came = Status::with_details(code, "the leader is 10.0.0.3:1228", details);
+            let mut trailers = HeaderMap::new();
+            came.add_header(&mut trailers).expect("a text is a header");
+            hide_leader(&mut trailers, Some(&tracker.pick("/s.S/Set")), false);
+            let told = Status::from_header_map(&trailers).expect("it has a status");
+            assert_eq!(told.code(), Code::Unavailable);
+            assert!(!told.message().contains("10.0.0.3"), "{told}");
+            assert!(told.details().is_empty());
+        }
+    }
+}

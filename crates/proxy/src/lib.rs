@@ -1,0 +1,18 @@
+//! ferry's proxy. Its modules follow a call, and imports run one way:
+//!
+//! ```text
+//! accept ─► {pipeline, forward} ─► {upstream, clients} ─► call ─► telemetry
+//! ```
+//!
+//! This crate is a part of `ferry`, and has no stable interface of its own.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+pub mod accept;
+pub mod call;
+pub mod clients;
+pub mod forward;
+pub mod health;
+pub mod pipeline;
+pub mod telemetry;
+pub mod upstream;

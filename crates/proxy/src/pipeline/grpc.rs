@@ -1,0 +1,253 @@
+//! Sends batches to a service elsewhere: each batch is one unary call with the merged
+//! message.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use ferry_layers::{batch::Batch, clock::now, wire::frame::HEADER};
+use http::{
+    HeaderValue, Request, Uri, header,
+    uri::{Authority, PathAndQuery, Scheme},
+};
+use http_body_util::Full;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+use tower::service_fn;
+
+use super::{
+    deliver::{Delivery, reply_bound},
+    prune::Pruned,
+    received,
+    record_calls::traceparent,
+    relay::DroppedKeys,
+    timeout::{BatchTimeout, unanswered},
+};
+use crate::{
+    call::{BatchMethod, BatchReply, Batches, Call, is_from_upstream},
+    telemetry::TRACEPARENT,
+    upstream::{
+        GRPC_TIMEOUT, LeaderHint, LeaderTracker, MAX_REDIRECTS, RemoteClient, RequestBody,
+        lost_leader, no_leader,
+        pool::{RECENT, is_connection_lost},
+    },
+};
+
+/// By how much less time the upstream may be told than a batch has: `grpc-timeout` is a whole
+/// number of microseconds, or of milliseconds if it is long.
+const ROUNDED: Duration = Duration::from_millis(1);
+
+/// Sends batches to a remote service: if there is a `tracker`, to whichever endpoint leads.
+///
+/// `methods` are those of a policy, in the policy's order. A batch that is not answered within
+/// `timeout` fails as DEADLINE_EXCEEDED. It does so only once the upstream has answered, or after
+/// as long again, since the upstream may still be at work on it.
+#[must_use]
+pub fn remote_upstream(
+    client: RemoteClient,
+    tracker: Option<LeaderTracker>,
+    methods: Vec<BatchMethod>,
+    timeout: Duration,
+) -> Batches {
+    let remote = RemoteBatches {
+        client,
+        tracker,
+        methods,
+        timeout: timeout.into(),
+        dropped: DroppedKeys::default(),
+    };
+    remote.into_service()
+}
+
+/// What [`remote_upstream`] is made of.
+pub struct RemoteBatches {
+    /// The upstream.
+    pub client: RemoteClient,
+    /// Its leader, if it has one.
+    pub tracker: Option<LeaderTracker>,
+    /// In the policy's order.
+    pub methods: Vec<BatchMethod>,
+    /// How long a batch may take.
+    pub timeout: BatchTimeout,
+    /// Reply metadata that shared batches do not pass on.
+    pub dropped: DroppedKeys,
+}
+
+impl RemoteBatches {
+    /// The service that sends batches.
+    pub fn into_service(self) -> Batches {
+        let remote = Arc::new(self);
+        // Always ready: the limiter decides how much may be in flight.
+        Batches::new(service_fn(move |batch| Arc::clone(&remote).answer(batch)))
+    }
+
+    async fn answer(self: Arc<Self>, batch: Batch<Call>) -> Result<BatchReply, Status> {
+        let method = &self.methods[batch.requests[0].method];
+        // The upstream is told when the last caller stops waiting; whether it can
+        // stop working then is its own business.
+        let begun = Instant::now();
+        let given_up = begun + self.timeout.of(&batch, begun);
+        let deadline = batch
+            .deadline
+            .map_or(given_up, |at| given_up.min(at.into()));
+        let all = Delivery {
+            method,
+            batch: &batch,
+            dropped: &self.dropped,
+        };
+        let answer = async {
+            match &self.tracker {
+                Some(tracker) => {
+                    // After this time without an answer, the endpoint counts as stalled.
+                    // The answer is still awaited, but at the deadline the upstream may
+                    // end the call by itself.
+                    let time = deadline.saturating_duration_since(begun);
+                    let time = time.min(self.timeout.after);
+                    let attempt = method.attempt_timeout.unwrap_or(time);
+                    let stall_timeout = attempt.min(time).max(2 * RECENT);
+                    send_to_leader(tracker, all, deadline, stall_timeout).await
+                }
+                None => send(&self.client, all, deadline).await,
+            }
+        };
+        let reply = self.timeout.wait(&batch, answer).await;
+        reply.map_err(|status| match unless_expired(status, deadline) {
+            // As for a forwarded idempotent method: the client may call again.
+            lost if method.plan.rules().read && is_connection_lost(&lost) => {
+                Status::unavailable(lost.message())
+            }
+            status => status,
+        })
+    }
+}
+
+/// The `status` of a failed batch, unless it only says that the batch's time is up. Servers in
+/// tonic and Java call that CANCELLED. No caller has cancelled anything, and the limit would take
+/// it for an answer. Nor does the upstream know that the time may be the policy's.
+fn unless_expired(status: Status, deadline: Instant) -> Status {
+    let is_over = deadline <= Instant::now() + ROUNDED;
+    match is_over && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) {
+        true if is_from_upstream(&status) || status.code() == Code::Cancelled => unanswered(),
+        _ => status,
+    }
+}
+
+/// Sends a batch without the calls whose callers have left since it was sealed, also if
+/// they left while it waited for a connection or to be sent again.
+async fn send(
+    client: &RemoteClient,
+    all: Delivery<'_>,
+    deadline: Instant,
+) -> Result<BatchReply, Status> {
+    let Delivery { method, batch, .. } = all;
+    let mut pruned = None;
+    let before_send = |waited: bool, body: &mut RequestBody<_>| {
+        if waited || batch.handed_over.at().is_some() || batch.handed_over.has_ghosts() {
+            pruned = Pruned::of(batch)?;
+            if let Some(pruned) = &pruned {
+                *body = RequestBody::whole(merged(method, &pruned.calls));
+            }
+        }
+        batch.handed_over.on(now());
+        Ok(())
+    };
+    let request = request(method, batch);
+    let sent = client.send_as(request, Some(deadline), before_send, |_| false);
+    let mut response = sent.await?;
+    let sent = pruned.as_ref().map_or(batch, |pruned| &pruned.calls);
+    let (bound, stream) = (
+        reply_bound(method, &sent.requests),
+        method.plan.rules().stream,
+    );
+    let reply = received::read(&mut response, bound, stream).await;
+    // Its end wakes the connection's task.
+    batch.handed_over.keep(response);
+    let reply = Delivery { batch: sent, ..all }.of(reply)?;
+    Ok(match &pruned {
+        None => reply,
+        Some(pruned) => pruned.expand_reply(batch, reply),
+    })
+}
+
+/// Asks the endpoint that is thought to lead, then whichever one its answer names.
+///
+/// An endpoint that does not lead took nothing, so asking the next one does not repeat
+/// any work. If an endpoint stays silent for longer than `stall_timeout`, the next batch
+/// goes elsewhere.
+async fn send_to_leader(
+    tracker: &LeaderTracker,
+    all: Delivery<'_>,
+    deadline: Instant,
+    stall_timeout: Duration,
+) -> Result<BatchReply, Status> {
+    for _ in 0..MAX_REDIRECTS {
+        let until = Instant::now() + stall_timeout;
+        let leader_call = tracker.pick_for_batch(&all.method.path);
+        let answer = leader_call.make(Some(until), |client| send(client, all, deadline));
+        let answer = answer.await;
+        if answer.is_ok() {
+            leader_call.took();
+        }
+        let said = answer
+            .as_ref()
+            .err()
+            .filter(|status| is_from_upstream(status));
+        match said.and_then(|status| leader_call.learn(status)) {
+            None => return answer,
+            Some(LeaderHint::Known) => {}
+            Some(LeaderHint::NoLeader) => break,
+            Some(LeaderHint::LostLead) => return Err(lost_leader()),
+        }
+    }
+    Err(no_leader())
+}
+
+/// The merged message of all calls of a batch, in a gRPC frame.
+fn merged(method: &BatchMethod, batch: &Batch<Call>) -> Bytes {
+    let pieces = batch.requests.iter().map(|call| &call.piece);
+    let mut framed =
+        BytesMut::with_capacity(HEADER + batch.bytes + batch.requests[0].piece.partition().len());
+    framed.put_bytes(0, HEADER);
+    method.plan.merge(pieces, &mut framed);
+    let len = u32::try_from(framed.len() - HEADER).expect("a batch is bounded far below 4 GiB");
+    framed[1..HEADER].copy_from_slice(&len.to_be_bytes());
+    framed.freeze()
+}
+
+fn request(method: &BatchMethod, batch: &Batch<Call>) -> Request<Full<Bytes>> {
+    let mut request = Request::new(Full::new(merged(method, batch)));
+    *request.method_mut() = http::Method::POST;
+    *request.version_mut() = http::Version::HTTP_2;
+    *request.uri_mut() = addressed(method, batch.requests[0].authority.as_ref());
+    let headers = request.headers_mut();
+    if let Some(identity) = &batch.requests[0].identity {
+        headers.clone_from(&identity.headers);
+    }
+    headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    headers.insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/grpc"),
+    );
+    // A placeholder: the client writes the time that remains each time it sends the
+    // call.
+    headers.insert(GRPC_TIMEOUT, HeaderValue::from_static("0u"));
+    if let Some(trace) = traceparent(batch) {
+        headers.insert(TRACEPARENT, trace);
+    }
+    request
+}
+
+/// The method's path, at the host that the batch's callers named if hosts matter;
+/// otherwise the client fills in the endpoint's own name.
+fn addressed(method: &BatchMethod, host: Option<&Authority>) -> Uri {
+    let mut uri = http::uri::Parts::default();
+    let path = PathAndQuery::try_from(&*method.path);
+    uri.path_and_query = Some(path.expect("a method's path was checked"));
+    if host.is_some() {
+        uri.scheme = Some(Scheme::HTTP);
+        uri.authority = host.cloned();
+    }
+    Uri::from_parts(uri).expect("scheme, authority and path make a URI")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,32 @@
+//! The way of a batched call: barriers, groups, windows, retries, and the batch that is sent.
+
+mod barrier;
+mod deliver;
+mod direct;
+mod grpc;
+mod partition;
+mod prune;
+mod received;
+mod record_calls;
+mod rejection;
+mod relay;
+pub(crate) mod retry;
+mod retry_budget;
+mod rpc_status;
+mod shard;
+mod timeout;
+mod wait_for_ready;
+mod write_session;
+
+pub use barrier::BarrierWait;
+pub use direct::Direct;
+pub use grpc::{RemoteBatches, remote_upstream};
+pub use partition::{CallRules, MethodRules, Partition};
+pub use prune::Pruned;
+pub use record_calls::{RecordCalls, RecordCallsLayer, RecordedAnswer};
+pub use relay::DroppedKeys;
+pub(crate) use relay::write_status;
+pub use retry::{RetryLayer, RetryService};
+pub use shard::{GroupKey, Sharded};
+pub use timeout::BatchTimeout;
+pub use wait_for_ready::{WaitForReady, Waiting};

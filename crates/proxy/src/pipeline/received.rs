@@ -1,0 +1,177 @@
+//! Reads the upstream's answer to a batch: its messages, decompressed and within a bound, its
+//! status and its metadata.
+
+use bytes::{Buf, Bytes, BytesMut};
+use ferry_layers::wire::{
+    frame::{self, HEADER, Unary},
+    rules::Stream,
+};
+use http::{HeaderMap, Response};
+use http_body::Body;
+use http_body_util::BodyExt;
+use tonic::{Code, Status};
+use tower::BoxError;
+
+use crate::{
+    call::{
+        DECODERS,
+        inflate::{Encoding, InflateError},
+    },
+    telemetry::ReplyMetadata,
+    upstream::pool::{not_grpc, status_in, unless_lost},
+};
+
+/// The most compressed bytes that are decoded while the thread's other tasks wait.
+const SHORT_BYTES: usize = 8 << 10;
+
+/// An answer that the upstream has ended with a status.
+#[derive(Debug)]
+pub(super) struct Received {
+    /// Its message; that of a stream is all of its messages as one.
+    pub(super) message: Bytes,
+    /// Its status, unless that is OK.
+    pub(super) failure: Option<Status>,
+    pub(super) metadata: ReplyMetadata,
+}
+
+/// Why there is no such answer.
+#[derive(Debug)]
+pub(super) enum Unread {
+    /// The reply has at least this many bytes, which is more than its bound.
+    TooLarge(usize),
+    Broken(Status),
+}
+
+impl From<Status> for Unread {
+    fn from(status: Status) -> Self {
+        Self::Broken(status)
+    }
+}
+
+/// Reads an answer whose messages may have `bound` bytes together. The status is in the trailers,
+/// or in the headers of an answer that has nothing else; there it counts more than HTTP's own, if
+/// no proxy lost the batch.
+pub(super) async fn read<B>(
+    response: &mut Response<B>,
+    bound: usize,
+    stream: Option<Stream>,
+) -> Result<Received, Unread>
+where
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
+{
+    let encoding = Encoding::of(response.headers());
+    let (status, body, metadata) = match status_in(response.headers()) {
+        Some(status) => {
+            let metadata = ReplyMetadata {
+                headers: None,
+                trailers: std::mem::take(response.headers_mut()),
+            };
+            (
+                unless_lost(response.status(), status)?,
+                Bytes::new(),
+                metadata,
+            )
+        }
+        None if response.status() != http::StatusCode::OK => {
+            return Err(not_grpc(response.status()).into());
+        }
+        None => {
+            let (body, trailers) = collect(response.body_mut(), bound).await?;
+            let status = status_in(&trailers);
+            let status =
+                status.ok_or_else(|| Status::unknown("the upstream's reply has no grpc-status"))?;
+            let headers = Some(std::mem::take(response.headers_mut()));
+            (status, body, ReplyMetadata { headers, trailers })
+        }
+    };
+    let failure = (status.code() != Code::Ok).then_some(status);
+    let message = match (stream, &failure) {
+        (None, Some(_)) => Bytes::new(),
+        (None, None) => message(&body, encoding, bound).await?,
+        (Some(stream), _) => joined(body, encoding, bound, stream).await?,
+    };
+    Ok(Received {
+        message,
+        failure,
+        metadata,
+    })
+}
+
+async fn collect<B>(body: &mut B, bound: usize) -> Result<(Bytes, HeaderMap), Unread>
+where
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
+{
+    let (mut first, mut all) = (Bytes::new(), BytesMut::new());
+    let mut trailers = HeaderMap::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            let error = error.into();
+            Status::unknown(format!(
+                "the upstream's reply broke off: {error}; the batch may have taken effect"
+            ))
+        })?;
+        match frame.into_data() {
+            Ok(bytes) if first.is_empty() && all.is_empty() => first = bytes,
+            Ok(bytes) => {
+                all.extend_from_slice(&std::mem::take(&mut first));
+                all.extend_from_slice(&bytes);
+            }
+            Err(frame) => trailers = frame.into_trailers().unwrap_or_default(),
+        }
+        let here = if all.is_empty() { &first[..] } else { &all[..] };
+        let bytes = framed_len(here).unwrap_or(0).max(here.len());
+        if bytes > bound.saturating_add(HEADER) {
+            return Err(Unread::TooLarge(bytes - HEADER));
+        }
+    }
+    Ok((if all.is_empty() { first } else { all.freeze() }, trailers))
+}
+
+/// The length that the first frame of `body` declares, with its header.
+fn framed_len(body: &[u8]) -> Option<usize> {
+    Some(HEADER + body.get(1..HEADER)?.get_u32() as usize)
+}
+
+/// The message of a body that is one frame.
+async fn message(body: &Bytes, encoding: Encoding, bound: usize) -> Result<Bytes, Unread> {
+    let unreadable = |why: &dyn std::fmt::Display| {
+        Unread::from(Status::internal(format!("the upstream's reply: {why}")))
+    };
+    let compressed = match frame::unary(body).map_err(|error| unreadable(&error))? {
+        Unary::Message(message) => return Ok(message),
+        Unary::Compressed(compressed) => compressed,
+    };
+    let inflate = async { encoding.inflate(&compressed, bound) };
+    let inflated = match compressed.len() > SHORT_BYTES {
+        // Boxed: few replies are compressed, and every batch pays for the size of its future.
+        true => Box::pin(DECODERS.run_future(inflate)).await,
+        false => inflate.await,
+    };
+    match inflated {
+        Some(Ok(message)) => Ok(message),
+        Some(Err(InflateError::TooLarge { .. })) => Err(Unread::TooLarge(bound + 1)),
+        Some(Err(InflateError::Broken { error, .. })) => Err(unreadable(&error)),
+        None => Err(unreadable(
+            &"it is compressed, and not with gzip or deflate",
+        )),
+    }
+}
+
+/// The messages of a `stream` as one message.
+async fn joined(
+    mut body: Bytes,
+    encoding: Encoding,
+    bound: usize,
+    stream: Stream,
+) -> Result<Bytes, Unread> {
+    let mut all = BytesMut::with_capacity(body.len());
+    while !body.is_empty() {
+        let len = framed_len(&body).map_or(body.len(), |len| len.min(body.len()));
+        let one = message(&body.split_to(len), encoding, bound).await?;
+        stream.append(&one, &mut all);
+        if all.len() > bound {
+            return Err(Unread::TooLarge(all.len()));
+        }
+    }
+    Ok(all.freeze())
+}

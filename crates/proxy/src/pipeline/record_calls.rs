@@ -1,0 +1,265 @@
+//! Records in the records of a batch's calls what became of the batch, and makes the batch's
+//! span.
+//!
+//! It stands right below the windows, so that it sees a batch and its answer as the callers do,
+//! however often the batch was sent again. While no call has a record, batches pass without a
+//! look at their calls; those calls are then linked to no trace either.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Instant,
+};
+
+use bytes::Bytes;
+use ferry_layers::{
+    batch::{Batch, BatchError, HandedOver},
+    clock::now,
+    limit::LimitView,
+};
+use http::HeaderValue;
+use pin_project_lite::pin_project;
+use tonic::Status;
+use tower::{Layer, Service};
+
+use crate::{
+    call::Call,
+    telemetry::{BatchSpan, CallRecord, CallRecords, Sent, Traces},
+};
+
+/// Adds [`RecordCalls`] to a service: it records what becomes of batches.
+#[derive(Clone, Debug)]
+pub struct RecordCallsLayer {
+    records: CallRecords,
+    limit: LimitView,
+    traces: Option<Arc<Traces>>,
+    /// The paths of the methods, in the policy's order.
+    methods: Arc<[String]>,
+}
+
+impl RecordCallsLayer {
+    /// A layer for the calls of all dispatchers that share `records`.
+    ///
+    /// `limit` is the limit that the batches wait for. With `traces`, the batches of these
+    /// `methods` have spans.
+    #[must_use]
+    pub fn new(
+        records: CallRecords,
+        limit: LimitView,
+        traces: Option<Arc<Traces>>,
+        methods: Arc<[String]>,
+    ) -> Self {
+        Self {
+            records,
+            limit,
+            traces,
+            methods,
+        }
+    }
+}
+
+impl<S> Layer<S> for RecordCallsLayer {
+    type Service = RecordCalls<S>;
+
+    fn layer(&self, below: S) -> RecordCalls<S> {
+        RecordCalls {
+            below,
+            layer: self.clone(),
+        }
+    }
+}
+
+/// The service of [`RecordCallsLayer`].
+#[derive(Clone, Debug)]
+pub struct RecordCalls<S> {
+    below: S,
+    layer: RecordCallsLayer,
+}
+
+impl<S: Service<Batch<Call>, Error = Status>> Service<Batch<Call>> for RecordCalls<S> {
+    type Response = S::Response;
+    type Error = Status;
+    type Future = RecordedAnswer<S::Future>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        self.below.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut batch: Batch<Call>) -> Self::Future {
+        let record = self.layer.begin(&mut batch);
+        let holds_barrier = batch
+            .requests
+            .iter()
+            .any(|call| call.barrier_guard.is_some());
+        RecordedAnswer {
+            _barrier_guards: holds_barrier.then(|| Arc::clone(&batch.requests)),
+            answer: self.below.call(batch),
+            record,
+        }
+    }
+}
+
+impl RecordCallsLayer {
+    fn begin(&self, batch: &mut Batch<Call>) -> Option<Pending> {
+        let mut records = Vec::new();
+        if self.records.any() {
+            records.extend(batch.requests.iter().filter_map(|call| call.record.clone()));
+        }
+        if records.is_empty() && self.traces.is_none() {
+            return None;
+        }
+        let sent = || Sent {
+            at: now(),
+            entries: batch.entries,
+            closed_by: batch.closed_by,
+            limit: self.limit.limit(),
+            in_flight: self.limit.in_flight(),
+        };
+        let span = self.traces.as_ref().and_then(|traces| {
+            let callers: Vec<_> = records.iter().filter_map(|record| record.trace()).collect();
+            let method = batch.requests[0].method;
+            let method = self.methods.get(method).map_or("", String::as_str);
+            traces.begin(method, &callers, sent)
+        });
+        if records.is_empty() && span.is_none() {
+            return None;
+        }
+        let sent = sent();
+        records.iter().for_each(|record| record.on_sent(sent));
+        batch.trace = span.as_ref().map(BatchSpan::context);
+        Some(Pending {
+            at: sent.at,
+            handed_over: batch.handed_over.clone(),
+            records,
+            span,
+        })
+    }
+}
+
+/// Answers the first calls of `batch` with these `parts`, before the others are answered. What
+/// became of them is recorded now, since their callers may look at once.
+pub(super) fn answer_early(batch: &Batch<Call>, parts: &[Result<Bytes, BatchError<Status>>]) {
+    let answered = batch.requests.iter().take(parts.len());
+    for record in answered.filter_map(|call| call.record.as_ref()) {
+        if let Some(sent) = record.sent() {
+            record.on_answered(now().saturating_duration_since(sent.at));
+        }
+    }
+    batch.callers.answer(parts);
+}
+
+/// The `traceparent` that goes upstream with a batch: its span's, if it has one. If its oldest
+/// caller's span is not recorded, it says that nothing is to be recorded. Without it, the
+/// upstream would begin a trace of its own, and by OpenTelemetry's defaults record it.
+pub(super) fn traceparent(batch: &Batch<Call>) -> Option<HeaderValue> {
+    let text = match batch.trace {
+        Some(span) => span.to_string(),
+        None if batch.requests[0].is_unrecorded => {
+            let (trace, span) = (fastrand::u128(1..), fastrand::u64(1..));
+            format!("00-{trace:032x}-{span:016x}-00")
+        }
+        None => return None,
+    };
+    Some(HeaderValue::try_from(text).expect("digits and dashes"))
+}
+
+/// What to update when the answer comes.
+struct Pending {
+    at: Instant,
+    handed_over: HandedOver,
+    records: Vec<Arc<CallRecord>>,
+    span: Option<BatchSpan>,
+}
+
+impl Pending {
+    fn answered(self, failed: Option<&Status>) {
+        let took = now().saturating_duration_since(self.at);
+        self.records
+            .iter()
+            .for_each(|record| record.on_answered(took));
+        if let Some(span) = self.span {
+            let handed_over = self.handed_over.at();
+            span.end(
+                failed,
+                handed_over.map(|at| at.saturating_duration_since(self.at)),
+            );
+        }
+    }
+}
+
+pin_project! {
+    /// The answer to a batch, which is also recorded for its calls.
+    pub struct RecordedAnswer<F> {
+        #[pin]
+        answer: F,
+        record: Option<Pending>,
+        // Keeps the calls' barrier guards until the answer: other calls wait for that.
+        _barrier_guards: Option<Arc<Vec<Call>>>,
+    }
+}
+
+impl<F, R> Future for RecordedAnswer<F>
+where
+    F: Future<Output = Result<R, Status>>,
+{
+    type Output = Result<R, Status>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        let answer = ready!(this.answer.poll(cx));
+        if let Some(pending) = this.record.take() {
+            pending.answered(answer.as_ref().err());
+        }
+        Poll::Ready(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use ferry_layers::limit::{LimitLayer, LimitSettings};
+    use futures_util::FutureExt as _;
+    use tokio::sync::oneshot;
+    use tower::{ServiceExt as _, service_fn};
+
+    use super::{super::retry::tests::batch, *};
+    use crate::call::{BarrierRule, Barriers};
+
+    #[tokio::test]
+    async fn who_waits_for_a_batchs_calls_waits_until_it_is_answered() {
+        let barriers = Barriers::default();
+        let set = BarrierRule::new("/s.S/Set", true, ["/s.S/Delete"]);
+        let delete = BarrierRule::new("/s.S/Delete", true, ["/s.S/Set"]);
+        let mut batch = batch(&["client".to_owned()]);
+        let mut call = batch.requests[0].clone();
+        (call.barrier_guard, _) = barriers.enter(&set, &[1]);
+        batch.requests = Arc::new(vec![call]);
+        let (_, before) = barriers.enter(&delete, &[1]);
+        let mut waits = Box::pin(before.finished(None));
+
+        // Like an upstream that has written the batch and dropped it.
+        let (answer, answered) = oneshot::channel();
+        let answered = Mutex::new(Some(answered));
+        let below = service_fn(move |batch: Batch<Call>| {
+            drop(batch);
+            let answered = answered.lock().expect("no holder panics").take();
+            async move {
+                answered
+                    .expect("it is called once")
+                    .await
+                    .map_err(|_| Status::ok(""))
+            }
+        });
+        let limit = LimitLayer::new(LimitSettings::default()).view();
+        let record = RecordCallsLayer::new(CallRecords::default(), limit, None, Arc::default());
+        let record = record.layer(below);
+        let mut sent = Box::pin(record.oneshot(batch));
+        assert!((&mut sent).now_or_never().is_none());
+        assert!((&mut waits).now_or_never().is_none(), "it is not answered");
+        answer.send(()).expect("it is awaited");
+        assert!(sent.await.is_ok());
+        waits.await;
+    }
+}

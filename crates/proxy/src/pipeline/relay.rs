@@ -1,0 +1,191 @@
+//! Prepares the headers and trailers of a batch's answer for its callers.
+//!
+//! A batch of one call passes all of them on. The callers of a shared batch have one identity, so
+//! each gets a copy, without the keys that the policy drops.
+
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use prost::Message as _;
+use tonic::{Status, metadata::MetadataValue};
+
+use super::rpc_status::RpcStatus;
+use crate::telemetry::ReplyMetadata;
+
+/// gRPC clients accept 8 KiB of trailers by default. The rest is for `:status`, `content-type`
+/// and what proxies add.
+const TRAILER_BYTES: usize = 7 << 10;
+/// What HTTP/2 counts for a header beside its name and value (RFC 9113, 6.5.2).
+const FIELD_BYTES: usize = 32;
+/// A message keeps this many bytes however large the other trailers are.
+const MIN_MESSAGE_BYTES: usize = 256;
+/// What gRPC's specification has encoded in `grpc-message`, beside bytes that are not ASCII.
+const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
+/// Describe how the batch's own message was framed.
+const FRAMING: [&str; 3] = ["content-type", "content-length", "grpc-encoding"];
+
+/// Keys that the callers of a shared batch do not get. One may end in `*`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DroppedKeys(pub Vec<String>);
+
+impl DroppedKeys {
+    fn has(&self, name: &HeaderName) -> bool {
+        // Servers in Rust add it to every answer, and a copy for each caller is not free.
+        name == header::DATE
+            || !is_status(name)
+                && self.0.iter().any(|key| match key.strip_suffix('*') {
+                    Some(prefix) => name.as_str().starts_with(prefix),
+                    None => name == key.as_str(),
+                })
+    }
+}
+
+fn is_status(name: &HeaderName) -> bool {
+    [
+        Status::GRPC_STATUS,
+        Status::GRPC_MESSAGE,
+        Status::GRPC_STATUS_DETAILS,
+    ]
+    .contains(name)
+}
+
+/// Removes what is not for the callers: the framing, and of a shared batch the `dropped` keys.
+pub(super) fn keep_own(metadata: &mut ReplyMetadata, dropped: Option<&DroppedKeys>) {
+    for all in metadata.headers.iter_mut().chain([&mut metadata.trailers]) {
+        let is_kept = |(name, value): &(&HeaderName, &HeaderValue)| {
+            !(FRAMING.contains(&name.as_str())
+                || *name == Status::GRPC_MESSAGE && value.is_empty()
+                || dropped.is_some_and(|dropped| dropped.has(name)))
+        };
+        if !all.iter().all(|field| is_kept(&field)) {
+            let kept = all.iter().filter(is_kept);
+            *all = kept
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect();
+        }
+    }
+}
+
+/// The number of the status in `trailers`.
+pub(super) fn code_in(trailers: &HeaderMap) -> Option<i32> {
+    trailers
+        .get(Status::GRPC_STATUS)?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
+}
+
+/// Shortens the message and the details in `trailers`, which are those of `status`, if clients
+/// would refuse them and report another code. An error that names each entry grows with its batch.
+pub(super) fn cut(trailers: &mut HeaderMap, status: &Status) {
+    let size = |all: &HeaderMap| -> usize {
+        let sizes = all
+            .iter()
+            .map(|(name, value)| name.as_str().len() + value.len());
+        sizes.map(|size| size + FIELD_BYTES).sum()
+    };
+    if size(trailers) <= TRAILER_BYTES {
+        return;
+    }
+    trailers.remove(Status::GRPC_MESSAGE);
+    trailers.remove(Status::GRPC_STATUS_DETAILS);
+    let room = TRAILER_BYTES.saturating_sub(size(trailers) + 4 * FIELD_BYTES);
+    let details = RpcStatus::decode(status.details()).ok();
+    let details = details.filter(|_| !status.details().is_empty());
+    // The details repeat the message, and clients check that both are equal.
+    let share = if details.is_some() { room / 4 } else { room };
+    let message = shortened(status.message(), share.max(MIN_MESSAGE_BYTES));
+    let encoded = encoded(&message);
+    // Base64 takes four bytes for three.
+    let room = room.saturating_sub(encoded.len()) / 4 * 3;
+    trailers.insert(Status::GRPC_MESSAGE, encoded);
+    if let Some(details) = details.and_then(|details| details.within(message, room)) {
+        insert_details(trailers, &details.encode_to_vec());
+    }
+}
+
+/// The beginning of `message` that takes at most `bytes` when it is encoded.
+fn shortened(message: &str, bytes: usize) -> String {
+    const MARK: &str = " [cut]";
+    let mut len = MARK.len();
+    let mut letters = message.char_indices();
+    let end = letters.find(|(_, letter)| {
+        let is_plain = letter.is_ascii() && !letter.is_ascii_control() && *letter != '%';
+        len += if is_plain { 1 } else { 3 * letter.len_utf8() };
+        len > bytes
+    });
+    end.map_or_else(
+        || message.to_owned(),
+        |(end, _)| format!("{}{MARK}", &message[..end]),
+    )
+}
+
+/// `message` as a value of `grpc-message`. tonic also encodes each space, which can triple it.
+fn encoded(message: &str) -> HeaderValue {
+    let mut text = utf8_percent_encode(message, ENCODED).to_string();
+    // HTTP/2 forbids a value that begins or ends with a space.
+    if text.ends_with(' ') {
+        text.replace_range(text.len() - 1.., "%20");
+    }
+    if text.starts_with(' ') {
+        text.replace_range(..1, "%20");
+    }
+    HeaderValue::try_from(text).expect("it is printable ASCII")
+}
+
+fn insert_details(trailers: &mut HeaderMap, details: &[u8]) {
+    let value = MetadataValue::<tonic::metadata::Binary>::from_bytes(details);
+    let value = HeaderValue::from_bytes(value.as_encoded_bytes());
+    trailers.insert(Status::GRPC_STATUS_DETAILS, value.expect("it is base64"));
+}
+
+/// Writes the `status` of an entry, whose number is `code`, to `trailers`. A long one is cut,
+/// since an error inside an OK reply may be that of the whole batch.
+pub(crate) fn write_status(trailers: &mut HeaderMap, code: i32, status: &Status) {
+    trailers.insert(Status::GRPC_STATUS, code.into());
+    trailers.insert(Status::GRPC_MESSAGE, encoded(status.message()));
+    match status.details() {
+        [] => drop(trailers.remove(Status::GRPC_STATUS_DETAILS)),
+        details => insert_details(trailers, details),
+    }
+    cut(trailers, status);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::rpc_status::Detail, *};
+    use crate::upstream::pool::status_in;
+
+    #[test]
+    fn a_long_error_is_cut_to_fit_and_its_details_keep_its_message_and_what_is_small() {
+        let detail = |name: &str, bytes| Detail {
+            type_url: name.into(),
+            value: vec![7; bytes],
+        };
+        for message in ["row 7 is too old; ".repeat(2_000), "é%\n".repeat(9_000)] {
+            let details = RpcStatus {
+                code: 3,
+                message: message.clone(),
+                details: vec![detail("large", 20_000), detail("small", 10)],
+            };
+            let status = Status::with_details(3.into(), &message, details.encode_to_vec().into());
+            let mut trailers = HeaderMap::new();
+            write_status(&mut trailers, 3, &status);
+            let size = trailers
+                .iter()
+                .map(|(n, v)| n.as_str().len() + v.len() + 32);
+            assert!(size.sum::<usize>() <= TRAILER_BYTES);
+            let got = status_in(&trailers).unwrap();
+            assert_eq!(got.code(), status.code());
+            assert!(message.starts_with(got.message().strip_suffix(" [cut]").unwrap()));
+            let details = RpcStatus::decode(got.details()).unwrap();
+            assert_eq!(details.message, got.message());
+            assert_eq!(details.details, [detail("small", 10)]);
+        }
+    }
+
+    #[test]
+    fn a_message_is_encoded_no_longer_than_the_specification_asks() {
+        assert_eq!(encoded(" a b: 5% é "), "%20a b: 5%25 %C3%A9%20");
+    }
+}

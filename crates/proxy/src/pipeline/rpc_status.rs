@@ -1,0 +1,115 @@
+//! `google.rpc.Status`, which `grpc-status-details-bin` holds, and what an upstream says about
+//! when to call again.
+
+use std::time::Duration;
+
+use prost::Message;
+use tonic::Status;
+
+use crate::call::status::PUSHBACK;
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct RpcStatus {
+    #[prost(int32, tag = "1")]
+    pub(super) code: i32,
+    #[prost(string, tag = "2")]
+    pub(super) message: String,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) details: Vec<Detail>,
+}
+
+/// `google.protobuf.Any`.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Detail {
+    #[prost(string, tag = "1")]
+    pub(super) type_url: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) value: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RetryInfo {
+    #[prost(message, optional, tag = "1")]
+    retry_delay: Option<prost_reflect::prost_types::Duration>,
+}
+
+impl Detail {
+    fn is_retry_info(&self) -> bool {
+        self.type_url.ends_with("/google.rpc.RetryInfo")
+    }
+}
+
+impl RpcStatus {
+    /// This status with another `message` and the details that fit into `bytes`, `RetryInfo`
+    /// first; `None` if not even the message does.
+    pub(super) fn within(mut self, message: String, bytes: usize) -> Option<Self> {
+        self.message = message;
+        let mut details = std::mem::take(&mut self.details);
+        details.sort_by_key(|detail| !detail.is_retry_info());
+        let mut room = bytes.checked_sub(self.encoded_len())?;
+        details.retain(|detail| {
+            let left = room.checked_sub(prost::encoding::message::encoded_len(3, detail));
+            left.map(|left| room = left).is_some()
+        });
+        Some(Self { details, ..self })
+    }
+}
+
+/// When a failed call may be made again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Throttle {
+    After(Duration),
+    Never,
+}
+
+impl Throttle {
+    /// What `status` asks for. A pushback that is negative or no number forbids a retry (gRFC A6).
+    pub(super) fn of(status: &Status) -> Self {
+        let mut delay = Duration::ZERO;
+        if let Some(pushback) = status.metadata().get(PUSHBACK) {
+            match pushback.to_str().ok().and_then(|ms| ms.parse().ok()) {
+                Some(ms) => delay = Duration::from_millis(ms),
+                None => return Self::Never,
+            }
+        }
+        let details = RpcStatus::decode(status.details())
+            .unwrap_or_default()
+            .details;
+        let infos = details.iter().filter(|detail| detail.is_retry_info());
+        let delays = infos.filter_map(|info| {
+            let delay = RetryInfo::decode(&info.value[..]).ok()?.retry_delay?;
+            Duration::try_from(delay).ok()
+        });
+        Self::After(delays.fold(delay, Duration::max))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longer_of_pushback_and_retry_info_counts_and_a_negative_pushback_forbids_a_retry() {
+        let throttle = |pushback: Option<&str>, seconds: Option<u8>| {
+            let details = seconds.map(|seconds| Detail {
+                type_url: "type.googleapis.com/google.rpc.RetryInfo".into(),
+                value: vec![0x0a, 2, 0x08, seconds],
+            });
+            let details = RpcStatus {
+                details: details.into_iter().collect(),
+                ..RpcStatus::default()
+            };
+            let mut status = Status::with_details(14.into(), "", details.encode_to_vec().into());
+            if let Some(ms) = pushback {
+                status.metadata_mut().insert(PUSHBACK, ms.parse().unwrap());
+            }
+            Throttle::of(&status)
+        };
+        let after = |seconds| Throttle::After(Duration::from_secs(seconds));
+        assert_eq!(throttle(None, None), after(0));
+        assert_eq!(throttle(Some("2000"), Some(1)), after(2));
+        assert_eq!(throttle(Some("2000"), Some(30)), after(30));
+        assert_eq!(throttle(Some("-1"), Some(1)), Throttle::Never);
+        assert_eq!(throttle(Some("soon"), None), Throttle::Never);
+    }
+}

@@ -1,0 +1,145 @@
+//! How long the answer to a batch is awaited.
+
+use std::{pin::pin, time::Duration};
+
+use ferry_layers::{batch::Batch, clock::answered_by};
+use ferry_policy::Policy;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Status;
+
+use super::prune::still_waiting;
+use crate::call::Call;
+
+/// `upstream.batch_timeout`.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchTimeout {
+    pub(crate) after: Duration,
+    /// It applies only to callers without a deadline.
+    pub keeps_deadlines: bool,
+}
+
+impl From<Duration> for BatchTimeout {
+    fn from(after: Duration) -> Self {
+        Self {
+            after,
+            keeps_deadlines: false,
+        }
+    }
+}
+
+impl From<&Policy> for BatchTimeout {
+    fn from(policy: &Policy) -> Self {
+        Self {
+            after: policy.batch_timeout,
+            keeps_deadlines: policy.keeps_deadlines(),
+        }
+    }
+}
+
+impl BatchTimeout {
+    /// How long `batch` may take from `now` on.
+    pub(super) fn of(self, batch: &Batch<Call>, now: Instant) -> Duration {
+        let deadline = batch.deadline.filter(|_| self.keeps_deadlines);
+        let remains = deadline.map(|at| at.saturating_duration_since(now.into_std()));
+        remains.map_or(self.after, |remains| remains.max(self.after))
+    }
+
+    /// Waits for the `answer` to `batch` as long as that may take.
+    pub async fn wait<T>(
+        self,
+        batch: &Batch<Call>,
+        answer: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let timeout = self.of(batch, Instant::now());
+        let answer = answer_within(timeout, answer);
+        if timeout == self.after {
+            return answer.await;
+        }
+        // A call that hangs must not hold its permit until a deadline that nobody waits for.
+        let abandoned = async {
+            let all = 0..batch.requests.len();
+            sleep(2 * self.after).await;
+            while still_waiting(batch, &all).next().is_some() {
+                sleep(self.after).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = abandoned => Err(unanswered()),
+        }
+    }
+}
+
+/// Waits for a batch's answer, which counts only if it comes within `timeout`.
+///
+/// The callers are answered at `timeout`, but the call goes on for as long again:
+/// dropping it would free a permit while the upstream is still at work on the batch.
+async fn answer_within<T>(
+    timeout: Duration,
+    answer: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let deadline = Instant::now() + timeout;
+    let mut answer = pin!(answer);
+    if let Some(answer) = answered_by(deadline, &mut answer).await {
+        return answer;
+    }
+    match timeout_at(deadline + timeout, answer).await {
+        Ok(Err(status)) => Err(status),
+        Ok(Ok(_)) | Err(_) => Err(unanswered()),
+    }
+}
+
+pub(crate) fn unanswered() -> Status {
+    Status::deadline_exceeded(
+        "the batch was sent but not answered in time, by its callers' deadlines or \
+         upstream.batch_timeout: whether it took effect is unknown",
+    )
+}
+
+/// The same for callers who have time left. Some clients (etcd's for Go) would take DEADLINE_EXCEEDED
+/// as leave to make the call again, although it may have taken effect.
+pub(crate) fn given_up() -> Status {
+    Status::unknown(unanswered().message())
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_answer_is_awaited_as_long_again_and_counts_as_none() {
+        let second = Duration::from_secs(1);
+        let after = async |wait: u32| {
+            let started = tokio::time::Instant::now();
+            let answer = async {
+                tokio::time::sleep(second * wait / 10).await;
+                Ok(())
+            };
+            let code = answer_within(second, answer)
+                .await
+                .map_err(|status| status.code());
+            (code, started.elapsed())
+        };
+        assert_eq!(after(9).await, (Ok(()), second * 9 / 10));
+        let none = Err(Code::DeadlineExceeded);
+        assert_eq!(after(15).await, (none, second * 15 / 10));
+        assert_eq!(after(100).await, (none, second * 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_was_answered_while_this_process_stood_still_was_answered_in_time() {
+        let (answer, came) = tokio::sync::oneshot::channel();
+        let reads = async move { came.await.map_err(|_| unanswered()) };
+        let answered = tokio::spawn(answer_within(Duration::from_secs(10), reads));
+        tokio::task::yield_now().await;
+        tokio::time::advance(Duration::from_secs(20)).await;
+        // The timers have fired. Only then has the connection's task its turn.
+        tokio::task::yield_now().await;
+        answer.send(()).expect("it is still awaited");
+        let answered = answered.await.expect("no panic");
+        assert_eq!(answered.map_err(|status| status.code()), Ok(()));
+    }
+}

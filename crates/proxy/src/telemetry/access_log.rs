@@ -1,0 +1,113 @@
+//! The access log: a line for each call, or for one call in N, if the policy asks for it. A
+//! line is an event with the log target `ferry::access`, so it goes where the log goes, as text
+//! or JSON.
+//!
+//! Each chosen call gets exactly one line, written when its outcome is known. If the caller
+//! leaves before that, the line has no status.
+
+use std::{num::NonZeroU32, sync::Arc, time::Instant};
+
+use ferry_layers::clock::now;
+
+use super::call_record::{CallRecord, milliseconds};
+
+/// Which calls get a line.
+#[derive(Clone, Copy, Debug)]
+pub struct AccessLog(NonZeroU32);
+
+impl AccessLog {
+    /// Chooses one call in `calls`, at random.
+    #[must_use]
+    pub fn one_in(calls: NonZeroU32) -> Self {
+        Self(calls)
+    }
+
+    /// Begins the line of a call that has just arrived, if the call is chosen.
+    ///
+    /// `dice(n)` returns a random number below `n`, uniformly.
+    #[must_use]
+    pub fn begin(&self, path: &str, dice: impl FnOnce(u32) -> u32) -> Option<Box<AccessLine>> {
+        let chosen = self.0.get() == 1 || dice(self.0.get()) == 0;
+        chosen.then(|| {
+            Box::new(AccessLine {
+                started: now(),
+                path: path.to_owned(),
+                http: None,
+                status: None,
+                record: None,
+            })
+        })
+    }
+}
+
+/// The line of one call.
+///
+/// It is written when this is dropped.
+#[derive(Debug)]
+pub struct AccessLine {
+    started: Instant,
+    path: String,
+    http: Option<u16>,
+    status: Option<u32>,
+    record: Option<Arc<CallRecord>>,
+}
+
+impl AccessLine {
+    /// When the call arrived.
+    #[must_use]
+    pub fn started(&self) -> Instant {
+        self.started
+    }
+
+    /// Records that the call was in a batch, or was meant to be.
+    pub fn on_batch(&mut self, record: Arc<CallRecord>) {
+        self.record = Some(record);
+    }
+
+    /// Records that its answer began, with this HTTP status.
+    pub fn on_head(&mut self, http: u16) {
+        self.http = Some(http);
+    }
+
+    /// Records its gRPC status.
+    pub fn on_status(&mut self, status: u32) {
+        self.status = Some(status);
+    }
+}
+
+impl Drop for AccessLine {
+    fn drop(&mut self) {
+        let record = self.record.as_deref();
+        let sent = record.and_then(CallRecord::sent);
+        let trace = record.and_then(CallRecord::trace);
+        // Fields that are `None` are left out.
+        tracing::info!(
+            target: "ferry::access",
+            path = self.path,
+            http_status = self.http,
+            grpc_status = self.status,
+            took_ms = milliseconds(now().saturating_duration_since(self.started)),
+            batch_entries = sent.map(|sent| sent.entries),
+            waited_ms = record.and_then(CallRecord::waited).map(milliseconds),
+            upstream_ms = record.and_then(CallRecord::upstream).map(milliseconds),
+            // In the form in which collectors show it, so that it can be searched for there.
+            trace_id = trace.map(|caller| format!("{:032x}", caller.trace)),
+            "{}",
+            if self.http.is_some() { "answered" } else { "the caller left" },
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_dice_are_thrown_only_where_not_every_call_gets_a_line() {
+        let one_in = |calls| AccessLog::one_in(NonZeroU32::new(calls).expect("some"));
+        let unthrown = |_| panic!("every call gets one");
+        assert!(one_in(1).begin("/a.B/C", unthrown).is_some());
+        let chosen = |dice| one_in(100).begin("/a.B/C", |of| dice % of).is_some();
+        assert!(chosen(0) && !chosen(1) && !chosen(99));
+    }
+}

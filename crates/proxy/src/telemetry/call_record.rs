@@ -1,0 +1,276 @@
+//! Records of what became of single calls, for whoever wants to know. That may be the
+//! caller, with a `ferry-explain` header; the traces; or the access log.
+//!
+//! The record also carries the metadata of the upstream's reply back to the caller. Records that
+//! somebody asked for are counted, so that batches are searched for them only while there may be
+//! any.
+
+use std::{
+    fmt::Write as _,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use ferry_layers::batch::{ClosedBy, TraceContext};
+use http::{HeaderMap, HeaderValue};
+
+/// The header with which a caller asks what became of its call, and in which it gets the
+/// answer.
+pub const EXPLAIN: &str = "ferry-explain";
+/// The header in which a caller names its span.
+pub const TRACEPARENT: &str = "traceparent";
+
+/// How many records exist, over all dispatchers of a sidecar.
+#[derive(Clone, Debug, Default)]
+pub struct CallRecords(Arc<AtomicUsize>);
+
+impl CallRecords {
+    /// Starts the record of a call that arrived at `arrived`.
+    ///
+    /// `wants_explain` is whether its caller wants to be told; `trace` is the caller's span,
+    /// if the batch is to be linked to it.
+    #[must_use]
+    pub fn start(
+        &self,
+        arrived: Instant,
+        wants_explain: bool,
+        trace: Option<TraceContext>,
+    ) -> Arc<CallRecord> {
+        // Relaxed is enough: whatever reads the record gets it through a channel, which orders
+        // this.
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Arc::new(CallRecord {
+            asked: Some(Box::new(Asked {
+                arrived,
+                wants_explain,
+                trace,
+                sent: OnceLock::new(),
+                upstream: OnceLock::new(),
+                all: self.clone(),
+            })),
+            metadata: OnceLock::new(),
+        })
+    }
+
+    /// Whether any call has a record now.
+    #[must_use]
+    pub fn any(&self) -> bool {
+        self.0.load(Ordering::Relaxed) > 0
+    }
+}
+
+/// The batch that a call left with, as it was sealed.
+#[derive(Clone, Copy, Debug)]
+pub struct Sent {
+    /// When it was sealed.
+    pub at: Instant,
+    /// The entries that it held.
+    pub entries: u32,
+    /// Why its window was closed.
+    pub closed_by: ClosedBy,
+    /// The limit at that time, in batches.
+    pub limit: u32,
+    /// Batches in flight at that time, itself included.
+    pub in_flight: u32,
+}
+
+/// What became of one call.
+///
+/// If the call was split among groups, this is about the part that was sent, and the part that
+/// was answered, first.
+#[derive(Debug)]
+pub struct CallRecord {
+    /// `None` if nobody asked what becomes of the call.
+    asked: Option<Box<Asked>>,
+    metadata: OnceLock<Arc<ReplyMetadata>>,
+}
+
+#[derive(Debug)]
+struct Asked {
+    arrived: Instant,
+    wants_explain: bool,
+    trace: Option<TraceContext>,
+    sent: OnceLock<Sent>,
+    upstream: OnceLock<Duration>,
+    all: CallRecords,
+}
+
+/// The headers and trailers of an upstream's answer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReplyMetadata {
+    /// `None` if the answer was Trailers-Only, which clients may retry (gRFC A6).
+    pub(crate) headers: Option<HeaderMap>,
+    pub(crate) trailers: HeaderMap,
+}
+
+impl CallRecord {
+    /// The record of a call that nobody asks about.
+    pub(crate) fn unasked() -> Arc<Self> {
+        Arc::new(Self {
+            asked: None,
+            metadata: OnceLock::new(),
+        })
+    }
+
+    /// Records the metadata of the reply to the call's batch.
+    pub(crate) fn on_metadata(&self, metadata: &Arc<ReplyMetadata>) {
+        self.metadata.get_or_init(|| Arc::clone(metadata));
+    }
+
+    /// That metadata, if the reply had any.
+    pub(crate) fn metadata(&self) -> Option<&ReplyMetadata> {
+        self.metadata.get().map(|metadata| &**metadata)
+    }
+
+    /// Records that the call's batch was sealed.
+    pub fn on_sent(&self, sent: Sent) {
+        // Another part of a split call may have been first.
+        let _ = self.asked.as_ref().map(|asked| asked.sent.set(sent));
+    }
+
+    /// Records that the call's batch was answered, `upstream` after it was sealed.
+    pub fn on_answered(&self, upstream: Duration) {
+        let _ = self.asked.as_ref().map(|own| own.upstream.set(upstream));
+    }
+
+    /// Whether the caller wants to be told.
+    #[must_use]
+    pub fn wants_explain(&self) -> bool {
+        self.asked.as_ref().is_some_and(|asked| asked.wants_explain)
+    }
+
+    /// The caller's span, if the batch is to be linked to it.
+    #[must_use]
+    pub fn trace(&self) -> Option<TraceContext> {
+        self.asked.as_ref()?.trace
+    }
+
+    /// The batch that the call left with, if it left with one.
+    #[must_use]
+    pub fn sent(&self) -> Option<Sent> {
+        self.asked.as_ref()?.sent.get().copied()
+    }
+
+    /// The time from the call's arrival to the sealing of its batch.
+    #[must_use]
+    pub fn waited(&self) -> Option<Duration> {
+        let arrived = self.asked.as_ref()?.arrived;
+        Some(self.sent()?.at.saturating_duration_since(arrived))
+    }
+
+    /// The time from the sealing of its batch to the upstream's answer.
+    #[must_use]
+    pub fn upstream(&self) -> Option<Duration> {
+        self.asked.as_ref()?.upstream.get().copied()
+    }
+
+    /// Everything, as the header for the caller: [`explained`], then what is known of its
+    /// batch.
+    ///
+    /// # Panics
+    /// Never: the text is always valid in a header.
+    #[must_use]
+    pub fn explained(&self, outcome: &str, reason: Option<&str>) -> HeaderValue {
+        let mut text = words(outcome, reason);
+        let written = "a String takes all that is written";
+        if let (Some(sent), Some(waited)) = (self.sent(), self.waited()) {
+            write!(
+                text,
+                ", entries={}, closed-by={}, waited-ms={:.3}, limit={}, in-flight={}",
+                sent.entries,
+                sent.closed_by.name(),
+                milliseconds(waited),
+                sent.limit,
+                sent.in_flight
+            )
+            .expect(written);
+        }
+        if let Some(upstream) = self.upstream() {
+            write!(text, ", upstream-ms={:.3}", milliseconds(upstream)).expect(written);
+        }
+        value(text)
+    }
+}
+
+impl Drop for Asked {
+    fn drop(&mut self) {
+        self.all.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// What the caller of a call that was in no batch is told, as a dictionary of structured fields
+/// (RFC 8941): `outcome=alone, reason=metadata`.
+///
+/// # Panics
+/// If `outcome` or `reason` is not made of visible ASCII.
+#[must_use]
+pub fn explained(outcome: &str, reason: Option<&str>) -> HeaderValue {
+    value(words(outcome, reason))
+}
+
+fn words(outcome: &str, reason: Option<&str>) -> String {
+    match reason {
+        Some(reason) => format!("outcome={outcome}, reason={reason}"),
+        None => format!("outcome={outcome}"),
+    }
+}
+
+fn value(text: String) -> HeaderValue {
+    HeaderValue::try_from(text).expect("words, figures and punctuation")
+}
+
+/// In milliseconds, cut to whole microseconds: further digits would mean nothing.
+pub(super) fn milliseconds(duration: Duration) -> f64 {
+    duration.as_micros() as f64 / 1e3
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_tells_its_batch_in_one_header_and_no_more_than_is_known() {
+        let (records, start) = (CallRecords::default(), Instant::now());
+        let record = records.start(start, true, None);
+        assert_eq!(
+            record.explained("shed", Some("queue_wait")),
+            "outcome=shed, reason=queue_wait"
+        );
+        record.on_sent(Sent {
+            at: start + Duration::from_micros(1_500),
+            entries: 37,
+            closed_by: ClosedBy::Ready,
+            limit: 4,
+            in_flight: 3,
+        });
+        let sent = "outcome=unknown, entries=37, closed-by=ready, waited-ms=1.500, limit=4, \
+                    in-flight=3";
+        assert_eq!(
+            record.explained("unknown", None),
+            sent,
+            "it was never answered"
+        );
+        record.on_answered(Duration::from_millis(2));
+        let explained = record.explained("committed", None);
+        let explained = explained.to_str().expect("visible ASCII");
+        assert!(
+            explained.ends_with("in-flight=3, upstream-ms=2.000"),
+            "{explained}"
+        );
+    }
+
+    #[test]
+    fn a_batch_is_looked_through_only_while_there_are_records() {
+        let records = CallRecords::default();
+        assert!(!records.any());
+        let first = records.start(Instant::now(), true, None);
+        let second = records.clone().start(Instant::now(), false, None);
+        drop(first);
+        assert!(records.any());
+        drop(second);
+        assert!(!records.any());
+    }
+}

@@ -1,0 +1,442 @@
+//! The sidecar's metrics: registered once, kept as handles, and updated once per batch.
+//!
+//! Histograms of entries are filled in a local buffer and flushed once per batch, so an entry
+//! costs a plain addition and touches no shared cache line.
+
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
+
+use prometheus::{
+    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Registry, core::Collector,
+    exponential_buckets,
+};
+
+use ferry_base::telemetry::{Refusals, names, opts};
+use ferry_layers::batch::{Answering, BatchError, Sealing, ShedReason};
+use tonic::{Code, Status};
+
+use super::{failure_log::FailureLog, last_event::LastEvent, observed::by_label, recent::Recent};
+
+/// The most bytes of the upstream's words that it repeats.
+const REPEATED: usize = 200;
+
+/// All metrics of one batched method.
+#[derive(Debug)]
+pub struct MethodMetrics {
+    entries: IntCounterVec,
+    shed: IntCounterVec,
+    alone: IntCounterVec,
+    alone_key: LastEvent,
+    cancelled: IntCounter,
+    expired: IntCounter,
+    ghosts: IntCounter,
+    abandoned: IntCounter,
+    unmatched: IntCounter,
+    batches: IntCounterVec,
+    batch_entries: Histogram,
+    batch_bytes: Histogram,
+    entry_seconds: Histogram,
+    queue_seconds: Histogram,
+    batch_seconds: Histogram,
+    committed: IntCounter,
+    failures: FailureLog,
+    path: String,
+    recent: Arc<Recent>,
+    recorded: bool,
+}
+
+/// The metrics of forwarded calls.
+#[derive(Clone, Debug)]
+pub struct ForwardedMetrics {
+    /// Calls by gRPC status code.
+    pub calls: IntCounterVec,
+    /// Seconds from a call's arrival to the head of its reply.
+    pub seconds: Histogram,
+}
+
+/// A registry, and what all methods share.
+#[derive(Clone, Debug)]
+pub struct Metrics {
+    registry: Registry,
+    recent: Arc<Recent>,
+    recorded: bool,
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        Self {
+            registry: Registry::default(),
+            recent: Arc::default(),
+            recorded: true,
+        }
+    }
+}
+
+impl Metrics {
+    /// Metrics that calls and batches do not update: to measure what recording costs.
+    #[must_use]
+    pub fn unrecorded() -> Self {
+        Self {
+            recorded: false,
+            ..Self::default()
+        }
+    }
+
+    /// The slow and failed batches, of all methods.
+    #[must_use]
+    pub fn recent(&self) -> &Arc<Recent> {
+        &self.recent
+    }
+
+    /// The registry, for scraping and for programs that add metrics of their own.
+    #[must_use]
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// Registers the metrics of a batched method.
+    ///
+    /// `path` is its label.
+    ///
+    /// # Errors
+    /// If this registry already has the method.
+    pub fn method(&self, path: &str) -> prometheus::Result<MethodMetrics> {
+        let opts = |name| opts(name).const_label("method", path);
+        let vec = |name, label: &str| self.keep(IntCounterVec::new(opts(name), &[label])?);
+        let counter = |name| self.keep(IntCounter::with_opts(opts(name))?);
+        let histogram = |name, buckets: prometheus::Result<Vec<f64>>| {
+            let opts = HistogramOpts::from(opts(name));
+            self.keep(Histogram::with_opts(opts.buckets(buckets?))?)
+        };
+        let entries = vec(names::ENTRIES, "outcome")?;
+        let cancelled = vec(names::ENTRIES_CANCELLED, "stage")?;
+        let shed = vec(names::ENTRIES_SHED, "reason")?;
+        // Every series exists from the start, so that its first increase is visible.
+        for outcome in ["refused", "unknown"] {
+            entries.with_label_values(&[outcome]);
+        }
+        for reason in ShedReason::ALL {
+            shed.with_label_values(&[reason.name()]);
+        }
+        Ok(MethodMetrics {
+            path: path.to_owned(),
+            recent: Arc::clone(&self.recent),
+            recorded: self.recorded,
+            committed: entries.with_label_values(&["committed"]),
+            entries,
+            shed,
+            alone: vec(names::ENTRIES_ALONE, "reason")?,
+            alone_key: LastEvent::default(),
+            failures: FailureLog::of(path),
+            cancelled: cancelled.with_label_values(&["left"]),
+            expired: cancelled.with_label_values(&["expired"]),
+            ghosts: counter(names::GHOSTS)?,
+            abandoned: counter(names::ENTRIES_ABANDONED)?,
+            unmatched: counter(names::ENTRIES_UNMATCHED)?,
+            batches: vec(names::BATCHES, "closed_by")?,
+            batch_entries: histogram(names::BATCH_ENTRIES, sizes(1.0, 18))?,
+            batch_bytes: histogram(names::BATCH_BYTES, sizes(64.0, 23))?,
+            entry_seconds: histogram(names::ENTRY_SECONDS, seconds())?,
+            queue_seconds: histogram(names::QUEUE_SECONDS, seconds())?,
+            batch_seconds: histogram(names::BATCH_SECONDS, seconds())?,
+        })
+    }
+
+    /// Registers what every process shows: its version, and its memory, CPU time and descriptors.
+    ///
+    /// # Errors
+    /// If this registry already has them.
+    pub fn register_process(&self) -> prometheus::Result<()> {
+        let build = opts(names::BUILD_INFO).const_label("version", env!("CARGO_PKG_VERSION"));
+        self.keep(IntGauge::with_opts(build)?)?.set(1);
+        #[cfg(target_os = "linux")]
+        self.registry.register(Box::new(
+            prometheus::process_collector::ProcessCollector::for_self(),
+        ))?;
+        Ok(())
+    }
+
+    /// Registers the gauge that shows what `/ready` says.
+    ///
+    /// # Errors
+    /// If this registry already has it.
+    pub fn ready(&self) -> prometheus::Result<IntGauge> {
+        self.keep(IntGauge::with_opts(opts(names::READY))?)
+    }
+
+    /// Registers the metrics of forwarded calls.
+    ///
+    /// # Errors
+    /// If this registry already has them.
+    pub fn forwarded(&self) -> prometheus::Result<ForwardedMetrics> {
+        let seconds = HistogramOpts::from(opts(names::FORWARDED_SECONDS));
+        let seconds = seconds.buckets(exponential_buckets(100e-6, 2.0, 18)?);
+        Ok(ForwardedMetrics {
+            calls: self.keep(IntCounterVec::new(opts(names::FORWARDED), &["code"])?)?,
+            seconds: self.keep(Histogram::with_opts(seconds)?)?,
+        })
+    }
+
+    /// Registers the counters of what guards refuse, by reason, and of connections that could
+    /// not be accepted at all.
+    ///
+    /// # Errors
+    /// If this registry already has them.
+    pub fn refusals(&self) -> prometheus::Result<Refusals> {
+        Refusals::register(&self.registry)
+    }
+
+    /// Registers the counter of batches that were sent again or had to wait for their turn.
+    ///
+    /// # Errors
+    /// If this registry already has it.
+    pub fn retries(&self) -> prometheus::Result<IntCounterVec> {
+        let again = IntCounterVec::new(opts(names::BATCHES_AGAIN), &["reason"])?;
+        for reason in ["retry", "bisect", "no_budget"] {
+            again.with_label_values(&[reason]);
+        }
+        self.keep(again)
+    }
+
+    /// Registers the counter of calls that failed validation.
+    pub fn validation_failures(&self) -> prometheus::Result<IntCounterVec> {
+        let failures = IntCounterVec::new(opts(names::VALIDATION_FAILURES), &["action"])?;
+        for action in ["refused", "forwarded"] {
+            failures.with_label_values(&[action]);
+        }
+        self.keep(failures)
+    }
+
+    /// Registers the counter of policy reloads, by result, and the gauge that shows whether the
+    /// last one was refused.
+    ///
+    /// # Errors
+    /// If this registry already has them.
+    pub fn reloads(&self) -> prometheus::Result<(IntCounterVec, IntGauge)> {
+        let reloads = IntCounterVec::new(opts(names::POLICY_RELOADS), &["result"])?;
+        let refused = IntGauge::with_opts(opts(names::POLICY_REFUSED))?;
+        Ok((self.keep(reloads)?, self.keep(refused)?))
+    }
+
+    pub(super) fn keep<C: Collector + Clone + 'static>(
+        &self,
+        collector: C,
+    ) -> prometheus::Result<C> {
+        self.registry.register(Box::new(collector.clone()))?;
+        Ok(collector)
+    }
+}
+
+/// Buckets from 50 µs to 13 s, each √2 times the one before.
+fn seconds() -> prometheus::Result<Vec<f64>> {
+    exponential_buckets(50e-6, std::f64::consts::SQRT_2, 37)
+}
+
+/// So many buckets, from `first` up, each twice the one before. The last must hold the largest
+/// batch that a policy may allow: 100,000 entries, 256 MiB.
+pub(super) fn sizes(first: f64, buckets: usize) -> prometheus::Result<Vec<f64>> {
+    exponential_buckets(first, 2.0, buckets)
+}
+
+impl MethodMetrics {
+    /// Counts entries that were refused for load.
+    pub fn on_shed(&self, entries: u32, reason: ShedReason) {
+        let shed = self.shed.with_label_values(&[reason.name()]);
+        shed.inc_by(u64::from(entries));
+    }
+
+    /// Counts entries that go alone, with their reason.
+    pub fn on_alone(&self, reason: &str, entries: u32) {
+        let alone = self.alone.with_label_values(&[reason]);
+        alone.inc_by(u64::from(entries));
+    }
+
+    /// Records the metadata key that kept a call alone.
+    pub fn on_alone_key(&self, key: &str) {
+        self.alone_key.set(key);
+    }
+
+    /// The metadata key that kept the last such call alone.
+    #[must_use]
+    pub fn last_key(&self) -> Option<String> {
+        self.alone_key.text()
+    }
+
+    /// How many entries went alone so far, by reason.
+    #[must_use]
+    pub fn alone(&self) -> BTreeMap<String, u64> {
+        by_label(&self.alone)
+    }
+
+    /// Records that a window was sealed.
+    pub fn on_sealed(&self, sealing: &Sealing<'_>) {
+        if !self.recorded {
+            return;
+        }
+        self.cancelled.inc_by(sealing.cancelled as u64);
+        self.expired.inc_by(sealing.expired as u64);
+        if sealing.arrivals.is_empty() {
+            return;
+        }
+        let closed_by = sealing.closed_by.name();
+        self.batches.with_label_values(&[closed_by]).inc();
+        self.batch_entries.observe(f64::from(sealing.entries));
+        self.batch_bytes.observe(sealing.bytes as f64);
+        observe_since(&self.queue_seconds, sealing.arrivals, sealing.now);
+    }
+
+    /// Records that a batch was answered.
+    pub fn on_answered(&self, answering: &Answering<'_>) {
+        if !self.recorded {
+            return;
+        }
+        // Of a batch that found no connection, nothing was sent for anybody.
+        if answering.handed_over.is_some() {
+            self.ghosts.inc_by(answering.ghosts as u64);
+        }
+        self.abandoned.inc_by(answering.abandoned as u64);
+        let since_sent = answering.now.saturating_duration_since(answering.sent);
+        self.batch_seconds.observe(since_sent.as_secs_f64());
+        observe_since(&self.entry_seconds, answering.arrivals, answering.now);
+        self.committed.inc_by(u64::from(answering.committed));
+        self.recent.on_answered(&self.path, answering);
+    }
+
+    /// Counts entries whose part of a reply could not be found.
+    pub(crate) fn on_unmatched(&self, entries: u32) {
+        self.unmatched.inc_by(u64::from(entries));
+    }
+
+    /// Counts a call whose caller left before the answer came.
+    pub fn on_abandoned(&self) {
+        self.abandoned.inc();
+    }
+
+    /// Counts `entries` whose caller was told an error instead of an answer of their own.
+    pub fn on_error(&self, error: &BatchError<Status>, definitely_not_applied: bool, entries: u32) {
+        let outcome = outcome_name(error, definitely_not_applied);
+        let counted = self.entries.with_label_values(&[outcome]);
+        counted.inc_by(u64::from(entries));
+        if matches!(outcome, "refused" | "unknown") {
+            // The counters do not say what is wrong, and otherwise only the callers would know.
+            self.failures.on_failed(entries, || told(error));
+        }
+    }
+
+    /// Counts a call that the dispatcher answered with `code`, because its message cannot be
+    /// an entry or because its caller left before the message was complete.
+    pub fn on_refused(&self, code: Code) {
+        let outcome = match code {
+            Code::Cancelled => return self.cancelled.inc(),
+            Code::DeadlineExceeded => "expired",
+            _ => "invalid",
+        };
+        self.entries.with_label_values(&[outcome]).inc();
+    }
+
+    /// How many entries were proposed although their callers had already left.
+    #[must_use]
+    pub fn ghosts(&self) -> u64 {
+        self.ghosts.get()
+    }
+}
+
+/// The value of the `outcome` label for an entry whose caller was told `error`.
+pub const fn outcome_name<E>(error: &BatchError<E>, definitely_not_applied: bool) -> &'static str {
+    match error {
+        BatchError::Shed { .. } | BatchError::Closed => "shed",
+        BatchError::Upstream(_) if definitely_not_applied => "refused",
+        BatchError::Own(_) => "answered",
+        BatchError::DeadlineExceeded => "expired",
+        _ => "unknown",
+    }
+}
+
+/// What a caller was told, shortened.
+fn told(error: &BatchError<Status>) -> String {
+    let mut told = match error {
+        BatchError::Upstream(status) => format!("{:?}: {}", status.code(), status.message()),
+        other => other.to_string(),
+    };
+    told.truncate(told.floor_char_boundary(REPEATED));
+    told
+}
+
+fn observe_since(histogram: &Histogram, arrivals: &[Instant], now: Instant) {
+    let local = histogram.local();
+    for arrived in arrivals {
+        local.observe(now.saturating_duration_since(*arrived).as_secs_f64());
+    }
+    local.flush();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use prometheus::TextEncoder;
+
+    use ferry_layers::batch::ClosedBy;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_takes_as_long_as_it_waits_and_its_batch_is_under_way() {
+        let metrics = Metrics::default();
+        let method = metrics.method("/s.S/M").expect("it is new");
+        let came = Instant::now();
+        let [sent, answered] = [1, 3].map(|seconds| came + Duration::from_secs(seconds));
+        method.on_sealed(&Sealing {
+            now: sent,
+            entries: 1,
+            bytes: 1,
+            closed_by: ClosedBy::Linger,
+            arrivals: &[came],
+            cancelled: 0,
+            expired: 0,
+        });
+        method.on_answered(&Answering {
+            now: answered,
+            asked: sent,
+            sent,
+            handed_over: None,
+            answered,
+            arrivals: &[came],
+            entries: 1,
+            abandoned: 0,
+            ghosts: 0,
+            committed: 1,
+            own_errors: 0,
+        });
+        let told = TextEncoder::new().encode_to_string(&metrics.registry().gather());
+        let told = told.expect("it is text");
+        for sum in [
+            "ferry_queue_seconds_sum{method=\"/s.S/M\"} 1\n",
+            "ferry_batch_seconds_sum{method=\"/s.S/M\"} 2\n",
+            "ferry_entry_seconds_sum{method=\"/s.S/M\"} 3\n",
+        ] {
+            assert!(told.contains(sum), "{sum}{told}");
+        }
+    }
+
+    #[test]
+    fn who_left_a_batch_that_was_never_sent_is_no_ghost() {
+        let method = Metrics::default().method("/s.S/M").expect("it is new");
+        let now = Instant::now();
+        for (handed_over, ghosts) in [(None, 0), (Some(now), 1)] {
+            method.on_answered(&Answering {
+                now,
+                asked: now,
+                sent: now,
+                handed_over,
+                answered: now,
+                arrivals: &[now],
+                entries: 1,
+                abandoned: 1,
+                ghosts: 1,
+                committed: 0,
+                own_errors: 0,
+            });
+            assert_eq!(method.ghosts(), ghosts);
+        }
+    }
+}

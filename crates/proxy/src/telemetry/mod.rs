@@ -1,0 +1,24 @@
+//! What ferry shows of itself: metrics, logs, traces, and explanations of single calls.
+
+mod access_log;
+mod call_record;
+mod collector;
+mod endpoints;
+mod exporter;
+mod failure_log;
+mod last_event;
+mod limits;
+mod metrics;
+mod observed;
+mod recent;
+mod traces;
+
+pub use access_log::{AccessLine, AccessLog};
+pub(crate) use call_record::ReplyMetadata;
+pub use call_record::{CallRecord, CallRecords, EXPLAIN, Sent, TRACEPARENT, explained};
+pub use endpoints::EndpointMetrics;
+pub use limits::LimitMetrics;
+pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};
+pub use observed::{ObservedCounts, ObservedMetrics, reasons};
+pub use recent::{Recent, RecentBatch};
+pub use traces::{BatchSpan, Traces, TracesError};

@@ -1,0 +1,311 @@
+//! What batching would have done for observed methods, had the policy been enforced: as
+//! metrics, and read back for the log and for `/plan`.
+
+use std::{collections::BTreeMap, fmt::Write as _};
+
+use ferry_base::telemetry::{names, opts};
+use ferry_layers::batch::ShadowBatch;
+use prometheus::{
+    Histogram, HistogramOpts, IntCounter, IntCounterVec,
+    core::{Collector as _, Metric as _},
+};
+use serde::Serialize;
+
+use super::{
+    last_event::LastEvent,
+    metrics::{Metrics, sizes},
+};
+
+/// All metrics of one observed method.
+#[derive(Debug)]
+pub struct ObservedMetrics {
+    path: String,
+    calls: IntCounterVec,
+    alone: IntCounterVec,
+    batches: IntCounterVec,
+    batch_entries: Histogram,
+    saved: IntCounter,
+    refusal: LastEvent,
+    alone_key: LastEvent,
+}
+
+/// The counts so far.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct ObservedCounts {
+    /// Calls, by what would have become of them.
+    pub calls: BTreeMap<String, u64>,
+    /// Entries that would have been unbatched, by reason.
+    pub alone: BTreeMap<String, u64>,
+    /// The metadata key because of which the last one would have been unbatched.
+    pub last_key: Option<String>,
+    /// Batches that would have been sent, by what would have closed their windows.
+    pub batches: BTreeMap<String, u64>,
+    /// Calls that batching would have spared the upstream.
+    pub calls_saved: u64,
+    /// The entries in those batches.
+    pub entries: u64,
+    /// Batches by size. Each pair is the most entries of a histogram bucket and its count.
+    pub sizes: Vec<(u64, u64)>,
+    /// The error that the last call would have got that the dispatcher would have refused.
+    pub last_refusal: Option<String>,
+}
+
+impl Metrics {
+    /// Registers the metrics of an observed method.
+    ///
+    /// `path` is its label.
+    ///
+    /// # Errors
+    /// If this registry already has the method.
+    pub fn observed(&self, path: &str) -> prometheus::Result<ObservedMetrics> {
+        let opts = |name| opts(name).const_label("method", path);
+        let vec = |name, label: &str| self.keep(IntCounterVec::new(opts(name), &[label])?);
+        let calls = vec(names::OBSERVED_CALLS, "verdict")?;
+        // Every series exists from the start, so that its first increase is visible.
+        for verdict in [BATCHED, ALONE, REFUSED, EXPIRED, UNSEEN] {
+            calls.with_label_values(&[verdict]);
+        }
+        let sized = HistogramOpts::from(opts(names::OBSERVED_BATCH_ENTRIES));
+        let sized = sized.buckets(sizes(1.0, 18)?);
+        Ok(ObservedMetrics {
+            path: path.to_owned(),
+            calls,
+            alone: vec(names::OBSERVED_ALONE, "reason")?,
+            batches: vec(names::OBSERVED_BATCHES, "closed_by")?,
+            batch_entries: self.keep(Histogram::with_opts(sized)?)?,
+            saved: self.keep(IntCounter::with_opts(opts(names::OBSERVED_CALLS_SAVED))?)?,
+            refusal: LastEvent::default(),
+            alone_key: LastEvent::default(),
+        })
+    }
+}
+
+const BATCHED: &str = "batched";
+const ALONE: &str = "alone";
+const REFUSED: &str = "refused";
+const EXPIRED: &str = "expired";
+const UNSEEN: &str = "unseen";
+
+impl ObservedMetrics {
+    /// The method's path.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn on_calls(&self, verdict: &str, calls: usize) {
+        let counted = self.calls.with_label_values(&[verdict]);
+        counted.inc_by(calls as u64);
+    }
+
+    /// Counts a call that would have been unbatched, with its reason.
+    pub fn on_alone(&self, reason: &str, entries: u32) {
+        self.on_calls(ALONE, 1);
+        self.on_entries_alone(reason, entries);
+    }
+
+    /// Records the metadata key that would have kept a call alone.
+    pub fn on_alone_key(&self, key: &str) {
+        self.alone_key.set(key);
+    }
+
+    /// Counts the entries of a call that would have found no room for another partition, and so
+    /// would have been a batch by itself.
+    pub fn on_overflowed(&self, entries: u32) {
+        self.on_entries_alone("partitions", entries);
+    }
+
+    fn on_entries_alone(&self, reason: &str, entries: u32) {
+        let alone = self.alone.with_label_values(&[reason]);
+        alone.inc_by(u64::from(entries));
+    }
+
+    /// Counts a call that the dispatcher would have refused, and records the error.
+    pub fn on_refused(&self, why: &str) {
+        self.on_calls(REFUSED, 1);
+        self.refusal.set(why);
+    }
+
+    /// Counts a call that was not examined to its end.
+    pub fn on_unseen(&self) {
+        self.on_calls(UNSEEN, 1);
+    }
+
+    /// Counts a batch that would have been sent.
+    pub fn on_batch(&self, batch: &ShadowBatch) {
+        self.on_calls(EXPIRED, batch.expired);
+        if batch.calls == 0 {
+            return;
+        }
+        self.on_calls(BATCHED, batch.calls);
+        let closed_by = batch.closed_by.name();
+        self.batches.with_label_values(&[closed_by]).inc();
+        self.batch_entries.observe(f64::from(batch.entries));
+        self.saved.inc_by(batch.calls as u64 - 1);
+    }
+
+    /// Reads all counts back.
+    #[must_use]
+    pub fn counts(&self) -> ObservedCounts {
+        let sized = self.batch_entries.metric();
+        let sized = sized.get_histogram();
+        let mut below = 0;
+        let mut sizes = Vec::new();
+        for bucket in sized.get_bucket() {
+            let so_far = bucket.cumulative_count();
+            if so_far > below {
+                sizes.push((bucket.upper_bound() as u64, so_far - below));
+            }
+            below = so_far;
+        }
+        ObservedCounts {
+            calls: by_label(&self.calls),
+            alone: by_label(&self.alone),
+            last_key: self.alone_key.text(),
+            batches: by_label(&self.batches),
+            calls_saved: self.saved.get(),
+            entries: sized.get_sample_sum() as u64,
+            sizes,
+            last_refusal: self.refusal.text(),
+        }
+    }
+}
+
+/// The counts of a vector, by the value of its variable label. Zero counts are left out.
+pub(super) fn by_label(counted: &IntCounterVec) -> BTreeMap<String, u64> {
+    let families = counted.collect();
+    let metrics = families.iter().flat_map(|family| family.get_metric());
+    let counts = metrics.filter_map(|metric| {
+        let label = metric.get_label().iter().find(|l| l.name() != "method")?;
+        let count = counted.with_label_values(&[label.value()]).get();
+        Some((label.value().to_owned(), count))
+    });
+    counts.filter(|(_, count)| *count > 0).collect()
+}
+
+/// Why entries went `alone` and how many, and the last metadata `key` that caused some of it.
+pub fn reasons(alone: &BTreeMap<String, u64>, key: Option<&str>) -> String {
+    let reasons = alone.iter().map(|(why, n)| match key {
+        Some(key) if why == "metadata" => format!("{why} {n}, the last for {key}"),
+        _ => format!("{why} {n}"),
+    });
+    reasons.collect::<Vec<_>>().join("; ")
+}
+
+impl ObservedCounts {
+    /// What was seen since `before`, in one line; `None` if nothing was.
+    #[must_use]
+    pub fn since(&self, before: &Self) -> Option<String> {
+        let less = |now: &BTreeMap<String, u64>, before: &BTreeMap<String, u64>| {
+            let rest = now.iter().map(|(label, count)| {
+                let before = before.get(label).copied().unwrap_or_default();
+                (label.clone(), count.saturating_sub(before))
+            });
+            rest.filter(|(_, count)| *count > 0).collect()
+        };
+        let seen = Self {
+            calls: less(&self.calls, &before.calls),
+            alone: less(&self.alone, &before.alone),
+            last_key: self.last_key.clone(),
+            batches: less(&self.batches, &before.batches),
+            calls_saved: self.calls_saved - before.calls_saved,
+            entries: self.entries - before.entries,
+            ..Self::default()
+        };
+        (!seen.calls.is_empty()).then(|| seen.line())
+    }
+
+    /// All counts in one line.
+    #[must_use]
+    pub fn line(&self) -> String {
+        let calls: u64 = self.calls.values().sum();
+        let of = |verdict: &str| self.calls.get(verdict).copied().unwrap_or_default();
+        let batches: u64 = self.batches.values().sum();
+        let mut line = format!("{calls} calls");
+        let mut add = |what: std::fmt::Arguments<'_>| {
+            line.write_fmt(what)
+                .expect("a String takes all that is written");
+        };
+        if batches > 0 {
+            add(format_args!(
+                ": {} would have left as {batches} batches of {:.1} entries on average, saving {} \
+                 upstream calls",
+                of(BATCHED),
+                self.entries as f64 / batches as f64,
+                self.calls_saved
+            ));
+        }
+        if of(ALONE) > 0 {
+            add(format_args!("; {} would have been unbatched", of(ALONE)));
+        }
+        if !self.alone.is_empty() {
+            let reasons = reasons(&self.alone, self.last_key.as_deref());
+            add(format_args!(" (entries: {reasons})"));
+        }
+        for (verdict, what) in [
+            (REFUSED, "would have been refused"),
+            (EXPIRED, "would have expired"),
+            (UNSEEN, "could not be examined completely"),
+        ] {
+            if of(verdict) > 0 {
+                add(format_args!("; {} {what}", of(verdict)));
+            }
+        }
+        line
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_layers::batch::ClosedBy;
+
+    use super::*;
+
+    fn batch(calls: usize, closed_by: ClosedBy) -> ShadowBatch {
+        ShadowBatch {
+            calls,
+            entries: u32::try_from(calls).expect("a handful"),
+            closed_by,
+            expired: 0,
+        }
+    }
+
+    #[test]
+    fn the_largest_batch_that_a_policy_allows_is_among_the_sizes() {
+        let observed = Metrics::default().observed("/s.S/M").expect("it is new");
+        observed.on_batch(&batch(100_000, ClosedBy::Full));
+        assert_eq!(observed.counts().sizes, [(131_072, 1)]);
+    }
+
+    #[test]
+    fn what_was_observed_is_said_in_a_line_and_once() {
+        let observed = Metrics::default().observed("/s.S/M").expect("it is new");
+        let before = observed.counts();
+        assert_eq!(before.since(&before), None, "nothing was seen");
+        observed.on_batch(&batch(1, ClosedBy::Ready));
+        observed.on_batch(&batch(9, ClosedBy::Linger));
+        observed.on_alone("metadata", 3);
+        observed.on_alone_key("x-real-ip");
+        observed.on_overflowed(1);
+        observed.on_refused("session: is empty");
+        observed.on_unseen();
+        let counts = observed.counts();
+        let line = counts.since(&before).expect("calls were seen");
+        assert_eq!(
+            line,
+            "13 calls: 10 would have left as 2 batches of 5.0 entries on average, saving 8 \
+             upstream calls; 1 would have been unbatched (entries: metadata 3, the last for \
+             x-real-ip; partitions 1); 1 would have been refused; 1 could not be examined completely"
+        );
+        assert_eq!(counts.line(), line);
+        assert_eq!(counts.sizes, [(1, 1), (16, 1)]);
+        assert_eq!(counts.last_refusal.as_deref(), Some("session: is empty"));
+        observed.on_batch(&batch(2, ClosedBy::Full));
+        let later = observed.counts().since(&counts).expect("more was seen");
+        assert!(
+            later.starts_with("2 calls: 2 would have left as 1 batches"),
+            "{later}"
+        );
+        assert_eq!(observed.counts().since(&observed.counts()), None);
+    }
+}

@@ -1,0 +1,211 @@
+//! The batches that an operator asks about: those that failed or took long, and where their
+//! time went. They are kept in memory and bounded in number. Only such a batch takes the lock;
+//! all others cost nothing here.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use ferry_base::telemetry::LogLimit;
+use ferry_layers::{
+    batch::{Answering, Stages},
+    lock::lock,
+};
+use serde::{Serialize, Serializer};
+
+/// A batch that takes longer than this is slow, until a policy says otherwise.
+const SLOW: Duration = Duration::from_millis(500);
+/// The most batches to keep; the oldest are dropped first.
+const KEEP: usize = 128;
+/// At most one line is logged in this time. Otherwise a slow disk would be filled by
+/// log lines about itself.
+const LOG_EVERY: Duration = Duration::from_secs(1);
+
+/// One slow or failed batch.
+#[derive(Clone, Debug, Serialize)]
+pub struct RecentBatch {
+    /// When its answers went out, in seconds before this list was requested.
+    pub seconds_ago: f64,
+    /// Its method's path.
+    pub method: String,
+    /// The entries that it held.
+    pub entries: u32,
+    /// `committed`, or `failed` if any caller was told an error that was not its entry's own.
+    pub outcome: &'static str,
+    /// Where its time went.
+    #[serde(rename = "seconds", serialize_with = "in_seconds")]
+    pub stages: Stages,
+}
+
+/// The time of each stage, in seconds.
+fn in_seconds<S: Serializer>(stages: &Stages, to: S) -> Result<S::Ok, S::Error> {
+    let stages = [
+        ("queue", stages.queue),
+        ("permit", stages.permit),
+        ("wire", stages.wire),
+        ("upstream", stages.upstream),
+        ("reply", stages.reply),
+    ];
+    to.collect_map(stages.map(|(stage, time)| (stage, time.as_secs_f64())))
+}
+
+/// The most recent slow or failed batches, of all methods together.
+#[derive(Debug)]
+pub struct Recent {
+    ring: Mutex<VecDeque<(Instant, RecentBatch)>>,
+    log_limit: Mutex<LogLimit>,
+    /// A batch is slow if it takes longer than this, in nanoseconds.
+    slow: AtomicU64,
+}
+
+impl Default for Recent {
+    /// An empty ring.
+    fn default() -> Self {
+        Self {
+            ring: Mutex::default(),
+            log_limit: Mutex::default(),
+            slow: AtomicU64::new(nanoseconds(SLOW)),
+        }
+    }
+}
+
+impl Recent {
+    /// Sets how long a batch may take before it counts as slow.
+    pub fn slower_than(&self, bound: Duration) {
+        self.slow.store(nanoseconds(bound), Ordering::Relaxed);
+    }
+
+    /// Keeps the batch if it failed or was slow.
+    pub fn on_answered(&self, method: &str, answering: &Answering<'_>) {
+        let oldest = answering.arrivals.iter().min().copied();
+        let oldest = oldest.unwrap_or(answering.sent);
+        let took = answering.now.saturating_duration_since(oldest);
+        let succeeded = answering.committed + answering.own_errors == answering.entries;
+        if succeeded && nanoseconds(took) < self.slow.load(Ordering::Relaxed) {
+            return;
+        }
+        let batch = RecentBatch {
+            seconds_ago: 0.0,
+            method: method.to_owned(),
+            entries: answering.entries,
+            outcome: if succeeded { "committed" } else { "failed" },
+            stages: answering.stages(),
+        };
+        let logs = lock(&self.log_limit).count(1, answering.now.into(), LOG_EVERY);
+        if logs.is_some() {
+            tracing::warn!(
+                method,
+                entries = batch.entries,
+                outcome = batch.outcome,
+                queue_seconds = batch.stages.queue.as_secs_f64(),
+                permit_seconds = batch.stages.permit.as_secs_f64(),
+                wire_seconds = batch.stages.wire.as_secs_f64(),
+                upstream_seconds = batch.stages.upstream.as_secs_f64(),
+                reply_seconds = batch.stages.reply.as_secs_f64(),
+                "a batch failed or was slow; GET /debug/recent at the admin address lists the \
+                 latest ones"
+            );
+        }
+        let mut ring = lock(&self.ring);
+        if ring.len() == KEEP {
+            ring.pop_front();
+        }
+        ring.push_back((answering.now, batch));
+    }
+
+    /// The batches that are kept, newest first.
+    #[must_use]
+    pub fn batches(&self, now: Instant) -> Vec<RecentBatch> {
+        let ring = lock(&self.ring);
+        let aged = ring.iter().rev().map(|(at, batch)| RecentBatch {
+            seconds_ago: now.saturating_duration_since(*at).as_secs_f64(),
+            ..batch.clone()
+        });
+        aged.collect()
+    }
+}
+
+fn nanoseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answered(recent: &Recent, start: Instant, took: Duration, succeeded: bool) {
+        recent.on_answered(
+            "/a.B/C",
+            &Answering {
+                now: start + took,
+                asked: start + took / 8,
+                sent: start + took / 4,
+                handed_over: Some(start + took / 2),
+                answered: start + took * 3 / 4,
+                arrivals: &[start],
+                entries: 3,
+                abandoned: 0,
+                ghosts: 0,
+                committed: if succeeded { 1 } else { 0 },
+                own_errors: 2,
+            },
+        );
+    }
+
+    #[test]
+    fn a_batch_that_was_neither_slow_nor_failed_leaves_no_trace() {
+        let start = Instant::now();
+        let recent = Recent::default();
+        answered(&recent, start, Duration::from_millis(499), true);
+        assert!(recent.batches(start).is_empty());
+    }
+
+    #[test]
+    fn a_slow_or_failed_batch_tells_where_its_time_went_the_newest_first() {
+        let start = Instant::now();
+        let recent = Recent::default();
+        answered(&recent, start, Duration::from_secs(4), true);
+        answered(&recent, start, Duration::from_millis(8), false);
+        let told = recent.batches(start + Duration::from_secs(5));
+        let outcomes: Vec<_> = told.iter().map(|batch| batch.outcome).collect();
+        assert_eq!(outcomes, ["failed", "committed"]);
+        assert_eq!(told[1].seconds_ago, 1.0);
+        let slow = told[1].stages;
+        let (half, whole) = (Duration::from_millis(500), Duration::from_secs(1));
+        assert_eq!((slow.queue, slow.permit, slow.wire), (half, half, whole));
+        assert_eq!((slow.upstream, slow.reply), (whole, whole));
+    }
+
+    #[test]
+    fn what_is_slow_is_for_the_policy_to_say() {
+        let start = Instant::now();
+        let recent = Recent::default();
+        recent.slower_than(Duration::from_millis(20));
+        answered(&recent, start, Duration::from_millis(19), true);
+        answered(&recent, start, Duration::from_millis(21), true);
+        assert_eq!(recent.batches(start).len(), 1);
+    }
+
+    #[test]
+    fn however_many_fail_the_list_stays_bounded_and_so_does_the_log() {
+        let start = Instant::now();
+        let recent = Recent::default();
+        for _ in 0..10 * KEEP {
+            answered(&recent, start, Duration::from_millis(1), false);
+        }
+        assert_eq!(recent.batches(start).len(), KEEP);
+        let mut log_limit = lock(&recent.log_limit);
+        let mut more = |millis| {
+            let now = start + Duration::from_millis(millis);
+            log_limit.count(1, now.into(), LOG_EVERY)
+        };
+        assert_eq!(more(900), None);
+        assert_eq!(more(1001), Some(10 * KEEP as u64 + 1), "all but the first");
+        assert_eq!(more(1500), None);
+    }
+}

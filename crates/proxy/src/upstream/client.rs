@@ -1,0 +1,482 @@
+//! Calls to the addresses of an upstream. `endpoint_picker.rs` chooses the pool for each; a call
+//! that certainly was not taken is sent again.
+
+use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use ferry_base::{
+    telemetry::CertificateExpiry,
+    transport::{ClientFiles, Endpoint, ReloadingTls, TlsError},
+};
+use ferry_policy::Connections;
+use h2::{
+    SendStream,
+    client::{ResponseFuture, SendRequest},
+};
+use http::{
+    HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, request::Parts, uri::PathAndQuery,
+};
+use http_body::Body;
+use hyper::body::Incoming;
+use rustls::ClientConfig;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+use super::{
+    body::{BodyError, ReplyBody, RequestBody},
+    late_end::{ReplyStream, read_late_end},
+};
+use crate::upstream::pool::{
+    CallError, CallGuard, Connection, ConnectionPool, EndpointPicker, HealthSignal, PendingAnswer,
+    PickedEndpoint, PoolSettings, Target,
+};
+
+/// How often one call is sent if nobody takes it. An upstream that shuts down says so
+/// to many calls at once, and its successor is already there.
+const ATTEMPTS: usize = 3;
+/// The most closed connections that one call may come across, beyond as many as a pool
+/// may have: a few may have been made since.
+const MORE_CLOSED: usize = 6;
+/// How often a call that waits for the upstream asks for another attempt to connect.
+const RECONNECT_POLL: Duration = Duration::from_millis(20);
+/// The header in which a call says how long it will wait.
+pub(crate) const GRPC_TIMEOUT: &str = "grpc-timeout";
+
+/// A client of an upstream's endpoints.
+///
+/// Its HTTP/2 connections are made at once, and made again when lost.
+#[derive(Clone, Debug)]
+pub struct RemoteClient {
+    picker: Arc<EndpointPicker>,
+    endpoints: Arc<[Endpoint]>,
+    tls: ClientFiles,
+    /// Made from these files, if an endpoint is of `https`.
+    secured: Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
+    connections: Connections,
+    /// The calls that wait for the end of an outage.
+    line: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// An extension of a request: it waits for a connection until its deadline.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WaitsForReady;
+
+impl RemoteClient {
+    /// A client of `endpoints`, with `tls` for those of `https`.
+    ///
+    /// It must be made inside a tokio runtime, and starts to connect there.
+    ///
+    /// # Errors
+    /// If an endpoint is of `https` and the files cannot be used.
+    ///
+    /// # Panics
+    /// If there is no endpoint, or one without a host; the policy's loader rules both out.
+    pub fn new(
+        endpoints: Vec<Endpoint>,
+        tls: ClientFiles,
+        connections: Connections,
+    ) -> Result<Self, TlsError> {
+        Self::to(EndpointPicker::any, endpoints, tls, connections)
+    }
+
+    /// A client of the same endpoints whose calls all go to one of them.
+    pub(super) fn to_one(&self) -> Result<Self, TlsError> {
+        let endpoints = self.endpoints.to_vec();
+        Self::to(
+            EndpointPicker::one,
+            endpoints,
+            self.tls.clone(),
+            self.connections,
+        )
+    }
+
+    fn to(
+        picker: impl FnOnce(Vec<Target>, PoolSettings) -> EndpointPicker,
+        endpoints: Vec<Endpoint>,
+        tls: ClientFiles,
+        connections: Connections,
+    ) -> Result<Self, TlsError> {
+        assert!(!endpoints.is_empty(), "a remote upstream has an endpoint");
+        let mut secured = None;
+        if endpoints.iter().any(Endpoint::is_secure) {
+            secured = Some(Arc::new(ReloadingTls::new(tls.clone())?));
+        }
+        let target = |endpoint| Target::of(endpoint, &tls, secured.as_ref());
+        let targets = endpoints.iter().map(target).collect();
+        Ok(Self {
+            picker: Arc::new(picker(targets, connections.into())),
+            endpoints: endpoints.into(),
+            tls,
+            secured,
+            connections,
+            line: Arc::default(),
+        })
+    }
+
+    /// Takes the place of the client `before`. If that one reached its upstream, this one counts as
+    /// reachable until its attempts to connect have failed: a reload must not look like an outage.
+    #[must_use]
+    pub fn after(self, before: Option<&Self>) -> Self {
+        if before.is_some_and(|before| before.unreachable().is_none()) {
+            self.picker.expect_connection();
+        }
+        self
+    }
+
+    /// Whether a new client of these settings would be the same as this one.
+    #[must_use]
+    pub fn serves(
+        &self,
+        endpoints: &[Endpoint],
+        tls: &ClientFiles,
+        connections: Connections,
+    ) -> bool {
+        *self.endpoints == *endpoints && self.tls == *tls && self.connections == connections
+    }
+
+    /// Whether its calls may go to any of `endpoints`.
+    #[must_use]
+    pub fn has_any(&self, endpoints: &[Endpoint]) -> bool {
+        endpoints.iter().any(|one| self.endpoints.contains(one))
+    }
+
+    /// The endpoints that its calls may go to.
+    pub(super) fn endpoints(&self) -> &[Endpoint] {
+        &self.endpoints
+    }
+
+    /// What chooses the endpoint of each call.
+    pub(super) fn picker(&self) -> &EndpointPicker {
+        &self.picker
+    }
+
+    /// Why no call can be sent now; `None` if one can, or if a lost connection is being
+    /// made again.
+    #[must_use]
+    pub fn unreachable(&self) -> Option<String> {
+        self.picker.unreachable()
+    }
+
+    /// Whether each endpoint can be reached, as far as is known, by its name in the policy.
+    #[must_use]
+    pub fn endpoints_up(&self) -> BTreeMap<String, bool> {
+        let reachable = self.picker.reachable();
+        // Also those whose names stand for no address at present.
+        let shown = self.endpoints.iter().map(|endpoint| {
+            let name = endpoint.to_string();
+            let is_up = reachable.contains(&*name);
+            (name, is_up)
+        });
+        shown.collect()
+    }
+
+    /// When the certificate that it shows the upstream expires, if it shows one.
+    #[must_use]
+    pub(crate) fn certificate_expiry(&self) -> Option<CertificateExpiry> {
+        self.secured.as_ref()?.expiry()
+    }
+
+    /// Sends a request.
+    ///
+    /// Its path and headers stay as they are, except that `grpc-timeout` is set to the time
+    /// that remains until `deadline`.
+    ///
+    /// # Errors
+    /// UNAVAILABLE if the call certainly was not taken; the status that gRPC assigns to the
+    /// reset if the upstream reset it; UNKNOWN if the connection was lost under it;
+    /// DEADLINE_EXCEEDED if its time was up before it could be sent.
+    pub fn send<B>(
+        &self,
+        request: Request<B>,
+        deadline: Option<Instant>,
+    ) -> impl Future<Output = Result<Response<ReplyBody>, Status>>
+    where
+        B: Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<BodyError>,
+    {
+        // Not an `async fn`, since its future would hold the request once more.
+        self.send_as(request, deadline, |_, _| Ok(()), |_| false)
+    }
+
+    /// The same, but `before_send` is called each time there is a connection for the
+    /// request. It decides whether the request is still to be sent, and with which
+    /// body, because that may have changed while the request waited for a connection.
+    ///
+    /// `goes_on` is whether an answer only says that the request belongs elsewhere, where it
+    /// is then sent.
+    pub(crate) async fn send_as<B>(
+        &self,
+        request: Request<B>,
+        deadline: Option<Instant>,
+        mut before_send: impl BeforeSend<B>,
+        goes_on: impl Fn(&Response<ReplyBody>) -> bool + Send,
+    ) -> Result<Response<ReplyBody>, Status>
+    where
+        B: Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<BodyError>,
+    {
+        let (head, body) = request.into_parts();
+        let mut body = RequestBody::of(body)
+            .await
+            .map_err(|_| Status::cancelled("the call was aborted"))?;
+        let mut attempt = 1;
+        loop {
+            let sent = self.attempt(&head, &mut body, deadline, &mut before_send);
+            let answer = sent.await;
+            if attempt < ATTEMPTS && answer.as_ref().is_err_and(|error| error.unprocessed) {
+                body.take_back().await;
+            }
+            let is_last = !body.is_here() || attempt == ATTEMPTS;
+            match answer {
+                Ok(response) if is_last || !goes_on(&response) => return Ok(response),
+                Err(error) if is_last || !error.unprocessed => {
+                    // Nobody has taken it, and its end may still come.
+                    let rest = body.rest.take();
+                    rest.map(|rest| tokio::spawn(read_late_end(rest)));
+                    return Err(error.status);
+                }
+                _ => attempt += 1,
+            }
+        }
+    }
+
+    /// Whether some endpoint has a connection now.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.picker.is_connected()
+    }
+
+    /// Waits until some endpoint has a connection. Only the first in line looks, and the others
+    /// follow in their order. One that `has_failed` in spite of a connection pauses first.
+    pub(crate) async fn until_connected(&self, has_failed: bool) {
+        if has_failed {
+            tokio::time::sleep(RECONNECT_POLL).await;
+        }
+        let _first = self.line.lock().await;
+        while self.picker.connected("").await.is_err() {
+            tokio::time::sleep(RECONNECT_POLL).await;
+        }
+    }
+
+    /// A connection for the call with this `head`, which may wait for one through an outage.
+    async fn connected(
+        &self,
+        head: &Parts,
+    ) -> Result<(PickedEndpoint, Arc<Connection>), CallError> {
+        let waits = head.extensions.get::<WaitsForReady>().is_some();
+        loop {
+            match self.picker.connected(head.uri.path()).await {
+                Err(_) if waits => self.until_connected(true).await,
+                connected => return connected,
+            }
+        }
+    }
+
+    /// Sends an HTTP/1 request to an address at which gRPC can be spoken.
+    ///
+    /// # Errors
+    /// 503 if it was not sent, and 502 if it got no response; each with the reason.
+    pub(crate) async fn send_http1(
+        &self,
+        request: Request<tonic::body::Body>,
+    ) -> Result<Response<Incoming>, (StatusCode, String)> {
+        let unsent = StatusCode::SERVICE_UNAVAILABLE;
+        let connected = self.picker.connected("").await;
+        let (picked, _) = connected.map_err(|error| (unsent, error.status.message().into()))?;
+        picked.pool.http1().send(request).await.map_err(|error| {
+            let code = if error.is_connect() {
+                unsent
+            } else {
+                StatusCode::BAD_GATEWAY
+            };
+            let cause = std::error::Error::source(&error).map(ToString::to_string);
+            let cause = cause.unwrap_or_else(|| error.to_string());
+            (
+                code,
+                format!("upstream {}: {cause}", picked.pool.target.name),
+            )
+        })
+    }
+
+    /// Begins the call on the first connection that takes it. A connection that does not
+    /// take it has announced that it goes away, and is dropped; there may be many of
+    /// those at once.
+    async fn begin<B>(
+        &self,
+        head: &Parts,
+        body: &mut RequestBody<B>,
+        deadline: Option<Instant>,
+        before_send: &mut impl BeforeSend<B>,
+    ) -> Result<StartedCall, CallError> {
+        let mut closed = 0;
+        loop {
+            let ready = self.picker.ready(head.uri.path());
+            let waits = ready.is_none();
+            let (picked, mut connection) = match ready {
+                Some(ready) => ready,
+                None => {
+                    let connected = self.connected(head);
+                    // Boxed: few calls wait, and every call pays for the size of its future.
+                    Box::pin(before_deadline(deadline, connected)).await??
+                }
+            };
+            let pool = &picked.pool;
+            if body.rest.is_some() {
+                let own = pool.upload_connection(connection);
+                connection = Box::pin(before_deadline(deadline, own)).await?;
+            }
+            let Some((mut calls, carried)) = connection.take(&pool.call_count) else {
+                continue;
+            };
+            before_send(waits, body)?;
+            let request = addressed(head, pool, deadline)?;
+            match calls.send_request(request, body.is_empty()) {
+                Ok(sent) => return Ok((picked, connection, calls, carried, sent)),
+                Err(error) => {
+                    pool.lose(&connection);
+                    closed += 1;
+                    if closed > self.connections.max + MORE_CLOSED {
+                        return Err(CallError::unreachable(
+                            &pool.target.name,
+                            &error.to_string(),
+                        ));
+                    }
+                }
+            }
+        }
+    }
+
+    async fn attempt<B>(
+        &self,
+        head: &Parts,
+        body: &mut RequestBody<B>,
+        deadline: Option<Instant>,
+        before_send: &mut impl BeforeSend<B>,
+    ) -> Result<Response<ReplyBody>, CallError>
+    where
+        B: Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<BodyError>,
+    {
+        let (picked, connection, calls, carried, (answer, to)) =
+            self.begin(head, body, deadline, before_send).await?;
+        // A stream that the upstream has ended takes no more data, which is no error
+        // here: the answer says why it was ended.
+        let sent = Instant::now();
+        let pump = body.send(to, sent, &connection).unwrap_or_default();
+        match PendingAnswer::new(answer, (calls, carried), sent, &connection).await {
+            Ok((response, carried)) => {
+                picked.learn_from(response.status(), response.headers());
+                let is_answer = response.status().is_success();
+                Ok(response.map(|stream| {
+                    let stream = ReplyStream::new(stream, carried, is_answer);
+                    ReplyBody::new(stream, picked, pump)
+                }))
+            }
+            Err(error) => {
+                let call_error = CallError::of(&picked.pool.target.name, &error);
+                match call_error.unprocessed {
+                    // Another connection may take it.
+                    true if error.is_go_away() => picked.pool.lose(&connection),
+                    true => picked.report(HealthSignal::Unavailable),
+                    // The connection broke. One that breaks under each call always has the fewest.
+                    false if error.is_io() || error.is_go_away() => {
+                        picked.pool.report(HealthSignal::Unavailable);
+                    }
+                    // Ferry has reset it, because its caller broke off the request.
+                    false if !error.is_remote() && !error.is_library() => {}
+                    false => {
+                        let code = call_error.status.code();
+                        picked.pool.report(HealthSignal::of(code));
+                    }
+                }
+                Err(call_error)
+            }
+        }
+    }
+}
+
+/// Decides about a call that has got a connection; the flag says whether the call had
+/// to wait for it.
+pub(crate) trait BeforeSend<B>:
+    FnMut(bool, &mut RequestBody<B>) -> Result<(), CallError> + Send
+{
+}
+impl<B, F> BeforeSend<B> for F where
+    F: FnMut(bool, &mut RequestBody<B>) -> Result<(), CallError> + Send
+{
+}
+
+/// A call that was begun: where it went, and the handles to its request and its answer.
+type StartedCall = (
+    PickedEndpoint,
+    Arc<Connection>,
+    SendRequest<Bytes>,
+    CallGuard,
+    (ResponseFuture, SendStream<Bytes>),
+);
+
+/// Awaits `ready`, unless the call's time is up first.
+async fn before_deadline<T>(
+    deadline: Option<Instant>,
+    ready: impl Future<Output = T>,
+) -> Result<T, CallError> {
+    let Some(deadline) = deadline else {
+        return Ok(ready.await);
+    };
+    let late = |_| CallError::late("while there was no connection to the upstream");
+    timeout_at(deadline, ready).await.map_err(late)
+}
+
+/// The call's head for this `pool`. It is a copy, since the call may have to be sent
+/// again.
+fn addressed(
+    head: &Parts,
+    pool: &ConnectionPool,
+    deadline: Option<Instant>,
+) -> Result<Request<()>, CallError> {
+    let mut uri = http::uri::Parts::default();
+    uri.scheme = Some(pool.target.scheme.clone());
+    // The upstream may want to know which host the caller addressed. An upstream that
+    // proves its name by TLS is addressed by that name instead.
+    let own = &pool.target.authority;
+    let authority = match pool.target.is_secure() {
+        true => own,
+        false => head.uri.authority().unwrap_or(own),
+    };
+    uri.authority = Some(authority.clone());
+    let path = head.uri.path_and_query().cloned();
+    uri.path_and_query = Some(path.unwrap_or_else(|| PathAndQuery::from_static("/")));
+    let uri = Uri::from_parts(uri).expect("scheme, authority and path make a URI");
+
+    let mut request = Request::new(());
+    request.method_mut().clone_from(&head.method);
+    *request.uri_mut() = uri;
+    request.headers_mut().clone_from(&head.headers);
+    if let Some(deadline) = deadline {
+        update_timeout(request.headers_mut(), deadline)?;
+    }
+    Ok(request)
+}
+
+/// Updates the call's `grpc-timeout` to the time that remains, if it has one. gRPC
+/// allows eight digits.
+fn update_timeout(headers: &mut HeaderMap, deadline: Instant) -> Result<(), CallError> {
+    let Some(told) = headers.get_mut(GRPC_TIMEOUT) else {
+        return Ok(());
+    };
+    let remains = deadline.saturating_duration_since(Instant::now());
+    let (value, unit) = match remains.as_micros() {
+        0 => return Err(CallError::late("before it could be sent")),
+        micros if micros < 100_000_000 => (micros, 'u'),
+        micros if micros < 100_000_000_000 => (micros / 1_000, 'm'),
+        micros => ((micros / 1_000_000).min(99_999_999), 'S'),
+    };
+    let value = HeaderValue::try_from(format!("{value}{unit}"));
+    *told = value.expect("digits and a letter");
+    // This keeps it out of the table of known headers. Nearly every call has another value, and
+    // h2 would compare each with all that the table holds.
+    told.set_sensitive(true);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,18 @@
+//! Calls to a remote service, whether batches or forwarded, and the search for its leader.
+
+mod body;
+mod client;
+mod late_end;
+mod leader;
+pub(crate) mod pool;
+mod replay;
+#[cfg(test)]
+pub(crate) mod stub;
+
+pub use body::ReplyBody;
+pub(crate) use body::RequestBody;
+pub use client::RemoteClient;
+pub(crate) use client::{GRPC_TIMEOUT, WaitsForReady};
+pub(crate) use late_end::read_late_end;
+pub use leader::{LeaderCall, LeaderTracker};
+pub(crate) use leader::{LeaderHint, MAX_REDIRECTS, lost_leader, no_leader};

@@ -1,0 +1,172 @@
+//! Chooses the pool that a call takes: of two pools picked at random, the one with fewer calls
+//! that have no answer yet. PURE.
+//!
+//! Choosing the least loaded of all would draw every sidecar of a fleet to the same
+//! upstream at once, and taking turns would send as much to an upstream that has become
+//! slow as to the others. Two random choices avoid both.
+//!
+//! Streams that go on after their answer has begun do not count. Where one of two upstreams has
+//! restarted, the other keeps all the watches, and the restarted one would get all other calls.
+//! Many servers, grpc-go among them, begin the answer only with its first message, so a call counts
+//! for some seconds only (`recent_calls.rs`).
+//!
+//! An upstream that fails every call at once always has the fewest. So a pool that has
+//! answered UNAVAILABLE, whose connection broke under a call, or that has failed several calls
+//! in a row, is ejected for a while and then given one call, whose answer decides whether it
+//! gets more.
+
+use std::{
+    cmp::{Ordering, Reverse},
+    time::{Duration, Instant},
+};
+
+/// How long a pool is ejected at first, and at most. Where all pools fail, as between
+/// two leaders, the first to recover takes all calls for as long.
+const EJECTION_FIRST: Duration = Duration::from_secs(1);
+const EJECTION_MAX: Duration = Duration::from_secs(4);
+
+/// Whether a pool can take a call now, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Ready {
+    /// It has no connection.
+    No,
+    /// It has one, and is ejected: it is left alone for a while.
+    Ejected,
+    Yes,
+}
+
+/// What a pool is chosen by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Load {
+    pub(crate) ready: Ready,
+    /// Calls of the last seconds that have no answer yet.
+    pub(super) unanswered: u64,
+}
+
+/// Chooses an index below `count`; `None` if `count` is 0. A readier pool wins however many
+/// calls it has. `below(n)` returns a random number below `n`.
+pub(super) fn choose(
+    count: usize,
+    load: impl Fn(usize) -> Load,
+    mut below: impl FnMut(usize) -> usize,
+) -> Option<usize> {
+    match count {
+        0 => return None,
+        1 => return Some(0),
+        _ => {}
+    }
+    let first = below(count);
+    // Always a different one: the second draw is a distance around the circle.
+    let second = (first + 1 + below(count - 1)) % count;
+    let (a, b) = (load(first), load(second));
+    let better = match a.ready.cmp(&b.ready).then(b.unanswered.cmp(&a.unanswered)) {
+        Ordering::Less => second,
+        Ordering::Equal | Ordering::Greater => first,
+    };
+    if load(better).ready == Ready::Yes {
+        return Some(better);
+    }
+    // Neither is ready. A pool that is readier will do, or else this one.
+    let around = (0..count).map(|step| (better + step) % count);
+    around.min_by_key(|&place| Reverse(load(place).ready))
+}
+
+/// A pool that has answered UNAVAILABLE, and nothing else since.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Ejection {
+    until: Instant,
+    lasts: Duration,
+}
+
+impl Ejection {
+    /// Starts with the first such answer.
+    pub(super) fn since(now: Instant) -> Self {
+        Self {
+            until: now + EJECTION_FIRST,
+            lasts: EJECTION_FIRST,
+        }
+    }
+
+    /// Whether the pool gets no call that can go elsewhere.
+    pub(super) fn is_on(&self, now: Instant) -> bool {
+        now < self.until
+    }
+
+    /// The pool has been given its one call, and is ejected for twice as long before the
+    /// next.
+    pub(super) fn again(&self, now: Instant) -> Self {
+        let lasts = (self.lasts * 2).min(EJECTION_MAX);
+        Self {
+            until: now + lasts,
+            lasts,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn pool(ready: Ready, unanswered: u64) -> Load {
+        Load { ready, unanswered }
+    }
+
+    /// Every pair of random numbers that a choice among `pools` can draw.
+    fn all(pools: &[Load]) -> Vec<usize> {
+        let count = pools.len();
+        let draws = (0..count).flat_map(|a| (0..count - 1).map(move |b| [a, b]));
+        let choice = |draw: [usize; 2]| {
+            let mut draw = draw.into_iter();
+            choose(
+                count,
+                |place| pools[place],
+                |_| draw.next().expect("two draws"),
+            )
+        };
+        draws.map(|draw| choice(draw).expect("not empty")).collect()
+    }
+
+    #[test]
+    fn the_busiest_of_the_pools_is_never_chosen() {
+        let chosen = all(&[3, 9, 1].map(|unanswered| pool(Ready::Yes, unanswered)));
+        assert!(!chosen.contains(&1), "{chosen:?}");
+        assert!(chosen.contains(&0) && chosen.contains(&2), "{chosen:?}");
+    }
+
+    #[test]
+    fn a_pool_is_chosen_only_where_none_is_readier() {
+        let (down, ejected) = (pool(Ready::No, 0), pool(Ready::Ejected, 9));
+        let up = pool(Ready::Yes, 99);
+        assert_eq!(all(&[down, ejected, up, down]), [2; 12]);
+        assert_eq!(all(&[down, ejected, down, down]), [1; 12]);
+        assert_eq!(choose(1, |_| down, |_| 0), Some(0));
+        assert_eq!(choose(0, |_| down, |_| 0), None);
+    }
+
+    #[test]
+    fn a_pool_that_goes_on_failing_is_tried_less_and_less_often_and_never_given_up() {
+        let began = Instant::now();
+        let (mut ejection, mut tries) = (Ejection::since(began), Vec::new());
+        for second in 0..20 {
+            let now = began + Duration::from_secs(second);
+            if !ejection.is_on(now) {
+                tries.push(second);
+                ejection = ejection.again(now);
+            }
+        }
+        assert_eq!(tries, [1, 3, 7, 11, 15, 19]);
+    }
+
+    proptest! {
+        #[test]
+        fn pools_of_equal_load_are_chosen_equally_often(count in 2..9_usize) {
+            let chosen = all(&vec![pool(Ready::Yes, 4); count]);
+            for place in 0..count {
+                let times = chosen.iter().filter(|chosen| **chosen == place).count();
+                prop_assert_eq!(times, count - 1);
+            }
+        }
+    }
+}

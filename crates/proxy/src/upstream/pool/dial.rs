@@ -1,0 +1,212 @@
+//! The address of an upstream, and how a socket to it is opened.
+
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use ferry_base::transport::{ClientFiles, Endpoint, ReloadingTls, Stream};
+use http::{
+    Version,
+    uri::{Authority, Scheme},
+};
+use rustls::{ClientConfig, pki_types::ServerName};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+
+/// TCP keep-alive: the silence after which the kernel probes a peer, the time between
+/// probes, and how many may go unanswered. Unlike HTTP/2 pings, these probes cost the
+/// upstream's server nothing; some servers treat frequent pings as abuse.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_PROBES: u32 = 3;
+/// How long sent data may stay unacknowledged by the peer's machine before the
+/// connection is given up.
+///
+/// Linux does not count keep-alive probes where this is set, so it is also how long a
+/// silent peer has to answer them. A machine that is gone or cut off acknowledges
+/// nothing; the batches that wait for it must fail while they still have time to be
+/// sent elsewhere. A machine whose server has stalled still acknowledges what fits into
+/// its buffers, and then has as long.
+const USER_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// One address of an upstream.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(super) address: Address,
+    /// The name that the policy gives it, for messages.
+    pub(crate) name: Arc<str>,
+    pub(crate) scheme: Scheme,
+    /// The `:authority` of its calls if the caller names none.
+    pub(crate) authority: Authority,
+    /// The TLS configuration, and the name that the server's certificate must prove.
+    pub(super) tls: Option<(
+        Arc<ReloadingTls<ClientFiles, ClientConfig>>,
+        ServerName<'static>,
+    )>,
+}
+
+/// An address that can be dialled, once a name is looked up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Address {
+    Tcp(SocketAddr),
+    Unix(Arc<Path>),
+    /// Host and port, still to be looked up.
+    Name(Arc<str>, u16),
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str(&self.name)?;
+        match &self.address {
+            // Not if the name already contains the address.
+            Address::Tcp(address) if !self.name.ends_with(&address.to_string()) => {
+                write!(to, " ({address})")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Target {
+    /// Where `endpoint` is. `secured` is the TLS configuration for endpoints of
+    /// `https`.
+    ///
+    /// # Panics
+    /// If the endpoint names no host; the policy's loader rules that out.
+    pub(crate) fn of(
+        endpoint: &Endpoint,
+        files: &ClientFiles,
+        secured: Option<&Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
+    ) -> Self {
+        let name = endpoint.to_string().into();
+        let uri = match endpoint {
+            Endpoint::Url(uri) => uri,
+            Endpoint::Unix(path) => {
+                return Self {
+                    address: Address::Unix(path.as_path().into()),
+                    name,
+                    scheme: Scheme::HTTP,
+                    authority: Authority::from_static("localhost"),
+                    tls: None,
+                };
+            }
+        };
+        let authority = uri.authority().expect("an endpoint names a host").clone();
+        let port = authority.port_u16().unwrap_or(80);
+        let host = endpoint.host().expect("an endpoint names a host");
+        let address = match host.parse::<IpAddr>() {
+            Ok(ip) => Address::Tcp(SocketAddr::new(ip, port)),
+            Err(_) => Address::Name(host.into(), port),
+        };
+        let tls = secured.filter(|_| endpoint.is_secure()).map(|config| {
+            let named = files.server_name.clone();
+            let proven = named.map_or_else(
+                || endpoint.server_name(),
+                |name| ServerName::try_from(name).ok(),
+            );
+            let proven = proven.expect("the policy's loader checked it");
+            (Arc::clone(config), proven)
+        });
+        Self {
+            address,
+            name,
+            scheme: if tls.is_some() {
+                Scheme::HTTPS
+            } else {
+                Scheme::HTTP
+            },
+            authority,
+            tls,
+        }
+    }
+
+    /// Whether the server has to prove its name.
+    pub(crate) fn is_secure(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    pub(super) async fn dial(&self) -> Result<Box<dyn Stream>, String> {
+        self.dial_for(Version::HTTP_2).await
+    }
+
+    /// A socket over which this `version` of HTTP is to be spoken.
+    pub(super) async fn dial_for(&self, version: Version) -> Result<Box<dyn Stream>, String> {
+        let failed = |error: std::io::Error| error.to_string();
+        let socket = match &self.address {
+            Address::Tcp(address) => {
+                let socket = TcpStream::connect(address).await.map_err(failed)?;
+                tune(&socket).map_err(failed)?;
+                socket
+            }
+            Address::Unix(path) => {
+                let socket = UnixStream::connect(path).await.map_err(failed)?;
+                return Ok(Box::new(socket));
+            }
+            Address::Name(host, _) => return Err(format!("{host} is not resolved")),
+        };
+        match &self.tls {
+            None => Ok(Box::new(socket)),
+            Some((config, name)) => {
+                let mut config = config.config();
+                if version < Version::HTTP_2 {
+                    Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];
+                }
+                let connector = TlsConnector::from(config);
+                let socket = connector.connect(name.clone(), socket).await;
+                Ok(Box::new(
+                    socket.map_err(|error| format!("no TLS: {error}"))?,
+                ))
+            }
+        }
+    }
+}
+
+fn tune(socket: &TcpStream) -> std::io::Result<()> {
+    // Writes are already gathered, so what is written should leave at once.
+    socket.set_nodelay(true)?;
+    let keep_alive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_IDLE)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(KEEPALIVE_PROBES);
+    let socket = SockRef::from(socket);
+    socket.set_tcp_keepalive(&keep_alive)?;
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_policy::Policy;
+
+    use super::*;
+
+    #[test]
+    fn a_machine_that_is_gone_is_given_up_while_a_batch_has_time_to_go_elsewhere() {
+        assert!(USER_TIMEOUT < Policy::embedded().batch_timeout);
+    }
+
+    #[test]
+    fn a_question_or_two_may_be_lost_on_the_way() {
+        assert!(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES <= USER_TIMEOUT);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_kernel_is_told_when_to_ask_for_a_machine_and_when_to_give_it_up() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+        let listener = listener.expect("loopback has free ports");
+        let address = listener.local_addr().expect("it is bound");
+        let socket = TcpStream::connect(address).await.expect("it listens");
+        tune(&socket).expect("a TCP socket");
+        let told = SockRef::from(&socket);
+        assert_eq!(told.keepalive().ok(), Some(true));
+        assert_eq!(told.tcp_keepalive_time().ok(), Some(KEEPALIVE_IDLE));
+        assert_eq!(told.tcp_user_timeout().ok(), Some(Some(USER_TIMEOUT)));
+    }
+}

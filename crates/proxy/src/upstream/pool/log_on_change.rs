@@ -1,0 +1,58 @@
+//! Keeps a lasting condition from flooding the log: it is logged at each change, and
+//! once in a while as long as it stays the same.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How often a condition that has not changed is logged again.
+const SAY_EVERY: Duration = Duration::from_secs(60);
+/// How often one is logged that changes all the time, such as two leaders that take turns.
+const SAY_CHANGES_EVERY: Duration = Duration::from_secs(1);
+
+/// What the log was last told of one lasting condition.
+#[derive(Debug, Default)]
+pub(crate) struct LogOnChange(Option<(String, Instant)>);
+
+impl LogOnChange {
+    /// Whether `why` should be logged now: it is new, or was last logged long enough
+    /// ago.
+    pub(crate) fn should_log(&mut self, why: &str, now: Instant) -> bool {
+        let was_logged = self.0.as_ref().is_some_and(|(last, at)| {
+            let every = match last == why {
+                true => SAY_EVERY,
+                false => SAY_CHANGES_EVERY,
+            };
+            now - *at < every
+        });
+        if !was_logged {
+            self.0 = Some((why.to_owned(), now));
+        }
+        !was_logged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_log_hears_of_a_name_that_cannot_be_looked_up_at_each_change_and_once_a_minute() {
+        let (mut log, now) = (LogOnChange::default(), Instant::now());
+        let mut hears = |why, seconds| log.should_log(why, now + Duration::from_secs(seconds));
+        assert!(hears("no answer", 0));
+        assert!(!(1..60).any(|seconds| hears("no answer", seconds)));
+        assert!(hears("no answer", 60) && !hears("no answer", 61));
+        assert!(hears("no such name", 62));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_leaders_that_take_turns_with_each_call_do_not_flood_the_log() {
+        let (mut log, now) = (LogOnChange::default(), Instant::now());
+        let mut logs = |call: u64| {
+            let leader = ["one", "other"][call as usize % 2];
+            log.should_log(leader, now + Duration::from_millis(call))
+        };
+        assert_eq!((0..10_000).filter(|call| logs(*call)).count(), 10);
+    }
+}

@@ -1,0 +1,27 @@
+//! An upstream's endpoints, their addresses, and the connections to them.
+
+mod address_set;
+mod balance;
+mod call_error;
+mod connection;
+mod connection_pool;
+mod dial;
+mod endpoint_picker;
+mod http1;
+mod keep_alive;
+mod log_on_change;
+mod method_endpoints;
+mod passive_health;
+mod recent_calls;
+mod reset_pacing;
+
+#[cfg(test)]
+pub(crate) use balance::Ready;
+pub(crate) use call_error::{CallError, is_connection_lost, not_grpc, status_in, unless_lost};
+pub(crate) use connection::{CallGuard, Connection};
+pub(crate) use connection_pool::{ConnectionPool, PoolSettings};
+pub(crate) use dial::Target;
+pub(crate) use endpoint_picker::{Activity, EndpointPicker, RECENT};
+pub(crate) use log_on_change::LogOnChange;
+pub(crate) use passive_health::{HealthSignal, PickedEndpoint};
+pub(crate) use reset_pacing::PendingAnswer;

@@ -1,0 +1,112 @@
+//! Passive health checks: the endpoint that a call went to, and what its answer reveals
+//! about it.
+//!
+//! Every answer passes here, to batches and to forwarded calls alike, whether its
+//! status is in the head, in the trailers or in a refused stream. So an endpoint that
+//! takes no calls is recognized however it says so. Callers still receive the answer
+//! unchanged.
+
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicUsize, Ordering},
+};
+
+use http::{HeaderMap, StatusCode};
+use tonic::{Code, Status};
+
+use super::{
+    call_error::of_http, connection_pool::ConnectionPool, endpoint_picker::EndpointPicker,
+};
+
+/// After so many failed calls in a row, the address is at fault and not the calls.
+const FAILED_IN_A_ROW: usize = 5;
+
+/// The endpoint that a call went to.
+#[derive(Clone, Debug)]
+pub(crate) struct PickedEndpoint {
+    pub(crate) pool: Arc<ConnectionPool>,
+    /// What chose the endpoint, and its index there. The reference is weak because a
+    /// reply may last for days, and must not keep connections to an upstream that the
+    /// policy no longer names.
+    pub(super) picker: Weak<EndpointPicker>,
+    pub(super) at: usize,
+}
+
+/// What an answer says of the endpoint that gave it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HealthSignal {
+    /// It takes no calls.
+    Unavailable,
+    /// The call's time was up. That says nothing about the endpoint: many servers end
+    /// calls at their deadline by themselves, whatever hangs behind them.
+    TimedOut,
+    /// It failed the call, by its own fault or the call's.
+    Failed,
+    /// It is at work.
+    Serving,
+}
+
+impl HealthSignal {
+    pub(crate) const fn of(code: Code) -> Self {
+        match code {
+            Code::Unavailable => Self::Unavailable,
+            Code::DeadlineExceeded | Code::Cancelled => Self::TimedOut,
+            Code::Unknown
+            | Code::Internal
+            | Code::DataLoss
+            | Code::Unimplemented
+            | Code::ResourceExhausted => Self::Failed,
+            _ => Self::Serving,
+        }
+    }
+}
+
+/// How many calls an address has failed since it last served one.
+#[derive(Debug, Default)]
+pub(super) struct Failures(AtomicUsize);
+
+impl Failures {
+    /// Whether the address is to be ejected after this answer; `None` if nothing changes.
+    pub(super) fn ejects(&self, signal: HealthSignal) -> Option<bool> {
+        match signal {
+            HealthSignal::Unavailable => Some(true),
+            HealthSignal::TimedOut => None,
+            HealthSignal::Failed => {
+                let before = self.0.fetch_add(1, Ordering::Relaxed);
+                (before + 1 >= FAILED_IN_A_ROW).then_some(true)
+            }
+            HealthSignal::Serving => {
+                // Most calls succeed, and all threads would write to the same place.
+                if self.0.load(Ordering::Relaxed) > 0 {
+                    self.0.store(0, Ordering::Relaxed);
+                }
+                Some(false)
+            }
+        }
+    }
+}
+
+impl PickedEndpoint {
+    /// Takes note of an answer, given its HTTP status and its headers or trailers.
+    pub(crate) fn learn_from(&self, status: StatusCode, headers: &HeaderMap) {
+        if let Some(signal) = signal_of(status, headers) {
+            self.report(signal);
+        }
+    }
+
+    pub(crate) fn report(&self, signal: HealthSignal) {
+        self.pool.report(signal);
+        if let Some(picker) = self.picker.upgrade() {
+            picker.record(self.at, signal);
+        }
+    }
+}
+
+/// `None` if the head is not gRPC's, or if its status is still to come in the trailers.
+fn signal_of(status: StatusCode, headers: &HeaderMap) -> Option<HealthSignal> {
+    let Some(code) = headers.get(Status::GRPC_STATUS) else {
+        // This is how a proxy says that the service behind it is gone or full.
+        return (of_http(status) == Code::Unavailable).then_some(HealthSignal::Unavailable);
+    };
+    Some(HealthSignal::of(Code::from_bytes(code.as_bytes())))
+}

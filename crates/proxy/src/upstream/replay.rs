@@ -1,0 +1,165 @@
+//! Keeps what has been sent of a request's body until the upstream answers, so that a call which
+//! the upstream never took can be sent again (gRFC A6, "Transparent Retries").
+
+use std::{
+    collections::VecDeque,
+    pin::Pin,
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use ferry_layers::lock::lock;
+use http_body::{Body, Frame};
+
+/// The most bytes that are kept of one call: a message of gRPC's default limit, with room to spare.
+const CALL_BYTES: usize = 5 << 20;
+/// The most bytes that are kept of all calls of this process together.
+const ALL_BYTES: usize = 64 << 20;
+/// A smaller frame is copied, since it is a slice that keeps a whole read buffer in memory.
+const SLICE_BYTES: usize = 4 << 10;
+/// What a frame takes beside its bytes.
+const FRAME_BYTES: usize = 64;
+
+static KEPT: AtomicUsize = AtomicUsize::new(0);
+
+/// The frames that were read of a body. Dropping it ends the recording.
+#[derive(Debug)]
+pub(super) struct Recording(Mutex<Option<Frames>>);
+
+#[derive(Debug, Default)]
+struct Frames {
+    frames: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl Drop for Frames {
+    fn drop(&mut self) {
+        KEPT.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl Recording {
+    fn keep(&self, frame: &Bytes) {
+        let mut kept = lock(&self.0);
+        let Some(own) = &mut *kept else { return };
+        let bytes = frame.len() + FRAME_BYTES;
+        own.bytes += bytes;
+        if KEPT.fetch_add(bytes, Relaxed) + bytes > ALL_BYTES || own.bytes > CALL_BYTES {
+            *kept = None;
+            return;
+        }
+        own.frames.push(match frame.len() < SLICE_BYTES {
+            true => Bytes::copy_from_slice(frame),
+            false => frame.clone(),
+        });
+    }
+}
+
+/// A body that can start again from the beginning while its [`Recording`] is complete.
+#[derive(Debug)]
+pub(super) struct Replayable<B> {
+    /// `None` once it has ended.
+    body: Option<B>,
+    /// What is read before the body goes on.
+    again: VecDeque<Bytes>,
+    recording: Weak<Recording>,
+}
+
+impl<B> Replayable<B> {
+    pub(super) fn new(body: B) -> Self {
+        Self {
+            body: Some(body),
+            again: VecDeque::new(),
+            recording: Weak::new(),
+        }
+    }
+
+    /// Records what is read from now on.
+    pub(super) fn record(&mut self) -> Arc<Recording> {
+        let recording = Arc::new(Recording(Mutex::new(Some(Frames::default()))));
+        self.recording = Arc::downgrade(&recording);
+        recording
+    }
+
+    /// Goes back to where the `recording` began; `false` if it is not complete.
+    pub(super) fn rewind(&mut self, recording: &Recording) -> bool {
+        let Some(mut kept) = lock(&recording.0).take() else {
+            return false;
+        };
+        for frame in kept.frames.drain(..).rev() {
+            self.again.push_front(frame);
+        }
+        true
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for Replayable<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let this = &mut *self;
+        let frame = match (this.again.pop_front(), &mut this.body) {
+            (Some(bytes), _) => Some(Ok(Frame::data(bytes))),
+            (None, Some(body)) => ready!(Pin::new(body).poll_frame(cx)),
+            (None, None) => None,
+        };
+        match (&frame, this.recording.upgrade()) {
+            (Some(Ok(frame)), recording) => match (frame.data_ref(), recording) {
+                (Some(bytes), Some(recording)) => recording.keep(bytes),
+                (Some(_), None) => {}
+                (None, _) => this.body = None,
+            },
+            // Half a request must not be sent again as a whole one.
+            (Some(Err(_)), Some(recording)) => *lock(&recording.0) = None,
+            (Some(Err(_)), None) => {}
+            (None, _) => this.body = None,
+        }
+        Poll::Ready(frame)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures_util::stream;
+    use http_body_util::{BodyExt, StreamBody};
+
+    use super::*;
+
+    fn body(sizes: &[usize]) -> Replayable<impl Body<Data = Bytes, Error = Infallible> + Unpin> {
+        let frames = sizes.iter().zip(1..);
+        let frames = frames.map(|(size, byte)| Ok(Frame::data(Bytes::from(vec![byte; *size]))));
+        Replayable::new(StreamBody::new(stream::iter(frames.collect::<Vec<_>>())))
+    }
+
+    #[tokio::test]
+    async fn a_body_starts_again_however_often_and_wherever_it_was_interrupted() {
+        let mut body = body(&[1, 2, 1]);
+        for frames in [2, 1, 4] {
+            let recording = body.record();
+            for _ in 0..frames {
+                body.frame().await;
+            }
+            assert!(body.rewind(&recording));
+        }
+        assert_eq!(body.collect().await.unwrap().to_bytes(), [1, 2, 2, 3][..]);
+    }
+
+    #[tokio::test]
+    async fn a_body_past_the_bound_is_passed_on_whole_and_cannot_start_again() {
+        let mut body = body(&[CALL_BYTES / 2; 3]);
+        let recording = body.record();
+        let read = (&mut body).collect().await.unwrap().to_bytes();
+        assert_eq!(read.len(), 3 * (CALL_BYTES / 2));
+        assert!(!body.rewind(&recording));
+    }
+}

@@ -1,0 +1,16 @@
+//! Lets this crate's tests find RocksDB.
+
+use std::env;
+
+fn main() {
+    find_rocksdb_at_run_time();
+}
+
+/// Records the folder of a shared RocksDB in the binaries, since the loader may not search it.
+fn find_rocksdb_at_run_time() {
+    println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    println!("cargo:rerun-if-env-changed=ROCKSDB_STATIC");
+    if let (Ok(folder), None) = (env::var("ROCKSDB_LIB_DIR"), env::var_os("ROCKSDB_STATIC")) {
+        println!("cargo:rustc-link-arg=-Wl,-rpath,{folder}");
+    }
+}

@@ -1,0 +1,13 @@
+//! What everything on disk is built from: RocksDB databases, keys and checksummed records.
+
+pub(crate) mod codec;
+pub mod crash_point;
+pub(crate) mod database;
+mod file_owner;
+pub mod keys;
+
+pub(crate) use codec::{Corrupt, OTHER_VERSION, RESTORE};
+#[cfg(test)]
+pub(crate) use database::temporary;
+pub(crate) use database::{Database, LockedFile, OpenDatabase, io_error};
+pub(crate) use file_owner::{ChownOnDrop, FileOwner};

@@ -1,0 +1,416 @@
+//! The directory in which a node keeps its groups: its header and its lock.
+//!
+//! The header says what the directory holds and for whom. So a directory of another
+//! node, another cluster, another number of groups or another version is refused,
+//! with the reason, before anything in it is touched. So is a directory that was
+//! once complete and now lacks its log or a state: if the missing part began anew,
+//! the node would have lost what it acknowledged, and might vote twice. A lock file
+//! beside the header keeps a second process out, with a clearer message than
+//! RocksDB's.
+
+use std::{
+    fs::{self, DirBuilder, File, TryLockError},
+    io,
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::header::{self, FORMAT, Header, Layout};
+use crate::disk::{LockedFile, RESTORE, database};
+
+const HEADER: &str = "HEADER";
+const LOCK: &str = "LOCK";
+pub(super) const LOG: &str = "log";
+
+/// The node that a data directory belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// The cluster's name. Nodes of different clusters must never meet.
+    pub cluster: String,
+    /// This node's number in the cluster.
+    pub node: u64,
+    /// How many Raft groups the directory holds.
+    pub groups: u32,
+}
+
+impl Identity {
+    /// A standalone node with one group.
+    #[must_use]
+    pub fn alone() -> Self {
+        Self {
+            cluster: "ferry".into(),
+            node: 1,
+            groups: 1,
+        }
+    }
+
+    /// The node that the directory at `path` belongs to; `None` if none has begun
+    /// to use it.
+    pub(crate) fn of(path: &Path) -> Result<Option<Self>, DirectoryError> {
+        Ok(read_header(path)?.map(|header| header.identity))
+    }
+}
+
+/// Why a data directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("data directory {path}: {fault}")]
+pub struct DirectoryError {
+    /// The directory.
+    pub path: PathBuf,
+    /// What is wrong with it.
+    #[source]
+    pub fault: DirectoryFault,
+}
+
+/// What is wrong with a data directory.
+#[derive(Debug, thiserror::Error)]
+pub enum DirectoryFault {
+    /// Another process, or another group in this one, has it open.
+    #[error("it is in use by another process; stop that process, or choose another directory")]
+    InUse,
+    /// The file system does not allow what was tried.
+    #[error("cannot {action}: {source}; choose a directory that this user may write")]
+    Unusable {
+        /// What was tried.
+        action: &'static str,
+        /// What the file system said.
+        source: io::Error,
+    },
+    /// It holds groups, but no header.
+    #[error(
+        "it holds groups but no {HEADER} file; restore the file from a backup, or choose an empty \
+         directory"
+    )]
+    NoHeader,
+    /// It was laid out, and part of it is missing now.
+    #[error("{missing} is missing, and it holds acknowledged writes; put it back, or {RESTORE}")]
+    Lost {
+        /// What should be in it.
+        missing: String,
+    },
+    /// A backup was to be restored into it, and it is not empty.
+    #[error(
+        "it is not empty, {found} is in it; a backup is restored only into an empty directory: \
+         choose another, or move its contents away"
+    )]
+    Occupied {
+        /// Something that is in it.
+        found: String,
+    },
+    /// Its header does not parse.
+    #[error(
+        "its {HEADER} file is damaged ({fault}); restore the file from a backup, or choose an \
+         empty directory"
+    )]
+    Damaged {
+        /// What is wrong with it.
+        fault: String,
+    },
+    /// It was written by a version whose format this one does not know.
+    #[error(
+        "it was written by another version of ferry: its format is {found}, and this version \
+         reads format {FORMAT}; use the version that wrote it, or choose an empty directory"
+    )]
+    Format {
+        /// The format that its header names.
+        found: u32,
+    },
+    /// It was laid out for another number of groups.
+    #[error(
+        "it was created with groups: {found}, but groups: {expected} is configured; that number \
+         decides which group holds a key, so it cannot change: set groups to {found}, or start \
+         with an empty directory and write the data again"
+    )]
+    Groups {
+        /// How many groups it holds.
+        found: u32,
+        /// How many the settings ask for.
+        expected: u32,
+    },
+    /// It belongs to another node or another cluster.
+    #[error(
+        "it belongs to {what} {found}, and this node is configured as {what} {expected}; correct \
+         the setting, or choose another directory"
+    )]
+    WrongNode {
+        /// Which part of the identity differs.
+        what: &'static str,
+        /// What the header says.
+        found: String,
+        /// What the settings say.
+        expected: String,
+    },
+}
+
+impl DirectoryFault {
+    pub(super) fn at(self, path: &Path) -> DirectoryError {
+        let (path, fault) = (path.to_owned(), self);
+        DirectoryError { path, fault }
+    }
+}
+
+/// A data directory that only this process has open.
+#[derive(Debug)]
+pub(crate) struct Directory {
+    path: PathBuf,
+    header: Header,
+    _lock: LockedFile,
+}
+
+impl Directory {
+    /// Opens the directory, or lays out a new one if there is none.
+    pub(crate) fn open(path: &Path, identity: &Identity) -> Result<Self, DirectoryError> {
+        let lock = lock(path)?;
+        let header = match read_header(path)? {
+            Some(header) => {
+                check(path, &header.identity, identity)?;
+                header::check_layout(path, &header)?;
+                header
+            }
+            None => {
+                // A group without a header is what an interrupted restore leaves.
+                if path.join(LOG).exists() || group_home(path, 0).exists() {
+                    return Err(DirectoryFault::NoHeader.at(path));
+                }
+                let header = Header::new(identity, Layout::Begun);
+                write_header(path, &header)?;
+                header
+            }
+        };
+        Ok(Self {
+            path: path.to_owned(),
+            header,
+            _lock: lock,
+        })
+    }
+
+    /// To be called once the log exists, so that its name is durable before that of
+    /// any group.
+    pub(crate) fn sync_log_name(&self) -> Result<(), DirectoryError> {
+        match self.header.layout {
+            Layout::Whole => Ok(()),
+            Layout::Begun | Layout::Restored => self.sync(),
+        }
+    }
+
+    /// To be called once the log and every group exist. From now on all of them are
+    /// required.
+    pub(crate) fn mark_complete(&mut self) -> Result<(), DirectoryError> {
+        if self.header.layout == Layout::Whole {
+            return Ok(());
+        }
+        self.sync()?;
+        self.header.layout = Layout::Whole;
+        write_header(&self.path, &self.header)
+    }
+
+    fn sync(&self) -> Result<(), DirectoryError> {
+        database::sync_directory(&self.path)
+            .map_err(|source| unusable(&self.path, "sync it", source))
+    }
+
+    /// Takes an empty directory to restore into, or creates it.
+    pub(crate) fn vacant(path: &Path) -> Result<Vacant, DirectoryError> {
+        let lock = lock(path)?;
+        let found = fs::read_dir(path).map_err(|source| unusable(path, "read it", source))?;
+        for entry in found {
+            let entry = entry.map_err(|source| unusable(path, "read it", source))?;
+            let found = entry.file_name().to_string_lossy().into_owned();
+            // `lost+found` belongs to the file system, and is in its root
+            // directory.
+            if found != LOCK && found != "lost+found" {
+                return Err(DirectoryFault::Occupied { found }.at(path));
+            }
+        }
+        Ok(Vacant {
+            path: path.to_owned(),
+            _lock: lock,
+        })
+    }
+
+    /// The path of the log database, which all groups share.
+    pub(crate) fn log(&self) -> PathBuf {
+        self.path.join(LOG)
+    }
+}
+
+/// A directory that only this process uses, and that is no data directory until it
+/// has a header.
+#[derive(Debug)]
+pub(crate) struct Vacant {
+    path: PathBuf,
+    _lock: LockedFile,
+}
+
+impl Vacant {
+    /// Makes it the data directory of `identity`, with what was laid out in it.
+    pub(crate) fn mark_complete(self, identity: &Identity) -> Result<(), DirectoryError> {
+        write_header(&self.path, &Header::new(identity, Layout::Restored))
+    }
+}
+
+fn read_header(path: &Path) -> Result<Option<Header>, DirectoryError> {
+    match fs::read(path.join(HEADER)) {
+        Ok(text) => header::parse(path, &text).map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(unusable(path, "read its header", source)),
+    }
+}
+
+fn write_header(path: &Path, header: &Header) -> Result<(), DirectoryError> {
+    database::write_atomically(&path.join(HEADER), &header.text())
+        .map_err(|source| unusable(path, "write its header", source))
+}
+
+fn lock(path: &Path) -> Result<LockedFile, DirectoryError> {
+    // Others may have something in the folders above it.
+    let above = path.parent().map_or(Ok(()), fs::create_dir_all);
+    // For its own user alone: RocksDB's files are readable by everybody who can reach them.
+    let made = above.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(path));
+    made.map_err(|source| unusable(path, "create it", source))?;
+    let lock = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(path.join(LOCK))
+        .map_err(|source| unusable(path, "write in it", source))?;
+    match LockedFile::new(lock) {
+        Ok(lock) => Ok(lock),
+        Err(TryLockError::WouldBlock) => Err(DirectoryFault::InUse.at(path)),
+        Err(TryLockError::Error(source)) => Err(unusable(path, "lock it", source)),
+    }
+}
+
+fn unusable(path: &Path, action: &'static str, source: io::Error) -> DirectoryError {
+    DirectoryFault::Unusable { action, source }.at(path)
+}
+
+/// The directory of one group's state and snapshots.
+pub(crate) fn group_home(path: &Path, group: u32) -> PathBuf {
+    path.join(format!("group-{group}"))
+}
+
+fn check(path: &Path, found: &Identity, expected: &Identity) -> Result<(), DirectoryError> {
+    let differs = |what, found: &dyn ToString, expected: &dyn ToString| {
+        let (found, expected) = (found.to_string(), expected.to_string());
+        if found == expected {
+            Ok(())
+        } else {
+            let wrong = DirectoryFault::WrongNode {
+                what,
+                found,
+                expected,
+            };
+            Err(wrong.at(path))
+        }
+    };
+    differs("cluster", &found.cluster, &expected.cluster)?;
+    differs("node", &found.node, &expected.node)?;
+    let (found, expected) = (found.groups, expected.groups);
+    match found == expected {
+        true => Ok(()),
+        false => Err(DirectoryFault::Groups { found, expected }.at(path)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    fn identity() -> Identity {
+        Identity {
+            cluster: "ferry".into(),
+            node: 1,
+            groups: 1,
+        }
+    }
+
+    fn refused(path: &Path, identity: &Identity) -> String {
+        let message = Directory::open(path, identity).unwrap_err().to_string();
+        assert!(
+            message.contains(&path.display().to_string()),
+            "no path in: {message}"
+        );
+        assert!(!message.contains('\n'), "more than one line: {message}");
+        message
+    }
+
+    #[test]
+    fn a_directory_is_open_once_and_again_after_it_was_left() {
+        let home = tempfile::tempdir().unwrap();
+        let first = Directory::open(home.path(), &identity()).unwrap();
+        assert!(refused(home.path(), &identity()).contains("in use by another process"));
+        drop(first);
+        Directory::open(home.path(), &identity()).unwrap();
+    }
+
+    #[test]
+    fn nobody_else_can_read_a_data_directory_that_ferry_has_made() {
+        let home = tempfile::tempdir().unwrap();
+        let [above, usual] = ["above", "usual"].map(|name| home.path().join(name));
+        let path = above.join("data");
+        drop(Directory::open(&path, &identity()).unwrap());
+        fs::create_dir(&usual).unwrap();
+        let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        assert_eq!((mode(&path), mode(&above)), (0o700, mode(&usual)));
+    }
+
+    #[test]
+    fn a_directory_of_somebody_else_is_refused_with_the_difference() {
+        let home = tempfile::tempdir().unwrap();
+        drop(Directory::open(home.path(), &identity()).unwrap());
+        let other = Identity {
+            cluster: "other".into(),
+            ..identity()
+        };
+        assert!(refused(home.path(), &other).contains("cluster ferry"));
+        let other = Identity {
+            node: 2,
+            ..identity()
+        };
+        assert!(refused(home.path(), &other).contains("node 1"));
+        let other = Identity {
+            groups: 4,
+            ..identity()
+        };
+        let refused = refused(home.path(), &other);
+        assert!(refused.contains("created with groups: 1"), "{refused}");
+        assert!(refused.contains("set groups to 1"), "{refused}");
+    }
+
+    #[test]
+    fn a_header_from_the_future_or_a_damaged_one_is_refused() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join(HEADER);
+        fs::write(&path, r#"{"format": 2, "planets": []}"#).unwrap();
+        assert!(refused(home.path(), &identity()).contains("format is 2"));
+        fs::write(&path, "junk").unwrap();
+        assert!(refused(home.path(), &identity()).contains("damaged"));
+        let header = Header::new(&identity(), Layout::Begun);
+        let bent = String::from_utf8(header.text())
+            .unwrap()
+            .replace("ferry", "f3rry");
+        fs::write(&path, bent).unwrap();
+        assert!(refused(home.path(), &identity()).contains("checksum"));
+    }
+
+    #[test]
+    fn groups_without_a_header_are_never_adopted() {
+        let home = tempfile::tempdir().unwrap();
+        fs::create_dir(home.path().join(LOG)).unwrap();
+        assert!(refused(home.path(), &identity()).contains("no HEADER"));
+    }
+
+    #[test]
+    fn a_path_that_cannot_be_a_directory_is_refused_with_the_reason() {
+        let home = tempfile::tempdir().unwrap();
+        let file = home.path().join("file");
+        fs::write(&file, b"").unwrap();
+        let message = refused(&file.join("below"), &identity());
+        assert!(message.contains("cannot create it"), "{message}");
+    }
+}

@@ -1,0 +1,430 @@
+//! Who belongs to a group, and how that is changed.
+//!
+//! A change is made by the group's leader, whichever node was asked. It is a log entry like
+//! any other, so it survives whatever a write survives. A node is added as a learner, which
+//! does not count towards a majority, and becomes a voter only when it has caught up. So a
+//! group never waits for a new node to load its state.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use ferry_base::proto::{
+    cluster::{GroupStatus, Member},
+    raft::{Learner, change_request::Change},
+};
+use openraft::{
+    BasicNode, ChangeMembers, ServerState,
+    async_runtime::watch::WatchReceiver as _,
+    errors::{ClientWriteError, RaftError},
+    metrics::RaftMetrics,
+};
+use tonic::Status;
+
+use super::Group;
+use crate::{
+    leadership::{
+        CAUGHT_UP_ENTRIES, Leader, LeaderRoute, MemberRole, MembershipState, ReadError, end_term,
+        has_caught_up, is_committed, is_responsive, lag, leads, transfer_targets,
+    },
+    types::{LogId, Types, stopped},
+};
+
+impl Group {
+    /// Has the group's leader make a change, wherever it is.
+    pub(crate) async fn change(&self, change: Change) -> Result<(), Status> {
+        if let Err(error) = self.route()?.leader_watch().leader() {
+            return Err(Status::unavailable(format!(
+                "the Raft group {error}; try again once a majority of its voters runs"
+            )));
+        }
+        match self.route()?.leader() {
+            Leader::Local => self.change_here(change).await,
+            Leader::Remote(node, address) => self.route()?.change(node, &address, change).await,
+            Leader::Unknown => Err(Status::unavailable(
+                "the Raft group has no leader that this node can reach; try again",
+            )),
+        }
+    }
+
+    /// Makes a change as the group's leader. The caller may leave meanwhile: a change of
+    /// voters is two log entries, and the second has to follow the first.
+    pub(crate) async fn change_here(&self, change: Change) -> Result<(), Status> {
+        let group = self.clone();
+        let made = tokio::spawn(async move { group.carry_out(change).await });
+        made.await.unwrap_or_else(|error| Err(stopped(error)))
+    }
+
+    async fn carry_out(&self, change: Change) -> Result<(), Status> {
+        match change {
+            Change::Add(learner) => self.add(learner).await,
+            Change::Promote(node) => self.promote(node).await,
+            Change::Remove(node) => self.remove(node).await,
+            Change::Transfer(node) => self.transfer(node).await,
+        }
+    }
+
+    async fn add(&self, Learner { node, address }: Learner) -> Result<(), Status> {
+        let membership = self.membership();
+        if membership.is_joint {
+            // openraft would complete that change with this one, and keep the nodes it
+            // removes.
+            self.change_members(ChangeMembers::ReplaceAllVoters(membership.voters))
+                .await?;
+        }
+        match self.membership().role(node) {
+            MemberRole::NonMember => {}
+            MemberRole::Voter | MemberRole::Learner
+                if self.address(node).as_ref() == Some(&address) =>
+            {
+                return Ok(());
+            }
+            _ => {
+                return Err(Status::already_exists(format!(
+                    "node {node} is a member of this cluster; if it lost its data, remove it first"
+                )));
+            }
+        }
+        let added = self
+            .raft()
+            .add_learner(node, BasicNode::new(address), false);
+        added.await.map_err(write_error).map(|_| ())
+    }
+
+    async fn promote(&self, node: u64) -> Result<(), Status> {
+        let membership = self.membership();
+        let is_learning = match membership.role(node) {
+            MemberRole::NonMember => return Err(not_a_member(node)),
+            MemberRole::Voter if !membership.is_joint => return Ok(()),
+            // The change was begun, but not completed.
+            MemberRole::Voter => false,
+            MemberRole::Learner | MemberRole::OutgoingVoter => true,
+        };
+        if is_learning {
+            self.lacks_little(node).await?;
+            self.has_snapshot(node).await?;
+        }
+        let voters = &membership.voters | &BTreeSet::from([node]);
+        self.require_majority(&voters, &format!("node {node} cannot be promoted"))
+            .await?;
+        self.change_members(ChangeMembers::AddVoterIds(BTreeSet::from([node])))
+            .await
+    }
+
+    async fn remove(&self, node: u64) -> Result<(), Status> {
+        let nodes = BTreeSet::from([node]);
+        let membership = self.membership();
+        match membership.role(node) {
+            MemberRole::Voter | MemberRole::OutgoingVoter => {
+                let left = &membership.voters - &nodes;
+                self.require_majority(&left, &format!("node {node} cannot be removed"))
+                    .await?;
+                if node == self.identity().node {
+                    // A leader that removes itself leaves the group without one until the
+                    // next election.
+                    let offered = self.transfer_leadership().await;
+                    if let Leader::Remote(leader, address) = self.route()?.leader() {
+                        let change = Change::Remove(node);
+                        return self.route()?.change(leader, &address, change).await;
+                    }
+                    if let Some(target) = offered {
+                        self.end_term(target).await?;
+                        return Err(Status::failed_precondition(format!(
+                            "node {node} leads and cannot be removed: node {target} did not take \
+                             over; check that it can reach node {node} at the address that `ferry \
+                             cluster status` shows"
+                        )));
+                    }
+                }
+                self.change_members(ChangeMembers::RemoveVoters(nodes))
+                    .await
+            }
+            MemberRole::Learner => self.change_members(ChangeMembers::RemoveNodes(nodes)).await,
+            MemberRole::NonMember => Ok(()),
+        }
+    }
+
+    async fn transfer(&self, node: u64) -> Result<(), Status> {
+        if self.membership().role(node) != MemberRole::Voter {
+            return Err(Status::failed_precondition(format!(
+                "node {node} is not a voter of this cluster; promote it first"
+            )));
+        }
+        let raft = self.raft();
+        // From the start of a transfer until another node leads, openraft takes no writes.
+        // So leadership is not offered to the node that has it, nor to one that does not
+        // answer.
+        let is_here = |now: &RaftMetrics<Types>| leads(now) && now.id == node;
+        if is_here(&raft.metrics().borrow_watched()) {
+            return Ok(());
+        }
+        let lately = self.route()?.leader_watch().timing().election_max;
+        let heard = raft.wait(Some(lately));
+        let heard = heard.metrics(
+            |now| is_responsive(now, node, lately),
+            "the target is heard",
+        );
+        if heard.await.is_err() {
+            return Err(Status::failed_precondition(format!(
+                "node {node} was not heard from for {lately:?}, so it would not take over; check \
+                 `ferry cluster status`"
+            )));
+        }
+        self.lacks_little(node).await?;
+        let timeout = self.route()?.peers().request_timeout();
+        match self.offer_leadership(node, timeout).await? {
+            Some(leader) if leader == node => Ok(()),
+            _ => {
+                self.end_term(node).await?;
+                Err(Status::deadline_exceeded(format!(
+                    "node {node} did not become the leader within {timeout:?}; check `ferry \
+                     cluster status`"
+                )))
+            }
+        }
+    }
+
+    /// Offers leadership to a voter until another node leads. Returns the new leader, which
+    /// may be a third node.
+    async fn offer_leadership(&self, node: u64, timeout: Duration) -> Result<Option<u64>, Status> {
+        let again = self.route()?.leader_watch().timing().heartbeat * 2;
+        let raft = self.raft();
+        let offering = async {
+            loop {
+                // A voter that still lacked a log entry did not take the last offer.
+                let offered = raft.trigger().transfer_leader(node).await;
+                offered.map_err(stopped)?;
+                let led = raft.wait(Some(again));
+                let led = led.metrics(
+                    |now| now.current_leader.is_some_and(|leader| leader != now.id),
+                    "another leads",
+                );
+                if let Ok(now) = led.await {
+                    return Ok(now.current_leader);
+                }
+            }
+        };
+        let given = tokio::time::timeout(timeout, offering).await;
+        given.unwrap_or(Ok(None))
+    }
+
+    /// Ends this leader's term after `node` did not take over. openraft never takes an offer
+    /// of leadership back, and a leader that has made one takes no writes and sends no
+    /// heartbeats. Only an election gives the group a leader again.
+    async fn end_term(&self, node: u64) -> Result<(), Status> {
+        end_term(self.raft(), node).await.map_err(stopped)
+    }
+
+    /// Hands leadership to another voter, if this node has it. Returns the voter that was
+    /// offered it last, if none took over.
+    pub(crate) async fn transfer_leadership(&self) -> Option<u64> {
+        let timing = self.leader_watch()?.timing();
+        let targets =
+            transfer_targets(&self.raft().metrics().borrow_watched(), timing.election_min);
+        let mut offered = None;
+        for target in targets? {
+            offered = Some(target);
+            match self.offer_leadership(target, timing.election_max).await {
+                Ok(Some(leader)) => {
+                    tracing::info!(leader, "leadership is handed on");
+                    return None;
+                }
+                Ok(None) => tracing::warn!(node = target, "leadership was not taken over"),
+                Err(status) => {
+                    tracing::warn!("{}", status.message());
+                    return None;
+                }
+            }
+        }
+        tracing::warn!("leadership is not transferred: no other voter is reachable and caught up");
+        offered
+    }
+
+    /// Waits until this node has applied what its log has now. Callers that wrote through
+    /// this node have their answers then, even if it no longer leads.
+    pub(crate) async fn catch_up(&self, timeout: Duration) {
+        let had = self.raft().metrics().borrow_watched().last_log_index;
+        let wait = self.raft().wait(Some(timeout));
+        let is_applied = |now: &RaftMetrics<Types>| {
+            // The log may be shorter by now: a leader replaces entries that nobody
+            // committed.
+            now.last_applied.map(|id| id.index) >= had.min(now.last_log_index)
+        };
+        // After a timeout nobody can say what becomes of the rest.
+        wait.metrics(is_applied, "its log is applied").await.ok();
+    }
+
+    /// Waits until a node lacks only a few log entries.
+    async fn lacks_little(&self, node: u64) -> Result<(), Status> {
+        if self
+            .shows(|now| lag(now, node) <= CAUGHT_UP_ENTRIES)
+            .await?
+        {
+            return Ok(());
+        }
+        let lacks = lag(&self.raft().metrics().borrow_watched(), node);
+        Err(Status::failed_precondition(format!(
+            "node {node} still lacks {lacks} log entries: must be at most {CAUGHT_UP_ENTRIES}; \
+             wait until `ferry cluster status` shows that it has caught up"
+        )))
+    }
+
+    /// Waits until a node has confirmed some of the log. One that still waits for a snapshot cannot,
+    /// and as a voter it would hold up every write until then.
+    async fn has_snapshot(&self, node: u64) -> Result<(), Status> {
+        if self.shows(|now| has_caught_up(now, node)).await? {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "node {node} has not acknowledged any log entry yet: it is unreachable, or still \
+             receiving a snapshot; try again when it is ready (GET /ready)"
+        )))
+    }
+
+    /// Whether the group's metrics come to show this, within the time that a request may take.
+    async fn shows(
+        &self,
+        what: impl Fn(&RaftMetrics<Types>) -> bool + Send,
+    ) -> Result<bool, Status> {
+        let within = self.route()?.peers().request_timeout();
+        let wait = self.raft().wait(Some(within));
+        Ok(wait.metrics(what, "a member caught up").await.is_ok())
+    }
+
+    /// Checks that a majority of these voters answers and has nearly all of the log. Without one a
+    /// group commits nothing, and could not even take the change back.
+    async fn require_majority(&self, voters: &BTreeSet<u64>, refused: &str) -> Result<(), Status> {
+        let lately = self.route()?.leader_watch().timing().election_max;
+        let answering = |now: &RaftMetrics<Types>| {
+            let carries = |voter: &&u64| {
+                **voter == now.id
+                    || is_responsive(now, **voter, lately) && has_caught_up(now, **voter)
+            };
+            voters.iter().filter(carries).count()
+        };
+        // A leader that was elected a moment ago has not heard from all of them yet.
+        let wait = self.raft().wait(Some(lately));
+        let carried = wait.metrics(
+            |now| 2 * answering(now) > voters.len(),
+            "a majority answers",
+        );
+        if carried.await.is_ok() {
+            return Ok(());
+        }
+        let answer = answering(&self.raft().metrics().borrow_watched());
+        Err(Status::failed_precondition(format!(
+            "{refused}: of the {} voters after that change only {answer} answer and have caught up, \
+             which is not a majority; start the others, or wait for them, or remove them first",
+            voters.len()
+        )))
+    }
+
+    /// Changes the members. A node that loses its vote by this is no longer a member.
+    async fn change_members(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), Status> {
+        // A change that was begun before is completed first.
+        let wait = self
+            .raft()
+            .wait(Some(self.route()?.peers().request_timeout()));
+        let settled = wait.metrics(is_committed, "the members are settled");
+        if settled.await.is_err() {
+            return Err(Status::failed_precondition(
+                "another membership change is in progress and may still take effect; check `ferry \
+                 cluster status`",
+            ));
+        }
+        let changed = self.raft().change_membership(change, false).await;
+        changed.map_err(write_error).map(|_| ())
+    }
+
+    fn membership(&self) -> MembershipState {
+        MembershipState::of(&self.raft().metrics().borrow_watched())
+    }
+
+    fn address(&self, node: u64) -> Option<String> {
+        let metrics = self.raft().metrics();
+        let now = metrics.borrow_watched();
+        let member = now.membership_config.membership().get_node(&node);
+        member.map(|at| at.addr.clone())
+    }
+
+    fn route(&self) -> Result<&LeaderRoute, Status> {
+        self.leader_route().ok_or_else(|| {
+            Status::failed_precondition("this group has one member, and no network to others")
+        })
+    }
+
+    /// The log entry that a read must see, which only the leader can tell.
+    pub(crate) async fn read_index(&self) -> Result<LogId, ReadError> {
+        let route = self.leader_route().ok_or(ReadError::NoLeader)?;
+        route.read_index(route.peers().request_timeout()).await
+    }
+
+    /// The state of the group as this node sees it.
+    pub(crate) fn status(&self, group: u32) -> GroupStatus {
+        // Both read the metrics too, so they come before the metrics are borrowed. If one
+        // thread held them twice, a writer in between would wait for its first borrow, and
+        // its second borrow for the writer.
+        let led_by = self.leader_watch().map(|watch| watch.leader().ok());
+        let obstacle = self.obstacle().unwrap_or_default();
+        let metrics = self.raft().metrics();
+        let now = metrics.borrow_watched();
+        let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
+        let role = match now.state {
+            ServerState::Leader => "leader",
+            ServerState::Follower => "follower",
+            ServerState::Candidate => "candidate",
+            ServerState::Learner => "learner",
+            ServerState::Shutdown => "stopped",
+        };
+        GroupStatus {
+            group,
+            role: role.to_owned(),
+            term: now.current_term,
+            leader: led_by.unwrap_or(now.current_leader),
+            last_log_index: now.last_log_index.unwrap_or(0),
+            committed_index: index(now.local_committed),
+            applied_index: index(now.last_applied),
+            snapshot_index: index(now.snapshot),
+            fault: match &now.running_state {
+                Ok(()) => String::new(),
+                Err(fault) => fault.to_string(),
+            },
+            joint: MembershipState::of(&now).is_joint,
+            obstacle,
+        }
+    }
+
+    /// The group's members as this node knows them.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        let metrics = self.raft().metrics();
+        let now = metrics.borrow_watched();
+        let members = now.membership_config.membership();
+        let voters: BTreeSet<u64> = members.voter_ids().collect();
+        let members = members.nodes().map(|(node, at)| Member {
+            node: *node,
+            address: at.addr.clone(),
+            voter: voters.contains(node),
+        });
+        members.collect()
+    }
+}
+
+fn not_a_member(node: u64) -> Status {
+    Status::not_found(format!(
+        "node {node} is not a member of this cluster; add it first with `ferry cluster add`"
+    ))
+}
+
+fn write_error(error: RaftError<Types, ClientWriteError<Types>>) -> Status {
+    match error {
+        RaftError::Fatal(fatal) => stopped(fatal),
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Status::unavailable(
+            "the leader changed, or lost its majority, before the change was appended; try again",
+        ),
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Status::unknown(
+            "the leader changed after the change was appended; check `ferry cluster status`",
+        ),
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(why)) => {
+            Status::failed_precondition(why.to_string())
+        }
+        RaftError::APIError(other) => Status::failed_precondition(other.to_string()),
+    }
+}

@@ -1,0 +1,499 @@
+//! One Raft group: start, propose, read, shut down.
+//!
+//! Its public interface is in ferry's own terms; openraft stays behind it. What a
+//! node's groups have in common is in [`crate::group::groups`].
+
+pub mod backup;
+mod directory;
+mod groups;
+mod header;
+mod held_writes;
+mod membership;
+mod proposals;
+mod read_consistency;
+mod runtime;
+mod settings;
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    future::Future,
+    io,
+    sync::{Arc, Mutex, atomic::Ordering},
+    time::Duration,
+};
+
+use ferry_base::{
+    command::{Command, CommandError, WRITE_ID, WriteId},
+    time_of_day::micros_of_day,
+};
+use ferry_layers::lock::lock;
+use futures_util::future::{Either, ready};
+use http::HeaderMap;
+use openraft::{
+    BasicNode, Raft,
+    async_runtime::watch::WatchReceiver as _,
+    errors::{InitializeError, RaftError},
+};
+use tokio::sync::oneshot;
+use tonic::Status;
+
+use self::{
+    directory::group_home,
+    groups::SharedStorage,
+    proposals::{Proposal, Proposals, wait_for},
+    runtime::GroupRuntime,
+};
+pub use crate::types::ProposeError;
+use crate::{
+    leadership::{LeaderRoute, LeaderWatch, NO_LEADER, ReadError, leader_loss},
+    log::LogStore,
+    metrics::RaftMetrics,
+    network::{LagLimit, NetworkFactory, Peers},
+    state::{Sessions, StateStore, View},
+    state_machine::{self, StateMachine},
+    timing,
+    types::{Answer, Types},
+};
+pub use directory::{DirectoryError, DirectoryFault, Identity};
+pub use groups::Groups;
+pub use read_consistency::ReadConsistency;
+pub use settings::{GroupSettings, OpenError};
+
+/// How long a shutdown waits until what was committed is applied.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a standalone node may take to lead its group: one election, on a
+/// machine that may have stood still.
+const LEAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An open Raft group. Clones are handles to the same one.
+#[derive(Clone)]
+pub struct Group(Arc<Shared>);
+
+impl fmt::Debug for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Group")
+            .field("node", &self.0.identity.node)
+            .finish_non_exhaustive()
+    }
+}
+
+struct Shared {
+    raft: Raft<Types, StateMachine>,
+    identity: Identity,
+    proposals: Proposals,
+    /// The way to a leader on another node; only in a cluster.
+    route: Option<LeaderRoute>,
+    state: Arc<StateStore>,
+    storage: Arc<SharedStorage>,
+    closing: Mutex<Option<Closing>>,
+}
+
+/// What is needed only once, to close the group.
+struct Closing {
+    machine_gone: oneshot::Receiver<()>,
+    rt: GroupRuntime,
+}
+
+impl Group {
+    /// Opens one of a node's groups. On a standalone node, returns when it leads
+    /// and has applied everything that its log had before.
+    pub(super) async fn launch(
+        number: u32,
+        settings: Arc<GroupSettings>,
+        storage: Arc<SharedStorage>,
+        metrics: RaftMetrics,
+    ) -> Result<Self, OpenError> {
+        let rt = GroupRuntime::of(settings.runtime, number);
+        let rt = rt.map_err(|source| settings.store_error(source))?;
+        let (launching, place) = (Arc::clone(&settings), Arc::clone(&storage));
+        let launched = rt.spawn(async move {
+            let started = start(number, &launching, &place, metrics).await;
+            if started.is_err() {
+                let left = state_machine::blocking(move || place.release()).await;
+                left.map_err(|source| launching.store_error(source))?;
+            }
+            started
+        });
+        let Started {
+            raft,
+            proposals,
+            watch,
+            state,
+            machine_gone,
+        } = launched
+            .await
+            .map_err(|error| settings.raft_error(&error))??;
+        let to_leader = settings.peers.clone().zip(watch);
+        Ok(Self(Arc::new(Shared {
+            route: to_leader
+                .map(|(peers, watch)| LeaderRoute::new(peers, raft.clone(), watch, number)),
+            raft,
+            identity: settings.identity.clone(),
+            proposals,
+            state,
+            storage,
+            closing: Mutex::new(Some(Closing { machine_gone, rt })),
+        })))
+    }
+
+    /// Proposes a command that carries `entries` callers' entries: here, or at the
+    /// node that leads the group.
+    ///
+    /// The command is sent now, not when the future is first polled. Dropping the
+    /// future does not take it back.
+    pub fn propose(
+        &self,
+        command: Command,
+        entries: u32,
+    ) -> impl Future<Output = Answer> + Send + 'static + use<> {
+        let command = match self.0.proposals.held.admit(&command) {
+            Ok(command) => command,
+            Err(refused) => return Either::Right(Either::Left(ready(Answer::Err(refused)))),
+        };
+        let elsewhere = self.0.route.as_ref().filter(|route| !route.is_local());
+        let Some(route) = elsewhere else {
+            return Either::Left(self.propose_here(command, entries));
+        };
+        let (answer, answered) = oneshot::channel();
+        let (group, route) = (self.clone(), route.clone());
+        tokio::spawn(async move {
+            let here = |command| group.propose_here(command, entries);
+            // The caller may have left since it was proposed; then nobody needs the answer.
+            answer
+                .send(route.propose(command, entries, here).await)
+                .ok();
+        });
+        Either::Right(Either::Right(wait_for(answered)))
+    }
+
+    /// The id that a call with these `headers` gives its write, if this group can use it.
+    pub fn write_id(&self, headers: &HeaderMap) -> Option<WriteId> {
+        let told = headers.get(WRITE_ID).filter(|_| self.takes_write_ids())?;
+        WriteId::parse(told.as_bytes(), micros_of_day())
+    }
+
+    /// Whether all members know commands with an id. They do if one has been applied.
+    pub(super) fn takes_write_ids(&self) -> bool {
+        let route = self.0.route.as_ref();
+        route.is_none_or(|route| route.agreement.is_reached())
+            || !self.0.state.write_sessions().is_empty()
+    }
+
+    /// Proposes at this node what another one has sent it as the leader.
+    pub(super) async fn propose_for_peer(&self, command: &Command, entries: u32) -> Answer {
+        // The other node counts it only until the answer, which may come before our disk has it.
+        let command = self.0.proposals.held.admit(command)?;
+        self.propose_here(command, entries).await
+    }
+
+    /// Proposes at this node, whether it leads or not. If it leads and loses its majority, the
+    /// caller is answered while the majority is gone, and not only when it is back.
+    fn propose_here(
+        &self,
+        command: Command,
+        entries: u32,
+    ) -> impl Future<Output = Answer> + Send + 'static + use<> {
+        // This comes before the proposal enters, since the callers may be released in
+        // between.
+        let released = self.leader_watch().map(LeaderWatch::callers_released);
+        leader_loss::unless_released(released, wait_for(self.submit(command, entries)))
+    }
+
+    fn submit(&self, command: Command, entries: u32) -> oneshot::Receiver<Answer> {
+        let (answer, answered) = oneshot::channel();
+        // Once in the log, a command that this version does not know would stop
+        // every replica for good.
+        let refused = match command.kind() {
+            Err(foreign @ CommandError::Foreign { .. }) => Some(foreign.to_string()),
+            _ => command.expansion().oversized.map(|why| why.to_string()),
+        };
+        match refused {
+            Some(why) => {
+                answer.send(Err(ProposeError::Refused(why.into()))).ok();
+            }
+            // openraft refuses it as well once its lease is over, but this says
+            // why.
+            _ if self.leader_watch().is_some_and(LeaderWatch::leader_lost) => {
+                answer
+                    .send(Err(ProposeError::Refused(NO_LEADER.into())))
+                    .ok();
+            }
+            _ => self.0.proposals.submit(Proposal {
+                command,
+                entries,
+                answer,
+            }),
+        }
+        answered
+    }
+
+    /// Waits until this node has applied every write that any node acknowledged
+    /// before now. What is read after that is not stale.
+    ///
+    /// # Errors
+    /// If no leader of the group is known, or it cannot prove within two election
+    /// timeouts that it still leads.
+    pub async fn linearize(&self) -> Result<(), ReadError> {
+        match &self.0.route {
+            // A standalone node leads while it is open, and answers a write after
+            // applying it.
+            None => Ok(()),
+            Some(route) => route.linearize().await,
+        }
+    }
+
+    pub(super) fn raft(&self) -> &Raft<Types, StateMachine> {
+        &self.0.raft
+    }
+
+    pub(super) fn leader_route(&self) -> Option<&LeaderRoute> {
+        self.0.route.as_ref()
+    }
+
+    /// The node whose group this is.
+    pub(super) fn identity(&self) -> &Identity {
+        &self.0.identity
+    }
+
+    pub(super) fn state(&self) -> &StateStore {
+        &self.0.state
+    }
+
+    /// What this node has applied.
+    #[must_use]
+    pub fn view(&self) -> View {
+        View::new(Arc::clone(&self.0.state))
+    }
+
+    /// The applied sessions.
+    #[must_use]
+    pub fn sessions(&self) -> Sessions {
+        self.view().sessions()
+    }
+
+    pub(super) fn leader_watch(&self) -> Option<&LeaderWatch> {
+        self.0.route.as_ref().map(LeaderRoute::leader_watch)
+    }
+
+    /// Whether the group takes writes: it runs, and this node leads it or, in a
+    /// cluster, is in touch with the leader.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.obstacle().is_none()
+    }
+
+    /// Why the group takes no writes at this node, phrased to follow the group's
+    /// name; `None` while it takes them.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<String> {
+        if let Some(route) = &self.0.route {
+            let unrecovered = "is still replaying its log";
+            let recovered = || route.has_recovered();
+            let obstacle = route.leader_watch().obstacle();
+            return obstacle.or_else(|| (!recovered()).then(|| unrecovered.to_owned()));
+        }
+        let metrics = self.0.raft.metrics();
+        let now = metrics.borrow_watched();
+        match &now.running_state {
+            Err(fault) => Some(format!("has stopped: {fault}")),
+            Ok(()) if now.current_leader == Some(self.0.identity.node) => None,
+            Ok(()) => Some("has no leader".to_owned()),
+        }
+    }
+
+    /// Proposals handed to the core since the group was opened.
+    #[must_use]
+    pub fn proposals(&self) -> u64 {
+        self.0.proposals.metrics.write_requests.get()
+    }
+
+    /// Entries that were proposed although their caller had already left, since
+    /// the group was opened.
+    #[must_use]
+    pub fn ghosts(&self) -> u64 {
+        self.0.proposals.metrics.ghosts.get()
+    }
+
+    /// Waits until the log was purged for the first time; returns up to where.
+    #[cfg(test)]
+    pub(super) async fn wait_until_purged(&self) -> u64 {
+        let timeout = Some(SHUTDOWN_TIMEOUT);
+        let wait = self.0.raft.wait(timeout);
+        let now = wait
+            .metrics(|now| now.purged.is_some(), "purged")
+            .await
+            .unwrap();
+        now.purged.map_or(0, |id| id.index)
+    }
+
+    /// Where the applied state is kept.
+    #[cfg(test)]
+    pub(super) fn store(&self) -> Arc<StateStore> {
+        Arc::clone(&self.0.state)
+    }
+
+    /// The log of all groups.
+    #[cfg(test)]
+    pub(super) fn log(&self) -> &crate::log::LogDatabase {
+        &self.0.storage.log
+    }
+
+    /// Stops the group and makes its state durable. The last of a node's groups closes the
+    /// directory, so that it can be opened again at once. A second call does nothing.
+    ///
+    /// # Errors
+    /// If the state cannot be flushed or a database stays in use; nothing that
+    /// was acknowledged is lost even then, since the log has it.
+    pub async fn shutdown(&self) -> io::Result<()> {
+        let closing = lock(&self.0.closing).take();
+        let Some(Closing { machine_gone, rt }) = closing else {
+            return Ok(());
+        };
+        if let Some(watch) = self.leader_watch() {
+            watch.end().await;
+        }
+        self.end_core().await;
+        // A snapshot of a large state takes minutes, and can as well be made after the next start.
+        self.0.state.is_closing.store(true, Ordering::Relaxed);
+        // What was committed is still being applied; openraft drops the machine after that.
+        tokio::time::timeout(SHUTDOWN_TIMEOUT, machine_gone)
+            .await
+            .ok();
+        let (state, storage) = (Arc::clone(&self.0.state), Arc::clone(&self.0.storage));
+        let closed = state_machine::blocking(move || {
+            let flushed = state.flush();
+            let closed = state.database.close();
+            let left = storage.release();
+            flushed.and(closed).and(left)
+        })
+        .await;
+        drop(rt);
+        closed
+    }
+}
+
+/// The status of a write with an id whose answer is a conflict: its session has expired.
+pub fn expired() -> Status {
+    Status::unknown(
+        "the write is older than the store remembers, so an earlier attempt may have been \
+         applied; if this persists, correct the clock of the proxy's machine",
+    )
+}
+
+/// A running group.
+struct Started {
+    raft: Raft<Types, StateMachine>,
+    proposals: Proposals,
+    watch: Option<LeaderWatch>,
+    state: Arc<StateStore>,
+    machine_gone: oneshot::Receiver<()>,
+}
+
+/// Starts a group on the runtime that it will run on.
+async fn start(
+    number: u32,
+    settings: &Arc<GroupSettings>,
+    storage: &Arc<SharedStorage>,
+    metrics: RaftMetrics,
+) -> Result<Started, OpenError> {
+    let metrics = Arc::new(metrics);
+    let (log_store, state) = {
+        let (settings, storage) = (Arc::clone(settings), Arc::clone(storage));
+        let metrics = Arc::clone(&metrics);
+        tokio::task::spawn_blocking(move || open_stores(number, &settings, &storage, metrics))
+    }
+    .await
+    .map_err(|error| settings.raft_error(&error))??;
+    let started = StateMachine::start(
+        Arc::clone(&state),
+        Arc::clone(&metrics),
+        settings.log_bytes_max,
+    );
+    let (machine, machine_gone) = started.map_err(|source| settings.store_error(source))?;
+    let config = timing::config(&settings.timing, settings.log_bytes_max).validate();
+    let config = Arc::new(config.map_err(|error| settings.raft_error(&error))?);
+    let node = settings.identity.node;
+    // A standalone node calls nobody, but openraft wants a network all the same.
+    let peers = settings.peers.clone();
+    let peers = peers.unwrap_or_else(|| {
+        Peers::none(
+            &settings.identity.cluster,
+            settings.identity.node,
+            settings.timing,
+        )
+    });
+    let factory = NetworkFactory::new(peers, number, LagLimit::new(&state, &config));
+    let raft = Raft::new(node, config, factory, log_store, machine).await;
+    let raft = raft.map_err(|error| settings.raft_error(&error))?;
+    let watch = settings.peers.clone().map(|peers| {
+        let (raft, metrics) = (raft.clone(), Arc::clone(&metrics));
+        LeaderWatch::start(raft, peers, settings.timing, number, metrics)
+    });
+    if settings.peers.is_none() {
+        // A node of a cluster does not wait here: it may take long until a
+        // majority is up, and without this node there may be none.
+        if let Err(reason) = lead_alone(&raft, node).await {
+            raft.shutdown().await.ok();
+            return Err(settings.raft_error(&reason));
+        }
+        metrics.has_leader.set(1);
+    }
+    let proposals = Proposals::start(raft.clone(), metrics, settings.pipeline);
+    Ok(Started {
+        raft,
+        proposals,
+        watch,
+        state,
+        machine_gone,
+    })
+}
+
+/// Makes a standalone node the only member of its group, and waits until it leads
+/// and has applied what its log had before.
+async fn lead_alone(raft: &Raft<Types, StateMachine>, node: u64) -> Result<(), String> {
+    let members = BTreeMap::from([(node, BasicNode::default())]);
+    match raft.initialize(members).await {
+        // "Not allowed" means that this was done before.
+        Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
+        Err(error) => return Err(error.to_string()),
+    }
+    let wait = raft.wait(Some(LEAD_TIMEOUT));
+    let led = wait.metrics(|now| now.current_leader == Some(node), "leads its group");
+    led.await.map_err(|error| {
+        format!(
+            "{error}; a standalone node leads at once: if this one has other members, start it \
+             with --config and its node's file"
+        )
+    })?;
+    let recovered = raft.wait_for_recovery(None).await;
+    recovered.map(|_| ()).map_err(|error| error.to_string())
+}
+
+fn open_stores(
+    number: u32,
+    settings: &GroupSettings,
+    storage: &SharedStorage,
+    metrics: Arc<RaftMetrics>,
+) -> Result<(LogStore, Arc<StateStore>), OpenError> {
+    let path = &settings.data_dir;
+    let store_error = |source| settings.store_error(source);
+    let state = StateStore::open(&group_home(path, number)).map_err(store_error)?;
+    let opened = storage.log.group(number, metrics).and_then(|store| {
+        let bytes = store.stored_bytes()?;
+        state.bytes_since_snapshot.store(bytes, Ordering::Relaxed);
+        Ok(store)
+    });
+    let log_store = opened.map_err(store_error)?;
+    let (purged, applied) = (log_store.purged(), state.position().applied);
+    if purged > applied {
+        return Err(OpenError::LogGap {
+            path: path.clone(),
+            purged: purged.map_or(0, |id| id.index),
+            applied: applied.map_or_else(|| "nothing".into(), |id| format!("entry {}", id.index)),
+        });
+    }
+    state_machine::remove_stale_snapshot(&state, purged, log_store.last()).map_err(store_error)?;
+    Ok((log_store, Arc::new(state)))
+}

@@ -1,0 +1,131 @@
+//! The settings with which a node's groups are opened, and the errors when they
+//! do not open.
+
+use std::{io, path::PathBuf};
+
+use ferry_base::store_settings::{GROUPS_MAX, Pipeline, Runtime, Timing};
+
+use super::directory::{DirectoryError, Identity};
+use crate::{disk::RESTORE, log::BUFFER_BYTES, network::Peers};
+
+/// The smallest write buffer of the log, in bytes.
+const LOG_BUFFER_LEAST: usize = 1 << 20;
+
+/// The settings with which the groups of a node are opened.
+#[derive(Clone, Debug)]
+pub struct GroupSettings {
+    /// The directory for the log, the states and the snapshots.
+    pub data_dir: PathBuf,
+    /// How many proposals of a group may be under way at once.
+    pub pipeline: Pipeline,
+    /// Which threads the groups' cores run on.
+    pub runtime: Runtime,
+    /// The node that the directory belongs to, and how many groups it holds.
+    pub identity: Identity,
+    /// A group's snapshot is due when the log since the last one weighs this
+    /// many bytes, or as many as the state if that is more.
+    pub log_bytes_max: u64,
+    /// How fast the loss of a leader is noticed.
+    pub timing: Timing,
+    /// The other nodes of the cluster; `None` for a standalone node.
+    pub peers: Option<Peers>,
+}
+
+impl GroupSettings {
+    /// Settings of a standalone node with one group: pipelined, on the caller's
+    /// runtime, node 1 of the cluster `ferry`, a snapshot for every GiB of log.
+    #[must_use]
+    pub fn new(data_dir: impl Into<PathBuf>) -> Self {
+        Self {
+            data_dir: data_dir.into(),
+            pipeline: Pipeline::default(),
+            runtime: Runtime::default(),
+            identity: Identity::alone(),
+            log_bytes_max: 1 << 30,
+            timing: Timing::default(),
+            peers: None,
+        }
+    }
+
+    /// The size of the log's write buffers: they hold no more log than is kept
+    /// anyway.
+    pub(super) fn log_buffer_bytes(&self) -> usize {
+        let kept = usize::try_from(self.log_bytes_max).unwrap_or(usize::MAX);
+        kept.clamp(LOG_BUFFER_LEAST, BUFFER_BYTES)
+    }
+
+    pub(super) fn store_error(&self, source: io::Error) -> OpenError {
+        OpenError::Store {
+            path: self.data_dir.clone(),
+            source,
+        }
+    }
+
+    pub(super) fn raft_error(&self, reason: &dyn ToString) -> OpenError {
+        OpenError::Raft {
+            path: self.data_dir.clone(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// Why a group does not open.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// Its directory cannot be used.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The settings ask for no group, or for too many.
+    #[error("{groups} Raft groups: must be 1 to {GROUPS_MAX}; set groups to one of them")]
+    Groups {
+        /// How many were asked for.
+        groups: u32,
+    },
+    /// Its metrics are already registered.
+    #[error("metrics: {0}; open each node's groups with a registry of their own")]
+    Metrics(#[from] prometheus::Error),
+    /// The directory belongs to a node of a cluster, but was to be opened by a
+    /// standalone node.
+    #[error(
+        "data directory {path}: it belongs to node {node} of cluster {cluster:?}, which takes \
+         writes only together with its other nodes; start it with --config and its node's file, or \
+         choose another directory"
+    )]
+    Member {
+        /// The directory.
+        path: PathBuf,
+        /// The node's number.
+        node: u64,
+        /// The cluster's name.
+        cluster: String,
+    },
+    /// The content of the directory cannot be used.
+    #[error("data directory {path}: {source}")]
+    Store {
+        /// The directory.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: io::Error,
+    },
+    /// The log was purged further than the state reaches.
+    #[error(
+        "data directory {path}: the log begins after entry {purged}, but the state ends at \
+         {applied}; {RESTORE}"
+    )]
+    LogGap {
+        /// The directory.
+        path: PathBuf,
+        /// The last purged log entry.
+        purged: u64,
+        /// The last applied log entry, or `nothing`.
+        applied: String,
+    },
+    /// openraft did not start.
+    #[error("data directory {path}: the Raft group does not start: {reason}")]
+    Raft {
+        /// The directory.
+        path: PathBuf,
+        /// What openraft says.
+        reason: String,
+    },
+}

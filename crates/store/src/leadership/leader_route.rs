@@ -1,0 +1,360 @@
+//! The way from a node that does not lead a group to the one that does.
+//!
+//! A caller never learns who leads. Whichever node it asks has the request carried
+//! out, or reports what is known of its outcome. One hop is enough: a node that is
+//! asked as the leader, but does not lead, says so before it appends anything. That is
+//! *Refused*, and safe to try again.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use ferry_base::{
+    command::Command,
+    proto::raft::{
+        ChangeRequest, ProposeRequest, ReadIndexRequest, change_request::Change,
+        propose_reply::Outcome,
+    },
+};
+use openraft::{
+    BasicNode, LinearizerOption, Raft,
+    async_runtime::watch::WatchReceiver as _,
+    errors::RaftError,
+    metrics::{RaftMetrics, WaitError},
+};
+use tonic::Status;
+
+use super::{leader_watch::LeaderWatch, leadership_check::LeadershipCheck};
+use crate::{
+    network::{Agreement, Peers, Traffic, never_sent, transport_error, wire},
+    state_machine::StateMachine,
+    types::{Answer, LogId, ProposeError, Types},
+};
+
+/// How many nodes a write is sent to, one after another, while each turns out not to
+/// lead.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Why a write is refused while nobody leads.
+pub(crate) const NO_LEADER: &str = "the Raft group has no leader";
+
+/// Why a linearizable read cannot be served now.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// No leader is known.
+    #[error(
+        "the Raft group has no leader known to this node; try again, or read stale data with the metadata \
+         ferry-read: stale"
+    )]
+    NoLeader,
+    /// The leader could not be asked, or could not prove that it still leads.
+    #[error(
+        "cannot guarantee a linearizable read: {0}; try again, or read stale data with the \
+         metadata ferry-read: stale"
+    )]
+    Unconfirmed(String),
+}
+
+/// Who leads a group, as this node sees it.
+#[derive(Debug)]
+pub(crate) enum Leader {
+    /// This node.
+    Local,
+    /// Another node, at its address.
+    Remote(u64, String),
+    /// No node that is known.
+    Unknown,
+}
+
+/// Waits until this node has recovered: until it has applied what its log had when it
+/// first heard from a leader what is committed, and all that was committed by then.
+///
+/// `Raft::wait_for_recovery` waits for a moment at which the whole log, as it is then,
+/// is committed. Under load every append adds to the log, and that moment need not
+/// come.
+async fn recover(raft: &Raft<Types, StateMachine>) -> Result<(), WaitError> {
+    let wait = raft.wait(None);
+    let heard = wait.metrics(|now| now.cluster_committed.is_some(), "a leader is heard");
+    let had = heard.await?.last_log_index;
+    let is_covered = |now: &RaftMetrics<Types>| {
+        // The log may be shorter by now: a leader replaces entries that nobody
+        // committed.
+        now.cluster_committed.map(|id| id.index) >= had.min(now.last_log_index)
+    };
+    let covered = wait
+        .metrics(is_covered, "the log of before is committed")
+        .await?;
+    let upto = covered.cluster_committed.map(|id| id.index);
+    wait.applied_index_at_least(upto, "it is applied").await?;
+    Ok(())
+}
+
+/// One group's way to its leader.
+#[derive(Clone)]
+pub(crate) struct LeaderRoute {
+    peers: Peers,
+    raft: Raft<Types, StateMachine>,
+    leader_watch: LeaderWatch,
+    group: u32,
+    leadership_check: LeadershipCheck,
+    recovered: Arc<AtomicBool>,
+    pub(crate) agreement: Agreement,
+}
+
+impl LeaderRoute {
+    /// Must be called within a runtime.
+    pub(crate) fn new(
+        peers: Peers,
+        raft: Raft<Types, StateMachine>,
+        leader_watch: LeaderWatch,
+        group: u32,
+    ) -> Self {
+        let recovered = Arc::new(AtomicBool::new(false));
+        let (recovering, has) = (raft.clone(), Arc::clone(&recovered));
+        tokio::spawn(async move {
+            has.store(recover(&recovering).await.is_ok(), Ordering::Relaxed);
+        });
+        Self {
+            agreement: Agreement::seek(peers.clone(), raft.clone()),
+            peers,
+            raft,
+            leader_watch,
+            group,
+            leadership_check: LeadershipCheck::default(),
+            recovered,
+        }
+    }
+
+    /// Whether this node has applied what the log had when the group was opened.
+    pub(crate) fn has_recovered(&self) -> bool {
+        self.recovered.load(Ordering::Relaxed)
+    }
+
+    pub(crate) const fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    pub(crate) const fn leader_watch(&self) -> &LeaderWatch {
+        &self.leader_watch
+    }
+
+    pub(crate) fn leader(&self) -> Leader {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        match now.current_leader {
+            Some(leader) if leader == now.id => Leader::Local,
+            Some(leader) => {
+                let members = now.membership_config.membership();
+                match members.get_node(&leader) {
+                    Some(BasicNode { addr }) => Leader::Remote(leader, addr.clone()),
+                    None => Leader::Unknown,
+                }
+            }
+            None => Leader::Unknown,
+        }
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.leader(), Leader::Local)
+    }
+
+    /// Like [`Self::leader`], for callers: a leader that is lost counts as unknown.
+    /// A call to it would only wait until it fails. So does one that this node knows from its
+    /// log alone: a copy of a node's directory must not write to the cluster that it is from. (A
+    /// leader that was just elected has committed nothing yet, either, but takes writes.)
+    fn live_leader(&self) -> Leader {
+        let is_heard = || {
+            let metrics = self.raft.metrics();
+            metrics.borrow_watched().cluster_committed.is_some()
+        };
+        match self.leader() {
+            _ if self.leader_watch.leader_lost() => Leader::Unknown,
+            Leader::Remote(..) if !self.has_recovered() && !is_heard() => Leader::Unknown,
+            leader => leader,
+        }
+    }
+
+    /// Proposes at the leader, wherever it is; `here` proposes at this node.
+    pub(crate) async fn propose<F>(
+        &self,
+        command: Command,
+        entries: u32,
+        here: impl Fn(Command) -> F,
+    ) -> Answer
+    where
+        F: Future<Output = Answer>,
+    {
+        let mut refused = ProposeError::Refused(NO_LEADER.into());
+        let mut before = None;
+        for _ in 0..ATTEMPTS_MAX {
+            let answer = match self.live_leader() {
+                Leader::Unknown => return Err(refused),
+                Leader::Local => here(command.clone()).await,
+                // That node refused a moment ago; asking it again at once helps
+                // nobody.
+                Leader::Remote(node, _) if before == Some(node) => return Err(refused),
+                Leader::Remote(node, address) => {
+                    before = Some(node);
+                    self.send(node, &address, &command, entries).await
+                }
+            };
+            match answer {
+                Err(error @ ProposeError::Refused(_)) => refused = error,
+                answer => return answer,
+            }
+        }
+        Err(refused)
+    }
+
+    async fn send(&self, node: u64, address: &str, command: &Command, entries: u32) -> Answer {
+        // The status' own text names addresses, which must not reach callers.
+        let refused = |_: &Status| {
+            ProposeError::Refused("the Raft group's leader cannot be reached from this node".into())
+        };
+        let mut client = self
+            .peers
+            .client(address, Traffic::Append)
+            .map_err(|status| refused(&status))?;
+        let request = ProposeRequest {
+            group: self.group,
+            command: command.encoded().clone(),
+            entries,
+        };
+        let request = self.peers.identity().attach(request, Some(node));
+        let reply = client.propose(request).await.map_err(|status| {
+            self.peers.on_refused(address, &status);
+            match never_sent(&status) {
+                true => {
+                    self.leader_watch.on_uncalled(node, address);
+                    refused(&status)
+                }
+                false => ProposeError::Unknown(
+                    "the connection to the Raft group's leader was lost after the write was sent"
+                        .into(),
+                ),
+            }
+        })?;
+        match reply.into_inner().outcome {
+            Some(Outcome::Applied(applied)) => serde_json::from_slice(&applied)
+                .map_err(|_| ProposeError::Unknown("the leader's answer does not parse".into())),
+            Some(Outcome::Refused(why)) => Err(ProposeError::Refused(why.into())),
+            Some(Outcome::Unknown(why)) => Err(ProposeError::Unknown(why.into())),
+            None => Err(ProposeError::Unknown("the leader's answer is empty".into())),
+        }
+    }
+
+    /// Waits until this node has applied every write that any node acknowledged before
+    /// now.
+    pub(crate) async fn linearize(&self) -> Result<(), ReadError> {
+        let timeout = self.peers.request_timeout();
+        let at = match self.live_leader() {
+            Leader::Unknown => return Err(ReadError::NoLeader),
+            Leader::Local => self.read_index(timeout).await?,
+            Leader::Remote(node, address) => self.ask_read_index(node, &address, timeout).await?,
+        };
+        let wait = self.raft.wait(Some(timeout));
+        let applied = wait.applied_index_at_least(Some(at.index), "a linearizable read");
+        match applied.await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(ReadError::Unconfirmed(
+                "this node did not apply those writes in time".into(),
+            )),
+        }
+    }
+
+    /// The log entry that a read at this moment must see; an error unless this node
+    /// leads and still reaches a majority.
+    pub(crate) async fn read_index(&self, timeout: Duration) -> Result<LogId, ReadError> {
+        let confirmed = async {
+            // openraft knows the entry, as long as it has heard from a majority lately.
+            let asked = LinearizerOption::new(None, true).with_wait_timeout(timeout);
+            let (at, _) = self.raft.get_read_log_id(asked).await?;
+            let at = *at.log_id();
+            let (raft, peers) = (&self.raft, &self.peers);
+            let leads = self
+                .leadership_check
+                .still_leads(&at, raft, peers, self.group);
+            Ok(leads.await.then_some(at))
+        };
+        match tokio::time::timeout(timeout, confirmed).await {
+            Ok(Ok(Some(at))) => Ok(at),
+            Ok(Ok(None)) => Err(ReadError::Unconfirmed(
+                "the Raft group's leader has just changed".into(),
+            )),
+            Ok(Err(RaftError::APIError(_))) => Err(ReadError::Unconfirmed(
+                "the leader cannot reach a majority of its group".into(),
+            )),
+            Ok(Err(RaftError::Fatal(_))) => Err(ReadError::Unconfirmed(
+                "the leader's Raft group has stopped".into(),
+            )),
+            Err(_) => Err(ReadError::Unconfirmed(format!(
+                "a majority of the group did not answer within {timeout:?}"
+            ))),
+        }
+    }
+
+    async fn ask_read_index(
+        &self,
+        node: u64,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<LogId, ReadError> {
+        let unconfirmed = |status: Status| {
+            self.peers.on_refused(address, &status);
+            if never_sent(&status) {
+                self.leader_watch.on_uncalled(node, address);
+            }
+            ReadError::Unconfirmed("the Raft group's leader did not confirm it".into())
+        };
+        let mut client = self
+            .peers
+            .client(address, Traffic::Control)
+            .map_err(unconfirmed)?;
+        let request = ReadIndexRequest { group: self.group };
+        let request = self.peers.identity().attach(request, Some(node));
+        match tokio::time::timeout(timeout, client.read_index(request)).await {
+            Ok(Ok(reply)) => {
+                let at = reply.into_inner().at;
+                let at = at.ok_or_else(|| Status::internal("the response has no log id"));
+                at.and_then(wire::read_log_id).map_err(unconfirmed)
+            }
+            Ok(Err(status)) => Err(unconfirmed(status)),
+            Err(_) => Err(ReadError::Unconfirmed(format!(
+                "the Raft group's leader did not answer within {timeout:?}"
+            ))),
+        }
+    }
+
+    /// Asks the leader, on another node, to change the group's members.
+    pub(crate) async fn change(
+        &self,
+        node: u64,
+        address: &str,
+        change: Change,
+    ) -> Result<(), Status> {
+        let request = ChangeRequest {
+            group: self.group,
+            change: Some(change),
+        };
+        let request = self.peers.identity().attach(request, Some(node));
+        let mut client = self.peers.client(address, Traffic::Control)?;
+        let changed = client.change(request).await;
+        changed.map(|_| ()).map_err(|status| {
+            let Some(why) = transport_error(&status, " from this node") else {
+                return status;
+            };
+            let leader = format!("the Raft group's leader, node {node} at {address}, {why}");
+            match never_sent(&status) {
+                true => Status::unavailable(format!("{leader}; try again")),
+                false => Status::unknown(format!(
+                    "{leader}; the change had already started and may still take effect: check \
+                     `ferry cluster status`"
+                )),
+            }
+        })
+    }
+}

@@ -1,0 +1,394 @@
+//! Whether a group has a leader with a majority behind it, as far as this node can
+//! tell.
+//!
+//! openraft goes on naming a leader until another node stands for election, even if
+//! the leader is dead or cut off. Here a leader counts only while it is in touch: for
+//! itself, while a majority has acknowledged it lately; for the other members, while
+//! they have heard from it lately. "Lately" means within the longest election timeout,
+//! after which another node would stand. And a leader that no longer applies what is
+//! committed, because its disk hangs, answers no callers, so it gives up the lead.
+//!
+//! Asking is cheap and never waits. What only the core can tell is looked up a few
+//! times within that timeout, and kept for callers that ask in between.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use ferry_base::store_settings::Timing;
+use ferry_layers::lock::lock;
+use openraft::{Instant as _, Raft, alias::InstantOf, async_runtime::watch::WatchReceiver as _};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, sleep, timeout},
+};
+
+use super::{
+    leader_loss::{self, LeaderLoss},
+    membership_state::{InterruptedChange, end_term, is_responsive, leads},
+    silent_members::{MemberEvent, Seen, SilentMembers},
+    stall::Stall,
+};
+use crate::{
+    metrics::RaftMetrics,
+    network::{Peers, greet},
+    state_machine::StateMachine,
+    types::{LogId, Types},
+};
+
+/// How often the core is asked within the longest election timeout.
+pub(super) const POLLS: u32 = 8;
+/// A leader that has applied nothing of what is committed for this many times the longest
+/// election timeout makes way for another.
+const STALLED: u32 = 2;
+
+/// Why a group takes no writes at this node now. Each message continues a sentence
+/// that begins with the group's name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LeaderError {
+    #[error("has stopped: {0}")]
+    Stopped(String),
+    #[error("has no members known to this node")]
+    NoMembers,
+    #[error(
+        "does not include this node, which was removed from the cluster or is still being added"
+    )]
+    NotMember,
+    #[error("has no leader")]
+    NoLeader,
+    #[error("has no leader: this node leads it, but no majority has answered it for {0:?}")]
+    NoMajority(Duration),
+    #[error(
+        "has no leader: this node leads it, but its disk has completed no committed write for \
+         {0:?}"
+    )]
+    Stalled(Duration),
+    #[error("has no leader: node {0} leads it, but was not heard from for {1:?}")]
+    Silent(u64, Duration),
+}
+
+type Heard = InstantOf<Types>;
+
+/// Watches one group's leader.
+#[derive(Clone)]
+pub(crate) struct LeaderWatch(Arc<Shared>);
+
+struct Shared {
+    raft: Raft<Types, StateMachine>,
+    peers: Peers,
+    timing: Timing,
+    began: Instant,
+    /// When this node last heard from the node that it takes for the leader.
+    heard: Mutex<Option<Heard>>,
+    /// For how long this node has applied nothing of what is committed …
+    stall: Mutex<Duration>,
+    /// … and nothing of its log was committed.
+    uncommitted: Mutex<Duration>,
+    /// The leader that a call from here did not reach, and since when.
+    uncalled: Mutex<Option<(u64, Instant)>>,
+    loss: watch::Sender<LeaderLoss>,
+    /// Whether the group is about to stop. Held while its core is asked.
+    has_ended: tokio::sync::Mutex<bool>,
+}
+
+impl LeaderWatch {
+    /// Watches until the group stops. Must be called within a runtime.
+    pub(crate) fn start(
+        raft: Raft<Types, StateMachine>,
+        peers: Peers,
+        timing: Timing,
+        group: u32,
+        metrics: Arc<RaftMetrics>,
+    ) -> Self {
+        let leader_watch = Self(Arc::new(Shared {
+            raft,
+            peers,
+            timing,
+            began: Instant::now(),
+            heard: Mutex::default(),
+            stall: Mutex::default(),
+            uncommitted: Mutex::default(),
+            uncalled: Mutex::default(),
+            loss: watch::Sender::default(),
+            has_ended: tokio::sync::Mutex::default(),
+        }));
+        tokio::spawn(leader_watch.clone().run(group, metrics));
+        leader_watch
+    }
+
+    /// Stops watching. Call it before the group is stopped: openraft logs an error if a core is
+    /// asked that has ended.
+    pub(crate) async fn end(&self) {
+        *self.0.has_ended.lock().await = true;
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        self.0.timing
+    }
+
+    /// Whether the node that openraft names as the leader is lost. Costs next to
+    /// nothing while none is.
+    pub(crate) fn leader_lost(&self) -> bool {
+        let lost_leader = self.0.loss.borrow().lost_leader();
+        lost_leader.is_some()
+            && lost_leader == self.0.raft.metrics().borrow_watched().current_leader
+    }
+
+    /// Resolves once a caller that begins now to wait for this node as the leader
+    /// would wait in vain.
+    pub(crate) fn callers_released(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
+        leader_loss::released(&self.0.loss)
+    }
+
+    /// The node that leads the group with a majority behind it.
+    pub(crate) fn leader(&self) -> Result<u64, LeaderError> {
+        let metrics = self.0.raft.metrics();
+        let now = metrics.borrow_watched();
+        if let Err(fault) = &now.running_state {
+            return Err(LeaderError::Stopped(fault.to_string()));
+        }
+        let members = now.membership_config.membership();
+        if members.voter_ids().next().is_none() {
+            return Err(LeaderError::NoMembers);
+        }
+        if members.get_node(&now.id).is_none() {
+            return Err(LeaderError::NotMember);
+        }
+        let leader = now.current_leader.ok_or(LeaderError::NoLeader)?;
+        let leads_here = leader == now.id;
+        if leads_here && members.voter_ids().all(|voter| voter == now.id) {
+            return Ok(leader);
+        }
+        let stall = *lock(&self.0.stall);
+        if leads_here && stall > STALLED * self.0.timing.election_max {
+            return Err(LeaderError::Stalled(rounded(stall)));
+        }
+        let heard = *self.heard();
+        let last = match leads_here {
+            true => now.last_quorum_acked.map(|acked| acked.into_inner()),
+            false => heard,
+        };
+        // A leader that nobody has acknowledged yet counts from its election.
+        let since = last.or(heard);
+        let silence = since.map_or_else(|| self.0.began.elapsed(), |since| since.elapsed());
+        if last.is_some() && silence <= self.0.timing.election_max {
+            return Ok(leader);
+        }
+        let silence = rounded(silence);
+        Err(match leads_here {
+            true => LeaderError::NoMajority(silence),
+            false => LeaderError::Silent(leader, silence),
+        })
+    }
+
+    /// Why the group serves no callers at this node; `None` while it does.
+    ///
+    /// A leader may be heard by a majority and yet commit nothing, because too many members lack
+    /// most of the log. It still leads: nobody else would do better. And a follower may hear its
+    /// leader and yet get none of the log, as while it waits for a snapshot. Reads wait there in
+    /// vain, and no other node should be stopped meanwhile.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        let leader = match self.leader() {
+            Err(error) => return Some(error.to_string()),
+            Ok(leader) => leader,
+        };
+        let uncalled = *lock(&self.0.uncalled);
+        let lasts = |since: Instant| since.elapsed() > self.0.timing.election_max;
+        if uncalled.is_some_and(|(node, since)| node == leader && lasts(since)) {
+            return Some(format!(
+                "is led by node {leader}, whose heartbeats arrive but which this node cannot reach"
+            ));
+        }
+        let leads_here = leader == *self.0.raft.node_id();
+        let stall = match leads_here {
+            true => *lock(&self.0.uncommitted),
+            false => *lock(&self.0.stall),
+        };
+        let is_stalled = stall > STALLED * self.0.timing.election_max;
+        is_stalled.then(|| match (leads_here, rounded(stall)) {
+            (true, stall) => {
+                format!("has committed nothing for {stall:?}: too few members have its log on disk")
+            }
+            (false, stall) => format!(
+                "is ahead of this node, which has applied nothing for {stall:?}: it waits for log \
+                 or a snapshot from node {leader}, or for its disk"
+            ),
+        })
+    }
+
+    /// A call from here did not reach the leader, `node` at `address`. It is greeted until it
+    /// answers: callers may leave a node that is not ready, and then nobody else would find out.
+    pub(crate) fn on_uncalled(&self, node: u64, address: &str) {
+        let mut uncalled = lock(&self.0.uncalled);
+        if uncalled.is_some() {
+            return;
+        }
+        *uncalled = Some((node, Instant::now()));
+        let (watch, address) = (self.clone(), address.to_owned());
+        tokio::spawn(async move {
+            while watch.leader() == Ok(node)
+                && greet(&watch.0.peers, Some(node), &address).await.is_err()
+            {
+                sleep(watch.0.timing.election_max / POLLS).await;
+            }
+            *lock(&watch.0.uncalled) = None;
+        });
+    }
+
+    fn heard(&self) -> std::sync::MutexGuard<'_, Option<Heard>> {
+        lock(&self.0.heard)
+    }
+
+    async fn run(self, group: u32, metrics: Arc<RaftMetrics>) {
+        let election_max = self.0.timing.election_max;
+        let mut polls = tokio::time::interval(election_max / POLLS);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // After a start, the nodes first have to find each other.
+        let mut led = Instant::now() + 2 * election_max;
+        let (mut lost, mut releases) = (false, 0);
+        let (mut interrupted, mut silent_members) =
+            (InterruptedChange::default(), SilentMembers::default());
+        let (mut stall, mut uncommitted) = (Stall::default(), Stall::default());
+        loop {
+            polls.tick().await;
+            let raft = &self.0.raft;
+            let has_ended = self.0.has_ended.lock().await;
+            // A core can also end by itself, as on a full disk.
+            if *has_ended || raft.metrics().borrow_watched().running_state.is_err() {
+                break;
+            }
+            let heard = raft.with_raft_state(|state| state.vote_last_modified());
+            // A core whose disk hangs may not answer.
+            match timeout(election_max, heard).await {
+                Ok(Ok(heard)) => *self.heard() = heard,
+                Ok(Err(_)) => break,
+                Err(_) => {}
+            }
+            drop(has_ended);
+            self.observe(&mut stall, &mut uncommitted);
+            let leader = self.leader();
+            metrics.has_leader.set(i64::from(leader.is_ok()));
+            let node = *self.0.raft.node_id();
+            self.0
+                .loss
+                .send_if_modified(|loss| loss.observe(node, &leader, election_max));
+            let loss = *self.0.loss.borrow();
+            if loss.lost_leader() == Some(node) && loss.releases() > releases {
+                self.resign();
+            }
+            releases = loss.releases();
+            match leader {
+                Ok(leader) => {
+                    if lost {
+                        tracing::info!(group, leader, "the Raft group has a leader");
+                    }
+                    (led, lost) = (Instant::now(), false);
+                    interrupted.finish(&self.0.raft, election_max);
+                }
+                // A short time without a leader is an ordinary election, and needs no
+                // warning.
+                Err(why) if !lost && led.elapsed() > election_max => {
+                    tracing::warn!(
+                        group,
+                        "the Raft group {why}; until that changes it refuses writes"
+                    );
+                    lost = true;
+                }
+                Err(_) => {}
+            }
+            for event in silent_members.observe(&self.heard_here(), Instant::now(), election_max) {
+                match event {
+                    MemberEvent::Silent(node) => tracing::warn!(
+                        group,
+                        node,
+                        "node {node} has not answered this leader for {election_max:?}, or \
+                         accepts no log entries{}",
+                        self.unreached(node)
+                    ),
+                    MemberEvent::Recovered(node) => {
+                        tracing::info!(group, node, "node {node} answers again")
+                    }
+                }
+            }
+            let silent = i64::try_from(silent_members.count()).unwrap_or(i64::MAX);
+            metrics.silent_members.set(silent);
+        }
+        metrics.has_leader.set(0);
+        metrics.silent_members.set(0);
+    }
+
+    /// Looks whether this node applies what is committed, and whether its log is committed.
+    fn observe(&self, stall: &mut Stall, uncommitted: &mut Stall) {
+        let metrics = self.0.raft.metrics();
+        let now = metrics.borrow_watched();
+        let index = |id: Option<LogId>| id.map(|id| id.index);
+        let (applied, committed) = (index(now.last_applied), index(now.cluster_committed));
+        let at = Instant::now();
+        *lock(&self.0.stall) = stall.observe(applied, committed, at);
+        *lock(&self.0.uncommitted) = uncommitted.observe(committed, now.last_log_index, at);
+    }
+
+    /// Why the last attempt to connect to a node failed, to follow a sentence about it; empty if
+    /// it did not.
+    fn unreached(&self, node: u64) -> String {
+        let address = {
+            let metrics = self.0.raft.metrics();
+            let now = metrics.borrow_watched();
+            let member = now.membership_config.membership().get_node(&node);
+            member.map_or_else(String::new, |at| at.addr.clone())
+        };
+        let failure = self.0.peers.connect_failure(&address);
+        failure.map_or_else(String::new, |why| {
+            format!(": {address} cannot be reached: {why}")
+        })
+    }
+
+    /// Gives up the lead. Nodes that hear this leader, but whose answers reach it too late,
+    /// would never replace it. A vote for the smallest number stands in nobody else's way.
+    fn resign(&self) {
+        let raft = self.0.raft.clone();
+        let other = {
+            let metrics = raft.metrics();
+            let now = metrics.borrow_watched();
+            let mut voters = now.membership_config.membership().voter_ids();
+            voters.find(|voter| *voter != now.id)
+        };
+        if let Some(other) = other {
+            // Not awaited: it takes a sync of the disk, and the watch has to go on.
+            tokio::spawn(async move { end_term(&raft, other).await.ok() });
+        }
+    }
+
+    /// The other members, with what this node sees of each; empty if it does not lead.
+    fn heard_here(&self) -> BTreeMap<u64, Seen> {
+        let metrics = self.0.raft.metrics();
+        let now = metrics.borrow_watched();
+        if !leads(&now) {
+            return BTreeMap::new();
+        }
+        let lately = self.0.timing.election_max;
+        let members = now.membership_config.membership();
+        let voters: BTreeSet<u64> = members.voter_ids().collect();
+        let index = |id: Option<LogId>| id.map(|id| id.index);
+        let others = members.nodes().filter(|(node, _)| **node != now.id);
+        let seen = others.map(|(node, _)| {
+            let matched = now.replication.as_ref().and_then(|all| all.get(node));
+            let seen = Seen {
+                is_responsive: is_responsive(&now, *node, lately),
+                has: index(matched.copied().flatten()),
+                // A learner may still wait for its first snapshot, however long that takes.
+                due: index(now.cluster_committed).filter(|_| voters.contains(node)),
+            };
+            (*node, seen)
+        });
+        seen.collect()
+    }
+}
+
+/// To whole milliseconds, for messages.
+fn rounded(span: Duration) -> Duration {
+    Duration::from_millis(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
+}

@@ -1,0 +1,17 @@
+//! Whether a group has a leader, the route to it, and whether the members answer it.
+
+pub(crate) mod leader_loss;
+mod leader_route;
+mod leader_watch;
+mod leadership_check;
+mod membership_state;
+mod silent_members;
+mod stall;
+
+pub use leader_route::ReadError;
+pub(crate) use leader_route::{Leader, LeaderRoute, NO_LEADER};
+pub(crate) use leader_watch::LeaderWatch;
+pub(crate) use membership_state::{
+    CAUGHT_UP_ENTRIES, MemberRole, MembershipState, end_term, has_caught_up, is_committed,
+    is_responsive, lag, leads, transfer_targets,
+};

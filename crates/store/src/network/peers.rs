@@ -1,0 +1,315 @@
+//! Connections to the other nodes, by address.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use ferry_base::{
+    proto::raft::raft_client::RaftClient,
+    store_settings::Timing,
+    transport::{ClientFiles, PeerTls, ReloadingTls, TlsError},
+};
+use ferry_layers::lock::lock;
+use rustls::ClientConfig;
+use tokio::time::Instant;
+use tonic::{
+    Status,
+    transport::{Channel, Endpoint},
+};
+use tower::service_fn;
+
+use super::{
+    connect_backoff::{ConnectBackoff, ConnectFailures},
+    dial::Dial,
+    peer_identity::PeerIdentity,
+};
+
+/// The largest message that a node takes from a peer, in bytes. What a caller may
+/// send has a bound of its own; a message from a peer holds several calls' worth.
+pub(crate) const MESSAGE_MAX: usize = 256 << 20;
+/// Receive window of a stream, in bytes: how much of its appends, or of a
+/// snapshot, may be under way to a node that is slow to take it. The receiver
+/// announces it.
+pub(crate) const WINDOW: u32 = 4 << 20;
+/// Receive window of all streams of a connection together, in bytes.
+pub(crate) const CONNECTION_WINDOW: u32 = 4 * WINDOW;
+/// How long a question to a peer may take, in longest election timeouts: by then
+/// the group has found another leader.
+const ELECTIONS: u32 = 2;
+/// A peer that refuses does so many times a second, and is reported once. After
+/// this long without a refusal the next one is reported again.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a connection to a peer that refuses calls is kept.
+const RENEW_AFTER: Duration = Duration::from_secs(1);
+
+/// What a connection is used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Traffic {
+    /// Votes, heartbeats and short questions.
+    Control,
+    /// The stream of appends, and writes on their way to the leader.
+    Append,
+    /// Snapshots.
+    Snapshot,
+}
+
+/// The connections to every other node of the cluster. Clones share them.
+#[derive(Clone)]
+pub struct Peers(Arc<Shared>);
+
+struct Shared {
+    identity: Arc<PeerIdentity>,
+    tls: Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
+    timing: Timing,
+    /// The address that this node listens on, and calls from, so that a firewall
+    /// between the nodes can tell who calls. `None` if it listens on every
+    /// address.
+    own: Option<IpAddr>,
+    channels: Mutex<HashMap<(String, Traffic), Channel>>,
+    failures: ConnectFailures,
+    /// The last refusal of each peer, and when it was heard last.
+    refusals: Mutex<HashMap<String, (String, Instant)>>,
+    /// When the connections to a peer that had refused a call were last made anew.
+    renewed: Mutex<HashMap<String, Instant>>,
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Peers").field(&self.0.identity).finish()
+    }
+}
+
+impl Peers {
+    pub(crate) fn new(
+        identity: Arc<PeerIdentity>,
+        tls: Option<&PeerTls>,
+        timing: Timing,
+        listens: SocketAddr,
+    ) -> Result<Self, TlsError> {
+        Ok(Self(Arc::new(Shared {
+            identity,
+            own: Some(listens.ip()).filter(|ip| !ip.is_unspecified()),
+            tls: tls.map(PeerTls::client).transpose()?.map(Arc::new),
+            timing,
+            channels: Mutex::default(),
+            failures: ConnectFailures::default(),
+            refusals: Mutex::default(),
+            renewed: Mutex::default(),
+        })))
+    }
+
+    /// Those of a standalone node, which calls nobody.
+    pub(crate) fn none(cluster: &str, node: u64, timing: Timing) -> Self {
+        let identity = Arc::new(PeerIdentity::blank(cluster, node));
+        let own = ([0, 0, 0, 0], 0).into();
+        Self::new(identity, None, timing, own).expect("only TLS can fail")
+    }
+
+    /// The TLS with which it calls its peers.
+    pub(crate) fn tls(&self) -> Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>> {
+        self.0.tls.clone()
+    }
+
+    pub(crate) fn identity(&self) -> &Arc<PeerIdentity> {
+        &self.0.identity
+    }
+
+    /// How long a question may take before the node that asked gives up.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.0.timing.election_max * ELECTIONS
+    }
+
+    /// A client of the node at `address`. It connects when it is used.
+    pub(crate) fn client(
+        &self,
+        address: &str,
+        traffic: Traffic,
+    ) -> Result<RaftClient<Channel>, Status> {
+        let mut channels = lock(&self.0.channels);
+        let key = (address.to_owned(), traffic);
+        let channel = match channels.get(&key) {
+            Some(channel) => channel.clone(),
+            None => {
+                let channel = self.channel(address, traffic)?;
+                channels.insert(key, channel.clone());
+                channel
+            }
+        };
+        Ok(RaftClient::new(channel)
+            .max_decoding_message_size(MESSAGE_MAX)
+            .max_encoding_message_size(MESSAGE_MAX))
+    }
+
+    fn channel(&self, address: &str, traffic: Traffic) -> Result<Channel, Status> {
+        let timing = &self.0.timing;
+        let unusable = |error: tonic::transport::Error| {
+            Status::invalid_argument(format!("address {address}: {error}; it must be HOST:PORT"))
+        };
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(unusable)?
+            // A peer that vanished without a word is noticed in about the time
+            // after which its silence would start an election.
+            .http2_keep_alive_interval(timing.election_min / 2)
+            .keep_alive_timeout(match traffic {
+                Traffic::Control => timing.election_min,
+                // The answer to a ping waits behind as many bytes as the network
+                // holds.
+                Traffic::Append => timing.election_max,
+                Traffic::Snapshot => self.request_timeout(),
+            })
+            .keep_alive_while_idle(true)
+            // A read needs the answers of a majority, and drops the calls of the others. Answers to
+            // those would end the connection, once there were a thousand.
+            .http2_max_local_error_reset_streams(None)
+            .initial_stream_window_size(WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW);
+        let dial = Dial::new(self.0.own, self.0.tls.clone(), timing.election_min);
+        let backoff = ConnectBackoff::new(timing, Arc::clone(&self.0.failures));
+        let connect = move |to| {
+            let dial = dial.clone();
+            backoff.clone().connect(to, |to| dial.dial(to))
+        };
+        Ok(endpoint.connect_with_connector_lazy(service_fn(connect)))
+    }
+
+    /// Why the last connection to the node at `address` did not come about; `None` if one did.
+    pub(crate) fn connect_failure(&self, address: &str) -> Option<String> {
+        let failures = lock(&self.0.failures);
+        let (_, failure) = failures.get(address)?;
+        let failure: &(dyn std::error::Error + 'static) = failure;
+        let causes = std::iter::successors(Some(failure), |error| error.source());
+        causes.last().map(ToString::to_string)
+    }
+
+    /// Logs a peer's refusal, once, and connects to it anew: another node may have been at its
+    /// address for a while.
+    pub(crate) fn on_refused(&self, address: &str, status: &Status) {
+        if status.code() != tonic::Code::FailedPrecondition {
+            return;
+        }
+        let now = Instant::now();
+        if self.is_new(address, status.message(), now) {
+            tracing::warn!(peer = address, "refused by a peer: {}", status.message());
+        }
+        let mut renewed = lock(&self.0.renewed);
+        if renewed
+            .get(address)
+            .is_none_or(|at| now - *at > RENEW_AFTER)
+        {
+            renewed.insert(address.to_owned(), now);
+            lock(&self.0.channels).retain(|(at, _), _| at != address);
+        }
+    }
+
+    fn is_new(&self, address: &str, refusal: &str, now: Instant) -> bool {
+        let mut refusals = lock(&self.0.refusals);
+        let before = refusals.insert(address.to_owned(), (refusal.to_owned(), now));
+        before.is_none_or(|(before, at)| before != refusal || now - at > REFUSAL_LOG_INTERVAL)
+    }
+}
+
+/// Whether a call that failed certainly never reached the peer's service.
+pub fn never_sent(status: &Status) -> bool {
+    let mut causes =
+        std::iter::successors(std::error::Error::source(status), |error| error.source());
+    let unsent = causes.any(|error| {
+        error.is::<tonic::ConnectError>()
+            // It was still queued when the connection ended.
+            || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
+            || error.downcast_ref().is_some_and(is_unprocessed)
+    });
+    // A peer checks the identity before it reads the message.
+    unsent || status.code() == tonic::Code::FailedPrecondition
+}
+
+/// Whether a peer that goes away says that it never began the call.
+fn is_unprocessed(error: &h2::Error) -> bool {
+    error.is_go_away() && error.is_remote()
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_base::proto::raft::GreetRequest;
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
+
+    use super::{super::transport_error::transport_error, *};
+
+    const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    /// It names stream 0 as the last one that was begun, which means none.
+    const GOAWAY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
+    /// Whether a client has sent the head of a call, after its preface.
+    fn has_begun(sent: &[u8]) -> bool {
+        let mut frames = sent.get(24..).unwrap_or_default();
+        while let [a, b, c, kind, ..] = *frames {
+            if kind == 1 {
+                return true;
+            }
+            let length = u32::from_be_bytes([0, a, b, c]) as usize;
+            frames = frames.get(9 + length..).unwrap_or_default();
+        }
+        false
+    }
+
+    #[tokio::test]
+    async fn a_call_that_a_peer_left_untouched_as_it_went_away_was_never_sent() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let (mut called, _) = listener.accept().await.unwrap();
+            called.write_all(&SETTINGS).await.unwrap();
+            let mut sent = Vec::new();
+            while !has_begun(&sent) {
+                called.read_buf(&mut sent).await.unwrap();
+            }
+            called.write_all(&GOAWAY).await.unwrap();
+            called.read_to_end(&mut sent).await.unwrap();
+        });
+        let mut client = peers().client(&address, Traffic::Control).unwrap();
+        let failed = client.greet(GreetRequest::default()).await.unwrap_err();
+        assert!(never_sent(&failed), "{failed:?}");
+    }
+
+    fn peers() -> Peers {
+        let home = tempfile::tempdir().unwrap();
+        let identity = Arc::new(PeerIdentity::open(home.path(), "ferry", 1).unwrap());
+        let own = ([127, 0, 0, 1], 0).into();
+        Peers::new(identity, None, Timing::default(), own).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_call_without_a_connection_was_never_sent_nor_are_those_soon_after() {
+        // Nobody else gets this port while the socket is there.
+        let kept = ferry_base::transport::bind_tcp(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = kept.local_addr().unwrap().to_string();
+        let peers = peers();
+        for traffic in [Traffic::Control, Traffic::Append, Traffic::Control] {
+            let mut client = peers.client(&address, traffic).unwrap();
+            let failed = client.greet(GreetRequest::default()).await.unwrap_err();
+            assert!(never_sent(&failed), "{failed:?}");
+            let why = transport_error(&failed, "").unwrap();
+            assert!(
+                why.starts_with("cannot be reached: Connection refused"),
+                "{why}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_peer_that_refuses_again_after_a_while_is_told_of_again() {
+        let (peers, begun) = (peers(), Instant::now());
+        let is_new =
+            |second, refusal| peers.is_new("peer:1", refusal, begun + Duration::from_secs(second));
+        assert!(is_new(0, "another cluster"));
+        assert!(!is_new(50, "another cluster") && !is_new(100, "another cluster"));
+        assert!(is_new(101, "another number"));
+        assert!(is_new(200, "another number"));
+    }
+}

@@ -1,0 +1,245 @@
+//! The thread that applies committed entries to a state database.
+//!
+//! Inserting into RocksDB is most of the cost of a small write, and now and
+//! then an insert has to wait for a flush. Neither may hold up the threads that
+//! serve calls, so applying has its own thread. A chunk is written as one write
+//! batch, or as several if it has conditional writes, each of which must see
+//! the writes before it. Every batch includes the position that it brings the
+//! state to.
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering, mpsc},
+    thread::{self, JoinHandle},
+};
+
+use ferry_base::command::{Applied, Command, CommandError};
+use openraft::{EntryPayload, storage::ApplyResponder};
+use rocksdb::{DB, WriteBatch};
+use tokio::{sync::oneshot, time::Instant};
+
+use super::{Position, StateStore, pending_changes::PendingChanges, view, write_sessions::Verdict};
+use crate::{
+    disk::{crash_point, database, keys},
+    log::weight,
+    metrics::RaftMetrics,
+    state,
+    types::{Entry, StoredMembership, Types},
+};
+
+/// Changes are written once their keys exceed this many bytes. A command whose own keys do is
+/// written in pieces, and a read may see some of them.
+const KEY_BYTES_MAX: usize = 32 << 20;
+/// The bytes of keys in such a piece: about one memtable.
+const PIECE_BYTES: usize = 2 << 20;
+
+/// Entries to apply together, and the responders that wait for them.
+#[derive(Default)]
+pub(crate) struct ApplyChunk {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) responders: Vec<Option<ApplyResponder<Types>>>,
+    pub(crate) bytes: usize,
+}
+
+impl ApplyChunk {
+    pub(crate) fn push(&mut self, entry: Entry, responder: Option<ApplyResponder<Types>>) {
+        self.bytes += weight(&entry);
+        self.entries.push(entry);
+        self.responders.push(responder);
+    }
+}
+
+type Work = (ApplyChunk, oneshot::Sender<io::Result<()>>);
+
+/// The handle to the apply thread. Dropping it waits for the thread to end.
+pub(crate) struct ApplyThread {
+    work: mpsc::Sender<Work>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl ApplyThread {
+    pub(crate) fn start(store: Arc<StateStore>, metrics: Arc<RaftMetrics>) -> io::Result<Self> {
+        let (work, queue) = mpsc::channel::<Work>();
+        let thread = thread::Builder::new()
+            .name("ferry-apply".into())
+            .spawn(move || {
+                let mut keys = Vec::new();
+                for (chunk, done) in queue {
+                    done.send(apply(&store, &metrics, &mut keys, chunk)).ok();
+                }
+            })?;
+        Ok(Self {
+            work,
+            thread: Some(thread),
+        })
+    }
+
+    /// Applies a chunk and answers its callers. Returns once that is done.
+    pub(crate) async fn apply(&self, chunk: ApplyChunk) -> io::Result<()> {
+        let stopped = || io::Error::other("the apply thread has stopped");
+        let (done, applied) = oneshot::channel();
+        self.work.send((chunk, done)).map_err(|_| stopped())?;
+        applied.await.map_err(|_| stopped())?
+    }
+}
+
+impl Drop for ApplyThread {
+    fn drop(&mut self) {
+        let (closed, _) = mpsc::channel();
+        self.work = closed;
+        if let Some(thread) = self.thread.take() {
+            thread.join().ok();
+        }
+    }
+}
+
+fn apply(
+    store: &StateStore,
+    metrics: &RaftMetrics,
+    keys: &mut Vec<u8>,
+    chunk: ApplyChunk,
+) -> io::Result<()> {
+    let Some(last) = chunk.entries.last() else {
+        return Ok(());
+    };
+    let begin = Instant::now();
+    let db = store.database.get()?;
+    let mut run = Run {
+        db: &db,
+        store,
+        position: store.position(),
+        new_membership: false,
+        pending: PendingChanges::new(keys),
+    };
+    let results = chunk.entries.iter().map(|entry| run.entry(entry));
+    let results = results.collect::<io::Result<Vec<_>>>()?;
+    crash_point::reached(crash_point::APPLY_WRITE);
+    run.write_pending()?;
+    let position = run.position;
+    crash_point::reached(crash_point::APPLY_WRITTEN);
+    drop(db);
+    store
+        .bytes_since_snapshot
+        .fetch_add(chunk.bytes as u64, Ordering::Relaxed);
+    metrics.applied(last.log_id.index);
+    store.set_position(position);
+    metrics.apply_seconds.observe(begin.elapsed().as_secs_f64());
+    for (responder, result) in chunk.responders.into_iter().zip(results) {
+        if let Some(responder) = responder {
+            responder.send(result);
+        }
+    }
+    Ok(())
+}
+
+/// The entries of one chunk, while they are applied.
+struct Run<'a> {
+    db: &'a DB,
+    store: &'a StateStore,
+    /// Where the state is once all pending changes are written.
+    position: Position,
+    new_membership: bool,
+    pending: PendingChanges<'a>,
+}
+
+impl<'a> Run<'a> {
+    fn entry(&mut self, entry: &'a Entry) -> io::Result<Applied> {
+        if self.pending.key_bytes() > KEY_BYTES_MAX {
+            self.write_pending()?;
+        }
+        let result = match &entry.payload {
+            EntryPayload::Normal(command) => self.once(entry, command)?,
+            EntryPayload::Blank => Applied::Done,
+            EntryPayload::Membership(membership) => {
+                let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
+                self.position.membership = stored;
+                self.new_membership = true;
+                Applied::Done
+            }
+        };
+        self.position.applied = Some(entry.log_id);
+        Ok(result)
+    }
+
+    /// Applies a command, unless its id shows that it must not be.
+    fn once(&mut self, entry: &Entry, command: &'a Command) -> io::Result<Applied> {
+        let Some(id) = command.write_id().filter(|_| command.kind().is_ok()) else {
+            return self.command(entry, command);
+        };
+        let verdict = self.store.write_sessions().verdict(&id);
+        let result = match verdict {
+            Verdict::New => self.command(entry, command)?,
+            Verdict::Superseded => return Ok(Applied::Done),
+            Verdict::Expired => Applied::Conflict,
+        };
+        if result == Applied::Done {
+            self.store.write_sessions().record(&id, &mut self.pending);
+        }
+        Ok(result)
+    }
+
+    fn command(&mut self, entry: &Entry, command: &'a Command) -> io::Result<Applied> {
+        if command.expansion().bytes > KEY_BYTES_MAX {
+            return self.in_pieces(entry.log_id.index, command);
+        }
+        match self.pending.collect(command) {
+            Err(foreign) => Err(unknown(entry, &foreign)),
+            Ok(Err(malformed)) => Ok(malformed),
+            Ok(Ok(mut collected)) if collected.is_conditional() => {
+                if collected.has_offsets_before() {
+                    let batch = self.pending.batch_before(&mut collected);
+                    self.write(batch)?;
+                }
+                self.pending
+                    .keep_if_expected(self.db, self.store, &collected)
+            }
+            Ok(Ok(_)) => Ok(Applied::Done),
+        }
+    }
+
+    /// Applies a command whose keys are too large to be held together. After a crash it is applied
+    /// again over some of its own changes, so the state records that it has passed its checks.
+    fn in_pieces(&mut self, index: u64, command: &'a Command) -> io::Result<Applied> {
+        self.write_pending()?;
+        let begun = self.db.get(keys::IN_PIECES);
+        let begun = begun.map_err(database::io_error(self.db.path()))?;
+        if begun.and_then(|stored| view::parse_offset(&stored)) != Some(index) {
+            let mut is_expected = Ok(true);
+            let parsed = command.changes(|change| {
+                if matches!(is_expected, Ok(true)) {
+                    is_expected = self.pending.is_expected(self.db, self.store, change);
+                }
+            });
+            match (parsed, is_expected?) {
+                (Err(_), _) => return Ok(Applied::Malformed),
+                (Ok(()), false) => return Ok(Applied::Conflict),
+                (Ok(()), true) => self.pending.put_number(keys::IN_PIECES, Some(index)),
+            }
+        }
+        let mut written = Ok(());
+        let parsed = command.changes(|change| {
+            if written.is_ok() {
+                self.pending.add_unchecked(change);
+                if self.pending.key_bytes() > PIECE_BYTES {
+                    written = self.write_pending();
+                }
+            }
+        });
+        parsed.map_err(io::Error::other)?;
+        written.map(|()| Applied::Done)
+    }
+
+    fn write_pending(&mut self) -> io::Result<()> {
+        let batch = self.pending.take();
+        self.write(batch)
+    }
+
+    fn write(&self, mut batch: WriteBatch) -> io::Result<()> {
+        self.position.write(&mut batch, self.new_membership);
+        state::write(self.db, batch)
+    }
+}
+
+fn unknown(entry: &Entry, foreign: &CommandError) -> io::Error {
+    database::invalid_data(format!("log entry {}: {foreign}", entry.log_id.index))
+}

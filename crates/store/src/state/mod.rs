@@ -1,0 +1,399 @@
+//! One group's state machine database: where it is, how it opens, and how much
+//! of the log it has applied.
+//!
+//! It is written without a write-ahead log, because the Raft log already is one.
+//! After a crash it therefore holds what RocksDB had flushed. The position in
+//! the log is part of the same flush as the records it belongs to, because both
+//! are in one column family and in one write batch. openraft applies the rest
+//! again from the log, which is never purged beyond what was flushed.
+//!
+//! ```text
+//! group-0/CURRENT     names the state directory in use
+//! group-0/state-1     the database
+//! group-0/snapshot    the last snapshot, if one was made
+//! group-0/saving-0    a checkpoint, while a backup is made of it
+//! ```
+//! A snapshot from another node is loaded into a directory of its own, and then
+//! becomes the state by one rename: a crash leaves the old state or the new one,
+//! never half of each. The file `snapshot` is removed before the rename and
+//! written again after it, because openraft makes a new snapshot where there is
+//! none, but would go on sending one that is out of date.
+
+mod apply;
+mod checkpoint;
+mod pending_changes;
+mod sessions;
+mod view;
+mod write_sessions;
+
+use std::{
+    fmt, fs,
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
+
+use ferry_layers::lock::lock;
+use rocksdb::{BlockBasedOptions, Cache, DB, Options, Snapshot, WriteBatch, WriteOptions};
+use tokio::sync::watch;
+
+use self::{checkpoint::StateCheckpoint, write_sessions::WriteSessions};
+use crate::{
+    disk::{Database, RESTORE, codec, crash_point, database, keys},
+    types::{LogId, StoredMembership},
+};
+pub(crate) use apply::{ApplyChunk, ApplyThread};
+pub use sessions::Sessions;
+pub use view::View;
+#[cfg(test)]
+pub(crate) use write_sessions::SESSIONS_MAX;
+
+const CURRENT: &str = "CURRENT";
+const SNAPSHOT: &str = "snapshot";
+const STATE_PREFIX: &str = "state-";
+const CHECKPOINT_PREFIX: &str = "saving-";
+
+/// The size of one memtable, in bytes. Inserting into its skip list is most of
+/// the cost of a write, so it is small enough to stay in the processor's cache,
+/// even when several groups take turns.
+const MEMTABLE_BYTES: usize = 2 << 20;
+/// How many memtables are flushed together, into one file.
+const FLUSHED_TOGETHER: i32 = 4;
+const CACHE_BYTES: usize = 32 << 20;
+
+/// The state of one group.
+pub(crate) struct StateStore {
+    pub(super) home: PathBuf,
+    pub(crate) database: Arc<Database>,
+    position: Mutex<Position>,
+    write_sessions: Mutex<WriteSessions>,
+    /// Log bytes applied since the last snapshot.
+    pub(crate) bytes_since_snapshot: AtomicU64,
+    /// The last log index in each of the last two snapshots made here, the older
+    /// one first; 0 where there was none since the group was opened.
+    pub(crate) snapshot_ends: watch::Sender<[u64; 2]>,
+    /// Whether the group is being closed. Closing does not wait for a snapshot.
+    pub(crate) is_closing: AtomicBool,
+    /// Held while the file `snapshot` is replaced.
+    snapshot: Mutex<()>,
+    /// Held while a new snapshot is written from the state. That takes long: one
+    /// at a time.
+    writing: Mutex<()>,
+    checkpoints: AtomicU64,
+}
+
+impl fmt::Debug for StateStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StateStore").field(&self.home).finish()
+    }
+}
+
+/// How much of the log a state has applied.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Position {
+    /// The last applied log entry.
+    pub(crate) applied: Option<LogId>,
+    /// The last applied membership.
+    pub(crate) membership: StoredMembership,
+}
+
+impl StateStore {
+    /// Opens the group's state in the directory `home`, or begins a new one.
+    /// Blocks.
+    pub(crate) fn open(home: &Path) -> io::Result<Self> {
+        fs::create_dir_all(home)?;
+        let current = match current(home) {
+            Ok(number) => name(number),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                refuse_states(home)?;
+                database::write_atomically(&home.join(CURRENT), name(1).as_bytes())?;
+                name(1)
+            }
+            Err(error) => return Err(error),
+        };
+        remove_leftovers(home, &current)?;
+        let db = open_database(&home.join(current))?;
+        let position = Position::read(&db, &db.snapshot())?;
+        Ok(Self {
+            home: home.to_owned(),
+            write_sessions: Mutex::new(WriteSessions::read(&db)?),
+            database: Arc::new(Database::from(db)),
+            position: Mutex::new(position),
+            bytes_since_snapshot: AtomicU64::new(0),
+            snapshot_ends: watch::Sender::default(),
+            is_closing: AtomicBool::new(false),
+            snapshot: Mutex::new(()),
+            writing: Mutex::new(()),
+            checkpoints: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        lock(&self.position).clone()
+    }
+
+    pub(crate) fn set_position(&self, position: Position) {
+        *lock(&self.position) = position;
+    }
+
+    pub(super) fn write_sessions(&self) -> MutexGuard<'_, WriteSessions> {
+        lock(&self.write_sessions)
+    }
+
+    /// Makes everything applied so far durable. Blocks.
+    pub(crate) fn flush(&self) -> io::Result<()> {
+        let db = self.database.get()?;
+        db.flush().map_err(database::io_error(db.path()))
+    }
+
+    /// The path of the last snapshot, where there is one.
+    pub(crate) fn snapshot_path(&self) -> PathBuf {
+        self.home.join(SNAPSHOT)
+    }
+
+    /// Removes the snapshot file durably, if it exists.
+    pub(crate) fn remove_snapshot(&self) -> io::Result<()> {
+        match fs::remove_file(self.snapshot_path()) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        database::sync_directory(&self.home)
+    }
+
+    /// Takes the right to replace the snapshot file, and the state with it.
+    pub(crate) fn lock_snapshot(&self) -> MutexGuard<'_, ()> {
+        lock(&self.snapshot)
+    }
+
+    /// Takes the right to write a new snapshot from the state.
+    pub(crate) fn lock_snapshot_writer(&self) -> MutexGuard<'_, ()> {
+        lock(&self.writing)
+    }
+
+    /// The error for the record under `key` when it does not parse.
+    pub(crate) fn damaged(&self, key: &[u8]) -> io::Error {
+        database::invalid_data(format!(
+            "state of {}: the record under {} is damaged; {RESTORE}",
+            self.home.display(),
+            key.escape_ascii()
+        ))
+    }
+
+    /// Approximate size of the state on disk, in bytes.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        let property = rocksdb::properties::ESTIMATE_LIVE_DATA_SIZE;
+        let size = self
+            .database
+            .get()
+            .map(|db| db.property_int_value(property));
+        size.ok().and_then(Result::ok).flatten().unwrap_or(0)
+    }
+
+    /// How many bytes a snapshot takes at most. What its neighbours' keys have in common, the
+    /// database stores only once, but a snapshot has each key as a whole.
+    pub(super) fn snapshot_bytes(&self) -> u64 {
+        let properties = rocksdb::properties::AGGREGATED_TABLE_PROPERTIES;
+        let found = self.database.get().map(|db| db.property_value(properties));
+        let found = found.ok().and_then(Result::ok).flatten();
+        let size = |property: &str| match property.split_once('=')? {
+            ("raw key size" | "raw value size", size) => size.parse::<u64>().ok(),
+            _ => None,
+        };
+        found.unwrap_or_default().split("; ").filter_map(size).sum()
+    }
+
+    /// How many bytes the disk has left for ferry.
+    pub(super) fn free_bytes(&self) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(&self.home)?;
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    /// Makes a checkpoint of the state as it is now, beside it. Blocks for a
+    /// flush.
+    pub(super) fn checkpoint(&self) -> io::Result<StateCheckpoint> {
+        let number = self.checkpoints.fetch_add(1, Ordering::Relaxed);
+        let path = self.home.join(format!("{CHECKPOINT_PREFIX}{number}"));
+        let db = self.database.get()?;
+        StateCheckpoint::of(&db, path)
+    }
+
+    /// Fills an empty state with what `load` writes, and gives it a position.
+    /// Blocks.
+    pub(crate) fn begin(
+        &self,
+        position: &Position,
+        load: impl FnOnce(&DB) -> io::Result<u64>,
+    ) -> io::Result<()> {
+        let db = self.database.get()?;
+        load(&db)?;
+        persist_position(&db, position)
+    }
+
+    /// Builds a new state with `load` and puts it in place of this one. The new
+    /// state has no snapshot yet; on an error the old state stays. Blocks, but
+    /// does not wait for readers of the old state.
+    pub(crate) fn replace(&self, load: impl FnOnce(&DB) -> io::Result<Position>) -> io::Result<()> {
+        let name = name(current(&self.home)? + 1);
+        let path = self.home.join(&name);
+        let db = open_database(&path)?;
+        let position = load(&db)?;
+        let write_sessions = WriteSessions::read(&db)?;
+        persist_position(&db, &position)?;
+        self.remove_snapshot()?;
+        crash_point::reached(crash_point::INSTALL_LOADED);
+        database::write_atomically(&self.home.join(CURRENT), name.as_bytes())?;
+        crash_point::reached(crash_point::INSTALL_MOVED);
+        self.database.replace(db);
+        *self.write_sessions() = write_sessions;
+        self.set_position(position);
+        self.bytes_since_snapshot.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+impl Position {
+    /// Reads the position that a database had at `moment`.
+    pub(crate) fn read(db: &DB, moment: &Snapshot<'_>) -> io::Result<Self> {
+        let corrupt = |what: &str, fault: &codec::Corrupt| {
+            let path = db.path().display();
+            database::invalid_data(format!("state database {path}: {what} {}", fault.verdict()))
+        };
+        let stored = |key| moment.get(key).map_err(database::io_error(db.path()));
+        let applied = stored(keys::APPLIED)?
+            .map(|value| codec::read_log_id(keys::APPLIED, &value))
+            .transpose()
+            .map_err(|fault| corrupt("its position", &fault))?;
+        let membership = stored(keys::MEMBERSHIP)?
+            .map(|value| {
+                let content = codec::unseal(keys::MEMBERSHIP, &value)?;
+                serde_json::from_slice(content).map_err(|_| codec::Corrupt::Content)
+            })
+            .transpose()
+            .map_err(|fault| corrupt("its membership", &fault))?;
+        Ok(Self {
+            applied,
+            membership: membership.unwrap_or_default(),
+        })
+    }
+
+    /// Adds the position to the write batch that brings the state to it.
+    pub(crate) fn write(&self, batch: &mut WriteBatch, new_membership: bool) {
+        if let Some(applied) = &self.applied {
+            batch.put(keys::APPLIED, codec::log_id(keys::APPLIED, applied));
+        }
+        if new_membership {
+            let mut value = Vec::new();
+            codec::seal(keys::MEMBERSHIP, &mut value, |value| {
+                codec::write_json(value, &self.membership);
+            });
+            batch.put(keys::MEMBERSHIP, value);
+        }
+    }
+}
+
+/// Writes a batch to a state database, without a write-ahead log.
+pub(crate) fn write(db: &DB, batch: WriteBatch) -> io::Result<()> {
+    let mut options = WriteOptions::default();
+    options.disable_wal(true);
+    let written = db.write_opt(batch, &options);
+    written.map_err(database::io_error(db.path()))
+}
+
+/// The number of the state directory that `CURRENT` names.
+fn current(home: &Path) -> io::Result<u64> {
+    let path = home.join(CURRENT);
+    let told = fs::read_to_string(&path)?;
+    let number = told.trim_end().strip_prefix(STATE_PREFIX);
+    number.and_then(|n| n.parse().ok()).ok_or_else(|| {
+        database::invalid_data(format!(
+            "{}: it contains {told:?}, but must contain {STATE_PREFIX}<number>; {RESTORE}",
+            path.display()
+        ))
+    })
+}
+
+/// Refuses to begin a new state beside an old one: only the missing `CURRENT`
+/// could tell which directory was in use.
+fn refuse_states(home: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(home)? {
+        let name = entry?.file_name();
+        let name = name.to_string_lossy();
+        if name.starts_with(STATE_PREFIX) {
+            return Err(database::invalid_data(format!(
+                "{}: it is missing, although {name} is there; put it back, or {RESTORE}",
+                home.join(CURRENT).display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn name(number: u64) -> String {
+    format!("{STATE_PREFIX}{number}")
+}
+
+/// Gives a freshly loaded database its position, and makes both durable.
+fn persist_position(db: &DB, position: &Position) -> io::Result<()> {
+    let mut batch = WriteBatch::default();
+    position.write(&mut batch, true);
+    write(db, batch)?;
+    db.flush().map_err(database::io_error(db.path()))
+}
+
+/// Opens a checkpoint of a state, read-only.
+pub(crate) fn open_checkpoint(path: &Path) -> io::Result<DB> {
+    let opened = DB::open_for_read_only(&options(), path, false);
+    opened.map_err(database::io_error(path))
+}
+
+fn open_database(path: &Path) -> io::Result<DB> {
+    DB::open(&options(), path).map_err(database::io_error(path))
+}
+
+fn options() -> Options {
+    let mut options = database::options();
+    options.set_write_buffer_size(MEMTABLE_BYTES);
+    options.set_min_write_buffer_number_to_merge(FLUSHED_TOGETHER);
+    // Room for bursts: writes stall only when enough memtables for six files are
+    // full.
+    options.set_max_write_buffer_number(6 * FLUSHED_TOGETHER);
+    options.set_level_zero_file_num_compaction_trigger(8);
+    options.set_level_zero_slowdown_writes_trigger(40);
+    options.set_level_zero_stop_writes_trigger(64);
+    // There is one writer, which should not pay for concurrency that it does not
+    // need.
+    options.set_allow_concurrent_memtable_write(false);
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
+    table.set_bloom_filter(10.0, false);
+    // The indexes of open files are in memory. This shares the prefixes of their keys: with long
+    // keys that differ only at the end, an index would be as large as its file.
+    table.set_index_block_restart_interval(16);
+    options.set_block_based_table_factory(&table);
+    options
+}
+
+/// Removes what a crash left behind: states, checkpoints and temporary files
+/// that are not in use.
+fn remove_leftovers(home: &Path, current: &str) -> io::Result<()> {
+    for entry in fs::read_dir(home)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        let is_old = name.starts_with(STATE_PREFIX) && name != current;
+        if is_old || name.starts_with(CHECKPOINT_PREFIX) {
+            // A late reader of a closed group may be removing it at the same
+            // time.
+            match fs::remove_dir_all(entry.path()) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        } else if name.ends_with(".new") {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! Proposes batches to the Raft groups in this process: each batch is one proposal to
+//! its group.
+//!
+//! The merged bytes are the log entry. They are written once, behind the command's
+//! header, and never decoded on the way.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::{Bytes, BytesMut};
+use ferry_base::command::{Applied, Command, Kind};
+use ferry_layers::{batch::Batch, clock::now};
+use ferry_proxy::{
+    call::{BatchMethod, BatchReply, Batches, Call, from_upstream},
+    pipeline::{BatchTimeout, Pruned},
+};
+use ferry_store::{Groups, expired};
+use tonic::Status;
+use tower::service_fn;
+
+/// Proposes batches to the embedded groups. All calls of a batch belong to the same group.
+///
+/// `methods` are those of a policy, in the policy's order. A batch that is not applied within
+/// `timeout` fails as DEADLINE_EXCEEDED. It does so only once it has been applied, or after as
+/// long again.
+#[must_use]
+pub fn embedded_upstream(
+    groups: Groups,
+    methods: Vec<(Kind, BatchMethod)>,
+    timeout: Duration,
+) -> Batches {
+    embedded_batches(groups, methods, timeout.into())
+}
+
+/// [`embedded_upstream`] with a `timeout` that may keep the callers' deadlines.
+pub(crate) fn embedded_batches(
+    groups: Groups,
+    methods: Vec<(Kind, BatchMethod)>,
+    timeout: BatchTimeout,
+) -> Batches {
+    let methods: Arc<[(Kind, BatchMethod)]> = methods.into();
+    // Always ready: the limiter in front keeps the group's queue short.
+    Batches::new(service_fn(move |batch: Batch<Call>| {
+        let group = groups.at(batch.requests[0].group).clone();
+        let methods = Arc::clone(&methods);
+        // Merging happens when the future is polled, in the batch's own task: the
+        // worker that seals windows has the next batch to attend to.
+        async move {
+            let (kind, method) = &methods[batch.requests[0].method];
+            let pruned = match batch.handed_over.has_ghosts() {
+                true => Pruned::of(&batch).map_err(|error| error.status)?,
+                false => None,
+            };
+            let calls = pruned.as_ref().map_or(&batch, |pruned| &pruned.calls);
+            let identity = batch.requests[0].identity.as_ref();
+            let id = identity.and_then(|identity| group.write_id(&identity.headers));
+            let command = command(&Command::header_with(*kind, id.as_ref()), method, calls);
+            batch.handed_over.on(now());
+            let applied = group.propose(command, calls.entries);
+            let reply = timeout.wait(&batch, async {
+                match applied.await {
+                    Ok(Applied::Done) => Ok(BatchReply::Same(Bytes::from_static(kind.reply()))),
+                    Ok(Applied::Conflict) if id.is_some() => Err(expired()),
+                    // A conditional write is never batched, by the rule of its kind.
+                    Ok(Applied::Conflict) => Err(from_upstream(Status::internal(
+                        "a write with expected_offset cannot be batched",
+                    ))),
+                    Ok(Applied::Malformed) => Err(from_upstream(Status::internal(
+                        "the batch could not be applied: it does not parse",
+                    ))),
+                    Err(error) => Err(error.into()),
+                }
+            });
+            let reply = reply.await?;
+            Ok::<_, Status>(match &pruned {
+                Some(pruned) => pruned.expand_reply(&batch, reply),
+                None => reply,
+            })
+        }
+    }))
+}
+
+fn command(header: &[u8], method: &BatchMethod, batch: &Batch<Call>) -> Command {
+    let pieces = || batch.requests.iter().map(|call| &call.piece);
+    let mut merged = BytesMut::with_capacity(header.len() + method.plan.merged_len(pieces()));
+    merged.extend_from_slice(header);
+    method.plan.merge(pieces(), &mut merged);
+    Command::from_encoded(merged.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_layers::{batch::Callers, wire::Scan};
+    use ferry_policy::Policy;
+    use ferry_store::GroupSettings;
+    use prometheus::Registry;
+    use tower::ServiceExt;
+
+    use super::*;
+
+    fn batch(clients: &[String]) -> Batch<Call> {
+        let plan = Arc::clone(&Policy::embedded().methods[0].plan);
+        let call = |client: &String| {
+            let message = format!("\x12{}{client}\x1a\x01s", char::from(client.len() as u8));
+            let Ok(Scan::Merge(piece)) = plan.scan(&message.into()) else {
+                panic!("a session merges");
+            };
+            Call {
+                method: 0,
+                group: 0,
+                piece,
+                identity: None,
+                authority: None,
+                deadline: None,
+                record: None,
+                is_unrecorded: false,
+                barrier_guard: None,
+            }
+        };
+        clients.iter().map(call).collect::<Vec<_>>().into()
+    }
+
+    #[tokio::test]
+    async fn who_leaves_between_the_sealing_and_the_proposal_is_not_proposed() {
+        let home = tempfile::tempdir().expect("a temporary directory can be made");
+        let settings = GroupSettings::new(home.path());
+        let groups = Groups::open(settings, &Registry::new()).await;
+        let groups = groups.expect("it is empty");
+        let method = BatchMethod {
+            path: "/s.S/Set".into(),
+            plan: Arc::clone(&Policy::embedded().methods[0].plan),
+            max_reply_bytes: 4 << 20,
+            attempt_timeout: None,
+        };
+        let kind = (Kind::CreateSession, method);
+        let embedded = embedded_upstream(groups.clone(), vec![kind], Duration::from_secs(60));
+        let both = || {
+            let mut both = batch(&["leaver".into(), "stayer".into()]);
+            both.handed_over.set_ghosts(1);
+            both.callers = Callers::new(|place| place == 0);
+            both
+        };
+        let answer = embedded.clone().oneshot(both()).await.expect("one is left");
+        assert!(matches!(answer, BatchReply::Each(parts) if parts[1].is_ok()));
+        let sessions = groups.at(0).sessions();
+        let has = |client: &str| sessions.get(client.as_bytes()).expect("it can be read");
+        assert_eq!(
+            ["leaver", "stayer"].map(|client| has(client).is_some()),
+            [false, true]
+        );
+        let mut nobody = both();
+        nobody.callers = Callers::new(|_| true);
+        let told = embedded.oneshot(nobody).await.expect_err("nobody waits");
+        assert_eq!(
+            (told.code(), groups.at(0).proposals()),
+            (tonic::Code::Unavailable, 1)
+        );
+    }
+}

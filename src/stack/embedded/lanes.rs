@@ -1,0 +1,119 @@
+//! Where a policy's batches and its other calls go if the Raft groups are in this process.
+
+use std::sync::Arc;
+
+use ferry_base::{
+    command::Kind,
+    proto::{
+        meta::meta_service_service_server::MetaServiceServiceServer,
+        mqtt::mqtt_service_server::MqttServiceServer,
+    },
+};
+use ferry_policy::{Method, Policy};
+use ferry_proxy::{forward::Forward, pipeline::GroupKey};
+use ferry_store::meta::MetaService;
+use tonic::{codec::CompressionEncoding, service::Routes};
+
+use super::batches::embedded_batches;
+use crate::stack::{
+    StackError,
+    upstreams::{Lanes, batch_method},
+};
+
+/// The most bytes of a message that the node's own service takes, unless a method allows more.
+const MESSAGE_MAX: usize = 4 << 20;
+
+/// Sends batches to the groups of the node's own `service`, and all other calls to the service
+/// itself. All policies share it, since it bounds how many listings run at once.
+pub(in crate::stack) fn lanes(
+    service: &MetaService,
+    methods: &[&Method],
+    policy: &Policy,
+) -> Result<(Lanes, Forward), StackError> {
+    let groups = service.groups();
+    let (mut batch_methods, mut keys) = (Vec::new(), Vec::new());
+    for method in methods {
+        let kind = method.path.strip_prefix('/').and_then(Kind::of_selector);
+        let kind = kind.ok_or_else(|| StackError::NotEmbedded {
+            path: method.path.clone(),
+        })?;
+        batch_methods.push((kind, batch_method(method)));
+        keys.push(GroupKey {
+            plan: Arc::clone(&method.plan),
+            fields: kind.group_key().to_vec(),
+        });
+    }
+    let upstream = embedded_batches(groups.clone(), batch_methods, policy.into());
+    let lanes = Lanes {
+        services: vec![upstream; groups.all().len()],
+        keys,
+        lead_elsewhere: false,
+    };
+    // The service has to take whatever the dispatcher would have read, also of calls that are
+    // not batched and of methods that are off.
+    let bounds = policy.methods.iter();
+    let bounds = bounds.map(|method| method.max_message_bytes);
+    let bound = bounds.fold(MESSAGE_MAX, usize::max);
+    let mut mqtt = MqttServiceServer::new(service.clone()).max_decoding_message_size(bound);
+    let mut meta = MetaServiceServiceServer::new(service.clone()).max_decoding_message_size(bound);
+    for encoding in [CompressionEncoding::Gzip, CompressionEncoding::Deflate] {
+        mqtt = mqtt.accept_compressed(encoding);
+        meta = meta.accept_compressed(encoding);
+    }
+    let routes = Routes::new(mqtt).add_service(meta);
+    Ok((lanes, Forward::Local(Box::new(routes.prepare()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use ferry_base::proto::mqtt::{
+        CreateSessionRaw, CreateSessionRequest, ListSessionRequest,
+        mqtt_service_client::MqttServiceClient,
+    };
+    use ferry_store::{GroupSettings, Groups};
+    use futures_util::poll;
+    use prometheus::Registry;
+
+    use super::*;
+    use crate::stack::upstreams::of;
+
+    /// The most listings that may run at once.
+    const LISTINGS: usize = 4;
+
+    #[tokio::test]
+    async fn a_reload_makes_no_room_for_further_listings() {
+        let home = tempfile::tempdir().expect("a temporary directory can be made");
+        let groups = Groups::open(GroupSettings::new(home.path()), &Registry::new()).await;
+        let service = MetaService::new(groups.expect("it is empty"));
+        let under_a_new_policy = || {
+            let made = of(&Policy::embedded(), Some(&service), None);
+            let Ok((_, Forward::Local(routes))) = made else {
+                panic!("the groups are in this process");
+            };
+            MqttServiceClient::new(*routes)
+        };
+        // More than a listing reads ahead of its caller.
+        let sessions = (0..2_000).map(|n| CreateSessionRaw {
+            client_id: n.to_string(),
+            session: "session".into(),
+        });
+        let all_at_once = CreateSessionRequest {
+            sessions: sessions.collect(),
+        };
+        let created = under_a_new_policy().create_session(all_at_once).await;
+        created.expect("the group takes writes");
+        let all = ListSessionRequest::default;
+        let mut unread = Vec::new();
+        for _ in 0..LISTINGS {
+            let listing = under_a_new_policy().list_session(all()).await;
+            unread.push(listing.expect("there is room"));
+        }
+        let mut next = under_a_new_policy();
+        let mut waits = pin!(next.list_session(all()));
+        assert!(poll!(&mut waits).is_pending(), "others take all places");
+        drop(unread);
+        waits.await.expect("there is room again");
+    }
+}

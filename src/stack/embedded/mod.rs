@@ -1,0 +1,53 @@
+//! The Raft groups in this process, as an upstream. `no_store.rs` takes this module's place in a
+//! build without them.
+
+mod batches;
+mod lanes;
+mod node;
+mod snapshot;
+
+pub use self::batches::embedded_upstream;
+pub(super) use self::{lanes::lanes, snapshot::pages};
+use ferry_policy::{Policy, Upstream};
+use ferry_proxy::telemetry::Metrics;
+use ferry_store::GroupSettings;
+
+use super::StackError;
+pub(crate) use ferry_store::{Groups, meta::MetaService};
+
+/// Opens the embedded groups that a policy asks for; `None` if the policy names endpoints
+/// elsewhere.
+///
+/// # Errors
+/// If the groups' directory cannot be used.
+pub async fn open_groups(policy: &Policy, metrics: &Metrics) -> Result<Option<Groups>, StackError> {
+    let Upstream::Embedded {
+        data_dir,
+        pipeline,
+        groups,
+        runtime,
+        log_max,
+    } = &policy.upstream
+    else {
+        return Ok(None);
+    };
+    let mut settings = GroupSettings::new(data_dir);
+    (settings.pipeline, settings.runtime) = (*pipeline, *runtime);
+    settings.identity.groups = groups.get();
+    settings.log_bytes_max = *log_max;
+    open_node(settings, metrics).await.map(Some)
+}
+
+/// Opens the Raft groups of a node.
+///
+/// # Errors
+/// If their directory cannot be used.
+pub async fn open_node(settings: GroupSettings, metrics: &Metrics) -> Result<Groups, StackError> {
+    Ok(Groups::open(settings, metrics.registry()).await?)
+}
+
+/// Why some group cannot serve a call now; `None` if all can.
+pub(super) fn obstacle(groups: &Groups) -> Option<String> {
+    let mut groups = groups.all().iter().enumerate();
+    groups.find_map(|(number, group)| Some(format!("Raft group {number} {}", group.obstacle()?)))
+}

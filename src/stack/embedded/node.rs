@@ -1,0 +1,80 @@
+//! A node that answers callers itself, without a policy.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use arc_swap::ArcSwap;
+use ferry_base::command::WRITE_ID;
+use ferry_policy::{Guards, Listen, MetadataRules, NodeAdmin, OtherMetadata, Policy};
+use ferry_proxy::{
+    accept::request::Dispatcher,
+    forward::Forwarder,
+    pipeline::{Direct, Sharded},
+    telemetry::{CallRecords, Metrics},
+};
+use ferry_store::{Groups, meta::MetaService};
+
+use super::lanes;
+use crate::stack::{
+    Stack, StackError,
+    assembly::{self, MethodCounters},
+    open_files,
+    readiness::Readiness,
+    sockets::Sockets,
+};
+
+impl Stack {
+    /// Starts a node that answers callers itself: every call is a proposal of its own, without
+    /// windows or a limit.
+    ///
+    /// # Errors
+    /// If an address cannot be listened on.
+    pub async fn node(
+        groups: Groups,
+        address: SocketAddr,
+        admin: Option<NodeAdmin>,
+        metrics: Metrics,
+    ) -> Result<Self, StackError> {
+        let policy = Policy::embedded();
+        let (readiness, forwarded) = (Readiness::of(Some(groups.clone())), metrics.forwarded()?);
+        let methods: Vec<_> = policy.methods.iter().collect();
+        let counters: Arc<[_]> = MethodCounters::new(metrics.clone())
+            .methods(&methods)?
+            .into();
+        let service = MetaService::new(groups);
+        let (lanes, forward) = lanes(&service, &methods, &policy)?;
+        let direct = lanes.services.into_iter().map(|upstream| Direct {
+            upstream,
+            timeout: policy.batch_timeout,
+            metrics: Arc::clone(&counters),
+        });
+        let dispatcher = Dispatcher {
+            router: assembly::router(&methods),
+            methods: assembly::dispatch_methods(&methods, &counters),
+            // No two calls share a proposal here, so metadata need not keep them apart.
+            metadata: MetadataRules::new(&[WRITE_ID], &["*"], OtherMetadata::Alone),
+            shed: policy.shed,
+            explain: policy.telemetry.explain,
+            traced: false,
+            records: CallRecords::default(),
+            access: None,
+            observer: None,
+            batched: Sharded::new(direct.collect(), lanes.keys),
+            health: Some(Forwarder::new(
+                assembly::own_health(&readiness, &Arc::default(), &policy.methods),
+                forwarded.clone(),
+            )),
+            forward: Forwarder::new(forward, forwarded),
+        };
+        let dispatcher = Arc::new(ArcSwap::from_pointee(dispatcher));
+        let guards = open_files::fit_to_limit(1, &Guards::default());
+        let guards = Arc::new(ArcSwap::from_pointee(guards));
+        let at = admin.as_ref().map(|admin| admin.address);
+        let sockets = Sockets::open(&[Listen::from(address)], at).await?;
+        let mut stack = Self::serve(sockets.listeners, dispatcher, &guards, readiness, metrics)?;
+        if let Some((NodeAdmin { token, .. }, socket)) = admin.zip(sockets.admin) {
+            let is_token = move |told: &[u8]| token.as_ref().is_some_and(|token| token.is(told));
+            stack.admin = Some(stack.serve_admin(socket, || (), None, is_token)?);
+        }
+        Ok(stack)
+    }
+}

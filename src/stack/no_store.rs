@@ -1,0 +1,61 @@
+//! Takes the place of `embedded/` in a build without the store. Its types have no values.
+
+use std::{io, num::NonZeroU32};
+
+use ferry_policy::{Method, Policy, Upstream};
+use ferry_proxy::{forward::Forward, telemetry::Metrics};
+
+use super::{StackError, upstreams::Lanes};
+
+/// This build has no Raft groups.
+#[derive(Clone, Debug)]
+pub enum Groups {}
+
+pub(super) enum MetaService {}
+
+impl Groups {
+    pub(crate) fn count(&self) -> NonZeroU32 {
+        match *self {}
+    }
+
+    pub(crate) async fn stopped(&self) -> String {
+        match *self {}
+    }
+
+    pub(crate) async fn shutdown(&self) -> io::Result<()> {
+        match *self {}
+    }
+}
+
+impl MetaService {
+    pub(super) fn new(groups: Groups) -> Self {
+        match groups {}
+    }
+}
+
+/// Returns `None` for a policy that names endpoints.
+///
+/// # Errors
+/// If the policy's upstream is embedded.
+pub async fn open_groups(policy: &Policy, _: &Metrics) -> Result<Option<Groups>, StackError> {
+    match policy.upstream {
+        Upstream::Embedded { .. } => Err(StackError::NoGroup),
+        Upstream::Remote { .. } => Ok(None),
+    }
+}
+
+pub(super) fn obstacle(groups: &Groups) -> Option<String> {
+    match *groups {}
+}
+
+pub(super) fn pages(groups: Groups) -> axum::Router {
+    match groups {}
+}
+
+pub(super) fn lanes(
+    service: &MetaService,
+    _: &[&Method],
+    _: &Policy,
+) -> Result<(Lanes, Forward), StackError> {
+    match *service {}
+}

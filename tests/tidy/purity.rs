@@ -1,0 +1,109 @@
+//! The pure cores touch nothing that a test would have to fake.
+
+use super::source::File;
+
+/// The pure files and folders.
+const PURE: &[&str] = &[
+    "crates/base/src/command/",
+    "crates/base/src/telemetry/names.rs",
+    "crates/core/src/batch/",
+    "crates/core/src/limit/",
+    "crates/core/src/wire/",
+    "crates/policy/src/keys/keys_guards.rs",
+    "crates/policy/src/keys/keys_method.rs",
+    "crates/policy/src/keys/keys_node.rs",
+    "crates/policy/src/keys/keys_reply.rs",
+    "crates/policy/src/keys/mod.rs",
+    "crates/policy/src/sections/guard_limits.rs",
+    "crates/policy/src/yaml/fault.rs",
+    "crates/policy/src/yaml/units.rs",
+    "crates/proxy/src/accept/guard/abuse.rs",
+    "crates/proxy/src/accept/guard/http2_frames.rs",
+    "crates/proxy/src/accept/request/route.rs",
+    "crates/proxy/src/clients/cooldown.rs",
+    "crates/proxy/src/clients/read_budget.rs",
+    "crates/proxy/src/clients/stream_table.rs",
+    "crates/proxy/src/upstream/pool/balance.rs",
+    "crates/store/src/disk/keys.rs",
+];
+
+/// What lies in those folders and drives them.
+const DRIVERS: &[&str] = &[
+    "crates/core/src/batch/callers.rs",
+    "crates/core/src/batch/entry.rs",
+    "crates/core/src/batch/in_flight.rs",
+    "crates/core/src/batch/queue.rs",
+    "crates/core/src/batch/reply.rs",
+    "crates/core/src/batch/reservation.rs",
+    "crates/core/src/batch/service.rs",
+    "crates/core/src/batch/shed.rs",
+    "crates/core/src/batch/wakeup.rs",
+    "crates/core/src/batch/worker.rs",
+    "crates/core/src/batch/worker/",
+    "crates/core/src/limit/full_batch.rs",
+    "crates/core/src/limit/permit.rs",
+    "crates/core/src/limit/service.rs",
+];
+
+/// What no pure core may name, as it is written in code.
+const IMPURE: &[&str] = &[
+    "Instant::now",
+    "SystemTime",
+    "std::env",
+    "std::fs",
+    "std::net",
+    "std::process",
+    "std::thread",
+    "std::io",
+    "Mutex",
+    "RwLock",
+    "Condvar",
+    "async fn",
+    ".await",
+    "println!",
+    "eprintln!",
+    "disallowed_methods",
+    "tokio::",
+    "tracing::",
+];
+
+/// Every clock, lock, socket, log or `await` in a pure file.
+pub(super) fn purity(files: &[File]) -> Vec<String> {
+    let is_in = |list: &[&str], file: &File| list.iter().any(|path| file.path.starts_with(path));
+    let pure = |file: &&File| file.is_source() && is_in(PURE, file) && !is_in(DRIVERS, file);
+    let mut faults = Vec::new();
+    for file in files.iter().filter(pure) {
+        for (number, line) in file.code().lines().enumerate() {
+            for name in IMPURE.iter().filter(|name| line.contains(*name)) {
+                faults.push(format!(
+                    "{}:{}: `{name}` in a pure core; take what it gives as an argument",
+                    file.path,
+                    number + 1
+                ));
+            }
+        }
+    }
+    faults
+}
+
+#[test]
+fn every_listed_path_exists() {
+    for path in PURE.iter().chain(DRIVERS) {
+        assert!(crate::support::root().join(path).exists(), "{path}");
+    }
+}
+
+#[test]
+fn a_clock_or_a_lock_in_a_pure_core_is_refused() {
+    let faults = |path, text| purity(&[File::new(path, text)]).len();
+    let pure = "crates/core/src/wire/scan.rs";
+    for planted in [
+        "let t = Instant::now();",
+        "use std::sync::Mutex;",
+        "async fn f() {}",
+    ] {
+        assert_eq!(faults(pure, planted), 1, "{planted}");
+        assert_eq!(faults("crates/core/src/batch/worker.rs", planted), 0);
+    }
+    assert_eq!(faults(pure, "// Instant::now"), 0);
+}
