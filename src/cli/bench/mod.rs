@@ -50,10 +50,11 @@ const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero")
 /// What to load.
 #[derive(Debug, clap::Subcommand)]
 pub enum BenchCommand {
-    /// Create sessions, and report throughput and latency.
+    /// Create sessions, and report throughput and latency. Against RobustMQ, always add
+    /// --values robustmq.
     ///
-    /// Against RobustMQ, always add --values robustmq. By default, session values are arbitrary
-    /// bytes, and RobustMQ does not recover from a session that it cannot decode.
+    /// By default, session values are arbitrary bytes, and RobustMQ does not recover from a
+    /// session that it cannot decode.
     CreateSession(CreateSession),
 }
 
