@@ -154,8 +154,10 @@ impl Sidecar {
         policy: &Path,
         mut command: Command,
     ) -> Result<Self, TempDir> {
-        let command = command.env("FERRY_LOG", "warn");
-        let (sidecar, mut told) = Self::launch(home, policy, command).await?;
+        if (command.as_std().get_envs()).all(|(name, _)| name != "FERRY_LOG") {
+            command.env("FERRY_LOG", "warn");
+        }
+        let (sidecar, mut told) = Self::launch(home, policy, &mut command).await?;
         let said = Arc::clone(&sidecar.said);
         tokio::spawn(async move {
             while let Some(line) = next(&mut told).await {

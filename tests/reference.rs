@@ -88,6 +88,11 @@ fn in_source(path: &str, pattern: &str) -> BTreeSet<String> {
     found.map(|found| found[1].to_owned()).collect()
 }
 
+/// The same in all crates.
+fn in_workspace(pattern: &str) -> BTreeSet<String> {
+    &in_source("src", pattern) | &in_source("crates", pattern)
+}
+
 fn production_code(path: &Path) -> String {
     if path.file_stem().is_some_and(|stem| stem == "tests") {
         return String::new();
@@ -97,6 +102,9 @@ fn production_code(path: &Path) -> String {
         let paths = entries.map(|entry| entry.expect("the checkout is readable").path());
         return paths.map(|path| production_code(&path)).collect();
     }
+    if path.extension().is_none_or(|ending| ending != "rs") {
+        return String::new();
+    }
     let text = fs::read_to_string(path).expect("the source is text");
     let code = text.split("#[cfg(test)]\nmod tests {").next();
     code.unwrap_or_default().to_owned()
@@ -104,9 +112,9 @@ fn production_code(path: &Path) -> String {
 
 #[test]
 fn the_statuses_page_is_current() {
-    let constructors = in_source("src", r"\bStatus::([a-z_]+)\(");
+    let constructors = in_workspace(r"\bStatus::([a-z_]+)\(");
     let constructors: BTreeSet<_> = constructors.iter().map(|c| c.to_uppercase()).collect();
-    let variants = in_source("src", r"\bStatus::new\(\s*Code::(\w+)");
+    let variants = in_workspace(r"\bStatus::new\(\s*Code::(\w+)");
     let variants: BTreeSet<_> = variants.iter().map(|v| v.to_uppercase()).collect();
     let is_made =
         |name: &String| constructors.contains(name) || variants.contains(&name.replace('_', ""));

@@ -24,6 +24,7 @@ pub(super) struct Setting {
 
 impl Setting {
     /// Whether it was set, on the command line or in the environment.
+    #[cfg_attr(not(feature = "store"), expect(dead_code))]
     pub(super) const fn is_chosen(&self) -> bool {
         self.is_chosen
     }

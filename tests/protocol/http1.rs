@@ -320,8 +320,7 @@ async fn a_drain_closes_idle_connections_and_finishes_requests() {
 #[tokio::test]
 async fn etcd_serves_its_version_and_its_json_gateway_through_ferry() {
     let etcd = Etcd::start().await;
-    let change = ("batch_timeout: 1m", "batch_timeout: 1m\n  http1: true");
-    let ferry = etcd.sidecar_with(&[change]).await;
+    let ferry = etcd.sidecar_with(&[]).await;
     let direct = admin::fetch(etcd.address, "/version").await.unwrap();
     assert!(direct.1.contains("etcdserver"), "{direct:?}");
     // etcd learns the cluster's version shortly after its start.

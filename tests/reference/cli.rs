@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, process};
 use clap::{Arg, Command, CommandFactory};
 use ferry::cli::Cli;
 
-use super::{assert_noted, in_source, keep_current, noted_table, table};
+use super::{assert_noted, in_workspace, keep_current, noted_table, table};
 
 /// Appends the sections of `command` and its subcommands, and collects their variables.
 fn describe(command: &Command, path: &[&str], page: &mut String, all: &mut BTreeSet<String>) {
@@ -94,7 +94,7 @@ fn sentence(text: &str) -> String {
 fn the_cli_page_is_current() {
     let (mut page, mut of_flags) = (String::new(), BTreeSet::new());
     describe(&Cli::command(), &["ferry"], &mut page, &mut of_flags);
-    let read = in_source("src", r#""((?:FERRY|TOKIO|LISTEN|OTEL)_[A-Z_]*[A-Z])""#);
+    let read = in_workspace(r#""((?:FERRY|TOKIO|LISTEN|OTEL)_[A-Z_]*[A-Z])""#);
     assert_noted("variables", read.difference(&of_flags));
     page += "## Other variables\n\n";
     page += &noted_table("variables", &["variable", "default", "meaning"]);

@@ -108,7 +108,7 @@ mod tests {
 
     fn read(policy: &Value) -> Vec<String> {
         let yaml = policy.to_string();
-        let faults = Policy::load(&yaml, Path::new("crates/policy/src/tests/full.yaml"));
+        let faults = Policy::load(&yaml, Path::new("src/tests/full.yaml"));
         let faults = faults.err().map(|faults| faults.faults);
         let faults = faults.unwrap_or_default().into_iter();
         faults.map(|fault| fault.what).collect()

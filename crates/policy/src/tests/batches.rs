@@ -13,7 +13,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use crate::sections::{Method, Policy};
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let own = protox::compile(["store.proto"], ["src/policy/tests"]).unwrap();
+    let own = protox::compile(["store.proto"], ["src/tests"]).unwrap();
     let mut pool = DescriptorPool::decode(ferry_base::proto::SHIPPED).unwrap();
     pool.add_file_descriptor_set(own).unwrap();
     pool
@@ -41,7 +41,7 @@ pub(crate) fn policy(method: &str) -> Result<Policy, crate::yaml::Faults> {
         "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [store.proto]\n\
          methods:\n  - {{{method}}}"
     );
-    Policy::load(&yaml, Path::new("crates/policy/src/tests/test.yaml"))
+    Policy::load(&yaml, Path::new("src/tests/test.yaml"))
 }
 
 impl Batched {

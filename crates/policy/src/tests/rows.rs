@@ -261,7 +261,7 @@ fn a_policy_that_appends_columns_or_tensors_like_entries_batches_none_of_them() 
 
 #[test]
 fn no_shipped_policy_has_a_warning() {
-    let files = std::fs::read_dir("policies")
+    let files = std::fs::read_dir("../../policies")
         .unwrap()
         .map(|file| file.unwrap().path());
     let files: Vec<_> = files

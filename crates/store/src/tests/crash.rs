@@ -93,7 +93,7 @@ async fn write_until_the_place_has_come() {
 fn child(test: &str, home: &Path, armed: &str) -> Output {
     Process::new(env::current_exe().unwrap())
         .args(["--ignored", "--exact", "--nocapture"])
-        .arg(format!("raft::tests::crash::{test}"))
+        .arg(format!("tests::crash::{test}"))
         .env(DIRECTORY, home)
         .env(crash_point::VARIABLE, armed)
         .stdout(Stdio::null())
@@ -177,7 +177,7 @@ async fn the_harness_finds_a_log_that_acknowledges_what_it_does_not_write() {
     let armed = format!("{}@{}", crash_point::ACKNOWLEDGE, 20);
     let mut child = Process::new(env::current_exe().unwrap())
         .args(["--ignored", "--exact", "--nocapture"])
-        .arg("raft::tests::crash::lie_until_killed")
+        .arg("tests::crash::lie_until_killed")
         .env(DIRECTORY, home.path())
         .env(crash_point::VARIABLE, &armed)
         .stdout(Stdio::null())
