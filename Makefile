@@ -92,6 +92,13 @@ bench-real: setup-test $(REAL_SERVERS:%=$(REAL)-%/.done)
 	    tests/real/bench.py $$server $(BENCH_ARGS); \
 	done
 
+##: bench-unbatched  calls that share no batch: through ferry, forwarded, and under overload beside Envoy
+.PHONY: bench-unbatched
+bench-unbatched: setup-bench $(REAL)-etcd/.done $(VENV)/.bench
+	cargo build $(CARGO_FLAGS) $(SIDECAR)
+	FERRY="$(CARGO_TARGET_DIR)/release/ferry" FERRY_ENVOY="$(VENV)/bin/envoy" \
+	  "$(REAL)-etcd/bin/python" -B tests/real/bench_unbatched.py $(BENCH_ARGS)
+
 ##: bench        what a call costs (BENCH_ARGS='…' goes to each benchmark)
 .PHONY: bench
 bench: setup-bench

@@ -343,6 +343,9 @@ fn the_policy_that_observes_is_the_one_for_robustmq_once_its_mode_is_changed() {
         let text = read(&format!("policies/{name}.yaml"));
         text[text.find("\nversion: 1\n").expect("it has one")..].to_owned()
     });
+    let observe = observe
+        .replace("# limited:", "limited:")
+        .replace("#   - {", "  - {");
     assert_eq!(observe.replace("mode: observe", "mode: enforce"), robustmq);
 }
 

@@ -429,3 +429,20 @@ async fn a_request_with_trailers_costs_nobody_else_the_connection_to_etcd() {
     let event = more(&mut seen).await.expect("no reset");
     assert!(event.is_some(), "the watch goes on");
 }
+
+#[tokio::test]
+async fn a_put_without_company_reaches_the_upstream_as_the_put_that_it_was() {
+    let upstream = crate::support::upstream::Upstream::answering().await;
+    let shipped = std::fs::read_to_string(crate::support::root().join("policies/etcd.yaml"));
+    let shipped = shipped.expect("the policy is shipped");
+    let endpoint = shipped.replace("127.0.0.1:2379]", &format!("{}]", upstream.address));
+    assert_ne!(endpoint, shipped);
+    let batched = endpoint.replace("lone_call: unchanged", "lone_call: batched");
+    for (policy, method) in [(endpoint, "KV/Put"), (batched, "KV/Txn")] {
+        let sidecar = crate::process::Sidecar::with_policy(&policy).await;
+        let line = Line::open(sidecar.address).await;
+        // This upstream names the method that it does not know.
+        let status = put(&line, &Put::of("k", "v")).await.unwrap_err();
+        assert!(status.message().ends_with(method), "{status:?}");
+    }
+}

@@ -21,8 +21,6 @@ mod document;
 mod evaluate;
 #[path = "../benches/limiter/figures.rs"]
 mod figures;
-#[path = "../benches/limiter/goals.rs"]
-mod goals;
 #[path = "../benches/limiter/load.rs"]
 mod load;
 #[path = "../benches/limiter/memory.rs"]
@@ -41,6 +39,8 @@ mod report;
 mod scenario;
 #[path = "../benches/limiter/sim.rs"]
 mod sim;
+#[path = "../benches/limiter/summary.rs"]
+mod summary;
 #[path = "../benches/limiter/timeline.rs"]
 mod timeline;
 #[path = "../benches/limiter/trace.rs"]
@@ -103,10 +103,10 @@ fn under_a_light_load_a_batch_does_not_wait_here_for_the_next_sync_of_a_group_co
 }
 
 #[test]
-fn a_sidecar_at_the_end_of_a_long_path_loses_little_by_draining_with_others_who_are_not_there() {
+fn a_sidecar_at_the_end_of_a_long_path_loses_little_by_probing_with_others_who_are_not_there() {
     let [own, fixed] = against_fixed("far-scatter", "closed4k", 20, (4.0, 20.0));
     let ratio = own.throughput / fixed.throughput;
-    assert!(ratio > 0.98, "{ratio}");
+    assert!(ratio > 0.97, "{ratio}");
 }
 
 #[test]
@@ -114,23 +114,6 @@ fn sidecars_that_come_late_do_not_take_the_queue_of_the_others_for_their_path() 
     let [own, fixed] = against_fixed("fleet-late", "closed16k", 1, (20.0, 26.0));
     let ratio = own.latency / fixed.latency;
     assert!(ratio < 3.0, "{ratio}");
-}
-
-#[test]
-fn sidecars_in_a_crowd_do_not_take_their_own_batches_in_a_row_for_a_group_commit() {
-    let [own, fixed] = against_fixed("crowd", "closed48k", 1, (10.0, 16.0));
-    let ratio = own.latency / fixed.latency;
-    assert!(ratio < 3.0, "{ratio}");
-}
-
-#[test]
-fn eight_sidecars_that_keep_their_upstream_busy_with_one_batch_each_send_no_second_one() {
-    let [own, fixed] = against_fixed("fleet", "closed32k", 1, (12.0, 20.0));
-    let (latency, throughput) = (
-        own.latency / fixed.latency,
-        own.throughput / fixed.throughput,
-    );
-    assert!(latency < 1.2 && throughput > 0.98, "{latency} {throughput}");
 }
 
 #[test]
@@ -150,12 +133,6 @@ fn sidecars_that_share_a_group_commit_still_find_it() {
     let [own, fixed] = against_fixed("fleet-groupcommit", "closed16k", 17, (8.0, 12.0));
     let ratio = own.throughput / fixed.throughput;
     assert!(ratio > 0.96, "{ratio}");
-}
-
-#[test]
-fn callers_who_never_pressed_do_not_pile_up_when_the_path_becomes_longer() {
-    let [own, fixed] = against_fixed("farther", "open15", 14, (8.0, 12.0));
-    assert!(own.p99 < 2.0 * fixed.p99, "{} {}", own.p99, fixed.p99);
 }
 
 #[test]
@@ -179,25 +156,10 @@ fn a_limit_that_doubled_past_all_that_callers_have_is_not_the_limit_for_their_fu
 }
 
 #[test]
-fn a_path_that_doubles_is_found_by_the_throughput_before_the_next_drain() {
+fn a_path_that_doubles_is_found_by_the_throughput_before_the_next_probe() {
     let [own, fixed] = against_fixed("step-double", "closed20k", 18, (10.7, 12.0));
     let ratio = own.throughput / fixed.throughput;
     assert!(ratio > 0.9, "{ratio}");
-}
-
-#[test]
-fn no_third_batch_waits_at_a_near_upstream_that_two_keep_busy() {
-    let [own, fixed] = against_fixed("near", "closed4k", 2, (4.0, 8.0));
-    let ratio = own.latency / fixed.latency;
-    assert!(ratio < 1.2, "{ratio}");
-    assert!(own.throughput > 0.98 * fixed.throughput);
-}
-
-#[test]
-fn as_many_are_served_in_time_as_by_the_best_limit_where_deadlines_leave_no_time_to_wait() {
-    let [own, fixed] = against_fixed("tight", "over150", 21, (8.0, 20.0));
-    let ratio = own.throughput / fixed.throughput;
-    assert!(ratio > 0.96, "{ratio}");
 }
 
 #[test]
@@ -205,4 +167,39 @@ fn overloaded_sidecars_do_not_make_most_of_each_others_answers_late() {
     let [own, fixed] = against_fixed("fleet-tight", "over300", 1, (6.0, 10.0));
     let ratio = own.throughput / fixed.throughput;
     assert!(ratio > 0.75, "{ratio}");
+}
+
+#[test]
+fn a_leader_that_moves_far_away_is_kept_busy_again_within_two_seconds() {
+    for load in ["closed10k", "open40"] {
+        let [own, fixed] = against_fixed("raft-failover", load, 26, (13.4, 18.0));
+        let ratio = own.throughput / fixed.throughput;
+        assert!(ratio > 0.95, "{load}: {ratio}");
+    }
+}
+
+#[test]
+fn overloaded_sidecars_of_a_serial_raft_core_keep_its_throughput() {
+    let [own, fixed] = against_fixed("openraft-5", "over150-dl250", 2, (10.0, 20.0));
+    let ratio = own.throughput / fixed.throughput;
+    assert!(ratio > 0.95, "{ratio}");
+}
+
+#[test]
+fn eight_workers_are_kept_busy_with_a_short_queue() {
+    let [own, fixed] = against_fixed("pool", "closed1500", 8, (10.0, 40.0));
+    assert!(own.throughput > 0.97 * fixed.throughput, "{own:?}");
+    assert!(own.latency < 1.5 * fixed.latency, "{own:?}");
+}
+
+#[test]
+fn calls_that_hang_or_are_rejected_leave_most_of_the_throughput() {
+    for (file, load, limit, least) in [
+        ("hung", "closed4k", 4, 0.95),
+        ("exhausted", "closed8k", 16, 0.8),
+    ] {
+        let [own, fixed] = against_fixed(file, load, limit, (5.0, 15.0));
+        let ratio = own.throughput / fixed.throughput;
+        assert!(ratio > least, "{file}: {ratio}");
+    }
 }

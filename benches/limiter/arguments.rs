@@ -20,12 +20,11 @@ cargo bench --no-default-features --bench limiter -- [FLAGS]
   --keep-oracle       also use results that another executable left there, as long
                       as the sources that a run with a fixed limit uses are the same
   --random N          run N plants and loads drawn at random, by --seed [1], and
-                      print how ferry's own rule does on the worst of them, on the
-                      median and so on (for another rule, add --only); to run one of
+                      sum up ferry's own rule (for another, add --only); to run one of
                       them again: --scenario random-SEED-INDEX --seed SEED
   --write DIR         with --random: also write what is drawn as scenario files
   --write-docs        the full evaluation: run all scenarios and rules with seeds 1
-                      to 20 (or --seeds N), and write the tables of docs/limiter.md
+                      to 3 (or --seeds N), and write the tables of docs/limiter.md
                       and benches/limiter/results.md, and the plots in docs/limiter";
 
 /// How to print the results.
@@ -122,7 +121,7 @@ impl Arguments {
         if self.seeds.is_empty() {
             let last = match (drawn, self.write_docs) {
                 (true, _) => 1,
-                (_, true) => 20,
+                (_, true) => 3,
                 _ => 5,
             };
             self.seeds = (1..=last).collect();

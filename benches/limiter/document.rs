@@ -5,12 +5,11 @@ use std::{fmt::Write as _, fs, path::Path};
 
 use super::{
     evaluate::{self, Job},
-    goals,
     memory::Memory,
     plot,
     report::Line,
     scenario::Scenario,
-    timeline,
+    summary, timeline,
 };
 
 /// The manual's page, which gets the summary.
@@ -78,7 +77,7 @@ pub(crate) fn write(
         fs::write(folder.join(name).with_extension("svg"), svg).map_err(named)?;
     }
     update(&root.join(SUMMARY), &summary(lines, rules))?;
-    update(&root.join(RESULTS), &tables(lines, rules))
+    update(&root.join(RESULTS), &tables(lines))
 }
 
 /// Replaces the generated part of `file`.
@@ -124,20 +123,17 @@ fn plot_of(
 /// The generated part of [`SUMMARY`].
 fn summary(lines: &[Line], rules: &[&'static str]) -> String {
     let seeds = lines.first().map_or(0, |line| line.seeds.len());
-    let table = goals::values(lines, rules);
-    format!("Each rule on its worst plant, as means over seeds 1 to {seeds}:\n\n{table}")
+    let table = summary::table(lines, rules);
+    format!("Ratios to the oracle, as means over seeds 1 to {seeds}:\n\n{table}")
 }
 
 /// The generated part of [`RESULTS`].
-fn tables(lines: &[Line], rules: &[&'static str]) -> String {
+fn tables(lines: &[Line]) -> String {
     let seeds = lines.first().map_or(0, |line| line.seeds.len());
     let mut text = format!(
-        "Figures are means over seeds 1 to {seeds}. The default rule, on its worst plants:\n\n{}\n\n\
-         All rules, each on its own worst plant:\n\n{}\n\n\
-         The default rule on each plant and load:\n\n{}\n\nRuns over time, with seed {SEED}:\n",
-        goals::own(lines, "little"),
-        goals::values(lines, rules),
-        goals::loads(lines, "little"),
+        "The default rule on each plant and load, as means over seeds 1 to {seeds}:\n\n{}\n\n\
+         Runs over time, with seed {SEED}:\n",
+        summary::loads(lines, "little"),
     );
     for (name, load, sentence) in PLOTS {
         let _ = write!(

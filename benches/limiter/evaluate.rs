@@ -187,7 +187,7 @@ pub(crate) fn best(setup: &Setup<'_>, segments: &[(f64, f64)], fixed: &mut Fixed
 fn too_low(setup: &Setup<'_>) -> u32 {
     let plant = setup.plant;
     // `capacity` is not what such a plant carries.
-    if plant.collapse.is_some() || plant.group_commit.is_some() {
+    if plant.collapse.is_some() || plant.group_commit.is_some() || plant.reject_beyond.is_some() {
         return 0;
     }
     let (quickest, slowest) = plant.extremes(setup.batch);

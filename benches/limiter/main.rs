@@ -21,7 +21,6 @@ mod arguments;
 mod document;
 mod evaluate;
 mod figures;
-mod goals;
 mod load;
 mod memory;
 mod oracle;
@@ -31,6 +30,7 @@ mod probing;
 mod report;
 mod scenario;
 mod sim;
+mod summary;
 mod timeline;
 mod trace;
 mod unseen;
@@ -38,7 +38,6 @@ mod unseen;
 use arguments::{Arguments, Output};
 use evaluate::{Job, Spent};
 use figures::Figures;
-use goals::Case;
 use load::LoadShape;
 use memory::Memory;
 use report::Line;
@@ -105,12 +104,8 @@ fn evaluate(arguments: &Arguments) -> Result<bool, String> {
     if arguments.write_docs {
         document::write(&root(), &scenarios, &lines, &rules, &memory)?;
     }
-    if output == Output::Table && arguments.random.is_some() {
-        for rule in &rules {
-            println!("\n{}", goals::spread(&lines, rule));
-        }
-    } else if output == Output::Table && arguments.scenarios.is_empty() {
-        println!("\n{}", goals::table(&lines, &rules));
+    if output == Output::Table {
+        println!("\n{}", summary::table(&lines, &rules));
     }
     Ok(held)
 }
@@ -187,7 +182,7 @@ fn line(job: &Job<'_>, rule: &'static str, figures: &[Figures], seeds: &[u64]) -
             file.strip_prefix(root()).unwrap_or(file).display(),
             job.load.name
         ),
-        case: Case::of(job.scenario, job.load),
+        is_closed: job.load.is_closed(),
     }
 }
 

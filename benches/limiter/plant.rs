@@ -3,6 +3,7 @@
 
 use std::f64::consts::TAU;
 
+use ferry::limit::Outcome;
 use serde::{Deserialize, Serialize};
 
 use super::scenario::within;
@@ -41,6 +42,14 @@ pub(crate) struct PlantShape {
     /// further one inside makes them take longer by this part.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) contention: Option<f64>,
+    /// If set, this many batches are served at a time, and the others wait in one line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) workers: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hang: Option<Hang>,
+    /// If set, a batch that finds this many inside is answered with RESOURCE_EXHAUSTED.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reject_beyond: Option<u32>,
     /// Changes of speed, in order of time.
     #[serde(default)]
     pub(crate) steps: Vec<Step>,
@@ -58,6 +67,14 @@ pub(crate) struct Stage {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Pause {
     pub(crate) every_s: f64,
+    pub(crate) for_ms: f64,
+}
+
+/// The fraction `share` of batches is answered `for_ms` late, and holds up no other meanwhile.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Hang {
+    pub(crate) share: f64,
     pub(crate) for_ms: f64,
 }
 
@@ -142,6 +159,19 @@ impl PlantShape {
                     .into());
             }
         }
+        if let Some(workers) = self.workers {
+            within("workers", workers.into(), (1.0, 1024.0))?;
+            if self.apply.is_some() || self.group_commit.is_some() || self.contention.is_some() {
+                return Err("workers: goes with none of apply, group_commit and contention".into());
+            }
+        }
+        if let Some(hang) = &self.hang {
+            within("hang: share", hang.share, (0.0, 0.5))?;
+            within("hang: for_ms", hang.for_ms, COST)?;
+        }
+        if let Some(beyond) = self.reject_beyond {
+            within("reject_beyond", beyond.into(), (1.0, 65_536.0))?;
+        }
         let (mut at_s, mut factor, mut delay) = (0.0, 1.0, 1.0);
         for step in &self.steps {
             within("steps: at_s", step.at_s, (at_s + 0.5, seconds - 0.5))?;
@@ -206,7 +236,7 @@ impl PlantShape {
         let cost = |base_ms: f64, entry_us: f64| base_ms / 1e3 + entry_us * n / 1e6;
         let apply = self.apply.as_ref();
         let apply = apply.map_or(0.0, |stage| cost(stage.base_ms, stage.entry_us));
-        let parallel = self.contention.unwrap_or(1.0);
+        let parallel = self.contention.unwrap_or(1.0) / f64::from(self.workers.unwrap_or(1));
         let busy = (cost(self.base_ms, self.entry_us) * parallel).max(apply);
         let rests = [&self.stall, &self.outage].into_iter().flatten();
         let part: f64 = rests.map(|p| 1.0 - p.for_ms / 1e3 / p.every_s).product();
@@ -215,12 +245,12 @@ impl PlantShape {
 }
 
 /// What happens to a batch that arrives.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Served {
     /// It leaves the plant at this time.
     At(f64),
-    /// It is refused, because of an outage.
-    Refused,
+    /// It is refused, because of an outage or of too many inside.
+    Refused(Outcome),
     /// It waits for a sync. This is the time of that sync if the batch is the one that starts it.
     Waits(Option<f64>),
 }
@@ -233,7 +263,8 @@ pub(crate) struct Plant {
     /// under any limit, and two limits differ by what they do and not by luck.
     work: fastrand::Rng,
     way: fastrand::Rng,
-    proposer_free: f64,
+    /// When each worker is free. A serial proposer is one worker.
+    workers_free: Vec<f64>,
     apply_free: f64,
     inside: u32,
     /// The batches that the next sync takes.
@@ -244,10 +275,10 @@ pub(crate) struct Plant {
 impl Plant {
     pub(crate) fn new(shape: PlantShape, seed: u64) -> Self {
         Self {
+            workers_free: vec![0.0; shape.workers.unwrap_or(1) as usize],
             shape,
             work: fastrand::Rng::with_seed(seed),
             way: fastrand::Rng::with_seed(seed ^ 0x0000_d15c_0a57),
-            proposer_free: 0.0,
             apply_free: 0.0,
             inside: 0,
             waiting: Vec::new(),
@@ -267,7 +298,10 @@ impl Plant {
         if let Some(outage) = &self.shape.outage
             && pause_end(outage, now).is_some()
         {
-            return Served::Refused;
+            return Served::Refused(Outcome::Unavailable);
+        }
+        if (self.shape.reject_beyond).is_some_and(|beyond| self.inside >= beyond) {
+            return Served::Refused(Outcome::Exhausted);
         }
         self.inside += 1;
         if self.shape.group_commit.is_some() {
@@ -281,10 +315,12 @@ impl Plant {
             let service = self.service(now, n) * contention.mul_add(others, 1.0);
             return Served::At(self.through(now, service));
         }
-        let begins = self.proposer_free.max(now);
+        let workers = self.workers_free.iter().copied().enumerate();
+        let (worker, free) = workers.min_by(|a, b| a.1.total_cmp(&b.1)).expect("one");
+        let begins = free.max(now);
         let service = self.service(begins, n);
-        self.proposer_free = self.through(begins, service);
-        Served::At(self.applied(self.proposer_free, n))
+        self.workers_free[worker] = self.through(begins, service);
+        Served::At(self.applied(self.workers_free[worker], n))
     }
 
     /// The time when a batch leaves that is ready to be applied at `ready`.
@@ -319,9 +355,13 @@ impl Plant {
         Some((leave.collect(), end))
     }
 
-    /// Counts a batch out.
-    pub(crate) fn left(&mut self) {
+    /// Counts a batch out. Returns for how many seconds its answer hangs.
+    pub(crate) fn left(&mut self) -> f64 {
         self.inside -= 1;
+        match &self.shape.hang {
+            Some(hang) if self.work.f64() < hang.share => hang.for_ms / 1e3,
+            _ => 0.0,
+        }
     }
 
     fn service(&mut self, now: f64, n: u32) -> f64 {
@@ -403,6 +443,39 @@ mod tests {
         let ms = |seconds: f64| (seconds * 1e3).round();
         let leave: Vec<f64> = leave.iter().map(|(_, at)| ms(*at)).collect();
         assert_eq!((ms(end), leave), (5.0, vec![10.0, 15.0, 20.0]));
+    }
+
+    #[test]
+    fn workers_serve_side_by_side_and_a_full_plant_rejects() {
+        let shape = PlantShape {
+            base_ms: 1_000.0,
+            workers: Some(2),
+            reject_beyond: Some(3),
+            ..PlantShape::default()
+        };
+        let mut plant = Plant::new(shape, 1);
+        let served = [0, 1, 2, 3].map(|batch| plant.arrive(0.0, batch, 10));
+        let rejected = Served::Refused(Outcome::Exhausted);
+        let at = Served::At;
+        assert_eq!(served, [at(1.0), at(1.0), at(2.0), rejected]);
+    }
+
+    #[test]
+    fn the_stated_share_of_answers_hangs() {
+        let hang = Hang {
+            share: 0.1,
+            for_ms: 1_000.0,
+        };
+        let shape = PlantShape {
+            hang: Some(hang),
+            ..PlantShape::default()
+        };
+        let mut plant = Plant::new(shape, 1);
+        let seconds = (0..1_000).map(|batch| {
+            plant.arrive(0.0, batch, 1);
+            plant.left()
+        });
+        assert!((70.0..130.0).contains(&seconds.sum::<f64>()));
     }
 
     #[test]

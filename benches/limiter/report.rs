@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{figures::Figures, goals::Case};
+use super::figures::Figures;
 
 /// The result of one rule under one load.
 #[derive(Clone, Debug, Serialize)]
@@ -15,7 +15,7 @@ pub(crate) struct Line {
     pub(crate) seeds: Vec<u64>,
     pub(crate) replay: String,
     #[serde(skip)]
-    pub(crate) case: Case,
+    pub(crate) is_closed: bool,
 }
 
 /// One line of JSON.
@@ -96,7 +96,7 @@ mod tests {
                 figures: Figures::default(),
                 seeds: vec![1],
                 replay: String::new(),
-                case: Case::of(&scenario, load),
+                is_closed: load.is_closed(),
             });
             let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
             for name in PROMISED {

@@ -195,6 +195,10 @@ delay_ms: 3 | delay_ms: .nan | delay_ms NaN: must be 0 to 60000
 delay_ms: 3 | jitter: 9 | jitter 9: must be 0 to 3
 delay_ms: 3 | contention: .inf | contention inf: must be 0.001 to 1
 delay_ms: 3 | contention: 1, apply: { base_ms: 1, entry_us: 0 } | leave one out
+delay_ms: 3 | workers: 0 | workers 0: must be 1 to 1024
+delay_ms: 3 | workers: 2, contention: 1 | workers: goes with none of
+delay_ms: 3 | hang: { share: 1, for_ms: 1 } | hang: share 1: must be 0 to 0.5
+delay_ms: 3 | reject_beyond: 0 | reject_beyond 0: must be 1 to 65536
 delay_ms: 3 | apply: { base_ms: -1, entry_us: 0 } | apply: base_ms -1: must be 0 to 60000
 delay_ms: 3 | stall: { every_s: 0, for_ms: 0 } | stall: every_s 0: must be 0.01 to 600
 delay_ms: 3 | outage: { every_s: 1, for_ms: 1000 } | outage: for_ms 1000: must be 0 to 900

@@ -197,8 +197,8 @@ impl Sim<'_> {
             Event::Reach { batch } => self.reach(batch),
             Event::Sync => self.sync(),
             Event::Done { batch } => {
-                self.plant.left();
-                self.go_home(batch);
+                let hangs = self.plant.left();
+                self.go_home(batch, hangs);
             }
             Event::Answer { batch } => self.answer(batch),
             Event::Wake { side } => {
@@ -273,8 +273,11 @@ impl Sim<'_> {
         }
         let side = &mut self.sides[index];
         let max_wait = side.queue.longest_wait(KIND, self.bounds.max_wait);
-        let overdue = side.take(|window| window.overdue(now, max_wait));
-        self.gone(index, overdue.len());
+        let oldest = side.window.oldest();
+        if oldest.is_some_and(|oldest| side.pace.overdue_at(oldest, max_wait) <= now) {
+            let overdue = side.take(|window| window.overdue(now, max_wait));
+            self.gone(index, overdue.len());
+        }
         loop {
             let side = &mut self.sides[index];
             let due = side.window.due(now, &side.upstream);
@@ -293,9 +296,13 @@ impl Sim<'_> {
                 Due::Now(_) => {
                     side.waited = true;
                     let spacing = side.pace.spacing_of(side.upstream.in_flight);
-                    side.queue.set_spacing(spacing);
+                    let is_rising = side.limiter.is_rising();
+                    if is_rising {
+                        side.pace.waits_for_rise(now);
+                    }
+                    side.queue.set_spacing(spacing.filter(|_| !is_rising));
                     let oldest = side.window.oldest().expect("a due window is not empty");
-                    let look = oldest + max_wait;
+                    let look = side.pace.overdue_at(oldest, max_wait);
                     let late = side.limiter.passes_at().map_or(look, |at| at.min(look));
                     return self.wake_at(index, late);
                 }
@@ -385,9 +392,9 @@ impl Sim<'_> {
             Served::At(at) => self.at(nanos(at), Event::Done { batch }),
             Served::Waits(Some(_)) => self.at(self.now, Event::Sync),
             Served::Waits(None) => {}
-            Served::Refused => {
-                flying.outcome = Outcome::Unavailable;
-                self.go_home(batch);
+            Served::Refused(outcome) => {
+                flying.outcome = outcome;
+                self.go_home(batch, 0.0);
             }
         }
     }
@@ -401,9 +408,9 @@ impl Sim<'_> {
         }
     }
 
-    fn go_home(&mut self, batch: usize) {
+    fn go_home(&mut self, batch: usize, hangs: f64) {
         let delay = self.plant.delay(self.seconds());
-        self.after(delay, Event::Answer { batch });
+        self.after(hangs + delay, Event::Answer { batch });
     }
 
     fn answer(&mut self, batch: usize) {

@@ -130,8 +130,8 @@ fn plant(rng: &mut fastrand::Rng, batch: u32) -> PlantShape {
         outage,
         collapse,
         group_commit,
-        contention: None,
         steps,
+        ..PlantShape::default()
     }
 }
 

@@ -24,8 +24,8 @@ use ferry_proxy::{
     forward::{Broadcast, Forward, Forwarder},
     health,
     pipeline::{
-        BarrierWait, BatchTimeout, CallRules, MethodRules, RecordCallsLayer, RetryLayer, Sharded,
-        WaitForReady, Waiting,
+        BarrierWait, BatchTimeout, CallRules, LimitedCalls, MethodRules, RecordCallsLayer,
+        RetryLayer, Sharded, WaitForReady, Waiting,
     },
     telemetry::{
         AccessLog, CallRecords, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
@@ -55,6 +55,7 @@ pub(super) struct Assembly {
     forwarded: ForwardedMetrics,
     retries: IntCounterVec,
     validation_failures: IntCounterVec,
+    limited_calls: IntCounterVec,
     readiness: Arc<Readiness>,
     /// The services that the policy in force knows, for those who watch their health.
     services: health::Services,
@@ -107,6 +108,7 @@ impl Assembly {
             forwarded: metrics.forwarded()?,
             retries: metrics.retries()?,
             validation_failures: metrics.validation_failures()?,
+            limited_calls: metrics.limited_calls()?,
             readiness: Arc::clone(readiness),
             services: health::Services::default(),
             records: CallRecords::default(),
@@ -145,8 +147,9 @@ impl Assembly {
                 lane.limit.renew();
             }
             let mut queue = lock(&lane.queue);
-            let mut batch =
-                BatchLayer::new(Arc::clone(&rules)).keeping_deadlines(timeout.keeps_deadlines);
+            let mut batch = BatchLayer::new(Arc::clone(&rules))
+                .keeping_deadlines(timeout.keeps_deadlines)
+                .with_priorities(paths.iter().map(|path| policy.priority(path)).collect());
             if let Some(queue) = &*queue {
                 batch = batch.beside(queue);
             }
@@ -191,10 +194,16 @@ impl Assembly {
             below: batched,
             waiting: upstream.map(|upstream| Arc::new(Waiting::new(upstream, policy, &methods))),
         };
+        // Only endpoints have limited methods, and they have one lane.
+        let limited = self.lanes.first().and_then(|lane| {
+            let queue = lock(&lane.queue).clone()?;
+            LimitedCalls::new(policy, &lane.limit, &queue, &self.limited_calls)
+        });
         let looked_at = observed.iter().map(|method| &*method.path);
         Ok(Dispatcher {
             router: router(&methods)
                 .observing(looked_at)
+                .limiting(limited)
                 .validating(Validator::all(policy, &self.validation_failures)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),

@@ -61,8 +61,11 @@ def frames(received):
     del received[:at]
 
 
-def run(port, path, request, is_right, in_flight, seconds):
-    """Keeps `in_flight` calls open for `seconds`, then waits for the last ones."""
+def run(port, path, request, is_right, in_flight, seconds, metadata=bytes):
+    """Keeps `in_flight` calls open for `seconds`, then waits for the last ones.
+
+    `metadata` returns more of a call's header block, which must leave HPACK's table alone.
+    """
     block, later_block = header_blocks(path)
     result, calls, received = Result(), {}, bytearray()
     window, next_stream = DEFAULT_WINDOW_BYTES, 1
@@ -76,7 +79,7 @@ def run(port, path, request, is_right, in_flight, seconds):
                 message = request()
                 data = struct.pack(">BI", 0, len(message)) + message
                 assert len(data) <= MAX_FRAME_BYTES
-                out.append(frame(HEADERS, END_HEADERS, next_stream, block))
+                out.append(frame(HEADERS, END_HEADERS, next_stream, block + metadata()))
                 out.append(frame(DATA, END_STREAM, next_stream, data))
                 calls[next_stream] = (now, bytearray())
                 block, window, next_stream = later_block, window - len(data), next_stream + 2

@@ -48,7 +48,7 @@ async fn exercised(upstream: &Upstream, authority: &Authority) -> [Sidecar; 3] {
     let tls = format!("tls: {{ca: {ca}, cert: {cert}, key: {key}}}");
     let traces = format!("telemetry: {{traces: {{endpoint: \"https://{address}\", {tls}}}}}\n");
     let sidecars = [
-        Sidecar::with_policy(&(remote + &traces)).await,
+        Sidecar::with_policy(&(remote + &traces + "limited: [{selector: a.B/C}]")).await,
         Sidecar::with_policy(&observe).await,
         Sidecar::start().await,
     ];

@@ -31,4 +31,7 @@ pub use sections::{
 };
 pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
-pub use {describe::warnings, sections::Layout};
+pub use {
+    describe::warnings,
+    sections::{Layout, Limited},
+};

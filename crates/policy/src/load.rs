@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 use tonic::Code;
 
 use crate::{
-    method::{self, Descriptors, broadcast},
+    method::{self, Descriptors, broadcast, limited},
     sections::{
         AddressOverrides, File, Health, Policy, Secret, ShedAnswer, TOKEN_CHARS, Upstream,
         idempotent, listen, metadata, upstream,
@@ -138,6 +138,9 @@ fn check(
         .filter(|method| method.bounds.has_max_wait);
     let bounded = bounded.map(|method| format!("/{}", method.selector.value));
     metadata.extensions.with_max_wait = bounded.collect();
+    let urgent = file.methods.iter().filter(|it| it.bounds.priority > 0);
+    let urgent = urgent.map(|it| (format!("/{}", it.selector.value), it.bounds.priority));
+    metadata.extensions.priorities = urgent.collect();
     let descriptions = file.descriptors.iter();
     let descriptions = descriptions.map(|file| folder.join(&file.value));
     // A folder changes with every file in it, whether that is imported or not.
@@ -153,6 +156,7 @@ fn check(
     let embedded = matches!(upstream, Some(Upstream::Embedded { .. }));
     let methods = method::check_all(file.methods, &descriptors, embedded, found);
     metadata.extensions.broadcast = broadcast::check(&broadcast, &methods, &descriptors, found);
+    metadata.extensions.limited = limited::check(file.limited, &descriptors, embedded, found);
     let health = health(file.health, embedded, found);
     let (limit, batch_timeout) = settings?;
     Some(Policy {

@@ -36,6 +36,9 @@ names! {
     /// `action` is refused, or forwarded in observe mode.
     VALIDATION_FAILURES = "ferry_validation_failures_total",
         "Calls that failed the checks of upstream.validate, by what ferry did.";
+    /// `outcome` is sent, shed, expired, left, or passed if the call did not wait.
+    LIMITED_CALLS = "ferry_limited_calls_total",
+        "Forwarded calls of the methods under `limited`, by how their wait ended.";
     /// `verdict` is batched, alone, refused, expired or unseen.
     OBSERVED_CALLS = "ferry_observed_calls_total",
         "Calls of observed methods, by what batching would have done with them.";

@@ -228,6 +228,13 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
         0
     }
 
+    /// A partition's flow, which must never change. Flows take turns at the permits, and each has
+    /// a share of the queue; within one, the oldest request leaves first. Hash callers into flows,
+    /// as stochastic fair queueing does. By default there is one.
+    fn flow(&self, _partition: &Self::Partition) -> u8 {
+        0
+    }
+
     /// What a request adds to a batch.
     ///
     /// By default the bytes are the size of `Req` itself, without the memory that it owns:

@@ -38,8 +38,10 @@
 mod callers;
 mod entry;
 mod error;
+mod flows;
 mod in_flight;
 mod latency;
+mod merging;
 mod pace;
 mod partitions;
 mod queue;

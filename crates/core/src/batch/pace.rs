@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::latency::WARM_UP;
+use super::{latency::WARM_UP, settings::after};
 
 /// The smoothed time between the finished batches of one upstream.
 #[derive(Debug, Default)]
@@ -20,6 +20,8 @@ pub struct Pace {
     spacing: Option<f64>,
     /// Smoothed time from a batch's sending to its end, in seconds.
     latency: f64,
+    /// When a batch last waited for a limit that was rising.
+    rose: Option<Instant>,
 }
 
 /// The weight of the newest interval: about ten batches are remembered.
@@ -51,6 +53,18 @@ impl Pace {
             ..=WARM_UP => self.latency.min(latency),
             _ => self.latency + GAIN * (latency.min(most) - self.latency),
         };
+    }
+
+    /// A batch waits for a limit that [is rising](crate::limit::Rule::is_rising).
+    pub const fn waits_for_rise(&mut self, now: Instant) {
+        self.rose = Some(now);
+    }
+
+    /// When an entry that `arrived` then has waited for `max_wait`. The time until the limit had
+    /// risen does not count.
+    #[must_use]
+    pub fn overdue_at(&self, arrived: Instant, max_wait: Duration) -> Instant {
+        after(self.rose.map_or(arrived, |at| at.max(arrived)), max_wait)
     }
 
     /// The time between two finished batches.

@@ -8,7 +8,7 @@
 
 use std::{collections::HashMap, hash::Hash};
 
-use super::{Window, WindowSettings};
+use super::Window;
 
 /// How many windows may be kept while some are empty: their partitions may come back. From
 /// this number on empty ones are collected, since partitions come and go with their callers.
@@ -93,7 +93,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         &mut self,
         partition: K,
         limit: impl Fn(&K) -> Option<PartitionLimit<K>>,
-        settings: impl Fn(&K) -> WindowSettings,
+        window: impl Fn(&K) -> Window<T>,
     ) -> (K, bool) {
         let bound = limit(&partition);
         let is_full = |kinds: &HashMap<usize, usize>| {
@@ -117,7 +117,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         if !self.places.contains_key(&owner) {
             self.places.insert(owner.clone(), self.windows.len());
             self.windows.push(Owned {
-                window: Window::new(settings(&owner)),
+                window: window(&owner),
                 owner: owner.clone(),
                 counted,
             });
@@ -151,7 +151,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
 mod tests {
     use std::{cell::Cell, time::Instant};
 
-    use super::*;
+    use super::{super::WindowSettings, *};
     use crate::batch::{Caller, Held, Weight};
 
     const OVERFLOW: u32 = u32::MAX;
@@ -171,8 +171,9 @@ mod tests {
     }
 
     fn open_own(partitions: &mut Partitions<u32, u32>, partition: u32) -> (u32, bool) {
-        let (owner, is_overflow) =
-            partitions.open(partition, two_at_most, |_| WindowSettings::default());
+        let (owner, is_overflow) = partitions.open(partition, two_at_most, |_| {
+            Window::new(WindowSettings::default())
+        });
         let window = partitions.window_mut(&owner).expect("it was opened");
         window.push(held(partition, Instant::now()));
         (owner, is_overflow)
@@ -234,7 +235,9 @@ mod tests {
         };
         let mut partitions = Partitions::default();
         let mut arrive = |partition: u32| {
-            let (owner, _) = partitions.open(partition, of_thousand, |_| WindowSettings::default());
+            let (owner, _) = partitions.open(partition, of_thousand, |_| {
+                Window::new(WindowSettings::default())
+            });
             let window = partitions.window_mut(&owner).expect("it was opened");
             window.push(held(partition, Instant::now()));
             if partition == 999 {
@@ -263,7 +266,9 @@ mod tests {
         };
         let now = Instant::now();
         let mut arrive = |partition: u32| {
-            partitions.open(partition, unbounded, |_| WindowSettings::default());
+            partitions.open(partition, unbounded, |_| {
+                Window::new(WindowSettings::default())
+            });
             let window = partitions.window_mut(&partition).expect("it was opened");
             window.push(held(partition, now));
             if let Some(leaves) = partition.checked_sub(1_000) {

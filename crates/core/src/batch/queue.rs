@@ -15,6 +15,7 @@ use std::{
 
 use super::{
     QueueSettings, Sealed, ShedReason,
+    flows::{Flows, Share},
     wakeup::Wakeup,
     weight::{Amount, FULL},
 };
@@ -32,12 +33,18 @@ const MIN_RETRY_AFTER: Duration = Duration::from_millis(1);
 /// permit does. Admission cannot tell when that is.
 const FEW_BATCHES: u32 = 4;
 
+/// A flow that holds less than half of an equal share may exceed the bound in bytes by one part in
+/// so many.
+const HEADROOM: u64 = 4;
+
 /// What waits in front of the upstream, readable without a lock.
 #[derive(Debug)]
 pub struct Queue {
     shared: Arc<SharedCounts>,
     /// Indexed by the partitions' kind.
     kinds: Box<[Arc<Kind>]>,
+    /// By kind; 0 for kinds beyond its end.
+    pub(super) priorities: Vec<u8>,
     wakeup: Wakeup,
     /// Whether a caller was turned away since the last batch left.
     refused: AtomicBool,
@@ -56,6 +63,7 @@ struct SharedCounts {
     batches: AtomicU64,
     /// Nanoseconds between two finished batches; 0 while nobody waits for a permit.
     spacing: AtomicU64,
+    flows: Flows,
     /// Every kind that there has been, by name.
     kinds: Mutex<BTreeMap<String, Arc<Kind>>>,
 }
@@ -108,6 +116,7 @@ impl Queue {
         Self {
             shared,
             kinds: own,
+            priorities: Vec::new(),
             wakeup: Wakeup::default(),
             refused: AtomicBool::new(false),
         }
@@ -149,6 +158,10 @@ impl Queue {
         bytes.sum()
     }
 
+    pub(super) fn share(&self, kind: usize, flow: u8) -> Share {
+        Share::new(flow, self.priorities.get(kind).copied().unwrap_or(0))
+    }
+
     pub(super) fn wakeup(&self) -> &Wakeup {
         &self.wakeup
     }
@@ -162,6 +175,7 @@ impl Queue {
         batches.fetch_add(amount.batches, Ordering::Relaxed);
         let bytes = &self.kinds[kind].bytes;
         bytes.fetch_add(amount.bytes, Ordering::Relaxed);
+        self.shared.flows.add(amount);
     }
 
     /// Counts what has left a window of this kind, whatever became of it.
@@ -173,6 +187,7 @@ impl Queue {
         batches.fetch_sub(amount.batches, Ordering::Relaxed);
         let bytes = &self.kinds[kind].bytes;
         bytes.fetch_sub(amount.bytes, Ordering::Relaxed);
+        self.shared.flows.remove(amount);
     }
 
     /// Judges by what already waits whether an entry of this kind, which takes `bytes` in
@@ -194,12 +209,35 @@ impl Queue {
         enters: bool,
         bounds: QueueSettings,
     ) -> Result<Duration, (ShedReason, Duration)> {
+        let amount = Amount {
+            bytes,
+            ..Amount::default()
+        };
+        self.admit_amount(kind, amount, slack, enters, bounds)
+    }
+
+    /// The same for an entry of any flow. Flows take turns, so it is judged by what its own holds.
+    #[inline]
+    pub(super) fn admit_amount(
+        &self,
+        kind: usize,
+        Amount { bytes, flow, .. }: Amount,
+        slack: Option<Duration>,
+        enters: bool,
+        bounds: QueueSettings,
+    ) -> Result<Duration, (ShedReason, Duration)> {
         let max_wait = self.longest_wait(kind, bounds.max_wait);
-        let wait = self.drain_time();
+        let batches = self.shared.batches.load(Ordering::Relaxed);
         let held = self.kinds[kind].bytes.load(Ordering::Relaxed);
+        let (own_batches, own_bytes) = self.shared.flows.as_if_all(flow, (batches, held));
+        let wait = self.time_for(batches.min(own_batches));
+        let mut max_bytes = bounds.max_bytes as u64;
+        if own_bytes.saturating_add(bytes) <= max_bytes / 2 {
+            max_bytes = max_bytes.saturating_add(max_bytes / HEADROOM);
+        }
         // Where nothing waits, even an entry above the bound is let in: otherwise it would
         // never be.
-        let refused = if held > 0 && held + bytes > bounds.max_bytes as u64 {
+        let refused = if held > 0 && held + bytes > max_bytes {
             let soonest = self.spacing().max(MIN_RETRY_AFTER);
             (ShedReason::QueueBytes, wait.max(soonest))
         } else if wait > max_wait {
@@ -240,6 +278,8 @@ impl Queue {
         let (reserved, bytes) = (&self.shared.reserved, &self.kinds[kind].bytes);
         reserved.fetch_add(amount.entries, Ordering::Relaxed);
         bytes.fetch_add(amount.bytes, Ordering::Relaxed);
+        let batches = 0;
+        self.shared.flows.add(Amount { batches, ..amount });
     }
 
     /// Counts them no longer.
@@ -247,6 +287,8 @@ impl Queue {
         let (reserved, bytes) = (&self.shared.reserved, &self.kinds[kind].bytes);
         reserved.fetch_sub(amount.entries, Ordering::Relaxed);
         bytes.fetch_sub(amount.bytes, Ordering::Relaxed);
+        let batches = 0;
+        self.shared.flows.remove(Amount { batches, ..amount });
     }
 
     /// Sets the time between the batches that the upstream takes; `None` if batches need not wait.
@@ -341,9 +383,13 @@ impl Queue {
     /// at once while permits are free. It is a lower bound, so that a burst behind small
     /// batches, which cost more for each entry, is not refused for a wait that it would not have.
     pub(super) fn drain_time(&self) -> Duration {
-        let batches = self.shared.batches.load(Ordering::Relaxed) / FULL;
+        self.time_for(self.shared.batches.load(Ordering::Relaxed))
+    }
+
+    /// The same for so many parts of batches.
+    fn time_for(&self, parts: u64) -> Duration {
         let spacing = self.shared.spacing.load(Ordering::Relaxed);
-        Duration::from_nanos(batches.saturating_mul(spacing))
+        Duration::from_nanos((parts / FULL).saturating_mul(spacing))
     }
 }
 

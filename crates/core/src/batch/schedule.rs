@@ -1,50 +1,83 @@
 //! Which of the windows that are due leaves next. PURE.
 //!
-//! It is the one whose next entry has waited longest, so that none starves. But if many
+//! The highest priority goes first. Flows take turns, and within a flow the window leaves whose next
+//! entry has waited longest, so that none starves. But if many
 //! callers write the same key, only one of them fits into a batch: their window sends
 //! hardly anything at a time, and then has the oldest entry again. While others wait, such
 //! busy windows get at most every second permit, and they take turns with each other.
 
 use std::time::Instant;
 
-/// The windows that are due, of those looked at so far.
+/// A window's place in the order: the lowest leaves first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Turn {
+    /// Since when its flow has waited for this batch.
+    flow: Instant,
+    entry: Instant,
+}
+
+impl Turn {
+    /// For a batch whose first entry `arrived` then, of a flow that was last `served` then.
+    pub(super) fn new(arrived: Instant, served: Option<Instant>) -> Self {
+        Self {
+            flow: served.map_or(arrived, |served| served.max(arrived)),
+            entry: arrived,
+        }
+    }
+}
+
+/// The windows that are due and have the highest priority, of those looked at so far.
 pub(super) struct Schedule<W> {
+    priority: u8,
     /// The busy window whose last batch left the longest ago, and when that was.
-    busy: Option<(Instant, W)>,
-    /// When the oldest entry of all busy windows arrived.
-    busy_since: Option<Instant>,
-    /// Of the other windows, the one whose next entry has waited longest, and since when.
-    other: Option<(Instant, W)>,
+    busy: Option<(Turn, W)>,
+    /// The first turn of all busy windows.
+    busy_since: Option<Turn>,
+    /// Of the other windows, the one whose turn is first.
+    other: Option<(Turn, W)>,
 }
 
 impl<W> Schedule<W> {
     pub(super) const fn new() -> Self {
         Self {
+            priority: 0,
             busy: None,
             busy_since: None,
             other: None,
         }
     }
 
-    /// Adds a window that is due. The entry that leads its next batch arrived at `oldest`; if the
-    /// window is busy, its last batch left at `cut_short`.
+    /// Adds a window that is due. If it is busy, its last batch left at `cut_short`.
     pub(super) fn add(
         &mut self,
-        oldest: Instant,
+        priority: u8,
+        turn: Turn,
         cut_short: Option<Instant>,
         window: impl FnOnce() -> W,
     ) {
+        if priority < self.priority {
+            return;
+        }
+        if priority > self.priority {
+            *self = Self {
+                priority,
+                ..Self::new()
+            };
+        }
         let (since, first) = match cut_short {
-            None => (oldest, &mut self.other),
+            None => (turn, &mut self.other),
             Some(cut) => {
-                let earliest = self.busy_since.map_or(oldest, |since| since.min(oldest));
-                self.busy_since = Some(earliest);
-                (cut, &mut self.busy)
+                self.busy_since = Some(self.busy_since.map_or(turn, |since| since.min(turn)));
+                (Turn::new(cut, Some(turn.flow)), &mut self.busy)
             }
         };
         if first.as_ref().is_none_or(|(before, _)| since < *before) {
             *first = Some((since, window()));
         }
+    }
+
+    pub(super) const fn priority(&self) -> u8 {
+        self.priority
     }
 
     /// Whether none is due.

@@ -61,6 +61,7 @@ pub struct BatchLayer<Req, C> {
     rules: Arc<C>,
     beside: Option<Arc<Queue>>,
     keeps_deadlines: bool,
+    priorities: Vec<u8>,
     _request: PhantomData<fn(Req)>,
 }
 
@@ -72,6 +73,7 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
             rules,
             beside: None,
             keeps_deadlines: false,
+            priorities: Vec::new(),
             _request: PhantomData,
         }
     }
@@ -94,6 +96,14 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
         self.keeps_deadlines = keeps;
         self
     }
+
+    /// Gives each of the [kinds](Coalesce::kinds) a priority, which is 0 by default. While a window
+    /// with a higher one is due, no other leaves, nor one of another service under the same limit.
+    #[must_use]
+    pub fn with_priorities(mut self, priorities: Vec<u8>) -> Self {
+        self.priorities = priorities;
+        self
+    }
 }
 
 impl<Req, C, S> Layer<S> for BatchLayer<Req, C>
@@ -110,10 +120,12 @@ where
     fn layer(&self, below: S) -> Self::Service {
         let (intake, entries) = mpsc::unbounded_channel();
         let rules = Arc::clone(&self.rules);
-        let queue = Arc::new(match &self.beside {
+        let mut queue = match &self.beside {
             Some(queue) => queue.beside(rules.kinds()),
             None => Queue::new(rules.kinds()),
-        });
+        };
+        queue.priorities.clone_from(&self.priorities);
+        let queue = Arc::new(queue);
         let mut worker = Worker::new(below, Arc::clone(&rules), Arc::clone(&queue), entries);
         worker.keeps_deadlines = self.keeps_deadlines;
         // This panics if there are no timers: now, and not in the worker once calls have to wait.
@@ -235,8 +247,9 @@ where
         let window = self.rules.window(&partition);
         let bounds = self.rules.queue(&partition);
         let scale = Scale::of(&window);
-        let amount = scale.amount(weight);
-        let admitted = self.queue.admit(kind, amount.bytes, slack, enters, bounds);
+        let share = self.queue.share(kind, self.rules.flow(&partition));
+        let amount = scale.amount(weight).of_flow(share.flow);
+        let admitted = self.queue.admit_amount(kind, amount, slack, enters, bounds);
         let max_wait = admitted.map_err(|(reason, retry_after)| {
             // What waited when the worker ended counts for ever, so no later try would be let in.
             if self.intake.is_closed() {

@@ -127,7 +127,9 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
             None => {
                 let rules = &self.rules;
                 self.partitions
-                    .open(partition, &rules.partition_limit, &rules.window)
+                    .open(partition, &rules.partition_limit, |of| {
+                        Window::new((rules.window)(of))
+                    })
             }
         };
         let (owner, overflow) = owner;

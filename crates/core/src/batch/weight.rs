@@ -52,6 +52,7 @@ impl Scale {
             bytes: weight.bytes as u64 + u64::from(weight.overhead),
             // An entry that is larger than a batch leaves as one batch.
             batches: part.min(FULL),
+            flow: 0,
         }
     }
 
@@ -79,6 +80,14 @@ pub struct Amount {
     pub(super) bytes: u64,
     /// In units of which [`FULL`] are one batch.
     pub(super) batches: u64,
+    /// Whose it is. Sums and differences keep that of their left side.
+    pub(super) flow: u8,
+}
+
+impl Amount {
+    pub(super) const fn of_flow(self, flow: u8) -> Self {
+        Self { flow, ..self }
+    }
 }
 
 impl AddAssign for Amount {
@@ -103,6 +112,7 @@ impl Sub for Amount {
             entries: self.entries - less.entries,
             bytes: self.bytes - less.bytes,
             batches: self.batches - less.batches,
+            flow: self.flow,
         }
     }
 }

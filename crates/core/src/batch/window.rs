@@ -14,6 +14,7 @@ use std::{
 
 use super::{
     Close, UpstreamState, Weight, WindowSettings,
+    flows::Share,
     latency::{InFlightBatches, LatencyEstimate},
     settings::{after, earlier},
     unique_keys::UniqueKeys,
@@ -153,6 +154,9 @@ pub struct Window<T> {
     /// When the last batch left, if a busy key kept some of the waiting entries out of it
     /// although it had room.
     cut_short: Option<Instant>,
+    /// Whether that batch had one call.
+    was_lone: bool,
+    priority: u8,
     /// The batches that were cut from it.
     pub in_flight: InFlightBatches,
 }
@@ -172,8 +176,30 @@ impl<T> Window<T> {
             urgent: None,
             unique_keys: UniqueKeys::default(),
             cut_short: None,
+            was_lone: false,
+            priority: 0,
             in_flight: InFlightBatches::default(),
         }
+    }
+
+    /// The same empty window, with its partition's `share`.
+    pub(super) const fn with_share(mut self, share: Share) -> Self {
+        (self.waits.flow, self.priority) = (share.flow, share.priority);
+        self
+    }
+
+    pub(super) const fn share(&self) -> Share {
+        Share {
+            flow: self.waits.flow,
+            priority: self.priority,
+        }
+    }
+
+    /// Whether its entries leave one call at a time although a batch has room for more; `None` if
+    /// a batch never has.
+    pub(super) fn is_lone(&self) -> Option<bool> {
+        let is_lone = self.line.len() == 1 || self.cut_short.is_some() && self.was_lone;
+        (self.settings.max_entries.get() > 1).then_some(is_lone)
     }
 
     /// Bounds the next batches by the entries and bytes that `bounds` returns for the entry that
@@ -374,6 +400,7 @@ impl<T> Window<T> {
         }
         self.unique_keys.clear();
         self.cut_short = (!is_full && !aside.is_empty()).then_some(now);
+        self.was_lone = sealed.entries.len() == 1;
         for held in aside.into_iter().rev().chain(leads) {
             self.line.push_front(held);
         }
@@ -432,7 +459,8 @@ impl<T> Window<T> {
 
     /// Takes everything.
     pub fn clear(&mut self) -> impl Iterator<Item = T> + use<T> {
-        (self.waits, self.bytes, self.urgent) = (Amount::default(), 0, None);
+        let nothing = Amount::default().of_flow(self.waits.flow);
+        (self.waits, self.bytes, self.urgent) = (nothing, 0, None);
         std::mem::take(&mut self.line)
             .into_iter()
             .map(|held| held.entry)

@@ -21,7 +21,9 @@ use tower::Service;
 
 use super::{
     Batch, BatchError, Coalesce, Entry, Held, PartOf, Sealed, Sealing, Split, Weight, Window,
+    flows::FLOWS,
     in_flight::{Finished, InFlightBatch, Report, unzip},
+    merging::Merging,
     pace::{Pace, UpstreamState},
     partitions::Partitions,
     queue::Queue,
@@ -32,7 +34,7 @@ use super::{
     weight::Scale,
     window::{Caller, ClosedBy},
 };
-use crate::{clock::now, limit::full_batch};
+use crate::{clock::now, limit::ask::asking};
 
 mod next;
 
@@ -75,6 +77,9 @@ where
     refusals: Refusals,
     /// Whether the last batch came from a busy window (`schedule.rs`).
     after_busy: bool,
+    /// When each flow last sent a batch.
+    served: Box<[Option<Instant>; FLOWS]>,
+    merging: Merging,
     /// The timeout of a batch applies only to callers without a deadline.
     pub(super) keeps_deadlines: bool,
     /// Since when at least one window has been due without a break.
@@ -116,6 +121,8 @@ where
             pace: Pace::default(),
             refusals: Refusals::default(),
             after_busy: false,
+            served: Box::new([None; FLOWS]),
+            merging: Merging::default(),
             keeps_deadlines: false,
             due_since: None,
             awaits_permit: false,
@@ -127,11 +134,7 @@ where
             self.take_arrivals();
             self.take_finished();
             let now = now();
-            let Next {
-                due,
-                is_full,
-                sleep,
-            } = self.next(now);
+            let Next { due, ask, sleep } = self.next(now);
             self.due_since = due.as_ref().map(|_| self.due_since.unwrap_or(now));
             if due.is_none() && std::mem::take(&mut self.awaits_permit) {
                 // Nothing is due any more, but we still stand in the line for permits, with
@@ -151,12 +154,16 @@ where
             tokio::select! {
                 biased;
                 ready = poll_fn(|cx| {
-                    let ask = || full_batch::asking(is_full, || self.below.poll_ready(cx));
-                    let Some(ready) = catch_panic(ask) else {
+                    let ask = || asking(ask, || self.below.poll_ready(cx));
+                    let Some((ready, is_rising)) = catch_panic(ask) else {
                         return Poll::Ready(Err(BatchError::Unanswered));
                     };
+                    if is_rising {
+                        self.pace.waits_for_rise(now);
+                    }
                     if ready.is_pending() {
-                        self.queue.set_spacing(self.pace.spacing_of(self.upstream.in_flight));
+                        let spacing = self.pace.spacing_of(self.upstream.in_flight);
+                        self.queue.set_spacing(spacing.filter(|_| !is_rising));
                     }
                     ready.map_err(BatchError::Upstream)
                 }), if due.is_some() => {
@@ -222,17 +229,19 @@ where
     /// The window for an entry of this `weight` whose partition has none.
     #[cold]
     fn open(&mut self, partition: &C::Partition, weight: Weight) -> &mut Window<EntryOf<Req, S>> {
-        let rules = &self.rules;
+        let (rules, queue) = (&self.rules, &self.queue);
+        let share = |of: &C::Partition| queue.share(rules.kind(of), rules.flow(of));
         let (owner, is_overflow) = self.windows.open(
             rules.detached(partition),
             |partition| rules.partition_limit(partition),
-            |partition| rules.window(partition),
+            |partition| Window::new(rules.window(partition)).with_share(share(partition)),
         );
         if is_overflow {
             catch_panic(|| rules.overflowed(partition, weight.entries));
             // It leaves by itself, so it counts as a whole batch.
             let kind = rules.kind(&owner);
-            let amount = |of| Scale::of(&rules.window(of)).amount(weight);
+            let scale = |of| Scale::of(&rules.window(of));
+            let amount = |of| scale(of).amount(weight).of_flow(share(of).flow);
             self.queue.enqueued(kind, amount(&owner));
             self.queue
                 .dequeued(rules.kind(partition), amount(partition));
@@ -249,6 +258,7 @@ where
         let window = self.windows.window_mut(partition);
         let window = window.expect("a window that is due is kept until it is sealed");
         self.after_busy = window.cut_short().is_some();
+        self.served[usize::from(window.share().flow)] = Some(now);
         let waited = window.waits();
         let kind = self.rules.kind(partition);
         let estimate = window.in_flight.estimate(now);
@@ -273,6 +283,7 @@ where
         self.queue.dequeued(kind, waited - window.waits());
         self.queue.sealed(kind, &sealed);
         self.windows.taken();
+        self.merging.leaves(sealed.entries.len());
 
         let arrivals: Vec<Instant> = sealed.entries.iter().map(|held| held.arrived).collect();
         let mut weights = Vec::new();

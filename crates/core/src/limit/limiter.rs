@@ -118,6 +118,7 @@ pub struct Limiter {
     paced: Option<Instant>,
     /// Whether the batch that asked last is full.
     is_full: bool,
+    is_unmerged: bool,
 }
 
 impl Limiter {
@@ -145,6 +146,7 @@ impl Limiter {
             retuned: 0,
             paced: None,
             is_full: false,
+            is_unmerged: false,
         }
     }
 
@@ -193,6 +195,17 @@ impl Limiter {
     /// [another one](Rule::limit_if_full).
     pub fn asks(&mut self, is_full: bool) {
         self.is_full = is_full;
+    }
+
+    /// Says whether the calls that wait [cannot share batches](Rule::limit_if_unmerged).
+    pub(super) const fn asks_unmerged(&mut self, is_unmerged: bool) {
+        self.is_unmerged = is_unmerged;
+    }
+
+    /// Whether the limit [is rising](Rule::is_rising), and no batch in flight is late.
+    #[must_use]
+    pub fn is_rising(&self) -> bool {
+        self.stragglers.passed() == 0 && self.rule.is_rising()
     }
 
     /// Takes a permit, if one is free whatever time it is.
@@ -258,7 +271,8 @@ impl Limiter {
     pub fn sent(&mut self, now: Instant, entries: u32, held_back: HeldBack, backlog: u64) -> Sent {
         let entries = entries.max(1); // an empty list is work, too
         self.rule.leaves(now, entries, backlog);
-        self.paced = self.rule.gap().and_then(|gap| now.checked_add(gap));
+        let gap = self.rule.gap().filter(|_| !self.is_unmerged);
+        self.paced = gap.and_then(|gap| now.checked_add(gap));
         Sent {
             number: self.stragglers.sent(now),
             at: now,
@@ -329,6 +343,7 @@ impl Limiter {
     #[must_use]
     pub fn limit(&self) -> u32 {
         let limit = match self.is_full {
+            _ if self.is_unmerged => self.rule.limit_if_unmerged(),
             true => self.rule.limit_if_full(),
             false => self.rule.limit(),
         };

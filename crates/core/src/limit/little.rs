@@ -1,178 +1,147 @@
 //! The default rule: Little's law turns throughput and the unloaded latency into a limit. PURE.
 //!
-//! Little's law is `X·R = L` (throughput × latency = in flight). Let `τ(n) = α + β·n` (seconds)
-//! be the unloaded latency of a batch of n entries (`unloaded.rs`). Then the bandwidth-delay
-//! product `BDP = Σ τ(n_i) / elapsed` is how many batches the network path and the upstream
-//! hold without a queue, and the slowdown is `W = Σ rtt_i / Σ τ(n_i)`. Both are dimensionless,
-//! so a larger batch is not mistaken for congestion. The limit is
-//!
-//! ```text
-//! L = θ·(BDP + u) + z·c·(BDP − 1)/√BDP + δ
-//! ```
-//!
-//! θ is a little more than 1, and δ is the batch that waits so that the upstream never has to.
-//! u is how many permits are unused because a busy machine takes its time to send the next batch
-//! (`turnaround.rs`). The middle term is room for latencies that scatter by the part c
-//! (`little/formula.rs`).
-//!
-//! As long as nothing queues (W = 1), L grows by 1.3 or θ each round. Once something does,
-//! `BDP = L/W`, and if c and u are 0, `L = δ / (1 − θ/W)` follows from W alone. Several sidecars
-//! that share an upstream see the same W, so each ends up with the same L, whatever it had
-//! before, and none has to know of the others.
-//!
-//! This needs a true τ. It is measured in drains (`drain.rs`), which all who share the upstream
-//! make at the same moments. Three kinds of upstream need more than the formula gives them, or
-//! less:
-//!
-//! - Where more in flight carries more although latency grows, the elasticity of throughput
-//!   raises θ (`elasticity.rs`).
-//! - A group commit takes all batches that wait in one sync, which shows in answers that come
-//!   together (`group_commit.rs`).
-//! - Where many sidecars share the upstream, τ is never seen without their batches. They would
-//!   count as scatter, so the room for it is left out there (`little/draining.rs`). If they are
-//!   so many that one batch from each keeps it busy, they keep to one (`crowd.rs`).
-//!
-//! The rule begins with START, which doubles the limit until throughput stops growing
-//! (`slow_start.rs`). All of this applies while callers press: at least as much waits behind a
-//! batch as is in it. While they do not, `app_limited.rs` gives the limit; and `goodput.rs`
-//! does while they are turned away because their deadlines leave no time to wait.
+//! docs/limiter.md explains the rule. [`Little`] owns all of its state; the modules below are
+//! estimators that know nothing of it or of each other's state.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use self::{
     app_limited::AppLimited,
-    crowd::Crowd,
-    drain::{Drains, Purpose},
-    elasticity::{Dither, THETA},
+    elasticity::{Dither, MAX_THETA, MIN_THETA},
     faults::Faults,
-    fluctuation::Fluctuation,
-    goodput::Goodput,
     group_commit::GroupCommit,
-    jump::Jump,
     meter::Meter,
+    probes::{Finding, Probes},
     slow_start::{SlowStart, Verdict},
-    turnaround::Turnaround,
     unloaded::Unloaded,
+    unmerged::Unmerged,
 };
-use super::rule::Bounds;
+use super::rule::{Bounds, HeldBack, Outcome, Rule, Sample, is_pressing};
 
-/// The slowdown at which START stops, unless throughput still grows and is not taken from others.
-const START_SLOWDOWN: f64 = 2.0;
-/// A slowdown so low that τ must be wrong: the samples behind it had waited for something
-/// else, a connection or a cold upstream.
-const TOO_FAST: f64 = 0.5;
-/// The limit was binding in a round if at least this part of its batches left as much behind.
+mod app_limited;
+mod elasticity;
+mod faults;
+mod group_commit;
+mod meter;
+mod probes;
+mod slots;
+mod slow_start;
+mod unloaded;
+mod unmerged;
+
+/// δ: the batches that wait upstream, so that the upstream never has to.
+const WAITING: f64 = 0.9;
+/// What replaces δ while callers do not press.
+const WAITING_IF_LIGHT: f64 = 0.5;
+/// z: the room for scatter, in deviations of a latency.
+const SCATTER: f64 = 3.0;
+/// A light load that waits here would miss a group commit's next sync, so its limit is higher by
+/// this fraction, and by at most so many batches.
+const NEXT_SYNC: f64 = 0.5;
+const MAX_NEXT_SYNC: f64 = 4.0;
+/// A full batch gains nothing by waiting. Under a light load it may exceed the limit by one, and by
+/// this fraction of each further permit, but by at most so many batches.
+const IF_FULL: f64 = 0.25;
+const MAX_IF_FULL: f64 = 2.0;
+
+/// Slowdowns: below the first nothing queues, the second ends the ramp, the third is a queue even
+/// under a light load, and the fourth ends the doubling.
+const NO_QUEUE: f64 = 1.1;
+const RAMP_QUEUE: f64 = 1.3;
+const QUEUE: f64 = 1.5;
+const LONG_QUEUE: f64 = 2.0;
+/// The ramp sees a queue one latency late, and takes back the excess by this factor.
+const RAMP_BACK: f64 = 0.5;
+/// After τ has grown, the limit may ramp to this multiple of what that growth calls for.
+const RAMP_ROOM: f64 = 2.0;
+
+/// The limit is binding in a round if callers pressed behind this fraction of its batches …
 const BOUND: f64 = 0.6;
-/// Callers press now and then if it is at least this part.
+/// … and they press now and then from this fraction on.
 const SOMETIMES: f64 = 0.2;
-/// The weight of the newest batch in that part.
-const PRESS_GAIN: f64 = 0.1;
-/// The limit before the first sample: one, so that the first batches meet no other of ours.
-const FIRST_LIMIT: f64 = 1.0;
-/// The factor on the limit when the upstream says that it has no resources left.
-const CUT: f64 = 0.7;
-/// The weight of the newest round in the BDP.
-const BDP_GAIN: f64 = 0.2;
-/// The slowdown from which on there surely is a queue, even if nobody presses.
-const QUEUES: f64 = 1.5;
-/// The factors by which L may fall and rise at most in one round …
-const ROUND_STEP: (f64, f64) = (0.7, 1.25);
-/// … and how far it may rise where it surely has to: in front of a group commit, or if nothing
-/// queues.
-const FAST_STEP: f64 = 2.0;
-/// Below this slowdown nothing queues at all, although callers press. L then grows by this factor.
-const NO_QUEUE: (f64, f64) = (1.1, 1.3);
-/// What is added to L, before it is cut to a whole number, changes by this from round to round.
-/// It is the golden ratio, which spreads the values evenly.
+/// A round has one sample for each permit, and at least so many: in steady state, and before it.
+const ROUND_SAMPLES: f64 = 12.0;
+const START_SAMPLES: f64 = 3.0;
+/// A round lasts at least this fraction of a latency, since a group commit answers many at once.
+const ROUND_LATENCIES: f64 = 0.5;
+/// The factors by which the limit moves in one round: at least, at least if nothing queues, at
+/// most, and at most in front of a group commit.
+const MIN_STEP: f64 = 0.7;
+const MIN_STEP_UNQUEUED: f64 = 1.3;
+const MAX_STEP: f64 = 1.5;
+const MAX_STEP_GROUPED: f64 = 2.0;
+/// The factor on the limit when the upstream reports congestion.
+const CUT: f64 = 0.8;
+/// The weight of the newest sample, or round, in a moving average.
+const GAIN: f64 = 0.1;
+const SLOWDOWN_GAIN: f64 = 0.2;
+/// The golden ratio. It dithers the rounding of the limit evenly from round to round.
 const ROUNDING: f64 = 0.618_034;
 
-/// What the rule is doing at present.
+/// Under a light load, a batch shows τ if at most this fraction of the BDP was in flight.
+const CLEAN: f64 = 0.6;
+/// Latency has jumped if it exceeds the usual one by this factor and by two deviations …
+const JUMP: f64 = 1.6;
+/// … or, for a batch larger than any that τ is known for, by this factor more.
+const JUMP_IF_GUESSED: f64 = 4.0;
+/// A probe follows if the BDP falls to this fraction while the usual slowdown is below
+/// `LONG_QUEUE`. Behind a longer queue, the cause is more likely another proxy.
+const FALL: f64 = 0.8;
+/// A probe does not assume a BDP below this on the latency alone: it would take long.
+const COLLAPSED_BDP: f64 = 8.0;
+/// A group commit lengthens the batches of a probe, so a smaller growth of τ means nothing there.
+const LONGER_IF_GROUPED: f64 = 3.0;
+
+/// How the limit moves while callers press.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Stage {
-    /// Doubles the limit each round, until throughput stops growing.
+    /// Up by one for each answer, from `least` until a queue shows or the limit is `most`.
+    Ramp { least: f64, most: f64 },
+    /// Doubled each round, until throughput stops growing.
     Start(SlowStart),
-    /// Follows the formula.
+    /// By the formula.
     Steady,
-    /// Holds back until hardly anything of ours is in flight, and then sends a few batches
-    /// that meet no queue. After that, and not before `until`, resumes what it interrupted.
-    Drain {
-        alone: f64,
-        left: u32,
-        /// Batches that leave before this moment do not count yet.
-        from: Instant,
-        until: Instant,
-        /// Nothing follows its batches until they are answered, or until this moment.
-        holds: Option<Instant>,
-        interrupted: Option<SlowStart>,
-    },
-    /// Nobody answers: sends one batch at a time, to find out when somebody does.
-    Unavailable,
-}
-
-/// Whose the queue at the upstream is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sharing {
-    Unknown,
-    Alone,
-    WithOthers,
 }
 
 /// The default rule: finds the limit by Little's law.
 #[derive(Debug)]
 pub struct Little {
     bounds: Bounds,
-    /// L before it is rounded.
-    centre: f64,
     stage: Stage,
-    /// θ.
-    theta: f64,
-    dither: Dither,
-    bdp: f64,
-    unloaded: Unloaded,
-    /// What was known of τ before the last drain.
-    unloaded_before: Unloaded,
-    /// What was known of it when the first round of START ended.
-    unloaded_first: Option<Unloaded>,
-    group_commit: GroupCommit,
-    turnaround: Turnaround,
-    /// u: how many permits are unused on average, although callers press.
-    unused: f64,
-    /// Smoothed rtt, seconds.
-    srtt: f64,
-    slowdown: f64,
-    /// The usual slowdown.
-    usual_slowdown: f64,
-    /// Rounds in a row whose slowdown was far above the usual one.
-    jumps: u8,
-    jump: Jump,
-    fluctuation: Fluctuation,
-    /// Whether the drain that is planned or under way is to tell why the throughput has fallen.
-    has_fallen: bool,
-    /// The BDP by the latest round alone, if callers pressed in it.
-    work_rate: Option<f64>,
-    /// Rounds in a row in which they pressed and nothing queued.
-    unqueued: u8,
-    drains: Drains,
-    sharing: Sharing,
-    /// When we last asked whose the queue is, and for how many seconds the answer holds.
-    asked: Option<Instant>,
-    patience: f64,
-    /// When a drain last found τ too long or too short.
-    was_wrong: Option<Instant>,
-    began: Option<Instant>,
-    round: Option<Meter>,
-    /// Whether a round has ended since the last drain, and whether callers pressed in it.
-    measured: bool,
-    bound: bool,
+    /// The limit while callers press, before it is rounded.
+    centre: f64,
     rounding: f64,
-    faults: Faults,
-    /// Whether callers pressed when the last batch was sent.
+    theta: f64,
+    /// Whether τ has grown since the start. Doubling then says nothing about θ: other proxies may
+    /// have come, and the growth would be taken from them.
+    has_restarted: bool,
+    bdp: f64,
+    /// The highest BDP since the last probe or cut.
+    peak_bdp: f64,
+    /// The smoothed latency, in seconds.
+    srtt: f64,
+    /// The slowdown W of the latest samples, and of the latest rounds; 0 while unknown.
+    slowdown: f64,
+    usual_slowdown: f64,
+    /// Samples in a row behind which callers pressed although nothing queued.
+    unqueued: u32,
+    /// Whether callers pressed behind the last batch, and behind what fraction of the latest.
     pressed: bool,
-    /// The part of the latest batches behind which they did.
     pressing: f64,
-    app_limited: AppLimited,
-    goodput: Goodput,
-    crowd: Crowd,
+    /// Whether callers are being shed.
+    sheds: bool,
+    /// Whether the limit was binding in the last round.
+    bound: bool,
+    /// Whether the upstream is unavailable.
+    is_absent: bool,
+    round: Option<Meter>,
+    unloaded: Unloaded,
+    probes: Probes,
+    dither: Dither,
+    faults: Faults,
+    light: AppLimited,
+    group: GroupCommit,
+    unmerged: Unmerged,
 }
 
 impl Little {
@@ -180,244 +149,406 @@ impl Little {
     #[must_use]
     pub fn new(min: u32, max: u32) -> Self {
         let bounds = Bounds::new(min, max);
+        let (least, most) = (bounds.min(), bounds.max());
         Self {
             bounds,
-            centre: bounds.clamp(FIRST_LIMIT),
-            stage: Stage::Start(SlowStart::up_to(bounds.max())),
-            theta: THETA.0,
-            dither: Dither::default(),
+            stage: Stage::Ramp { least, most },
+            centre: bounds.min(),
+            rounding: 0.0,
+            theta: MIN_THETA,
+            has_restarted: false,
             bdp: 0.0,
-            unloaded: Unloaded::default(),
-            unloaded_before: Unloaded::default(),
-            unloaded_first: None,
-            group_commit: GroupCommit::default(),
-            turnaround: Turnaround::default(),
-            unused: 0.0,
+            peak_bdp: 0.0,
             srtt: 0.0,
             slowdown: 0.0,
             usual_slowdown: 0.0,
-            jumps: 0,
-            jump: Jump::default(),
-            fluctuation: Fluctuation::default(),
-            has_fallen: false,
-            work_rate: None,
             unqueued: 0,
-            drains: Drains::new(),
-            sharing: Sharing::Unknown,
-            asked: None,
-            patience: draining::PATIENCE.0,
-            was_wrong: None,
-            began: None,
-            round: None,
-            measured: false,
-            bound: false,
-            rounding: 0.0,
-            faults: Faults::default(),
             pressed: false,
             pressing: 0.0,
-            app_limited: AppLimited::new(1.0, bounds.max()),
-            goodput: Goodput::default(),
-            crowd: Crowd::default(),
+            sheds: false,
+            bound: false,
+            is_absent: false,
+            round: None,
+            unloaded: Unloaded::default(),
+            probes: Probes::default(),
+            dither: Dither::default(),
+            faults: Faults::default(),
+            light: AppLimited::new(1.0, bounds.max()),
+            group: GroupCommit::default(),
+            unmerged: Unmerged::new(bounds.max()),
         }
     }
 
-    fn clamp(&self, limit: f64) -> f64 {
-        self.bounds.clamp(limit)
+    /// `θ·BDP + z·c·(BDP − 1)/√BDP`: what path and upstream hold, with room for scatter.
+    fn held(&self) -> f64 {
+        let bdp = self.bdp.max(1.0);
+        self.theta * self.bdp + SCATTER * self.unloaded.deviation() * (bdp - 1.0) / bdp.sqrt()
     }
 
-    /// Whether the upstream commits in groups. Among many sidecars, batches of ours that stand
-    /// one behind the other in a queue look like a group, too.
-    fn is_grouped(&self) -> bool {
-        self.group_commit.is_sure()
-            || self.sharing != Sharing::WithOthers && self.group_commit.is_seen()
+    /// Where the limit belongs while callers press.
+    fn target(&self) -> f64 {
+        let group = self.group.limit().filter(|_| self.group.is_sure());
+        (self.held() + WAITING).max(group.unwrap_or(0.0))
+    }
+
+    /// The least that the limit is while they do not.
+    fn light_floor(&self) -> f64 {
+        let floor = self.held() + WAITING_IF_LIGHT;
+        match (self.bdp > 0.0, self.group.is_seen()) {
+            (false, _) => 0.0,
+            (true, false) => floor,
+            (true, true) => floor + (NEXT_SYNC * floor).min(MAX_NEXT_SYNC),
+        }
     }
 
     /// The limit while callers press.
-    fn full_limit(&self) -> f64 {
+    fn pressed_limit(&self) -> f64 {
         match self.stage {
-            Stage::Start(_) => self.centre,
-            Stage::Drain {
-                left: 0,
-                holds: Some(_),
-                ..
-            } => self.bounds.min(),
-            Stage::Drain { alone, .. } => self.clamp(alone.floor()),
-            Stage::Steady if self.dither.is_high() => self.clamp(Dither::above(self.centre)),
-            // Among others a batch more or less is a large part of a share. The rounding
-            // varies, so that all have the same on average.
-            Stage::Steady if self.sharing != Sharing::Alone => {
-                self.clamp((self.centre + self.rounding).floor())
+            Stage::Ramp { .. } | Stage::Start(_) => self.centre,
+            Stage::Steady if self.dither.is_high() => Dither::above(self.centre),
+            // With one batch, the upstream would idle between two.
+            Stage::Steady if self.centre < 2.0 => self.centre.round(),
+            Stage::Steady => (self.centre + self.rounding).floor(),
+        }
+    }
+
+    /// The limit for all batches during an outage or a probe.
+    fn imposed_limit(&self) -> Option<f64> {
+        self.is_absent.then_some(1.0).or(self.probes.limit())
+    }
+
+    fn presses(&self) -> bool {
+        self.pressed || self.pressing > SOMETIMES
+    }
+
+    fn set_centre(&mut self, limit: f64) {
+        self.centre = self.bounds.clamp(limit);
+    }
+
+    fn ramp_from(&mut self, limit: f64, most: f64) {
+        self.set_centre(limit);
+        let (least, most) = (self.centre, self.bounds.clamp(most));
+        (self.stage, self.round) = (Stage::Ramp { least, most }, None);
+        (self.slowdown, self.usual_slowdown, self.unqueued) = (1.0, 0.0, 0);
+        self.probes.doubt();
+    }
+
+    fn begin_probe(&mut self, now: Instant) {
+        // An upstream that collapses under its queue holds less than it did.
+        let at_present = self.limit() / self.slowdown.max(1.0);
+        let bdp = self.bdp.min(at_present.max(COLLAPSED_BDP));
+        self.probes.begin(now, bdp, self.srtt, &self.unloaded);
+        (self.round, self.peak_bdp) = (None, 0.0);
+    }
+
+    /// Acts on errors and stalls. Returns whether the sample's latency measures the work.
+    fn learn_faults(&mut self, sample: &Sample) -> bool {
+        let stalled = self.faults.ends_stall(sample, self.srtt);
+        let is_absent = self.faults.is_absent(sample, self.srtt);
+        if std::mem::replace(&mut self.is_absent, is_absent) && !is_absent {
+            self.ramp_from(self.centre / 2.0, self.bounds.max());
+        }
+        if self.faults.is_congested(sample, self.srtt) {
+            self.set_centre(CUT * self.centre);
+            (self.stage, self.bdp) = (Stage::Steady, CUT * self.bdp);
+            (self.peak_bdp, self.unqueued) = (0.0, 0);
+            self.light.cut(CUT);
+            self.unmerged.cut(CUT, sample);
+        }
+        // A clock that stood still, or went back, shows no latency.
+        if sample.outcome != Outcome::Success || sample.rtt().is_zero() {
+            if self.probes.counts(sample) {
+                self.probes.cancel();
             }
-            Stage::Steady => self.clamp(self.centre.round()),
-            Stage::Unavailable => 1.0,
+            return false;
+        }
+        // Stalls count here, so that a path that has become longer looks like a stall only once.
+        smooth(&mut self.srtt, sample.rtt().as_secs_f64(), GAIN);
+        if stalled {
+            self.round = None;
+            self.probes.cancel();
+            self.group.pause();
+        }
+        !stalled
+    }
+
+    fn learn_theta(&mut self, sample: &Sample) {
+        let is_steady = self.stage == Stage::Steady && self.probes.limit().is_none();
+        let limit = (is_steady && self.bound && sample.is_pressed()).then(|| self.pressed_limit());
+        let slot = self.probes.slots.latest(sample.now);
+        if self.dither.learn(sample, slot, self.srtt, limit) {
+            let scatter = self.unloaded.deviation();
+            self.theta = self.dither.trim(self.theta, self.usual_slowdown, scatter);
         }
     }
 
-    fn enter(&mut self, stage: Stage) {
-        self.stage = stage;
-        self.round = None;
-    }
-
-    /// Starts doubling again, from `limit` up to `most`.
-    fn start_from(&mut self, limit: f64, most: f64) {
-        self.centre = self.clamp(limit);
-        self.drains.renew();
-        self.unloaded_first = None;
-        self.usual_slowdown = 0.0;
-        self.fluctuation.pause();
-        self.enter(Stage::Start(SlowStart::up_to(self.clamp(most))));
-    }
-
-    fn cut(&mut self) {
-        let limit = self.centre.min(self.crowd.limit().unwrap_or(self.centre));
-        self.centre = self.clamp(limit * CUT);
-        self.crowd.break_off();
-        self.bdp *= CUT;
-        self.app_limited.cut(CUT);
-        self.drains.break_off();
-        self.enter(Stage::Steady);
-    }
-
-    /// Nothing was sent for long: τ and θ stay, but not the limit of a burst.
-    fn resume(&mut self) {
-        if self.bdp > 0.0 {
-            self.centre = self.clamp(self.target().min(self.centre));
-            self.drains.break_off();
-            self.enter(Stage::Steady);
+    /// Learns τ from probes, from batches that are alone, and from the first few.
+    fn learn_unloaded(&mut self, sample: &Sample) {
+        let is_due = self.probes.is_due(sample.now, self.srtt);
+        // With a wrong τ, a queue may stand upstream and not show.
+        let may_queue = self.usual_slowdown > QUEUE || self.probes.is_in_doubt() && self.bdp > 2.0;
+        if is_due && self.bdp > 0.0 && !self.group.is_sure() && (self.presses() || may_queue) {
+            self.begin_probe(sample.now);
         }
-    }
-
-    fn end_round(&mut self, now: Instant, round: &Meter) {
-        (self.measured, self.bound) = (true, round.pressed() >= BOUND);
-        self.work_rate = self.bound.then(|| round.work_rate());
-        if self.bound {
-            self.unused = round.batches() * self.turnaround.seconds();
+        if self.probes.is_in_doubt() && sample.is_pressed() && self.unloaded.is_refuted_by(sample) {
+            // The first batches had waited for a connection, or for a cold upstream.
+            self.unloaded = Unloaded::default();
         }
-        if let Some(slowdown) = round.slowdown() {
-            self.slowdown = slowdown;
-            if slowdown < TOO_FAST && self.bound {
-                self.unloaded = Unloaded::default();
-                self.unloaded.learn(round.mean_entries(), round.latency());
-                self.bdp *= slowdown;
-                return self.enter(self.stage);
+        if !self.probes.counts(sample) {
+            let alone = f64::from(sample.in_flight) <= (CLEAN * self.bdp).max(1.0);
+            if alone && !self.presses() && !self.group.is_seen() || self.unloaded.is_new() {
+                (self.unloaded).learn(sample.entries.into(), sample.rtt().as_secs_f64());
             }
-        }
-        // While START doubles the limit, latencies grow with it. And without a BDP no drain can
-        // tell why they have jumped.
-        let doubles = matches!(self.stage, Stage::Start(_)) && self.usual_slowdown == 0.0;
-        let tells = self.bdp > 0.0 && !(doubles && self.bound);
-        let is_held = tells && self.watch_latency(now, round);
-        match self.stage {
-            Stage::Start(_) if is_held => self.enter(self.stage),
-            // The load is less than the limit. If it queues all the same, START went too far.
-            Stage::Start(_) if !self.bound => {
-                if self.bdp == 0.0 {
-                    // If callers begin to press, the doublings begin with what is in flight by then.
-                    let in_flight = round.batches() * round.latency();
-                    self.centre = self.clamp(self.app_limited.limit(0.0).min(in_flight).floor());
-                }
-                if self.slowdown <= START_SLOWDOWN || self.bdp == 0.0 {
-                    return self.enter(self.stage);
-                }
-                self.theta = THETA.0;
-                self.centre = self.clamp(self.target().min(self.centre));
-                self.enter(Stage::Steady);
-            }
-            Stage::Start(slow_start) => self.end_start_round(now, round, slow_start),
-            Stage::Steady => self.end_steady_round(now, round, is_held),
-            Stage::Drain { .. } | Stage::Unavailable => {}
-        }
-    }
-
-    fn end_start_round(&mut self, now: Instant, round: &Meter, mut slow_start: SlowStart) {
-        self.bdp = self.bdp.max(round.work_rate());
-        self.unloaded_first.get_or_insert(self.unloaded);
-        let known = self.unloaded.knows(round.mean_entries());
-        let slowdown = round.slowdown().filter(|_| known).unwrap_or(1.0);
-        let verdict = slow_start.round(self.centre, round, slowdown);
-        let congested = !self.is_grouped() && slowdown > START_SLOWDOWN && verdict != Verdict::Grew;
-        let most = slow_start.max().min(self.group_commit.demand());
-        if verdict == Verdict::Flat || congested || self.centre >= most {
-            self.theta = THETA.0;
-            if slow_start.paid() > self.target() {
-                self.theta = self.theta_for(slow_start.paid()).clamp(THETA.0, THETA.1);
-            }
-            self.centre = self.clamp(self.target().min(2.0 * self.centre));
-            return self.drain(now, None, Purpose::Slot);
-        }
-        self.centre = self.clamp((self.centre * 2.0).min(slow_start.max()));
-        self.enter(Stage::Start(slow_start));
-    }
-
-    fn end_steady_round(&mut self, now: Instant, round: &Meter, is_held: bool) {
-        let slowdown = round.slowdown().unwrap_or(1.0);
-        // A load below the limit does not show what the upstream can carry. But if callers press
-        // now and then, and it queues, half of them wait there and the others here.
-        let too_high = round.pressed() >= SOMETIMES && slowdown > self.theta;
-        // If the limit lets all callers wait upstream, none presses, and their queue stands there.
-        let stands = slowdown.min(self.usual_slowdown) > QUEUES
-            && round.work_rate() < self.bdp
-            && !self.is_grouped();
-        if !is_held && (self.bound || too_high || stands) {
-            self.bdp += BDP_GAIN * (round.work_rate() - self.bdp);
-            let centre = self.centre;
-            self.follow(slowdown);
-            if !self.bound {
-                self.centre = self.centre.min(centre);
-            }
-        }
-        if is_held {
-            // It may have been the limit itself, growing while nothing seemed to queue.
-            self.centre = self.clamp(self.centre.min(self.target()));
-        }
-        self.rounding = (self.rounding + ROUNDING).fract();
-        if self.bound {
-            self.ask_whose(now);
-        }
-        self.enter(Stage::Steady);
-    }
-
-    /// Moves L to where the formula has it, but not too fast.
-    fn follow(&mut self, slowdown: f64) {
-        let (least, factor) = NO_QUEUE;
-        self.unqueued = match slowdown < least && self.bound {
-            true => self.unqueued.saturating_add(1),
-            false => 0,
-        };
-        // Among others one round may fall into their drain.
-        if slowdown < least && (self.sharing != Sharing::WithOthers || self.unqueued > 1) {
-            let target = self.target().max(factor * self.centre);
-            self.centre = self.clamp(target.min(FAST_STEP * self.centre));
             return;
         }
-        let (down, up) = ROUND_STEP;
-        let up = if self.is_grouped() { FAST_STEP } else { up };
-        let target = self.target();
-        self.centre = self.clamp(target.clamp(self.centre * down, self.centre * up));
+        match self.probes.learn(sample, &mut self.unloaded) {
+            // A part of what is in flight is a queue, and what θ gained may be other proxies' loss.
+            Some(Finding::Shorter(factor)) => {
+                self.theta = MIN_THETA.max(self.theta * factor);
+                self.bdp *= factor;
+                self.usual_slowdown /= factor;
+                self.set_centre(self.centre.min(self.target()));
+            }
+            Some(Finding::Longer(f)) if self.group.is_seen() && f <= LONGER_IF_GROUPED => {}
+            Some(Finding::Longer(factor)) => {
+                self.has_restarted = true;
+                self.light.forget_hold();
+                self.ramp_from(self.centre, RAMP_ROOM * factor * self.centre);
+            }
+            Some(Finding::Queue(slowdown)) => self.usual_slowdown = slowdown,
+            _ => {}
+        }
+    }
+
+    /// The slowdown from which on latency has jumped although the limit has not.
+    fn jump_threshold(&self) -> f64 {
+        let usual = match self.stage {
+            Stage::Steady if self.usual_slowdown > 0.0 => self.usual_slowdown,
+            _ if self.bound => f64::INFINITY,
+            _ => QUEUE.max(self.usual_slowdown),
+        };
+        JUMP * (1.0 + 2.0 * self.unloaded.deviation()) * usual
+    }
+
+    /// Raises the limit quickly while callers press and nothing queues.
+    fn ramp(&mut self, sample: &Sample) {
+        let queues = self.slowdown > RAMP_QUEUE && self.unloaded.knows(sample.entries.into());
+        match self.stage {
+            Stage::Ramp { least, most } if queues || self.centre >= most => {
+                self.set_centre(least.max(RAMP_BACK * self.centre));
+                (self.stage, self.round) = (Stage::Start(SlowStart::up_to(most)), None);
+            }
+            Stage::Ramp { .. } => self.set_centre(self.centre + 1.0),
+            Stage::Steady if self.slowdown < NO_QUEUE && self.centre < self.bounds.max() => {
+                self.unqueued += 1;
+                if f64::from(self.unqueued) > ROUND_SAMPLES + 2.0 * self.centre {
+                    self.ramp_from(self.centre, self.bounds.max());
+                }
+            }
+            Stage::Steady | Stage::Start(_) => self.unqueued = 0,
+        }
+    }
+
+    fn add_to_round(&mut self, sample: &Sample, unloaded: f64) {
+        let least = match self.stage {
+            Stage::Steady => ROUND_SAMPLES,
+            _ => START_SAMPLES,
+        };
+        let needed = self.pressed_limit().max(least);
+        let round = self.round.get_or_insert_with(|| Meter::since(sample.now));
+        round.add(sample, Some(unloaded));
+        let is_over =
+            |round: &mut Meter| f64::from(round.samples()) > needed && round.spans(ROUND_LATENCIES);
+        let Some(round) = self.round.take_if(is_over) else {
+            return;
+        };
+        self.bound = round.pressed() >= BOUND;
+        self.rounding = (self.rounding + ROUNDING).fract();
+        let slowdown = round.slowdown().unwrap_or(1.0);
+        if self.stage != Stage::Steady && self.usual_slowdown > 0.0 {
+            smooth(&mut self.usual_slowdown, slowdown, GAIN);
+        }
+        match self.stage {
+            Stage::Steady => self.end_steady_round(sample.now, &round, slowdown),
+            _ if self.bound => self.end_start_round(&round, slowdown),
+            // If callers begin to press, the ramp begins with what is in flight by then.
+            _ if self.bdp == 0.0 => {
+                let in_flight = round.batches() * round.latency();
+                self.set_centre(self.light.limit(0.0).min(in_flight).floor());
+            }
+            // The limit lets in all that callers have, and that is too much.
+            _ if slowdown > LONG_QUEUE => self.settle(),
+            _ => {}
+        }
+    }
+
+    fn end_start_round(&mut self, round: &Meter, slowdown: f64) {
+        self.bdp = self.bdp.max(round.work_rate());
+        let Stage::Start(start) = &mut self.stage else {
+            return;
+        };
+        let knows = self.unloaded.knows(round.mean_entries());
+        let slowdown = if knows { slowdown } else { 1.0 };
+        let verdict = start.round(self.centre, round, slowdown);
+        let queues = slowdown > LONG_QUEUE && verdict != Verdict::Grew && !self.group.is_seen();
+        if verdict != Verdict::Flat && !queues && self.centre < start.max().min(self.group.demand())
+        {
+            self.centre = (2.0 * self.centre).min(start.max());
+            return;
+        }
+        if !self.has_restarted {
+            self.theta = ((start.paid() - WAITING) / self.bdp).clamp(MIN_THETA, MAX_THETA);
+        }
+        self.settle();
+    }
+
+    fn settle(&mut self) {
+        self.stage = Stage::Steady;
+        self.set_centre(self.target().min(2.0 * self.centre));
+    }
+
+    fn end_steady_round(&mut self, now: Instant, round: &Meter, slowdown: f64) {
+        // A longer path needs more in flight, and looks like a queue until a probe has told.
+        if self.probes.suspects_jump() && slowdown > self.jump_threshold() {
+            return;
+        }
+        smooth(&mut self.usual_slowdown, slowdown, GAIN);
+        self.peak_bdp = self.peak_bdp.max(self.bdp);
+        let has_fallen = 1.0 < self.bdp && self.bdp < FALL * self.peak_bdp;
+        if has_fallen && self.bound && self.usual_slowdown < LONG_QUEUE && !self.group.is_seen() {
+            return self.begin_probe(now);
+        }
+        // A load below the limit shows what the upstream can carry only if it queues there.
+        let queues = round.pressed() >= SOMETIMES && slowdown > self.theta
+            || self.usual_slowdown.min(slowdown) > QUEUE;
+        if self.bound || queues {
+            self.bdp += GAIN * (round.work_rate() - self.bdp);
+            if round.bound() == 0.0 {
+                // Nothing else corrects a θ that lets all callers wait upstream.
+                self.theta += GAIN * (MIN_THETA - self.theta);
+            }
+            let least = match slowdown < NO_QUEUE {
+                true => MIN_STEP_UNQUEUED,
+                false => MIN_STEP,
+            };
+            let most = match (self.bound, self.group.is_seen()) {
+                (false, _) => 1.0,
+                (true, false) => MAX_STEP,
+                (true, true) => MAX_STEP_GROUPED,
+            };
+            let target = self.target().max(least * self.centre);
+            self.set_centre(target.min(most * self.centre));
+        }
     }
 }
 
-mod app_limited;
-mod cross_traffic;
-mod crowd;
-mod crowding;
-mod dispersion;
-mod drain;
-mod draining;
-mod elasticity;
-mod faults;
-mod fluctuation;
-mod formula;
-mod goodput;
-mod group_commit;
-mod jump;
-mod jumping;
-mod learn;
-mod meter;
-mod slots;
-mod slow_start;
-mod turnaround;
-mod unloaded;
+/// Moves an average that is 0 while unknown.
+fn smooth(average: &mut f64, value: f64, gain: f64) {
+    *average += if *average == 0.0 { 1.0 } else { gain } * (value - *average);
+}
+
+impl Rule for Little {
+    fn learn(&mut self, sample: &Sample) {
+        // Callers who are shed press as much as those who wait.
+        self.sheds = sample.held_back == HeldBack::Callers;
+        let shed = u64::from(sample.entries) * u64::from(self.sheds);
+        let sample = &Sample {
+            backlog: sample.backlog.max(shed),
+            ..*sample
+        };
+        if !self.learn_faults(sample) {
+            return;
+        }
+        self.learn_theta(sample);
+        self.learn_unloaded(sample);
+        let entries = f64::from(sample.entries);
+        let Some(unloaded) = self.unloaded.latency(entries).filter(|tau| *tau > 0.0) else {
+            return;
+        };
+        let slowdown = sample.rtt().as_secs_f64() / unloaded;
+        smooth(&mut self.slowdown, slowdown, SLOWDOWN_GAIN);
+        self.unmerged.learn(sample, unloaded);
+        let threshold = match self.unloaded.knows(entries) {
+            true => self.jump_threshold(),
+            false => JUMP_IF_GUESSED * self.jump_threshold(),
+        };
+        if self.probes.has_jumped(sample, slowdown, threshold) {
+            self.begin_probe(sample.now);
+        }
+        if !sample.is_pressed() && !self.probes.suspects_jump() {
+            let floor = self.light_floor();
+            self.light.learn(sample, &self.unloaded, floor);
+        }
+        if self.probes.limit().is_some() {
+            return self.group.pause();
+        }
+        if sample.is_pressed() {
+            self.ramp(sample);
+        }
+        self.group.learn(sample);
+        self.add_to_round(sample, unloaded);
+    }
+
+    fn align(&mut self, origin: Instant) {
+        self.probes.slots.align(origin);
+    }
+
+    fn leaves(&mut self, now: Instant, entries: u32, backlog: u64) {
+        self.pressed = is_pressing(entries, backlog) || self.sheds;
+        self.pressing += GAIN * (f64::from(u8::from(self.pressed)) - self.pressing);
+        self.probes.leaves(now);
+    }
+
+    fn gap(&self) -> Option<Duration> {
+        let limit = self.limit();
+        let gap = self.group.gap(self.srtt / limit);
+        gap.filter(|_| self.pressed && limit >= 2.0)
+    }
+
+    fn limit(&self) -> f64 {
+        let light = self.light.limit(self.light_floor());
+        // A group commit's callers come back together, and the last of their batches leaves little
+        // behind, although on the whole they press.
+        let grouped = self.group.is_seen() && (self.bound || self.presses());
+        self.bounds.clamp(match self.imposed_limit() {
+            Some(limit) => limit,
+            None if self.bound && self.pressed || grouped => self.pressed_limit(),
+            None if self.pressed => light.max(self.pressed_limit()),
+            None => light,
+        })
+    }
+
+    fn limit_if_full(&self) -> f64 {
+        let limit = self.limit();
+        // If callers press from the start, the first batch has to be alone.
+        let is_loaded = self.pressed && (self.bound || !self.light.has_learnt());
+        if is_loaded || self.imposed_limit().is_some() {
+            return limit;
+        }
+        let more = (1.0 + IF_FULL * (limit - 1.0)).min(MAX_IF_FULL);
+        let if_pressed = self.pressed_limit().min(self.target().round());
+        self.bounds.clamp(if_pressed.max(limit + more))
+    }
+
+    fn limit_if_unmerged(&self) -> f64 {
+        let limit = || self.limit_if_full().max(self.unmerged.limit());
+        self.bounds
+            .clamp(self.imposed_limit().unwrap_or_else(limit))
+    }
+
+    fn is_rising(&self) -> bool {
+        let has_room = self.stage != Stage::Steady && self.centre < self.bounds.max();
+        has_room && !self.is_absent && self.slowdown > 0.0 && self.slowdown < QUEUE
+    }
+
+    fn bdp(&self) -> f64 {
+        self.bdp
+    }
+
+    fn slowdown(&self) -> f64 {
+        self.slowdown
+    }
+}
 
 #[cfg(test)]
 mod tests;

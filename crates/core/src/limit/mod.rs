@@ -9,8 +9,8 @@
 //! and `service.rs` and `permit.rs` drive them under a tower service.
 
 mod aimd;
+pub(crate) mod ask;
 mod fixed;
-pub(crate) mod full_batch;
 mod gradient2;
 mod limiter;
 mod little;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::{
-    full_batch,
+    ask,
     limiter::{LimitSettings, Limiter, Sent},
     rule::{HeldBack, Outcome},
     service::Load,
@@ -38,11 +38,20 @@ pub(super) struct SharedLimiter {
 #[derive(Debug)]
 struct State {
     limiter: Limiter,
-    /// First come, first served; a service stands here at most once, with when it last asked.
-    line: VecDeque<(u64, Waker, Instant)>,
+    /// By priority, and then first come, first served. A service stands here at most once.
+    line: VecDeque<Waiter>,
     /// Since when a permit has been free although somebody is first in the line.
     untaken: Option<Instant>,
     next_ticket: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    ticket: u64,
+    waker: Waker,
+    /// When it last asked.
+    asked: Instant,
+    priority: Option<u8>,
 }
 
 impl SharedLimiter {
@@ -74,18 +83,16 @@ impl SharedLimiter {
         cx: &mut Context<'_>,
     ) -> Result<Permit, Instant> {
         let mut state = self.lock();
-        let waits_no_more = |(waiting, _, asked): &mut (u64, Waker, Instant)| {
-            *waiting != ticket && *asked + 2 * ASKS_AGAIN <= now()
-        };
+        let waits_no_more =
+            |waiter: &mut Waiter| waiter.ticket != ticket && waiter.asked + 2 * ASKS_AGAIN <= now();
         while state.line.pop_front_if(waits_no_more).is_some() {}
         state.give_up_first(ticket, &now);
-        let position = state
-            .line
-            .iter()
-            .position(|(waiting, ..)| *waiting == ticket);
-        let is_first = position.unwrap_or(state.line.len()) == 0;
+        let ask = ask::current();
+        let (position, place) = state.place_of(ticket, ask.priority);
+        let is_first = place == 0;
         if is_first {
-            state.limiter.asks(full_batch::is_full());
+            state.limiter.asks(ask.is_full);
+            state.limiter.asks_unmerged(ask.is_unmerged);
         }
         if is_first && (state.limiter.try_admit() || state.limiter.try_pass(now())) {
             if position.is_some() {
@@ -100,14 +107,17 @@ impl SharedLimiter {
             });
         }
         let now = now();
+        let waiter = Waiter {
+            ticket,
+            waker: cx.waker().clone(),
+            asked: now,
+            priority: ask.priority,
+        };
         match position {
-            Some(position) => {
-                let (_, waker, asked) = &mut state.line[position];
-                waker.clone_from(cx.waker());
-                *asked = now;
-            }
-            None => state.line.push_back((ticket, cx.waker().clone(), now)),
+            Some(position) => state.line[position] = waiter,
+            None => state.line.insert(place, waiter),
         }
+        ask::answer(state.limiter.is_rising());
         let again = now + ASKS_AGAIN;
         // The first asks sooner if its pace allows it before, or a batch in flight will be late.
         let late = is_first.then(|| state.limiter.passes_at()).flatten();
@@ -117,7 +127,7 @@ impl SharedLimiter {
     /// A service that waited is gone: those behind it move up.
     pub(super) fn leave(&self, ticket: u64) {
         let mut state = self.lock();
-        state.line.retain(|(waiting, ..)| *waiting != ticket);
+        state.line.retain(|waiter| waiter.ticket != ticket);
         state.wake_first();
     }
 
@@ -144,11 +154,26 @@ impl SharedLimiter {
 }
 
 impl State {
+    /// Where `ticket` stands in the line, if it does, and where it belongs. One whose priority has
+    /// changed leaves its place.
+    fn place_of(&mut self, ticket: u64, priority: Option<u8>) -> (Option<usize>, usize) {
+        if let Some(position) = self.line.iter().position(|it| it.ticket == ticket) {
+            if self.line[position].priority == priority {
+                return (Some(position), position);
+            }
+            self.line.remove(position);
+            self.wake_first();
+        }
+        let is_lower = |waiter: &Waiter| waiter.priority.is_some() && waiter.priority < priority;
+        let lower = priority.and_then(|_| self.line.iter().position(is_lower));
+        (None, lower.unwrap_or(self.line.len()))
+    }
+
     /// Whoever is first loses its place if it leaves a free permit to others. With it go some of
     /// those behind it, who may have been given up, too. Who still waits is woken, and asks anew.
     fn give_up_first(&mut self, asks: u64, now: impl Fn() -> Instant) {
         let first = self.line.front();
-        if first.is_none_or(|(first, ..)| *first == asks) {
+        if first.is_none_or(|first| first.ticket == asks) {
             self.untaken = None;
             return;
         }
@@ -161,16 +186,16 @@ impl State {
             self.untaken = None;
             let given_up = self.line.len().min(GIVEN_UP_AT_ONCE);
             let given_up = self.line.drain(..given_up);
-            given_up.for_each(|(_, waker, _)| waker.wake());
+            given_up.for_each(|waiter| waiter.waker.wake());
             self.wake_first();
         }
     }
 
     fn wake_first(&self) {
         if self.limiter.is_worth_asking()
-            && let Some((_, waker, _)) = self.line.front()
+            && let Some(first) = self.line.front()
         {
-            waker.wake_by_ref();
+            first.waker.wake_by_ref();
         }
     }
 }

@@ -146,6 +146,17 @@ pub trait Rule: Send + fmt::Debug {
         self.limit()
     }
 
+    /// The limit while the calls that wait cannot share batches, and so gain nothing by waiting.
+    fn limit_if_unmerged(&self) -> f64 {
+        self.limit_if_full()
+    }
+
+    /// Whether the limit is still rising, and the upstream shows no queue. The throughput so far
+    /// is then no reason to refuse a call.
+    fn is_rising(&self) -> bool {
+        false
+    }
+
     /// The estimated bandwidth-delay product in batches: how many the upstream has in work
     /// when it is busy and nothing queues. 0 if unknown.
     fn bdp(&self) -> f64 {

@@ -21,7 +21,8 @@ const STEP: f64 = 1.5;
 const ABOVE: f64 = 0.05;
 /// A batch is late after this many times the usual latency, plus this many seconds. At the
 /// same point a silence becomes a stall (`faults.rs`).
-const LATE: (f64, f64) = (4.0, 0.002);
+const LATE_LATENCIES: f64 = 4.0;
+const LATE_SECONDS: f64 = 0.002;
 /// Seconds after which a batch is late while no latency is known.
 const FIRST: f64 = 0.1;
 /// The weight of the newest success in the share of those that others overtook.
@@ -105,7 +106,9 @@ impl Stragglers {
     pub(super) fn late_at(&self) -> Option<Instant> {
         let (_, &sent) = self.counted.first_key_value()?;
         let since = self.last.map_or(sent, |last| last.max(sent));
-        let patience = self.usual.map_or(FIRST, |usual| LATE.0 * usual + LATE.1);
+        let patience = self
+            .usual
+            .map_or(FIRST, |usual| LATE_LATENCIES * usual + LATE_SECONDS);
         let patience = patience * 2_f64.powi(self.doublings.min(MOST_DOUBLINGS));
         since.checked_add(Duration::from_secs_f64(patience))
     }

@@ -50,6 +50,8 @@ pub struct Rules {
     pub forwards_oversized: bool,
     /// The method saves offsets, of which ferry's store refuses calls that expand too much.
     pub saves_offsets: bool,
+    /// The callers' own method, if a batch of one call is sent there unchanged.
+    pub lone_path: Option<String>,
     /// What `ferry check` warns of.
     pub warnings: Vec<String>,
 }

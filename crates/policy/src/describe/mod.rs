@@ -91,6 +91,20 @@ pub fn describe(policy: &Policy) -> String {
         for (name, what) in plan(policy, method) {
             line(&mut text, &format!("  {name} "), &what);
         }
+        if policy.priority(&method.path) > 0 {
+            let priority = policy.priority(&method.path).to_string();
+            line(&mut text, "  priority ", &priority);
+        }
+    }
+    for method in &extensions.limited {
+        writeln!(text, "\n{}", &method.path[1..]).expect("a String takes all that is written");
+        let what = format!(
+            "forwarded calls wait for the limit: {} at most, up to {} in all; priority {}",
+            show_duration(method.queue.max_wait),
+            show_size(method.queue.max_bytes as u64),
+            method.priority
+        );
+        line(&mut text, "  limited ", &what);
     }
     text
 }

@@ -3,7 +3,7 @@
 use ferry_layers::wire::frame::STATUS_NAMES;
 
 use super::{
-    Keys,
+    Key, Keys,
     Takes::{
         Codes, Count, Duration, Either, Flag, Map, Maps, OneOf, Pairs, Size, Sizes, SomeOf, Text,
         Texts,
@@ -29,6 +29,12 @@ pub(crate) static METHOD: Keys = Keys::with(
             "call",
             Text,
             "The method to call with a batch, if it is not the one that clients call.",
+        ),
+        key(
+            "lone_call",
+            OneOf(&["batched", "unchanged"]),
+            "How a batch of one call is sent: to `call` like any other, or unchanged to the method \
+             that its client called, which may cost the upstream less.",
         ),
         key(
             "batched_field",
@@ -120,6 +126,7 @@ pub(crate) static METHOD: Keys = Keys::with(
             "When a batch leaves, and how large it may be.",
         ),
         key("queue", Map(&QUEUE), "How much may wait, and for how long."),
+        PRIORITY,
         key(
             "max_message_bytes",
             Size,
@@ -349,18 +356,45 @@ pub(crate) static WINDOW: Keys = Keys::any_of(&[
     ),
 ]);
 
+const PRIORITY: Key = key(
+    "priority",
+    Count,
+    "1 to 9. While calls of a method with a higher priority wait, no others are sent. Methods \
+     without one come last.",
+);
+
+pub(crate) static LIMITED: Keys = Keys::with(
+    &[
+        key("selector", Text, "The method: package.Service/Method."),
+        key(
+            "queue",
+            Map(&LIMITED_QUEUE),
+            "How much may wait, and for how long.",
+        ),
+        PRIORITY,
+    ],
+    &["selector"],
+);
+
+const MAX_WAIT: Key = key(
+    "max_wait",
+    Duration,
+    "How long an entry may wait before it is shed: 1s by default, and at least 2.5 times as long \
+     as a batch takes. The time in which the limit is still rising does not count.",
+);
+
+const MAX_BYTES: Key = key(
+    "max_bytes",
+    Size,
+    "The most bytes of entries that may wait; 64MiB by default. Identities that hold little of \
+     that may exceed it by a quarter.",
+);
+
+pub(crate) static LIMITED_QUEUE: Keys = Keys::any_of(&[MAX_WAIT, MAX_BYTES]);
+
 pub(crate) static QUEUE: Keys = Keys::any_of(&[
-    key(
-        "max_wait",
-        Duration,
-        "How long an entry may wait before it is shed: 1s by default, and at least 2.5 times as \
-         long as a batch takes.",
-    ),
-    key(
-        "max_bytes",
-        Size,
-        "The most bytes of entries that may wait; 64MiB by default.",
-    ),
+    MAX_WAIT,
+    MAX_BYTES,
     key(
         "max_partitions",
         Count,

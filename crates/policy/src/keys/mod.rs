@@ -11,7 +11,8 @@ mod keys_reply;
 
 pub(crate) use keys_guards::GUARDS;
 pub(crate) use keys_method::{
-    CONDITION, HELD, LIFT, METHOD, ON_ERROR, QUEUE, REPLY, RETRY, UNBATCH, WINDOW,
+    CONDITION, HELD, LIFT, LIMITED, LIMITED_QUEUE, METHOD, ON_ERROR, QUEUE, REPLY, RETRY, UNBATCH,
+    WINDOW,
 };
 pub(crate) use keys_reply::{COLUMNS, ERROR, MATCH, REPLY_COLUMNS, STATUS, VALUES_OF};
 
@@ -160,10 +161,16 @@ pub(crate) static TOP: Keys = Keys::with(
         key(
             "methods",
             Maps(&METHOD),
-            "The methods whose calls ferry batches.",
+            "The methods whose calls ferry batches. Required, unless there is `limited`.",
+        ),
+        key(
+            "limited",
+            Maps(&LIMITED),
+            "Unary methods whose calls are forwarded unchanged, but wait in the queue for the \
+             concurrency limit. For a method that batches, this applies to its unbatched calls.",
         ),
     ],
-    &["version", "upstream", "methods"],
+    &["version", "upstream"],
 );
 
 pub(crate) static LISTEN: Keys = Keys {

@@ -16,13 +16,8 @@ pub(crate) fn check(
 ) -> Vec<String> {
     let path = |name: &At<String>| {
         let path = format!("/{}", name.value);
-        let is_name = |name: &str| !name.is_empty() && !name.contains(['/', '*', ' ']);
-        let parts = name.value.split_once('/');
-        let known = descriptors.method(&name.value).ok();
-        let what = if !parts.is_some_and(|(service, method)| is_name(service) && is_name(method)) {
-            "must be package.Service/Method"
-        } else if known.is_some_and(|m| m.is_client_streaming() || m.is_server_streaming()) {
-            "streams: must have one request and one reply"
+        let what = if let Err(what) = descriptors.may_be_unary(&name.value) {
+            what
         } else if (methods.iter()).any(|m| m.path == path && m.mode == Mode::Enforce) {
             "is batched, and a batch goes to one endpoint; keep one of the two"
         } else {

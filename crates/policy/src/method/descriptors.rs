@@ -124,6 +124,21 @@ impl Descriptors {
             })
     }
 
+    /// Refuses a `selector` that is malformed, or that a descriptor shows to be a stream.
+    pub(super) fn may_be_unary(&self, selector: &str) -> Result<(), &'static str> {
+        let is_name = |name: &str| !name.is_empty() && !name.contains(['/', '*', ' ']);
+        let parts = selector.split_once('/');
+        if !parts.is_some_and(|(service, method)| is_name(service) && is_name(method)) {
+            return Err("must be package.Service/Method");
+        }
+        match self.method(selector) {
+            Ok(method) if method.is_client_streaming() || method.is_server_streaming() => {
+                Err("streams: must have one request and one reply")
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The method that `selector` was probably meant to name.
     pub(super) fn meant(&self, selector: &str) -> Option<MethodDescriptor> {
         let (service, method) = selector.trim_start_matches('/').split_once('/')?;

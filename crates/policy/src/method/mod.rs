@@ -9,6 +9,7 @@ mod entry;
 mod fit;
 mod form;
 mod lift;
+pub(crate) mod limited;
 mod matching;
 mod nesting;
 mod parts;
@@ -273,6 +274,7 @@ fn plan(
     rules.forwards_unreadable = write.is_none() && !has_checks;
     rules.forwards_oversized = rules.forwards_unreadable && !file.bounds.has_max_message_bytes;
     rules.saves_offsets = file.selector.value == Write::SaveOffsetData.selector();
+    rules.lone_path = (file.form.unwraps_lone).then(|| format!("/{}", file.selector.value));
     let shape = Shape {
         messages: types.into_messages(),
         request: request_type,

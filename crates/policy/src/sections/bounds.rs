@@ -25,6 +25,7 @@ pub(crate) const SPLIT_BYTES: u64 = 64 << 20;
 /// The worker looks at every partition whenever it wakes, so their number is bounded.
 const PARTITIONS: u64 = 1_024;
 const PARTITIONS_BOUND: u64 = 65_536;
+const PRIORITY_BOUND: u64 = 9;
 const ENTRIES_BOUND: u64 = 100_000;
 const WINDOW_BYTES_BOUNDS: (u64, u64) = (1 << 10, 256 << 20);
 const QUEUE_BYTES_BOUNDS: (u64, u64) = (1 << 10, 64 << 30);
@@ -36,6 +37,7 @@ pub(super) const REPLY_BYTES_BOUNDS: (u64, u64) = (1 << 10, 64 << 20);
 pub(crate) struct MethodBounds {
     pub(crate) window: WindowSettings,
     pub(crate) queue: QueueSettings,
+    pub(crate) priority: u8,
     /// The most partitions that may wait at once.
     pub(crate) max_partitions: usize,
     /// The most bytes that the message of one call may have.
@@ -54,13 +56,12 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> MethodBounds {
     let max_entries = window.count_to("max_entries", ENTRIES_BOUND, found);
     let max_entries = max_entries.and_then(|most| NonZeroU32::new(u32::try_from(most).ok()?));
     let window_bytes = window.size_in("max_bytes", (WINDOW_BYTES, WINDOW_BYTES_BOUNDS), found);
-    let queue_bytes = queue.size_in("max_bytes", (QUEUE_BYTES, QUEUE_BYTES_BOUNDS), found);
+    let bounds = self::queue(&queue, found);
+    let (max_wait, queue_bytes) = (bounds.max_wait, bounds.max_bytes);
     let remedy = "for no wait at all leave the key out: with close: adaptive, calls leave at once \
                   while the upstream is idle";
     let linger = window.duration_or("linger", LINGER_BOUNDS, remedy, found);
     let linger = linger.unwrap_or(LINGER);
-    let max_wait = queue.duration_in("max_wait", WAIT_BOUNDS, found);
-    let max_wait = max_wait.unwrap_or(MAX_WAIT);
     let max_partitions = queue.count_to("max_partitions", PARTITIONS_BOUND, found);
     let closes = [("adaptive", Close::Adaptive), ("fixed", Close::Fixed)];
     let close = window.choice("close", &closes, found);
@@ -92,6 +93,7 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> MethodBounds {
         method.fault::<()>("max_message_bytes", what, found);
     }
     MethodBounds {
+        priority: priority(method, found),
         has_max_wait: queue.node("max_wait").is_some(),
         has_max_message_bytes: method.node("max_message_bytes").is_some(),
         window: WindowSettings {
@@ -107,6 +109,20 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> MethodBounds {
         max_partitions: usize::try_from(max_partitions.unwrap_or(PARTITIONS)).unwrap_or(usize::MAX),
         max_message_bytes,
     }
+}
+
+/// Reads `max_bytes` and `max_wait` of a `queue` section.
+pub(super) fn queue(queue: &Section<'_>, found: &mut Found) -> QueueSettings {
+    QueueSettings {
+        max_bytes: queue.size_in("max_bytes", (QUEUE_BYTES, QUEUE_BYTES_BOUNDS), found),
+        max_wait: (queue.duration_in("max_wait", WAIT_BOUNDS, found)).unwrap_or(MAX_WAIT),
+    }
+}
+
+/// Reads a method's `priority`; 0 if it has none.
+pub(super) fn priority(method: &Section<'_>, found: &mut Found) -> u8 {
+    let priority = method.count_to("priority", PRIORITY_BOUND, found);
+    priority.and_then(|it| it.try_into().ok()).unwrap_or(0)
 }
 
 impl Section<'_> {

@@ -1,7 +1,10 @@
 //! Settings of a whole policy that have no field in [`Policy`]. All of its fields are public, so
 //! another one would break programs that construct it or match on it.
 
-use super::{layout::Layout, metadata::MetadataRules, rules::Policy, upstream::BATCH_TIMEOUT};
+use super::{
+    layout::Layout, limited::Limited, metadata::MetadataRules, rules::Policy,
+    upstream::BATCH_TIMEOUT,
+};
 
 /// They travel in the policy's `metadata`, whose fields are private.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +25,10 @@ pub struct Extensions {
     pub validate: Option<Layout>,
     /// `shed.message`.
     pub shed_message: Option<String>,
+    /// `limited`.
+    pub limited: Vec<Limited>,
+    /// The paths of the batched methods that have a `priority`, with it.
+    pub(crate) priorities: Vec<(String, u8)>,
 }
 
 impl MetadataRules {
@@ -35,6 +42,13 @@ impl Policy {
     #[doc(hidden)]
     pub const fn extensions(&self) -> &Extensions {
         &self.metadata.extensions
+    }
+
+    /// The priority of the batches of the method with this `path`.
+    #[doc(hidden)]
+    pub fn priority(&self, path: &str) -> u8 {
+        let mut all = self.extensions().priorities.iter();
+        all.find(|(known, _)| known == path).map_or(0, |it| it.1)
     }
 
     /// Whether `batch_timeout` gives way to callers' deadlines, as its default does.

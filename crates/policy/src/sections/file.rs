@@ -35,6 +35,7 @@ pub(crate) struct File {
     pub(crate) telemetry: Telemetry,
     pub(crate) descriptors: Vec<At<String>>,
     pub(crate) methods: Vec<MethodFile>,
+    pub(crate) limited: Vec<At<super::Limited>>,
 }
 
 /// One item of `listen`.

@@ -45,6 +45,7 @@ impl File {
             admin_token,
             descriptors: top.texts("descriptors", found).unwrap_or_default(),
             methods: methods(&top, batch_timeout.unwrap_or(Duration::MAX), found),
+            limited: super::limited::read(&top, found),
             telemetry: telemetry::read(&top, folder, found),
             upstream,
             extensions,
@@ -246,7 +247,7 @@ fn upstream(
 
 fn methods(top: &Section<'_>, batch_timeout: Duration, found: &mut Found) -> Vec<MethodFile> {
     let remedy = "list the methods that batch";
-    if top.require("methods", remedy, found).is_none() {
+    if top.node("limited").is_none() && top.require("methods", remedy, found).is_none() {
         return Vec::new();
     }
     let list = top.list("methods", found).unwrap_or_default();

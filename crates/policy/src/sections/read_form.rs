@@ -17,6 +17,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct FormFile {
     pub(crate) call: Option<At<String>>,
+    /// `lone_call: unchanged`.
+    pub(crate) unwraps_lone: bool,
     pub(crate) wrap: Option<At<String>>,
     pub(crate) share: Vec<(At<String>, At<String>)>,
     pub(crate) discriminators: Vec<At<String>>,
@@ -68,6 +70,7 @@ impl FormFile {
             columns: read_reply::columns(method, &COLUMNS, found),
             tensors: tensors.map(|tensors| tensors.at),
             call: method.text("call", found),
+            unwraps_lone: unwraps_lone(method, found),
             wrap: method.text("wrap", found),
             share: method.pairs("share", found).unwrap_or_default(),
             discriminators: method
@@ -179,4 +182,17 @@ fn held(node: &Node, path: &str, found: &mut Found) -> Option<HeldFile> {
         is: is?,
         code: code.map(|code| code.value as i32),
     })
+}
+
+fn unwraps_lone(method: &Section<'_>, found: &mut Found) -> bool {
+    let choice = method.choice(
+        "lone_call",
+        &[("batched", false), ("unchanged", true)],
+        found,
+    );
+    if choice.is_some() && method.node("call").is_none() {
+        let what = "needs `call`: without it, batches go to the callers' own method; leave it out";
+        method.fault::<()>("lone_call", what, found);
+    }
+    choice.is_some_and(|choice| choice.value)
 }

@@ -38,10 +38,13 @@ telemetry:
   access_log: 100
   traces: {endpoint: "http://127.0.0.1:4317", one_in: 1000}
 descriptors: []
+limited:
+  - {selector: etcdserverpb.KV/Range, priority: 2, queue: {max_wait: 1s, max_bytes: 1MiB}}
 methods:
   - selector: etcdserverpb.KV/Put
     mode: observe
     call: etcdserverpb.KV/Txn
+    lone_call: unchanged
     batched_field: success
     wrap: request_put
     discriminator_fields: [lease]
@@ -65,6 +68,7 @@ methods:
       retry: {attempts: 3, on: [UNAVAILABLE], idempotent: true, backoff: 25ms}
     window: {max_entries: 128, max_bytes: 1MiB, linger: 2ms, close: adaptive}
     queue: {max_wait: 5s, max_bytes: 64MiB, max_partitions: 8}
+    priority: 1
     max_message_bytes: 4MiB
     max_field_bytes: {key: 64KiB}
   - selector: meta.service.mqtt.MqttService/CreateSession

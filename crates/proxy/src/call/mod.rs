@@ -10,7 +10,8 @@ pub mod status;
 mod submit;
 
 use std::{
-    sync::Arc,
+    hash::{BuildHasher, RandomState},
+    sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
 
@@ -97,6 +98,13 @@ impl Identity {
             key: key.into(),
             headers,
         }
+    }
+
+    /// The flow in which its calls take turns with others. Callers cannot choose it, and it is
+    /// never 0, the flow of calls without an identity.
+    pub(crate) fn flow(&self) -> u8 {
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        HASHER.hash_one(&self.key).to_le_bytes()[0].max(1)
     }
 }
 

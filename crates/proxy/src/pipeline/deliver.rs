@@ -55,12 +55,20 @@ pub(super) const fn blames_entries(code: Code) -> bool {
     )
 }
 
+/// The path of the caller's own method, if `batch` is one call that is sent there unchanged.
+pub(super) fn lone_path<'a>(method: &'a BatchMethod, batch: &Batch<Call>) -> Option<&'a str> {
+    let path = method.plan.rules().lone_path.as_deref();
+    path.filter(|_| batch.requests.len() == 1)
+}
+
 /// The calls that were sent as one batch.
 #[derive(Clone, Copy)]
 pub(super) struct Delivery<'a> {
     pub(super) method: &'a BatchMethod,
     pub(super) batch: &'a Batch<Call>,
     pub(super) dropped: &'a DroppedKeys,
+    /// Whether it went to its [`lone_path`].
+    pub(super) is_unchanged: bool,
 }
 
 impl Delivery<'_> {
@@ -110,7 +118,8 @@ impl Delivery<'_> {
 
     /// Whether the batch is one caller's own call, so that its answer is that of a direct call.
     fn is_direct(&self) -> bool {
-        matches!(&self.batch.requests[..], [call] if self.method.plan.is_direct(&[&call.piece]))
+        self.is_unchanged
+            || matches!(&self.batch.requests[..], [call] if self.method.plan.is_direct(&[&call.piece]))
     }
 
     fn learn(&self, bytes: usize) {
@@ -182,7 +191,7 @@ impl Delivery<'_> {
         let (plan, calls) = (&self.method.plan, &self.batch.requests);
         let rules = plan.rules();
         let is_copied = !has_parts(self.method) && rules.errors.is_empty();
-        if plan.reply().require.is_empty() && (is_copied || self.is_direct()) {
+        if self.is_unchanged || plan.reply().require.is_empty() && (is_copied || self.is_direct()) {
             return Ok(BatchReply::Same(reply.clone()));
         }
         let pieces: Vec<_> = calls.iter().map(|call| &call.piece).collect();

@@ -4,7 +4,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ferry_layers::{batch::Batch, clock::now, wire::frame::HEADER};
+use ferry_layers::{
+    batch::Batch,
+    clock::now,
+    wire::frame::{HEADER, framed},
+};
 use http::{
     HeaderValue, Request, Uri, header,
     uri::{Authority, PathAndQuery, Scheme},
@@ -15,7 +19,7 @@ use tonic::{Code, Status};
 use tower::service_fn;
 
 use super::{
-    deliver::{Delivery, reply_bound},
+    deliver::{Delivery, lone_path, reply_bound},
     prune::Pruned,
     received,
     record_calls::traceparent,
@@ -93,6 +97,7 @@ impl RemoteBatches {
             method,
             batch: &batch,
             dropped: &self.dropped,
+            is_unchanged: lone_path(method, &batch).is_some(),
         };
         let answer = async {
             match &self.tracker {
@@ -156,7 +161,7 @@ async fn send(
     let sent = pruned.as_ref().map_or(batch, |pruned| &pruned.calls);
     let (bound, stream) = (
         reply_bound(method, &sent.requests),
-        method.plan.rules().stream,
+        method.plan.rules().stream.filter(|_| !all.is_unchanged),
     );
     let reply = received::read(&mut response, bound, stream).await;
     // Its end wakes the connection's task.
@@ -214,10 +219,14 @@ fn merged(method: &BatchMethod, batch: &Batch<Call>) -> Bytes {
 }
 
 fn request(method: &BatchMethod, batch: &Batch<Call>) -> Request<Full<Bytes>> {
-    let mut request = Request::new(Full::new(merged(method, batch)));
+    let (path, body) = match lone_path(method, batch) {
+        Some(path) => (path, framed(batch.requests[0].piece.message())),
+        None => (&*method.path, merged(method, batch)),
+    };
+    let mut request = Request::new(Full::new(body));
     *request.method_mut() = http::Method::POST;
     *request.version_mut() = http::Version::HTTP_2;
-    *request.uri_mut() = addressed(method, batch.requests[0].authority.as_ref());
+    *request.uri_mut() = addressed(path, batch.requests[0].authority.as_ref());
     let headers = request.headers_mut();
     if let Some(identity) = &batch.requests[0].identity {
         headers.clone_from(&identity.headers);
@@ -238,9 +247,9 @@ fn request(method: &BatchMethod, batch: &Batch<Call>) -> Request<Full<Bytes>> {
 
 /// The method's path, at the host that the batch's callers named if hosts matter;
 /// otherwise the client fills in the endpoint's own name.
-fn addressed(method: &BatchMethod, host: Option<&Authority>) -> Uri {
+fn addressed(path: &str, host: Option<&Authority>) -> Uri {
     let mut uri = http::uri::Parts::default();
-    let path = PathAndQuery::try_from(&*method.path);
+    let path = PathAndQuery::try_from(path);
     uri.path_and_query = Some(path.expect("a method's path was checked"));
     if host.is_some() {
         uri.scheme = Some(Scheme::HTTP);

@@ -33,12 +33,13 @@ pub struct Partition {
     group: u32,
     /// The canonical bytes of the caller's identity, if it has one.
     identity: Option<Bytes>,
+    flow: u8,
     /// The host that its calls are addressed to, where the upstream is told.
     host: Option<Host>,
     /// The message's top-level fields other than its entries. `None` if there are none, since
     /// comparing empty `Bytes` costs more than comparing many bytes.
     other: Option<Bytes>,
-    /// Stands for all partitions past the bound. Their entries go alone.
+    /// Stands for all of a flow's partitions past the bound. Their entries go alone.
     overflow: bool,
 }
 
@@ -56,6 +57,7 @@ impl Partition {
             method,
             group,
             identity: identity.map(|identity| identity.key.clone()),
+            flow: identity.map_or(0, Identity::flow),
             host: host.map(Host),
             other: (!other.is_empty()).then_some(other),
             overflow: false,
@@ -136,6 +138,10 @@ impl Coalesce<Call> for CallRules {
         partition.method
     }
 
+    fn flow(&self, partition: &Partition) -> u8 {
+        partition.flow
+    }
+
     fn weight(&self, call: &Call) -> Weight {
         // The message is kept as it came until its batch is written.
         let kept = call.piece.message().len();
@@ -193,6 +199,7 @@ impl Coalesce<Call> for CallRules {
                 method: partition.method,
                 group: partition.group,
                 identity: None,
+                flow: partition.flow,
                 host: None,
                 other: None,
                 overflow: true,

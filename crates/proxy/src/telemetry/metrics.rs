@@ -206,6 +206,16 @@ impl Metrics {
         self.keep(failures)
     }
 
+    /// Registers the counter of calls that wait for the limit without being batched.
+    ///
+    /// # Errors
+    /// If this registry already has it.
+    #[doc(hidden)]
+    pub fn limited_calls(&self) -> prometheus::Result<IntCounterVec> {
+        let labels = ["method", "outcome"];
+        self.keep(IntCounterVec::new(opts(names::LIMITED_CALLS), &labels)?)
+    }
+
     /// Registers the counter of policy reloads, by result, and the gauge that shows whether the
     /// last one was refused.
     ///

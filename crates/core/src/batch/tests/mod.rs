@@ -1,7 +1,7 @@
 //! The layers together, in virtual time, over an upstream that a test steers.
 
 mod busy_key;
-mod crowd;
+mod cold;
 mod heard;
 mod methods;
 mod overload;

@@ -6,21 +6,24 @@ use std::time::Instant;
 use tower::Service;
 
 use super::{Worker, catch_panic};
-use crate::batch::{
-    Batch, Close, Coalesce, Split,
-    schedule::Schedule,
-    settings::{after, earlier},
-    shed::shed_overdue,
-    wakeup::Sleep,
-    window::{ClosedBy, Due},
+use crate::{
+    batch::{
+        Batch, Close, Coalesce, Split,
+        schedule::{Schedule, Turn},
+        settings::earlier,
+        shed::shed_overdue,
+        wakeup::Sleep,
+        window::{ClosedBy, Due},
+    },
+    limit::ask::Ask,
 };
 
 /// What the windows need next.
 pub(super) struct Next<K> {
     /// The window that leaves with the next permit.
     pub(super) due: Option<(K, ClosedBy)>,
-    /// Whether that window, or one that waits behind it, is full.
-    pub(super) is_full: bool,
+    /// What the limit is told of it. It counts as full if one that waits behind it is.
+    pub(super) ask: Ask,
     /// What the worker may sleep through until then.
     pub(super) sleep: Sleep,
 }
@@ -38,13 +41,22 @@ where
         let mut timer: Option<Instant> = None;
         let (mut room, mut open) = (None, 0);
         let (mut is_paced, mut taken) = (false, false);
+        let (mut lone, mut waiting) = (0, 0);
+        let mut upstream = self.upstream;
+        if self.merging.is_futile() {
+            // Windows wait for company no more than they do in front of an idle upstream.
+            upstream.in_flight = 0;
+        }
         for (partition, window) in self.windows.iter_mut() {
+            let Some(oldest) = window.oldest() else {
+                continue;
+            };
             let (kind, bounds) = (self.rules.kind(partition), self.rules.queue(partition));
             let max_wait = self.queue.longest_wait(kind, bounds.max_wait);
-            let waited = window.waits();
-            let overdue = window.overdue(now, max_wait);
-            if !overdue.is_empty() {
+            if self.pace.overdue_at(oldest, max_wait) <= now {
                 taken = true;
+                let waited = window.waits();
+                let overdue = window.overdue(now, max_wait);
                 self.queue.dequeued(kind, waited - window.waits());
                 catch_panic(|| shed_overdue(&*self.rules, &self.queue, partition, now, overdue));
             }
@@ -54,13 +66,20 @@ where
             room = Some(room.map_or(window.room(), |room: u64| room.min(window.room())));
             open += 1;
             is_paced |= window.closes() == Close::Adaptive;
-            let mut due = after(oldest, max_wait);
-            match window.due(now, &self.upstream) {
+            if let Some(is_lone) = window.is_lone() {
+                waiting += window.count();
+                lone += window.count() * u64::from(is_lone);
+            }
+            let mut due = self.pace.overdue_at(oldest, max_wait);
+            match window.due(now, &upstream) {
                 Due::Now(closed_by) => {
                     // Not the oldest entry: it may have to wait for its key, however many
                     // batches leave.
                     let since = window.leader().unwrap_or(oldest);
-                    schedule.add(since, window.cut_short(), || (partition.clone(), closed_by));
+                    let share = window.share();
+                    let turn = Turn::new(since, self.served[usize::from(share.flow)]);
+                    let due = || (partition.clone(), closed_by);
+                    schedule.add(share.priority, turn, window.cut_short(), due);
                 }
                 Due::At(at) => due = due.min(at),
                 Due::Never => {}
@@ -70,11 +89,16 @@ where
         if taken {
             self.windows.taken();
         }
+        self.merging.look(now, lone, waiting);
         let (is_full, awaits_permit) = (room == Some(0), !schedule.is_empty());
         // When nothing waits the very next entry matters, since it starts a linger.
         let room = room.unwrap_or(0).max(1);
         Next {
-            is_full,
+            ask: Ask {
+                is_full,
+                is_unmerged: self.merging.is_futile(),
+                priority: Some(schedule.priority()),
+            },
             sleep: Sleep {
                 seen: self.seen,
                 room: match awaits_permit {

@@ -20,9 +20,6 @@
 //! That is 0.08 batches for c = 0.2 and 0.25 for c = 1: a fraction of one batch, however long
 //! the network path.
 //!
-//! None of this holds for a batch that is full: nobody can join it here either. So it has a higher
-//! limit (`little/learn.rs`), and a limit that is too low for a burst costs little.
-//!
 //! τ is learnt from batches that are alone. If the load grows while several are in flight, batches
 //! become larger than any that was, and τ(n) is a guess. That is good enough to lower the limit
 //! until some are alone again, but not to raise it.
@@ -47,10 +44,14 @@ const GUESSED: f64 = 1.5;
 const QUEUES: f64 = 1.6;
 /// For how many rounds to hold still after a step too far: at first, and at most. It doubles
 /// each time.
-const HOLD: (u32, u32) = (8, 64);
+const FIRST_HOLD: u32 = 8;
+const MAX_HOLD: u32 = 64;
 /// If τ has grown by this factor since the step, the path became longer, and the step was none too
 /// far.
 const LONGER: f64 = 1.5;
+/// The factors by which the limit falls at most, and rises, in one round.
+const MIN_STEP: f64 = 0.5;
+const STEP: f64 = 1.5;
 
 /// The limit while every batch empties its window.
 #[derive(Debug)]
@@ -77,7 +78,7 @@ impl AppLimited {
             round: None,
             is_guess: false,
             hold: 0,
-            held: HOLD.0,
+            held: FIRST_HOLD,
             unloaded: 0.0,
             has_learnt: false,
         }
@@ -92,14 +93,13 @@ impl AppLimited {
         self.limit.max(floor)
     }
 
-    /// Forgets everything, and goes on from a `limit` that was found otherwise.
-    pub(super) const fn begin_at(&mut self, limit: f64) {
-        *self = Self::new(limit.min(self.most), self.most);
-        self.has_learnt = true;
+    /// τ has grown, so the steps that went too far were none.
+    pub(super) const fn forget_hold(&mut self) {
+        (self.hold, self.held) = (0, FIRST_HOLD);
     }
 
     /// What comes next does not follow what came before.
-    pub(super) const fn pause(&mut self) {
+    const fn pause(&mut self) {
         (self.round, self.is_guess) = (None, false);
     }
 
@@ -141,7 +141,7 @@ impl AppLimited {
         }
         let unloaded = round.latency() / slowdown;
         if self.hold > 0 && unloaded > LONGER * self.unloaded {
-            (self.hold, self.held) = (0, HOLD.0);
+            self.forget_hold();
         }
         let at_work = round.work_rate();
         let queue = at_work * (slowdown - 1.0);
@@ -152,15 +152,15 @@ impl AppLimited {
         };
         if queue > QUEUE + (TOLERANCE + chance) * at_work {
             let part = (at_work + QUEUE) / (at_work + queue);
-            self.limit = (self.limit * part.max(0.5)).max(floor).max(1.0);
+            self.limit = (self.limit * part.max(MIN_STEP)).max(floor).max(1.0);
             if !is_guess {
                 (self.hold, self.unloaded) = (self.held, unloaded);
-                self.held = (self.held * 2).min(HOLD.1);
+                self.held = (self.held * 2).min(MAX_HOLD);
             }
         } else if self.hold > 0 {
             self.hold -= 1;
         } else if !is_guess {
-            let next = (1.5 * self.limit).max(self.limit.floor() + 1.0);
+            let next = (STEP * self.limit).max(self.limit.floor() + 1.0);
             self.limit = next.min(self.most);
         }
     }

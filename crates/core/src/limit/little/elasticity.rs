@@ -21,46 +21,49 @@
 
 use std::ops::Range;
 
-use super::{super::rule::Sample, dispersion::Dispersion, meter::Meter};
+use super::{super::rule::Sample, meter::Meter};
 
 /// The range of θ: below it L would not grow where nothing queues, and above it everything more
 /// is queue.
-pub(super) const THETA: (f64, f64) = (1.1, 16.0);
+pub(super) const MIN_THETA: f64 = 1.1;
+pub(super) const MAX_THETA: f64 = 16.0;
 /// The parts of each second, counted from its slot, that are compared. L is higher in one of them.
-/// Before them all drain.
+/// Before them all probe.
 const PARTS: [Range<f64>; 4] = [0.3..0.45, 0.45..0.6, 0.6..0.75, 0.75..0.9];
 /// By how many parts (as a fraction) the higher one moves on with each slot: by the golden ratio of
 /// a second, with which no upstream keeps step.
-const TURNS: (u64, u64) = (618, 250);
+const TURN_MS: u64 = 618;
+const PART_MS: u64 = 250;
 /// How far L goes up.
 const ABOVE: f64 = 1.3;
 /// For how many smoothed latencies after a change of L answers do not count: they show the
-/// limit before it. Others change theirs only with their next answer, a latency later.
-const SETTLES: (f64, f64) = (1.2, 2.2);
-/// If that takes more seconds of a part, too few answers are left to compare.
-const UNSETTLED: f64 = 0.1;
+/// limit before it.
+const SETTLES: f64 = 1.2;
 /// e*, the elasticity at which one more batch in flight is no longer worth its wait.
 const KNEE: f64 = 0.05;
 /// θ rises only if e exceeds e* by this many of its own deviations …
 const SURE: f64 = 1.0;
 /// … and by more of them where service times scatter by more than the first number: so many for each
 /// unit beyond it. A few very slow batches then decide which limit seems to carry more.
-const HEAVY_TAIL: (f64, f64) = (0.6, 1.5);
+const HEAVY_TAIL: f64 = 0.6;
+const SURE_PER_TAIL: f64 = 1.5;
 /// It rises by the part of e that surely exceeds e*, times the slowdown W, and at most by this much (in its
 /// logarithm). With `R = A + B·L`, `e = 1/W`: the steps would otherwise shrink long before the knee.
 const MOST: f64 = 0.5;
 /// The most that W counts as. It multiplies what is chance in e, too.
 const GAIN: f64 = 3.0;
-/// θ falls by this much, and by the part of e that surely lies below e*, in a second in which
-/// there is one; and by this much in any other.
-const FALLS: (f64, f64) = (0.1, 0.03);
+/// In a second in which e surely lies below e*, θ falls by the first amount, and by as much again
+/// at most; in any other, by the second.
+const FALL_IF_SURE: f64 = 0.1;
+const FALL: f64 = 0.03;
 /// The part of what was seen that is kept for the next second …
 const REMEMBER: f64 = 0.9;
 /// … unless θ has risen by more than this: the upstream is then somewhere else.
 const MOVED: f64 = 0.2;
 /// Batches that each of the two parts needs, and how far apart (in its logarithm) their limits
 /// have to be.
-const ENOUGH: (f64, f64) = (20.0, 0.05);
+const MIN_BATCHES: f64 = 20.0;
+const MIN_LEVER: f64 = 0.05;
 
 /// What was carried under one of the two limits.
 #[derive(Debug, Default)]
@@ -73,14 +76,6 @@ struct Phase {
 }
 
 impl Phase {
-    fn limit(&self) -> f64 {
-        self.limits / self.batches
-    }
-
-    fn latency(&self) -> f64 {
-        self.rtts / self.batches
-    }
-
     fn fade(&mut self, keep: f64) {
         self.meter.fade(keep);
         self.limits *= keep;
@@ -99,7 +94,6 @@ pub(super) struct Dither {
     window: Option<(bool, Meter)>,
     high: Phase,
     low: Phase,
-    dispersion: Dispersion,
     /// Whether anything was carried under the higher limit since the last comparison.
     has_news: bool,
     /// Whether this second's comparison has been made.
@@ -117,31 +111,26 @@ impl Dither {
         (ABOVE * limit).ceil().max(limit.round() + 1.0)
     }
 
-    /// Whether enough of a part is left to count if others are there, and batches take `srtt` seconds.
-    pub(super) fn sees_among_others(srtt: f64) -> bool {
-        SETTLES.1 * srtt <= UNSETTLED
-    }
-
     /// Learns from an answer that came `since_slot` seconds after the latest slot, whose number is
-    /// `slot`. Batches take `srtt` seconds, and `shares` says whether others may be there. `limit`
+    /// `slot`. Batches take `srtt` seconds. `limit`
     /// is `None` if L does not follow the formula at present, or callers do not press. Returns
     /// whether a second has ended in which L was raised, and which can now be compared.
     pub(super) fn learn(
         &mut self,
         sample: &Sample,
         (slot, since_slot): (u64, f64),
-        (srtt, shares): (f64, bool),
+        srtt: f64,
         limit: Option<f64>,
     ) -> bool {
-        let drains = since_slot < PARTS[0].start;
-        let ended = drains && !self.compared;
-        self.compared = drains;
+        let probes = since_slot < PARTS[0].start;
+        let ended = probes && !self.compared;
+        self.compared = probes;
         let part = PARTS.iter().position(|part| part.contains(&since_slot));
         let part = part.filter(|_| limit.is_some());
-        let settles = srtt * if shares { SETTLES.1 } else { SETTLES.0 };
+        let settles = srtt * SETTLES;
         let settled = part.is_some_and(|part| since_slot >= PARTS[part].start + settles);
         let stays = std::mem::replace(&mut self.part, part) == part;
-        let raised = slot * TURNS.0 / TURNS.1 % PARTS.len() as u64;
+        let raised = slot * TURN_MS / PART_MS % PARTS.len() as u64;
         let high = part.is_some_and(|part| part as u64 == raised);
         self.is_high = high;
         match limit.filter(|_| settled && stays) {
@@ -156,9 +145,6 @@ impl Dither {
             }
             None => self.end_window(),
         }
-        if ended {
-            self.dispersion.begin_again(REMEMBER);
-        }
         ended && std::mem::take(&mut self.has_news)
     }
 
@@ -166,9 +152,6 @@ impl Dither {
         if let Some((high, meter)) = self.window.take() {
             let phase = if high { &mut self.high } else { &mut self.low };
             phase.meter.merge(&meter);
-            if !high {
-                self.dispersion.learn(&meter);
-            }
         }
     }
 
@@ -178,36 +161,37 @@ impl Dither {
         let Some((elasticity, deviation)) = self.elasticity() else {
             return theta;
         };
-        let sure = SURE + HEAVY_TAIL.1 * (scatter - HEAVY_TAIL.0).max(0.0);
+        let sure = SURE + SURE_PER_TAIL * (scatter - HEAVY_TAIL).max(0.0);
         let more = elasticity - sure * deviation - KNEE;
         let less = elasticity + SURE * deviation - KNEE;
         let step = match more > 0.0 {
             true => (more * slowdown.clamp(1.0, GAIN)).min(MOST),
-            false if less < 0.0 => less.max(-MOST) - FALLS.0,
-            false => -FALLS.1,
+            false if less < 0.0 => less.max(-FALL_IF_SURE) - FALL_IF_SURE,
+            false => -FALL,
         };
         let keep = if step.abs() > MOVED { 0.0 } else { REMEMBER };
         self.high.fade(keep);
         self.low.fade(keep);
-        (theta * step.exp()).clamp(THETA.0, THETA.1)
+        (theta * step.exp()).clamp(MIN_THETA, MAX_THETA)
     }
 
     /// `e = ln(X_high/X_low) / ln(L_high/L_low)`, unless latencies say less; and its standard
     /// deviation.
     fn elasticity(&self) -> Option<(f64, f64)> {
         let (high, low) = (&self.high, &self.low);
-        if high.batches.min(low.batches) < ENOUGH.0 {
+        if high.batches.min(low.batches) < MIN_BATCHES {
             return None;
         }
-        let lever = (high.limit() / low.limit()).ln();
+        let lever = (high.limits / high.batches / (low.limits / low.batches)).ln();
         let (fast, slow) = (high.meter.throughput(), low.meter.throughput());
-        if lever < ENOUGH.1 || fast <= 0.0 || slow <= 0.0 {
+        if lever < MIN_LEVER || fast <= 0.0 || slow <= 0.0 {
             return None;
         }
         let variance = high.meter.throughput_variance() + low.meter.throughput_variance();
-        let deviation = (variance * self.dispersion.factor()).sqrt() / lever;
+        let deviation = variance.sqrt() / lever;
         let by_count = (fast / slow).ln() / lever;
-        let by_latency = 1.0 - (high.latency() / low.latency()).ln() / lever;
+        let slower = high.rtts / high.batches / (low.rtts / low.batches);
+        let by_latency = 1.0 - slower.ln() / lever;
         Some((by_count.min(by_latency).clamp(-1.0, 1.0), deviation))
     }
 }
@@ -259,12 +243,7 @@ mod tests {
                     ..sample(Duration::ZERO, 10, Outcome::Success)
                 };
                 let slot = (past.as_secs(), past.as_secs_f64().fract());
-                if dither.learn(
-                    &sample,
-                    slot,
-                    (0.01, false),
-                    (ms < self.pressed).then_some(limit),
-                ) {
+                if dither.learn(&sample, slot, 0.01, (ms < self.pressed).then_some(limit)) {
                     theta = dither.trim(theta, 1.0, self.scatter);
                 }
             }

@@ -8,7 +8,8 @@ use super::super::rule::{Outcome, Sample};
 const ACCIDENTS: f64 = 0.1;
 /// What befalls batches that are alone in flight is no congestion either: so many times as large a
 /// share as theirs may be errors, up to a half …
-const LIKE_ALONE: (f64, f64) = (1.5, 0.5);
+const TIMES_ALONE: f64 = 1.5;
+const MAX_ACCIDENTS: f64 = 0.5;
 /// … where this is the weight of the newest of them.
 const ALONE_GAIN: f64 = 0.02;
 /// That is forgotten so long after the last error among them. It may have been an outage, and under
@@ -18,7 +19,8 @@ const ALONE_HOLDS: Duration = Duration::from_secs(60);
 /// what is in flight.
 const CUT_ERRORS: f64 = 2.0;
 /// A silence longer than this many smoothed latencies, plus this many seconds, is a stall.
-const STALL: (f64, f64) = (4.0, 0.002);
+const STALL_LATENCIES: f64 = 4.0;
+const STALL_SECONDS: f64 = 0.002;
 
 /// What has gone wrong lately.
 #[derive(Debug, Default)]
@@ -53,6 +55,7 @@ impl Faults {
         let is_error = match sample.outcome {
             Outcome::Exhausted => true,
             Outcome::TimedOut => sample.rtt().as_secs_f64() >= srtt,
+            Outcome::Success => sample.is_too_late() && sample.rtt().as_secs_f64() >= srtt,
             _ => false,
         };
         let error = f64::from(u8::from(is_error));
@@ -66,8 +69,7 @@ impl Faults {
         if !self.alone_at.is_some_and(holds) {
             self.alone = 0.0;
         }
-        let (times, most) = LIKE_ALONE;
-        let accidents = (times * self.alone).clamp(ACCIDENTS, most);
+        let accidents = (TIMES_ALONE * self.alone).clamp(ACCIDENTS, MAX_ACCIDENTS);
         self.errors = (self.errors + error - accidents).max(0.0);
         let congested = self.errors > CUT_ERRORS + accidents * f64::from(sample.in_flight);
         if congested {
@@ -99,18 +101,10 @@ impl Faults {
         let since = *self.absent.get_or_insert(since);
         is_stall(sample.now.saturating_duration_since(since), srtt)
     }
-
-    /// Seconds between the previous answer and the sending of this batch.
-    pub(super) fn idle_before(&self, sample: &Sample) -> f64 {
-        self.last.map_or(0.0, |last| {
-            sample.sent.saturating_duration_since(last).as_secs_f64()
-        })
-    }
 }
 
 fn is_stall(silence: Duration, srtt: f64) -> bool {
-    let (latencies, more) = STALL;
-    silence.as_secs_f64() > latencies * srtt + more
+    silence.as_secs_f64() > STALL_LATENCIES * srtt + STALL_SECONDS
 }
 
 #[cfg(test)]

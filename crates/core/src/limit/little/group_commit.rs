@@ -30,13 +30,15 @@ const SURELY: f64 = 0.7;
 const SUSPECTED: f64 = 0.25;
 /// … by this part of the usual gap, if that is at least so many seconds: a timer may fire a
 /// millisecond late.
-const PACE: (f64, f64) = (0.4, 0.001);
+const PACE: f64 = 0.4;
+const MIN_PACE: f64 = 0.001;
 /// With L batches in flight two groups take turns, and the part is `1 − 2/L`. So below this L, answers
 /// that come one by one are no reason to forget a group commit, and to stay there for good.
 const VISIBLE: u32 = 4;
 /// Nor do they say much against one that is not known yet. They weigh this much with up to two batches
 /// in flight, and with three.
-const HARDLY: (f64, f64) = (0.2, 0.6);
+const WEIGHT_OF_TWO: f64 = 0.2;
+const WEIGHT_OF_THREE: f64 = 0.6;
 /// The weight of the newest answer in that part.
 const GAIN: f64 = 0.03;
 /// The part of the memory that is kept with each group.
@@ -51,18 +53,12 @@ const FIXED: f64 = 0.015;
 const DOUBT: f64 = 0.5;
 /// If more than the first part of the answers come together, the limit is at least the second. With
 /// fewer in flight the groups hardly differ, and a fixed cost that is in doubt would stay so.
-const LEAST: (f64, f64) = (0.5, 6.0);
+const MOSTLY: f64 = 0.5;
+const MIN_LIMIT: f64 = 6.0;
 /// The part of the callers' demand that is kept with each batch.
 const FADES: f64 = 0.995;
 /// How many batches less than the callers can fill are in flight: a window has to fill, too.
 const LEFT: f64 = 1.5;
-
-/// The answers that came together last.
-#[derive(Clone, Copy, Debug)]
-struct Group {
-    began: Instant,
-    size: f64,
-}
 
 /// What the answers say about groups.
 #[derive(Debug, Default)]
@@ -70,16 +66,12 @@ pub(super) struct GroupCommit {
     last: Option<Instant>,
     /// The part of the answers that came together with the one before.
     together: f64,
-    group: Option<Group>,
+    /// When the latest group of answers began, and its size.
+    group: Option<(Instant, f64)>,
     /// When the group before it began.
     before: Option<Instant>,
-    /// The sums of the fitted line: of groups, and of their sizes k and seconds t.
-    groups: f64,
-    k: f64,
-    t: f64,
-    k_k: f64,
-    k_t: f64,
-    t_t: f64,
+    /// For the line through the groups' sizes k and seconds t: Σ1, Σk, Σt, Σk², Σkt and Σt².
+    sums: [f64; 6],
     demand: f64,
 }
 
@@ -100,45 +92,28 @@ impl GroupCommit {
             _ if close => 1.0,
             VISIBLE.. => 1.0,
             _ if self.is_seen() => 0.0,
-            ..=2 => HARDLY.0,
-            _ => HARDLY.1,
+            ..=2 => WEIGHT_OF_TWO,
+            _ => WEIGHT_OF_THREE,
         };
         if gap.is_some() {
             self.together += tells * GAIN * (f64::from(u8::from(close)) - self.together);
         }
         match &mut self.group {
-            Some(group) if close => group.size += 1.0,
+            Some((_, size)) if close => *size += 1.0,
             _ => self.end_group(sample.now),
         }
     }
 
     /// The group is complete: another one begins now.
     fn end_group(&mut self, now: Instant) {
-        let ended = self.group.replace(Group {
-            began: now,
-            size: 1.0,
-        });
-        let Some(Group { began, size }) = ended else {
+        let Some((began, size)) = self.group.replace((now, 1.0)) else {
             return;
         };
         if let Some(before) = self.before.replace(began) {
-            let seconds = began.saturating_duration_since(before).as_secs_f64();
-            for sum in [
-                &mut self.groups,
-                &mut self.k,
-                &mut self.t,
-                &mut self.k_k,
-                &mut self.k_t,
-                &mut self.t_t,
-            ] {
-                *sum *= KEEP;
+            let (k, t) = (size, began.saturating_duration_since(before).as_secs_f64());
+            for (sum, term) in self.sums.iter_mut().zip([1.0, k, t, k * k, k * t, t * t]) {
+                *sum = *sum * KEEP + term;
             }
-            self.groups += 1.0;
-            self.k += size;
-            self.t += seconds;
-            self.k_k += size * size;
-            self.k_t += size * seconds;
-            self.t_t += seconds * seconds;
         }
     }
 
@@ -160,9 +135,8 @@ impl GroupCommit {
     /// How far apart batches have to leave, for answers that come together to show a group commit.
     /// They usually come `usual` seconds apart.
     pub(super) fn gap(&self, usual: f64) -> Option<Duration> {
-        let (part, least) = PACE;
-        let paces = self.together >= SUSPECTED && part * usual >= least;
-        paces.then(|| Duration::from_secs_f64(part * usual))
+        let paces = self.together >= SUSPECTED && PACE * usual >= MIN_PACE;
+        paces.then(|| Duration::from_secs_f64(PACE * usual))
     }
 
     /// How many full batches all callers together could fill at most.
@@ -173,23 +147,24 @@ impl GroupCommit {
     /// The limit that a group commit needs, but no more than callers can fill; `None` while that is
     /// unknown.
     pub(super) fn limit(&self) -> Option<f64> {
-        let least = (self.together > LEAST.0).then_some(LEAST.1);
+        let least = (self.together > MOSTLY).then_some(MIN_LIMIT);
         let limit = self.fitted().into_iter().chain(least).reduce(f64::max)?;
         Some(limit.min(self.demand - LEFT))
     }
 
     /// The limit at which hardly any of a sync is fixed cost.
     fn fitted(&self) -> Option<f64> {
-        let (k, t) = (self.k / self.groups, self.t / self.groups);
-        let variance = self.k_k / self.groups - k * k;
+        let groups = self.sums[0];
+        let [_, k, t, k_k, k_t, t_t] = self.sums.map(|sum| sum / groups);
+        let variance = k_k - k * k;
         // Groups that hardly differ in size say nothing about the slope.
-        if self.groups < ENOUGH || variance < 0.01 * k * k {
+        if groups < ENOUGH || variance < 0.01 * k * k {
             return None;
         }
-        let slope = ((self.k_t / self.groups - k * t) / variance).clamp(0.0, t / k);
+        let slope = ((k_t - k * t) / variance).clamp(0.0, t / k);
         // What the line leaves of the variance of t tells how well its ends are known.
-        let rest = self.t_t / self.groups - t * t - slope * (self.k_t / self.groups - k * t);
-        let deviation = (rest.max(0.0) / self.groups * (1.0 + k * k / variance)).sqrt();
+        let rest = t_t - t * t - slope * (k_t - k * t);
+        let deviation = (rest.max(0.0) / groups * (1.0 + k * k / variance)).sqrt();
         let fixed = (t - slope * k - DOUBT * deviation).max(0.0);
         Some(fixed / slope.max(f64::MIN_POSITIVE) * (1.0 - FIXED) / FIXED)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::super::rule::{HeldBack, Sample};
+use super::super::rule::Sample;
 
 /// One round of samples. It begins with the first answer to a batch that was *sent* in it: the
 /// answers before that belong to the limit of the round before. From then on every answer
@@ -18,7 +18,6 @@ pub(super) struct Meter {
     gaps_squared: f64,
     samples: u32,
     waited: u32,
-    refused: u32,
     pressed: u32,
     entries: f64,
     /// Entries and unloaded work that finished after the first answer.
@@ -30,10 +29,8 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn since(start: Instant) -> Self {
-        Self {
-            since: Some(start),
-            ..Self::default()
-        }
+        let (since, empty) = (Some(start), Self::default());
+        Self { since, ..empty }
     }
 
     pub(super) fn add(&mut self, sample: &Sample, unloaded: Option<f64>) {
@@ -52,7 +49,6 @@ impl Meter {
         self.last = Some(sample.now);
         self.samples += 1;
         self.waited += u32::from(sample.waited());
-        self.refused += u32::from(sample.held_back == HeldBack::Callers);
         self.pressed += u32::from(sample.is_pressed());
         self.entries += entries;
         self.work += work;
@@ -89,11 +85,6 @@ impl Meter {
         f64::from(self.waited) / f64::from(self.samples.max(1))
     }
 
-    /// The share of batches before which callers were turned away.
-    pub(super) fn refused(&self) -> f64 {
-        f64::from(self.refused) / f64::from(self.samples.max(1))
-    }
-
     /// The share of batches behind which at least as much waited as was in them.
     pub(super) fn pressed(&self) -> f64 {
         f64::from(self.pressed) / f64::from(self.samples.max(1))
@@ -102,11 +93,6 @@ impl Meter {
     /// Whether it has lasted for at least this part of a latency.
     pub(super) fn spans(&self, part: f64) -> bool {
         self.elapsed >= part * self.latency()
-    }
-
-    /// Seconds between the first and the last answer.
-    pub(super) fn seconds(&self) -> f64 {
-        self.elapsed
     }
 
     /// The throughput X in entries a second; 0 if no time has passed.
@@ -159,7 +145,7 @@ pub(crate) mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::limit::Outcome;
+    use crate::limit::{HeldBack, Outcome};
 
     /// 33 answers, by turns soon and late after one another, at so many batches a second.
     pub(crate) fn uneven(throughput: f64) -> Meter {

@@ -1,26 +1,24 @@
-//! When to drain, so that all who share an upstream drain together. PURE.
+//! When to probe, so that all who share an upstream probe together. PURE.
 //!
 //! If one of eight sidecars sends less for a moment, it sees the queue of the seven others,
 //! and takes it for the length of the network path. If all eight send less at the same
 //! moment, each sees the upstream unloaded. They know nothing of each other but the time of
-//! day, so each drains at whole multiples of a period, counted from one origin on which all
-//! of them agree. Clocks that differ by less than a drain's length are good enough, and
+//! day, so each probes at whole multiples of a period, counted from one origin on which all
+//! of them agree. Clocks that differ by less than a probe's length are good enough, and
 //! nothing else depends on them.
 
 use std::time::{Duration, Instant};
 
-/// The time between two slots, in seconds.
-const GRID: u64 = 1;
-/// The longest period is `GRID · 2^LEVELS`.
+/// Slots are a second apart, and the longest period is `2^LEVELS` seconds.
 const LEVELS: u32 = 6;
 /// The longest period.
-pub(super) const LONGEST: Duration = Duration::from_secs(GRID << LEVELS);
+pub(super) const LONGEST: Duration = Duration::from_secs(1 << LEVELS);
 
 /// The slots, and which of them have passed.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     /// The moment agreed on. If there is none, the first sample, which still spaces our own
-    /// drains evenly.
+    /// probes evenly.
     origin: Option<Instant>,
     /// The slot in which [`Slots::has_begun`] was last asked.
     last: Option<u64>,
@@ -33,30 +31,25 @@ impl Slots {
         (self.origin, self.last) = (Some(origin), None);
     }
 
-    /// Seconds since the latest slot.
-    pub(super) fn since(&self, now: Instant) -> f64 {
-        self.latest(now).1
-    }
-
     /// The number of the latest slot, and the seconds since. It begins anew with each longest
     /// period, so all who agree on the slots have the same.
     pub(super) fn latest(&self, now: Instant) -> (u64, f64) {
         let origin = self.origin.unwrap_or(now);
         let past = now.saturating_duration_since(origin);
-        let slot = past.as_secs() / GRID;
-        let since = past - Duration::from_secs(slot * GRID);
+        let slot = past.as_secs();
+        let since = past - Duration::from_secs(slot);
         (slot % (1 << LEVELS), since.as_secs_f64())
     }
 
     /// If a slot has begun since the last call, returns the longest period that ends with it.
     /// Every slot ends a period of one second, every other slot also one of two seconds, and
-    /// so on. So a sidecar that drains seldom does so together with those that drain often.
+    /// so on. So a sidecar that probes seldom does so together with those that probe often.
     pub(super) fn has_begun(&mut self, now: Instant) -> Option<Duration> {
         let origin = *self.origin.get_or_insert(now);
-        let slot = now.saturating_duration_since(origin).as_secs() / GRID;
+        let slot = now.saturating_duration_since(origin).as_secs();
         let last = self.last.replace(slot)?;
         let level = (0..=LEVELS).rev().find(|k| slot >> k != last >> k)?;
-        Some(Duration::from_secs(GRID << level))
+        Some(Duration::from_secs(1 << level))
     }
 }
 
@@ -65,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_who_agree_on_an_origin_drain_in_the_same_moments() {
+    fn all_who_agree_on_an_origin_probe_in_the_same_moments() {
         let origin = Instant::now();
         let at = |ms| origin + Duration::from_millis(ms);
         let every = |seconds: u64, first: u64| {

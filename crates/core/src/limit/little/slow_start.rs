@@ -24,7 +24,7 @@ const DOUBT: f64 = 0.5;
 /// limit.
 const SURE: f64 = 0.75;
 /// `e·W` above which the growth was taken from others.
-const SHARED: f64 = 1.2;
+const SHARED: f64 = 1.6;
 
 /// What a round of START shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,7 @@ pub(super) enum Verdict {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct SlowStart {
     best: f64,
+    /// W in the round before.
     slowdown: f64,
     flat: u8,
     /// The last limit up to which doubling surely paid.
@@ -53,10 +54,8 @@ pub(super) struct SlowStart {
 impl SlowStart {
     /// Doublings up to a limit of `max` batches.
     pub(super) fn up_to(max: f64) -> Self {
-        Self {
-            max,
-            ..Self::default()
-        }
+        let unknown = Self::default();
+        Self { max, ..unknown }
     }
 
     /// The limit at which the doublings end in any case, in batches.

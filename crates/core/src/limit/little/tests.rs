@@ -8,11 +8,10 @@ use super::{
     *,
 };
 
-mod drains;
 mod errors;
-mod longer;
 mod others;
 mod pressing;
+mod probing;
 
 /// An upstream that takes one batch at a time for `service`, `delay` away.
 struct Plant {
@@ -24,8 +23,6 @@ struct Plant {
     outcome: fn(Duration) -> Outcome,
     /// … and how soon, if it refuses a batch before it does any work.
     refuses_in: Option<Duration>,
-    /// How long after an answer the next batch leaves.
-    turnaround: Duration,
 }
 
 /// How long a batch takes that waits for its connection or for a cold upstream.
@@ -39,7 +36,6 @@ impl Plant {
             cold: 0,
             outcome: |_| Outcome::Success,
             refuses_in: None,
-            turnaround: Duration::ZERO,
         }
     }
 
@@ -50,7 +46,6 @@ impl Plant {
             cold: 0,
             outcome: |_| Outcome::Success,
             refuses_in: None,
-            turnaround: Duration::ZERO,
         }
     }
 }
@@ -101,7 +96,6 @@ fn saturate_limiter(plant: &Plant, mut limiter: Limiter, seconds: u64) -> Run {
         now = at;
         let (mark, sent_at, outcome) = sent[index];
         limiter.answered(now, mark, outcome);
-        now += plant.turnaround;
         let late = now.duration_since(start) * 2 > Duration::from_secs(seconds);
         if late && outcome == Outcome::Success {
             finished += 1;
@@ -250,29 +244,16 @@ fn saturate_rule_for(plant: &Plant, mut rule: Little, time: Duration) -> (Little
 }
 
 #[test]
-fn start_doubles_a_round_until_the_throughput_is_flat() {
-    let mut little = Little::new(1, 256);
-    let (mut seen, mut now) = (vec![little.limit()], Instant::now());
-    little.leaves(now, 100, 1_000);
-    // However many batches are in flight, each takes 10 ms, so throughput doubles with the limit.
-    for _ in 0..20 {
-        if little.limit() >= 64.0 {
-            break;
-        }
-        let round = now;
-        for n in 0..2 * little.limit() as u32 + 4 {
-            let step = 10 * MS / little.limit() as u32;
-            little.learn(&Sample {
-                backlog: 100_000,
-                ..pressed(round + step * n, 10 * MS, 1)
-            });
-        }
-        now = round + 40 * MS;
-        if seen.last() != Some(&little.limit()) {
-            seen.push(little.limit());
-        }
-    }
-    assert_eq!(seen, [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0]);
+fn the_limit_doubles_with_each_round_trip_and_says_that_it_rises_until_a_queue_shows() {
+    let far = Plant {
+        delay: 100 * MS,
+        ..Plant::distant()
+    };
+    assert!(!Little::new(1, 256).is_rising(), "nothing is known");
+    let (little, _) = saturate_rule_for(&far, Little::new(1, 256), 650 * MS);
+    assert!(little.limit() >= 64.0 && little.is_rising(), "{little:?}");
+    let (little, _) = saturate_rule_for(&Plant::serial(), Little::new(1, 256), 100 * MS);
+    assert!(!little.is_rising(), "{little:?}");
 }
 
 #[test]
@@ -280,7 +261,7 @@ fn steady_follows_littles_law_and_keeps_one_batch_waiting() {
     let (little, _) = settled();
     // Nine batches fill the way, and there is a little room.
     assert!((10.0..13.0).contains(&little.centre), "{}", little.centre);
-    let formula = little.theta * little.bdp + formula::WAITING;
+    let formula = little.theta * little.bdp + WAITING;
     assert!((little.centre / formula - 1.0).abs() < 0.2, "{little:?}");
 }
 
@@ -321,17 +302,6 @@ fn app_limited_batches_do_not_queue_in_a_serial_upstream() {
 }
 
 #[test]
-fn idle_keeps_what_is_known_and_gives_up_what_a_burst_had_reached() {
-    let (mut little, now) = settled();
-    let (theta, tau) = (little.theta, little.unloaded.latency(100.0));
-    little.start_from(200.0, 256.0);
-    little.learn(&pressed(now + Duration::from_secs(11), 5 * MS, 20));
-    assert!(little.centre <= little.target(), "{}", little.centre);
-    assert!((little.theta - theta).abs() < f64::EPSILON);
-    assert_eq!(little.unloaded.latency(100.0), tau);
-}
-
-#[test]
 fn a_way_that_has_become_longer_is_no_queue() {
     let (little, _) = settled();
     let far = Plant {
@@ -346,7 +316,7 @@ fn a_way_that_has_become_longer_is_no_queue() {
 #[test]
 fn an_upper_bound_that_was_reached_is_left_when_less_is_enough() {
     let (little, _) = saturate_rule(&Plant::distant(), Little::new(1, 8), 10);
-    assert_eq!(little.full_limit(), 8.0);
+    assert_eq!(little.centre, 8.0);
     let slower = Plant {
         service: Duration::from_micros(1_200),
         ..Plant::distant()
@@ -364,12 +334,12 @@ fn what_light_callers_would_take_past_the_bound_is_not_saved_up() {
         for _ in 0..batches {
             little.leaves(now, 10, 0);
             let in_flight = little.limit() as u32;
-            now += 3 * MS;
             little.learn(&Sample {
                 entries: 10,
                 backlog: 0,
                 ..pressed(now, rtt(in_flight), in_flight)
             });
+            now += 3 * MS;
         }
     };
     // The upstream works on all batches at the same time, and callers would send more …
@@ -394,7 +364,7 @@ fn a_rule_that_a_reload_begins_learns_nothing_of_the_queue_of_the_one_before() {
 #[test]
 fn an_upstream_that_was_cold_or_slow_is_sent_no_more_for_it() {
     // How many batches take longer at first, and how long the run is.
-    for (cold, seconds) in [(1, 5), (3, 5), (10, 5), (50, 30)] {
+    for (cold, seconds) in [(1, 5), (3, 5), (10, 10), (50, 30)] {
         let serial = Plant {
             cold,
             ..Plant::serial()

@@ -5,12 +5,15 @@
 //! the upstream had (almost) nothing else to do. So τ is a mean of clean latencies and not a
 //! minimum, and one lucky sample cannot poison it.
 
+use super::super::rule::Sample;
+
+/// No latency is below τ by this factor and by so many deviations, in the logarithm.
+const TOO_FAST: f64 = 0.5;
+const TOO_FAST_DEVIATIONS: f64 = 3.0;
 /// The part of the memory that is kept with each sample: about fifty samples are remembered.
 const KEEP: f64 = 0.98;
-
 /// A batch is unknown if it is more than this many times as large as any remembered one.
 const KNOWN: f64 = 2.0;
-
 /// With fewer remembered samples than this nothing is known.
 const ENOUGH: f64 = 2.5;
 
@@ -33,35 +36,30 @@ pub(super) struct Unloaded {
 impl Unloaded {
     pub(super) fn learn(&mut self, entries: f64, rtt: f64) {
         let expected = self.latency(entries).unwrap_or(rtt);
-        for sum in [
-            &mut self.weight,
-            &mut self.n,
-            &mut self.rtt,
-            &mut self.n_n,
-            &mut self.n_rtt,
-            &mut self.scatter,
-            &mut self.largest,
-        ] {
-            *sum *= KEEP;
-        }
-        self.weight += 1.0;
         // One outlier is not a spread.
         let level = (rtt / expected).ln();
         let distance = (level - self.level.replace(level).unwrap_or(level)).clamp(-1.0, 1.0);
-        self.scatter += distance * distance / 2.0;
-        self.n += entries;
-        self.rtt += rtt;
-        self.n_n += entries * entries;
-        self.n_rtt += entries * rtt;
-        self.largest = self.largest.max(entries);
+        self.scatter = KEEP * self.scatter + distance * distance / 2.0;
+        self.weight = KEEP * self.weight + 1.0;
+        self.n = KEEP * self.n + entries;
+        self.rtt = KEEP * self.rtt + rtt;
+        self.n_n = KEEP * self.n_n + entries * entries;
+        self.n_rtt = KEEP * self.n_rtt + entries * rtt;
+        self.largest = (KEEP * self.largest).max(entries);
     }
 
-    /// The upstream was seen unloaded, and this is what it takes now. That may be more than
-    /// before, if what looked like a queue was a longer network path.
-    pub(super) fn becomes(&mut self, entries: f64, rtt: f64) {
-        let factor = self.latency(entries).map_or(1.0, |fitted| rtt / fitted);
+    /// A probe has shown that τ is `factor` times what it was.
+    pub(super) fn scale(&mut self, factor: f64) {
         self.rtt *= factor;
         self.n_rtt *= factor;
+    }
+
+    /// Whether this batch, which is not much smaller than the usual one, was too quick for chance.
+    pub(super) fn is_refuted_by(&self, sample: &Sample) -> bool {
+        let entries = f64::from(sample.entries);
+        let least = TOO_FAST * (-TOO_FAST_DEVIATIONS * self.deviation()).exp();
+        let is_quick = |tau| sample.rtt().as_secs_f64() < least * tau;
+        KNOWN * entries * self.weight >= self.n && self.latency(entries).is_some_and(is_quick)
     }
 
     /// Whether it has hardly seen any samples yet.

@@ -21,6 +21,7 @@ use pin_project_lite::pin_project;
 use super::{
     dispatch::{Dispatcher, Verdict, origin_of},
     inspect,
+    limited::Held,
     read_body::{BodyReader, ReadError},
     response::{self, ResponseBody},
 };
@@ -69,6 +70,7 @@ pin_project! {
             #[pin]
             answer: A,
         },
+        Holding { call: Option<Box<Held>> },
         Forwarding { response: BoxFuture<'static, Response<ResponseBody>> },
         Refused { response: Option<Response<ResponseBody>> },
     }
@@ -113,8 +115,12 @@ impl<S: Submit> Future for CallFuture<S> {
                         let metrics = &dispatcher.methods[*method].metrics;
                         metrics.on_alone(UNANSWERED, *entries);
                         let (request, deadline) = *kept;
-                        let next =
-                            dispatcher.forward(request, deadline, Some(UNANSWERED), this.from);
+                        let next = dispatcher.forward_whole(
+                            request,
+                            deadline,
+                            Some(UNANSWERED),
+                            this.from,
+                        );
                         this.step.set(next);
                         continue;
                     }
@@ -163,6 +169,18 @@ impl<S: Submit> Future for CallFuture<S> {
                     let call = call.take().expect("it was there just now");
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
                     let next = dispatcher.validate(*validator, call, *deadline, whole);
+                    this.step.set(next);
+                    continue;
+                }
+                StepProjection::Holding { call } => {
+                    let held = call.as_mut().expect("a body is read to its end once");
+                    let whole = match held.reading.poll_whole(cx, &held.head.headers) {
+                        Poll::Ready(whole) => Some(whole),
+                        Poll::Pending => ready!(held.patience.poll_unpin(cx).map(|()| None)),
+                    };
+                    let held = call.take().expect("it was there just now");
+                    let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
+                    let next = dispatcher.release(*held, whole, this.from);
                     this.step.set(next);
                     continue;
                 }

@@ -171,6 +171,18 @@ pub(super) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
     })
 }
 
+/// The flow of a call that is in no batch, by the same identity as a batched call's.
+pub(super) fn flow(rules: &MetadataRules, head: &Parts) -> u8 {
+    let headers = head.headers.iter();
+    let own = headers.filter(|(name, _)| rules.classify(name.as_str()) == Classify::Identity);
+    let own: HeaderMap = own.map(|(name, it)| (name.clone(), it.clone())).collect();
+    let peer = head.extensions.get::<ClientCertificate>();
+    match peer.filter(|_| rules.by_certificate()) {
+        None if own.is_empty() => 0,
+        peer => Identity::new(own, peer.map_or(&[], ClientCertificate::digest)).flow(),
+    }
+}
+
 /// What a caller that asks is told of a call that was in no batch: that it was forwarded, or
 /// why it went `alone` and because of which metadata.
 pub(super) fn explained(

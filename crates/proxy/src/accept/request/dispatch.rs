@@ -22,6 +22,7 @@ use super::{
     caller::{self, AloneKey, METADATA},
     incoming_body::{IncomingBody, yield_if_suspect},
     inspect::{self, Finding},
+    limited::Held,
     observe::Observer,
     read_body::{BodyReader, ReadError},
     relayed,
@@ -180,7 +181,7 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
-    fn refuse(&self, parts: &Parts, status: Status) -> Step<S::Answer> {
+    pub(super) fn refuse(&self, parts: &Parts, status: Status) -> Step<S::Answer> {
         let mut response = response::status(status);
         if self.wants_explain(&parts.headers) {
             let explanation = explained("invalid", None);
@@ -244,6 +245,10 @@ impl<S: Submit> Dispatcher<S> {
         deadline: Option<Instant>,
         alone: Option<&'static str>,
     ) -> Step<S::Answer> {
+        if self.router.limited(request.uri().path()).is_some() {
+            let call = Some(Box::new(Held::new(request, deadline, alone)));
+            return Step::Holding { call };
+        }
         let from = Arc::clone(request.body().from());
         self.forward(request, deadline, alone, &from)
     }
@@ -328,7 +333,7 @@ impl<S: Submit> Dispatcher<S> {
             },
             Verdict::Alone(whole, reason) => {
                 let request = Request::from_parts(parts, Full::new(whole));
-                self.forward(request, deadline, Some(reason), from)
+                self.forward_whole(request, deadline, Some(reason), from)
             }
             Verdict::Refused(status) => {
                 self.methods[method].metrics.on_refused(status.code());
@@ -354,7 +359,7 @@ impl<S: Submit> Dispatcher<S> {
         Some(self.records.start(arrived, wants_explain, trace))
     }
 
-    fn wants_explain(&self, headers: &HeaderMap) -> bool {
+    pub(super) fn wants_explain(&self, headers: &HeaderMap) -> bool {
         // Compared with the few headers there are, since a look-up would parse and hash it.
         self.explain && headers.keys().any(|name| name.as_str() == EXPLAIN)
     }
@@ -397,7 +402,7 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
-    fn forwarded<B>(
+    pub(super) fn forwarded<B>(
         &self,
         mut request: Request<B>,
         deadline: Option<Instant>,

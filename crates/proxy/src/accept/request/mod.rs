@@ -5,6 +5,7 @@ mod caller;
 mod dispatch;
 mod incoming_body;
 mod inspect;
+mod limited;
 mod observe;
 mod read_body;
 mod relayed;

@@ -1,6 +1,7 @@
 //! Decides from a method's path where its calls go. PURE.
 
 use super::validate::Validator;
+use crate::pipeline::LimitedCalls;
 
 /// Where a call goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +21,7 @@ pub struct Router {
     /// with few, which costs less than a hash of it.
     routes: Vec<(Box<str>, Route)>,
     pub(super) validators: Vec<Validator>,
+    limited: Option<LimitedCalls>,
 }
 
 impl Router {
@@ -40,6 +42,18 @@ impl Router {
     /// Has the calls of some paths checked before they are routed.
     pub fn validating(self, validators: Vec<Validator>) -> Self {
         Self { validators, ..self }
+    }
+
+    /// Has the forwarded calls of some paths wait for the limit.
+    pub fn limiting(self, limited: Option<LimitedCalls>) -> Self {
+        Self { limited, ..self }
+    }
+
+    /// Where the forwarded calls of `path` wait, and its index there, if they do.
+    #[inline]
+    pub(super) fn limited(&self, path: &str) -> Option<(&LimitedCalls, usize)> {
+        let limited = self.limited.as_ref()?;
+        Some((limited, limited.method(path)?))
     }
 
     /// The index of the validator for `path`, if it has one.

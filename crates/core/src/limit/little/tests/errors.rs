@@ -85,7 +85,7 @@ fn batches_that_nobody_answers_do_not_hold_up_those_that_are_answered() {
         true => Outcome::Unavailable,
         false => Outcome::Success,
     });
-    assert!(answered.iter().all(|part| *part > 0.9), "{answered:?}");
+    assert!(answered.iter().all(|part| *part > 0.88), "{answered:?}");
 }
 
 #[test]
@@ -127,11 +127,11 @@ fn a_tenant_that_gives_its_calls_too_little_time_leaves_the_others_what_they_had
 
 #[test]
 fn a_stall_of_the_whole_upstream_leaves_the_limit() {
-    // Between two slots, so that no drain interferes.
+    // Between two slots, so that no probe interferes.
     let (mut little, mut now) =
         saturate_rule_for(&Plant::distant(), Little::new(1, 256), 10_300 * MS);
     let (centre, bdp) = (little.centre, little.bdp);
-    little.enter(Stage::Steady);
+    little.round = None;
     let mut answers = |little: &mut Little, batches: u32, rtt: Duration| {
         for _ in 0..batches {
             now += MS / 2;

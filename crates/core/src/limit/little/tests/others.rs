@@ -1,9 +1,6 @@
 //! Several rules that share a simulated upstream in virtual time.
 
-use super::{
-    super::drain::{Found, Verdict},
-    *,
-};
+use super::*;
 
 const SERVICE: Duration = Duration::from_micros(500);
 const WAY: Duration = Duration::from_millis(4);
@@ -78,84 +75,4 @@ fn two_or_three_share_an_upstream_as_one_would_use_it() {
             "{k}: {runs:?}"
         );
     }
-}
-
-/// What a drain has found that took as long as expected.
-const fn found(verdict: Verdict) -> Found {
-    Found {
-        unloaded: 1.0,
-        entries: 100.0,
-        rtt: 0.005,
-        verdict,
-    }
-}
-
-#[test]
-fn a_sidecar_that_meets_others_leaves_no_room_for_their_scatter() {
-    let (mut little, now) = settled();
-    for factor in [0.5, 2.0].repeat(20) {
-        little.unloaded.learn(100.0, 0.0045 * factor);
-    }
-    let alone = little.target();
-    little.end_drain(now, found(Verdict::Others));
-    assert!(little.target() < 0.8 * alone, "{little:?}");
-    little.end_drain(now, found(Verdict::Ours));
-    assert!((little.target() - alone).abs() < 1e-9);
-}
-
-#[test]
-fn whose_unloaded_latency_is_wrong_twice_in_a_row_no_longer_takes_itself_for_alone() {
-    for (seconds, sharing) in [(2, Sharing::Unknown), (30, Sharing::Alone)] {
-        let (mut little, now) = settled();
-        little.end_drain(now, found(Verdict::Ours));
-        little.was_wrong = None;
-        little.end_drain(now, found(Verdict::Longer));
-        assert_eq!(little.sharing, Sharing::Alone);
-        little.end_drain(now + Duration::from_secs(seconds), found(Verdict::Shorter));
-        assert_eq!(little.sharing, sharing);
-    }
-}
-
-#[test]
-fn what_start_took_from_others_is_given_back_where_no_elasticity_can_be_measured() {
-    for (srtt, theta) in [(0.005, 2.0), (0.1, THETA.0)] {
-        let (mut little, now) = settled();
-        (little.theta, little.srtt) = (2.0, srtt);
-        little.end_drain(now, found(Verdict::Others));
-        assert_eq!(little.theta, theta);
-    }
-}
-
-/// A rule that has had sixteen seconds among others, where a batch takes 8 ms for each that all have
-/// in flight; and the time.
-fn in_a_crowd() -> (Little, Instant) {
-    let (start, mut little) = (Instant::now(), Little::new(1, 256));
-    little.align(start);
-    let mut now = start;
-    while now < start + Duration::from_millis(16_500) {
-        little.sharing = Sharing::WithOthers;
-        let limit = little.limit().floor();
-        let rtt = Duration::from_millis(8).mul_f64(limit);
-        little.leaves(now, 100, 1_000);
-        now += Duration::from_millis(8);
-        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-        little.learn(&pressed(now - rtt, rtt, limit as u32));
-    }
-    assert_eq!(little.crowd.limit(), Some(1.0), "{little:?}");
-    (little, now)
-}
-
-#[test]
-fn an_upstream_without_resources_does_not_get_more_from_a_crowd_than_before() {
-    let (mut little, _) = in_a_crowd();
-    little.cut();
-    assert_eq!((little.crowd.limit(), little.limit()), (None, 1.0));
-}
-
-#[test]
-fn after_a_long_pause_the_crowd_is_not_taken_to_be_there_still() {
-    let (mut little, now) = in_a_crowd();
-    let later = now + Duration::from_secs(60);
-    little.learn(&pressed(later, Duration::from_millis(8), 1));
-    assert_eq!(little.crowd.limit(), None);
 }

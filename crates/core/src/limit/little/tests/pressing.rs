@@ -93,21 +93,6 @@ fn what_fills_another_methods_window_takes_no_place_from_batches_in_flight() {
 }
 
 #[test]
-fn whoever_takes_long_to_send_the_next_batch_has_one_more_wait_upstream() {
-    let prompt = Plant {
-        service: 20 * MS,
-        ..Plant::serial()
-    };
-    let slow = Plant {
-        turnaround: 15 * MS,
-        ..prompt
-    };
-    let limit = |plant| saturate(plant, 60).mean_limit;
-    let (prompt, slow) = (limit(&prompt), limit(&slow));
-    assert!(prompt < 2.3 && slow > 2.7, "{prompt} {slow}");
-}
-
-#[test]
 fn an_upstream_that_stands_still_now_and_then_is_kept_busy_although_nobody_can_wait() {
     let (mut little, start) = (Little::new(1, 256), Instant::now());
     let (mut answers, mut free_at, mut sent) = (VecDeque::new(), start, 0);

@@ -1,0 +1,70 @@
+//! Whether the calls that wait could share batches. PURE.
+//!
+//! Calls with a token each, or on one hot key, leave one by one however long they wait. Holding
+//! them back then only slows them down.
+
+use std::time::{Duration, Instant};
+
+/// The evidence needed: lone calls that wait, plus those that did when the last batches left.
+const EVIDENCE: u64 = 32;
+/// At most one in so many of the entries that wait may have company.
+const EXCEPTIONS: u64 = 10;
+/// How long the finding holds. Calls that do not wait cannot show that they would merge.
+const HOLDS: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Merging {
+    /// Lone entries at the latest look, if nearly all were lone.
+    lone: u64,
+    /// The sum of those at each batch since the last that merged calls.
+    evidence: u64,
+    until: Option<Instant>,
+}
+
+impl Merging {
+    /// Of the entries that are `waiting`, so many are `lone`.
+    pub(super) fn look(&mut self, now: Instant, lone: u64, waiting: u64) {
+        let is_evidence = lone >= 2 && (waiting - lone) * EXCEPTIONS <= waiting;
+        self.lone = if is_evidence { lone } else { 0 };
+        if self.evidence + self.lone >= EVIDENCE {
+            (self.evidence, self.until) = (0, Some(now + HOLDS));
+        }
+        self.until.take_if(|until| *until <= now);
+    }
+
+    /// A batch of so many calls leaves.
+    pub(super) fn leaves(&mut self, calls: usize) {
+        match calls {
+            ..=1 => self.evidence += self.lone,
+            _ => *self = Self::default(),
+        }
+    }
+
+    pub(super) const fn is_futile(&self) -> bool {
+        self.until.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_is_futile_from_enough_lone_calls_until_a_merge_or_a_second_later() {
+        let (mut merging, now) = (Merging::default(), Instant::now());
+        merging.look(now, 100, 200);
+        assert!(!merging.is_futile(), "half of them have company");
+        for _ in 0..4 {
+            assert!(!merging.is_futile());
+            merging.look(now, 8, 8);
+            merging.leaves(1);
+        }
+        assert!(merging.is_futile());
+        merging.leaves(2);
+        assert!(!merging.is_futile());
+        merging.look(now, 100, 100);
+        assert!(merging.is_futile());
+        merging.look(now + HOLDS, 0, 0);
+        assert!(!merging.is_futile());
+    }
+}

@@ -1,0 +1,36 @@
+//! Checks the methods that `limited` names.
+
+use super::descriptors::Descriptors;
+use crate::{
+    sections::Limited,
+    yaml::{At, Found},
+};
+
+const HEALTH: &str = "grpc.health.v1.Health/";
+
+/// The methods need no descriptors, but are checked against any that there are.
+pub(crate) fn check(
+    named: Vec<At<Limited>>,
+    descriptors: &Descriptors,
+    embedded: bool,
+    found: &mut Found,
+) -> Vec<Limited> {
+    let mut all: Vec<Limited> = Vec::new();
+    for At { value, at } in named {
+        let selector = &value.path[1..];
+        let what = if embedded {
+            Err("is for endpoints, not for embedded groups; leave it out")
+        } else if selector.starts_with(HEALTH) {
+            Err("health checks never wait; leave it out")
+        } else if all.iter().any(|known| known.path == value.path) {
+            Err("appears twice; keep one of them")
+        } else {
+            descriptors.may_be_unary(selector)
+        };
+        match what {
+            Ok(()) => all.push(value),
+            Err(what) => _ = found.add::<()>(at, format!("limited: {selector}: {what}")),
+        }
+    }
+    all
+}

@@ -1,0 +1,144 @@
+//! Forwarded calls under the limit: unchanged, one at a time here, and never sent for a caller who
+//! has left.
+
+use tonic::Code;
+
+use crate::support::{
+    admin,
+    client::{CREATE, Call, Line, acknowledged, batch_form, grpc, with},
+    served::Served,
+    until,
+    upstream::{REMOVE, Upstream},
+};
+
+/// No descriptor has these methods.
+const LIMITED: &str = "limited:
+  - {selector: test.Sessions/Remove, queue: {max_wait: 50s, max_bytes: 4KiB}}
+  - {selector: test.Streams/Echo}
+  - {selector: meta.service.mqtt.MqttService/CreateSession, queue: {max_wait: 50s}}
+methods:";
+
+/// A sidecar whose only permit is held by the call `first`.
+async fn held() -> (Upstream, Served, Line, Call) {
+    let upstream = Upstream::holding().await;
+    let served = Served::before_with(upstream.address, "methods:", LIMITED).await;
+    let line = served.line().await;
+    let first = remove(&line, "first", &[("x-own", "kept")]).await;
+    upstream.until_batches(1).await;
+    (upstream, served, line, first)
+}
+
+async fn remove(line: &Line, client: &str, metadata: &[(&str, &str)]) -> Call {
+    let body = batch_form(&[(client, b"session")]);
+    line.send(with(REMOVE, metadata), body).await
+}
+
+async fn counted(served: &Served, outcome: &str) -> f64 {
+    admin::metric(served.admin(), "ferry_limited_calls_total", outcome).await
+}
+
+fn clients(upstream: &Upstream) -> Vec<String> {
+    let calls = upstream.batches().into_iter();
+    calls.flat_map(|call| call.clients).collect()
+}
+
+#[tokio::test]
+async fn calls_wait_and_pass_unchanged_unless_their_callers_have_left() {
+    let (upstream, served, line, first) = held().await;
+    let leaver = remove(&line, "leaver", &[]).await;
+    let hasty = remove(&line, "hasty", &[("grpc-timeout", "50m")]).await;
+    let stayer = remove(&line, "stayer", &[]).await;
+    let expired = hasty.answer().await.unwrap().status();
+    assert_eq!(expired.code(), Code::DeadlineExceeded);
+    leaver.reset();
+    until("it has left", async || {
+        counted(&served, "left").await == 1.0
+    })
+    .await;
+    assert_eq!(clients(&upstream), ["first"]);
+    upstream.answer_all();
+    acknowledged(first).await;
+    acknowledged(stayer).await;
+    assert_eq!(clients(&upstream), ["first", "stayer"]);
+    let seen = &upstream.batches()[0];
+    assert_eq!(seen.headers["x-own"], "kept");
+    assert_eq!(seen.body, batch_form(&[("first", b"session")]));
+    assert_eq!(counted(&served, "sent").await, 2.0);
+    assert_eq!(counted(&served, "expired").await, 1.0);
+}
+
+#[tokio::test]
+async fn a_caller_that_leaves_after_its_call_was_sent_cancels_it_and_frees_the_permit() {
+    let (upstream, served, line, first) = held().await;
+    let _next = remove(&line, "next", &[]).await;
+    served.until_queued(1).await;
+    first.reset();
+    until("the upstream has noticed", async || upstream.left() == 1).await;
+    upstream.until_batches(2).await;
+    assert_eq!(clients(&upstream), ["first", "next"]);
+}
+
+#[tokio::test]
+async fn a_full_queue_sheds_with_the_policys_status() {
+    let (_upstream, served, line, _first) = held().await;
+    let large = || batch_form(&[("large", &[0; 3 << 10])]);
+    let _waits = line.send(grpc(REMOVE), large()).await;
+    served.until_queued(1).await;
+    let shed = line.ask(grpc(REMOVE), large()).await.status();
+    assert_eq!(shed.code(), Code::ResourceExhausted);
+    assert_eq!(counted(&served, "shed").await, 1.0);
+}
+
+#[tokio::test]
+async fn unbatched_calls_of_a_batched_method_wait_too() {
+    let (upstream, served, line, first) = held().await;
+    let request = with(CREATE, &[("x-unknown", "keeps it alone")]);
+    let alone = line.send(request, batch_form(&[("alone", b"s")])).await;
+    served.until_queued(1).await;
+    assert_eq!(clients(&upstream), ["first"]);
+    upstream.answer_all();
+    acknowledged(first).await;
+    acknowledged(alone).await;
+    assert_eq!(upstream.batches()[1].headers["x-unknown"], "keeps it alone");
+}
+
+#[tokio::test]
+async fn streams_and_health_checks_do_not_wait_for_a_permit() {
+    let (_upstream, served, line, _first) = held().await;
+    let health = line.ask(grpc("/grpc.health.v1.Health/Check"), batch_form(&[]));
+    let upstreams_own = health.await.status();
+    assert_eq!(upstreams_own.code(), Code::Unimplemented);
+    // The policy takes this stream for unary.
+    let mut stream = line.begin(grpc("/test.Streams/Echo")).await;
+    let message = batch_form(&[("echo", b"s")]);
+    stream.write(message.clone(), false);
+    let (_, mut replies) = stream.head().await.unwrap();
+    assert_eq!(replies.data().await.unwrap().unwrap(), message);
+    assert_eq!(counted(&served, "passed").await, 1.0);
+}
+
+#[test]
+fn a_policy_needs_no_methods_and_refuses_what_cannot_wait() {
+    let load = |upstream: &str, limited: &str| {
+        let yaml = format!("version: 1\nupstream: {{{upstream}}}\nlimited: [{limited}]");
+        ferry::policy::Policy::load(&yaml, std::path::Path::new("test.yaml"))
+    };
+    let (remote, one) = ("endpoints: [http://127.0.0.1:1]", "{selector: a.B/C}");
+    let described = ferry::policy::describe(&load(remote, one).unwrap());
+    assert!(described.contains("a.B/C\n  limited"), "{described}");
+    for (upstream, limited, why) in [
+        (remote, "{selector: a.B/*}", "package.Service/Method"),
+        (
+            remote,
+            "{selector: meta.service.mqtt.MqttService/ListSession}",
+            "streams",
+        ),
+        (remote, "{selector: grpc.health.v1.Health/Check}", "never"),
+        (remote, "{selector: a.B/C}, {selector: a.B/C}", "twice"),
+        (remote, "{selector: a.B/C, priority: 10}", "at most 9"),
+        ("embedded: {data_dir: data}", one, "is for endpoints"),
+    ] {
+        let faults = load(upstream, limited).unwrap_err().to_string();
+        assert!(faults.contains(why), "{faults}");
+    }
+}
