@@ -107,9 +107,11 @@ async fn the_alerts_fire_in_trouble_and_only_then() {
 }
 
 /// Metrics that have no series until an entry has to go alone, a method is observed
-/// (`tests/observe.rs` looks at those), there is an endpoint (`tests/log.rs`), or ferry has a
+/// (`tests/observe.rs` looks at those) or limited (`tests/limited.rs`),
+/// there is an endpoint (`tests/log.rs`), or ferry has a
 /// certificate (`tests/tls.rs`).
-const LATER: [&str; 8] = [
+const LATER: [&str; 9] = [
+    names::LIMITED_CALLS,
     names::CERTIFICATE_EXPIRY,
     names::UPSTREAM_UP,
     names::ENTRIES_ALONE,

@@ -122,6 +122,7 @@ mod tests {
             "data_dir": "d", "groups": 2, "runtime": "shared", "pipeline": "full", "log_max": "1GiB",
         }});
         embedded["methods"] = json!([]);
+        embedded["limited"] = json!([]);
         embedded["listen"] = json!([{"unix": "/run/ferry.sock"}]);
         [remote, embedded]
     }
