@@ -223,7 +223,7 @@ impl Limiter {
         }
         self.paced = None;
         if !self.is_below_limit() {
-            let makes_room = self.counted() <= self.limit();
+            let makes_room = self.counted() <= self.permits();
             self.stragglers.pass(now, makes_room);
         }
         self.try_admit()
@@ -253,7 +253,7 @@ impl Limiter {
     }
 
     fn is_below_limit(&self) -> bool {
-        self.counted() < self.limit() && self.has_room()
+        self.counted() < self.permits() && self.has_room()
     }
 
     /// Batches in flight that are not late.
@@ -342,11 +342,22 @@ impl Limiter {
     /// How many batches may be in flight, for one like that which [asked](Self::asks) last.
     #[must_use]
     pub fn limit(&self) -> u32 {
-        let limit = match self.is_full {
-            _ if self.is_unmerged => self.rule.limit_if_unmerged(),
+        self.bounded(match self.is_full {
             true => self.rule.limit_if_full(),
             false => self.rule.limit(),
-        };
+        })
+    }
+
+    /// The limit, or the higher one for calls that cannot merge. That one is often `max`, which in
+    /// the metrics would look like a limit at its bound.
+    fn permits(&self) -> u32 {
+        match self.is_unmerged {
+            true => self.bounded(self.rule.limit_if_unmerged()),
+            false => self.limit(),
+        }
+    }
+
+    fn bounded(&self, limit: f64) -> u32 {
         // Truncation is meant: a limit of 2.9 admits two.
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         let limit = limit as u32;

@@ -389,3 +389,11 @@ fn a_paced_batch_waits_for_its_gap_unless_nothing_is_in_flight() {
     limiter.lost(second);
     assert!(limiter.try_admit());
 }
+
+#[test]
+fn calls_that_cannot_merge_pass_a_limit_that_is_not_reported_at_its_bound() {
+    let mut limiter = Limiter::new(LimitSettings::default());
+    limiter.asks_unmerged(true);
+    let admitted = (0..1_000).filter(|_| limiter.try_admit()).count();
+    assert_eq!((admitted, limiter.limit()), (256, 1));
+}
