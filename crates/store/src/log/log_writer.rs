@@ -100,6 +100,14 @@ impl LogWriter {
     }
 }
 
+impl Drop for LogWriter {
+    /// A detached thread would close the database while the process exits, and RocksDB aborts if
+    /// its globals are gone by then.
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
 fn write_queued(queue: &mpsc::Receiver<WriteRequest>, database: &Database, metrics: &LogMetrics) {
     let mut broken = None;
     while let Ok(first) = queue.recv() {
