@@ -57,4 +57,5 @@ mod support;
 mod tidy;
 mod tls;
 mod traces;
+mod unmerged;
 mod upgrade;

@@ -25,7 +25,7 @@ use ferry_proxy::{
     health,
     pipeline::{
         BarrierWait, BatchTimeout, CallRules, LimitedCalls, MethodRules, RecordCallsLayer,
-        RetryLayer, Sharded, WaitForReady, Waiting,
+        RetryLayer, Sharded, UnmergedCalls, WaitForReady, Waiting,
     },
     telemetry::{
         AccessLog, CallRecords, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
@@ -141,6 +141,7 @@ impl Assembly {
         let traces = exporter.map(|(_, traces)| traces);
         let traced = traces.is_some();
         let paths: Arc<[String]> = methods.iter().map(|method| method.path.clone()).collect();
+        let mut unmerged = None;
         let batched = self.lanes.iter().zip(services).map(|(lane, upstream)| {
             if lanes.lead_elsewhere {
                 // What hangs at the upstream of before takes no place at this one.
@@ -176,6 +177,7 @@ impl Assembly {
                 .service(upstream);
             lane.limit.retune(policy.limit);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
+            unmerged = UnmergedCalls::new(policy, &methods, &lane.limit, batched.queue());
             batched
         });
         self.recent.slower_than(policy.telemetry.slow_batch);
@@ -204,6 +206,7 @@ impl Assembly {
             router: router(&methods)
                 .observing(looked_at)
                 .limiting(limited)
+                .passing(unmerged)
                 .validating(Validator::all(policy, &self.validation_failures)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),

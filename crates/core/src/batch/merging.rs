@@ -40,6 +40,11 @@ impl Merging {
         }
     }
 
+    /// When the finding lapses.
+    pub(super) const fn until(&self) -> Option<Instant> {
+        self.until
+    }
+
     pub(super) const fn is_futile(&self) -> bool {
         self.until.is_some()
     }

@@ -48,6 +48,8 @@ pub struct Queue {
     wakeup: Wakeup,
     /// Whether a caller was turned away since the last batch left.
     refused: AtomicBool,
+    /// Whether the calls that waited lately could not share batches (`merging.rs`).
+    unmerged: AtomicBool,
 }
 
 /// Shared by all services that queue for one upstream. After a reload the windows of the old
@@ -119,6 +121,7 @@ impl Queue {
             priorities: Vec::new(),
             wakeup: Wakeup::default(),
             refused: AtomicBool::new(false),
+            unmerged: AtomicBool::new(false),
         }
     }
 
@@ -126,6 +129,17 @@ impl Queue {
     #[must_use]
     pub fn entries(&self) -> u64 {
         self.backlog() + self.shared.reserved.load(Ordering::Relaxed)
+    }
+
+    /// Whether a call may skip the windows: it would find no company, and overtake nobody.
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_be_skipped(&self) -> bool {
+        self.unmerged.load(Ordering::Relaxed) && self.entries() == 0
+    }
+
+    pub(super) fn set_unmerged(&self, is_unmerged: bool) {
+        self.unmerged.store(is_unmerged, Ordering::Relaxed);
     }
 
     /// Entries that wait in windows.

@@ -124,6 +124,18 @@ impl SharedLimiter {
         Err(late.map_or(again, |late| late.min(again)))
     }
 
+    /// A permit for a call that cannot share a batch, if one is free and nobody waits.
+    pub(super) fn try_unmerged(self: &Arc<Self>) -> Option<Permit> {
+        let mut state = self.lock();
+        state.line.is_empty().then_some(())?;
+        state.limiter.asks_unmerged(true);
+        state.limiter.try_admit().then(|| Permit {
+            shared: Some(Arc::clone(self)),
+            sent: None,
+            waited: false,
+        })
+    }
+
     /// A service that waited is gone: those behind it move up.
     pub(super) fn leave(&self, ticket: u64) {
         let mut state = self.lock();
@@ -228,7 +240,8 @@ impl Permit {
     }
 
     /// The batch was answered: the limiter learns from it.
-    pub(super) fn answered(mut self, now: Instant, outcome: Outcome) {
+    #[doc(hidden)]
+    pub fn answered(mut self, now: Instant, outcome: Outcome) {
         let (Some(shared), Some(sent)) = (self.shared.take(), self.sent) else {
             return;
         };
@@ -275,6 +288,21 @@ mod tests {
         assert!(ask(&shared, waits, now).is_err());
         drop(held);
         assert!(ask(&shared, comes, now).is_err(), "it is another's turn");
+        assert!(ask(&shared, waits, now).is_ok());
+    }
+
+    #[test]
+    fn a_call_that_skips_the_windows_needs_a_free_permit_that_nobody_waits_for() {
+        let shared = SharedLimiter::new(Limiter::new(LimitSettings {
+            max: 1,
+            ..LimitSettings::default()
+        }));
+        let (waits, now) = (shared.ticket(), Instant::now());
+        let held = shared.try_unmerged().expect("nothing is in flight");
+        assert!(shared.try_unmerged().is_none());
+        assert!(ask(&shared, waits, now).is_err());
+        drop(held);
+        assert!(shared.try_unmerged().is_none(), "it is another's turn");
         assert!(ask(&shared, waits, now).is_ok());
     }
 

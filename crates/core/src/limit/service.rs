@@ -192,6 +192,14 @@ impl<C> LimitLayer<C> {
         *current = SharedLimiter::new(current.with(Limiter::anew));
     }
 
+    /// Admits a call that cannot share a batch and leaves now, unless it would have to wait.
+    #[doc(hidden)]
+    pub fn try_unmerged(&self, call: &impl Load) -> Option<Permit> {
+        let mut permit = lock(&self.current).try_unmerged()?;
+        permit.sent(now(), call);
+        Some(permit)
+    }
+
     /// A view of the limiter's state, for metrics.
     #[must_use]
     pub fn view(&self) -> LimitView {

@@ -16,6 +16,7 @@ mod retry_budget;
 mod rpc_status;
 mod shard;
 mod timeout;
+mod unmerged;
 mod wait_for_ready;
 mod write_session;
 
@@ -31,4 +32,6 @@ pub(crate) use relay::write_status;
 pub use retry::{RetryLayer, RetryService};
 pub use shard::{GroupKey, Sharded};
 pub use timeout::BatchTimeout;
+pub use unmerged::UnmergedCalls;
+pub(crate) use unmerged::{Pass, UNMERGED};
 pub use wait_for_ready::{WaitForReady, Waiting};

@@ -90,6 +90,8 @@ where
             self.windows.taken();
         }
         self.merging.look(now, lone, waiting);
+        self.queue.set_unmerged(self.merging.is_futile());
+        let timer = earlier(timer, self.merging.until());
         let (is_full, awaits_permit) = (room == Some(0), !schedule.is_empty());
         // When nothing waits the very next entry matters, since it starts a linger.
         let room = room.unwrap_or(0).max(1);

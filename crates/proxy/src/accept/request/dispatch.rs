@@ -39,6 +39,7 @@ use crate::{
     clients::{ClientConnection, ReadBudget},
     forward::Forwarder,
     health,
+    pipeline::{Pass, UNMERGED},
     telemetry::{
         AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, MethodMetrics, explained,
         outcome_name,
@@ -95,6 +96,8 @@ pub(super) enum Verdict {
     Batch(Call, Option<Bytes>),
     /// Cannot share a batch, for this reason, and is forwarded.
     Alone(Bytes, &'static str),
+    /// Would find no company in a window, and is forwarded under this permit.
+    Unmerged(Bytes, Pass),
     Refused(Status),
 }
 
@@ -279,6 +282,17 @@ impl<S: Submit> Dispatcher<S> {
             }
             Finding::Refused(status) => return Verdict::Refused(status),
         };
+        // A call of the single form is forwarded in the batch form, the only one that newer
+        // services know.
+        let forwardable = |whole| match piece.form() {
+            Form::Single => inspect::lifted(plan, piece.message()),
+            _ => whole,
+        };
+        let unmerged = self.router.unmerged.as_ref();
+        if let Some(pass) = unmerged.and_then(|it| it.pass(method, piece.entries(), deadline)) {
+            metrics.on_alone(UNMERGED, piece.entries());
+            return Verdict::Unmerged(forwardable(whole), pass);
+        }
         let caller = caller::caller(&self.metadata, parts);
         if let Err(AloneKey(key)) = &caller {
             metrics.on_alone(METADATA, piece.entries());
@@ -299,12 +313,7 @@ impl<S: Submit> Dispatcher<S> {
                 },
                 (plan.rules().read || !plan.rules().unbatch_on.is_empty()).then_some(whole),
             ),
-            // A call of the single form is forwarded in the batch form, the only one that newer
-            // services know.
-            Err(_) if piece.form() == Form::Single => {
-                Verdict::Alone(inspect::lifted(plan, piece.message()), METADATA)
-            }
-            Err(_) => Verdict::Alone(whole, METADATA),
+            Err(_) => Verdict::Alone(forwardable(whole), METADATA),
         }
     }
 
@@ -334,6 +343,13 @@ impl<S: Submit> Dispatcher<S> {
             Verdict::Alone(whole, reason) => {
                 let request = Request::from_parts(parts, Full::new(whole));
                 self.forward_whole(request, deadline, Some(reason), from)
+            }
+            Verdict::Unmerged(whole, pass) => {
+                let request = Request::from_parts(parts, Full::new(whole));
+                let forwarded = self.forwarded(request, deadline, Some(UNMERGED), from);
+                Step::Forwarding {
+                    response: yield_if_suspect(from.is_suspect(), pass.during(forwarded)),
+                }
             }
             Verdict::Refused(status) => {
                 self.methods[method].metrics.on_refused(status.code());

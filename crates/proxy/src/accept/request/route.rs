@@ -1,7 +1,7 @@
 //! Decides from a method's path where its calls go. PURE.
 
 use super::validate::Validator;
-use crate::pipeline::LimitedCalls;
+use crate::pipeline::{LimitedCalls, UnmergedCalls};
 
 /// Where a call goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +22,7 @@ pub struct Router {
     routes: Vec<(Box<str>, Route)>,
     pub(super) validators: Vec<Validator>,
     limited: Option<LimitedCalls>,
+    pub(super) unmerged: Option<UnmergedCalls>,
 }
 
 impl Router {
@@ -47,6 +48,11 @@ impl Router {
     /// Has the forwarded calls of some paths wait for the limit.
     pub fn limiting(self, limited: Option<LimitedCalls>) -> Self {
         Self { limited, ..self }
+    }
+
+    /// Has calls that cannot share a batch skip the windows.
+    pub fn passing(self, unmerged: Option<UnmergedCalls>) -> Self {
+        Self { unmerged, ..self }
     }
 
     /// Where the forwarded calls of `path` wait, and its index there, if they do.

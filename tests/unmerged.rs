@@ -1,0 +1,49 @@
+//! Calls that cannot share a batch skip the windows, unless a batch of one would do more for them.
+
+use crate::support::{
+    admin,
+    client::{CREATE, Line, acknowledged, batch_form, with},
+    served::Served,
+    until,
+    upstream::Upstream,
+};
+
+/// A burst with a token for each call, and then one more call. Returns how many have skipped.
+async fn skipped_after_a_burst(served: &Served, line: &Line) -> f64 {
+    for size in [64, 1] {
+        let mut calls = Vec::new();
+        for n in 0..size {
+            let token = n.to_string();
+            let metadata = [("authorization", &*token), ("x-request-id", "own")];
+            let body = batch_form(&[(&token, b"session")]);
+            calls.push(line.send(with(CREATE, &metadata), body).await);
+        }
+        for call in calls {
+            acknowledged(call).await;
+        }
+    }
+    admin::metric(served.admin(), "ferry_entries_alone_total", "unmerged").await
+}
+
+#[tokio::test]
+async fn calls_with_a_token_each_are_forwarded_as_they_came() {
+    let upstream = Upstream::answering().await;
+    let served = Served::before(upstream.address).await;
+    let line = served.line().await;
+    let has_skipped = async || skipped_after_a_burst(&served, &line).await > 0.0;
+    until("a call skips the windows", has_skipped).await;
+    // A batch drops this key.
+    let mut seen = upstream.batches().into_iter();
+    assert!(seen.any(|call| call.headers.contains_key("x-request-id")));
+}
+
+#[tokio::test]
+async fn calls_of_a_method_with_retries_stay_batches_of_one() {
+    let upstream = Upstream::answering().await;
+    let retries = "on_error: {retry: {on: [UNAVAILABLE], idempotent: true}}\n    queue:";
+    let served = Served::before_with(upstream.address, "queue:", retries).await;
+    let line = served.line().await;
+    for _ in 0..5 {
+        assert_eq!(skipped_after_a_burst(&served, &line).await, 0.0);
+    }
+}
