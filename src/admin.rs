@@ -2,6 +2,7 @@
 //! process keeps data, and for a sidecar the pages of [`Controls`]. It is on the loopback by
 //! default.
 
+mod about;
 mod clients;
 mod controls;
 mod host;
@@ -19,7 +20,7 @@ use serde::Serialize;
 use tokio::{net::TcpListener, sync::watch};
 
 use self::controls::IsToken;
-pub(crate) use self::{controls::Controls, plan::MethodCounts};
+pub(crate) use self::{about::About, controls::Controls, plan::MethodCounts};
 
 /// What the admin pages have access to.
 pub(crate) struct AdminView {

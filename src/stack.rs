@@ -7,6 +7,7 @@ mod embedded;
 pub(crate) mod error;
 pub(crate) mod open_files;
 mod readiness;
+mod reflection;
 mod sidecar;
 mod sockets;
 mod time_of_day;
@@ -203,7 +204,7 @@ impl Stack {
         };
         let sidecar = Sidecar::new(policy, source, assembly, frontend, &stack.metrics)?;
         if let Some(socket) = sockets.admin {
-            let controls = sidecar.controls(Arc::clone(&stack.drain_asked));
+            let controls = sidecar.controls(Arc::clone(&stack.drain_asked), stack.addresses());
             let (controls, is_token) = (Some(Arc::new(controls)), sidecar.is_token());
             stack.admin = Some(stack.serve_admin(socket, refresh, controls, is_token)?);
         }

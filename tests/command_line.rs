@@ -54,6 +54,11 @@ impl Desk {
     fn refuses(&self, flags: &[&str], code: i32, words: &[&str]) {
         let output = self.run(flags);
         let told = String::from_utf8(output.stderr).expect("what is told is text");
+        let started = concat!("ferry ", env!("CARGO_PKG_VERSION"), " starts; policy: ");
+        let told = match told.split_once('\n') {
+            Some((first, rest)) if first.contains(started) => rest,
+            _ => &told,
+        };
         assert_eq!(output.status.code(), Some(code), "{flags:?}: {told}");
         assert_eq!(told.lines().count(), 1, "{flags:?}: not one line: {told}");
         assert!(

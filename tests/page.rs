@@ -10,7 +10,7 @@ use crate::{
     process::Sidecar,
     support::{
         admin,
-        client::{CREATE, Line, batch_form, grpc},
+        client::{CREATE, DELETE, Line, batch_form, grpc, with},
         load::Loading,
         nodes::Nodes,
         ports::Kept,
@@ -74,6 +74,9 @@ fn text<'a>(shown: &'a Value, id: &str) -> &'a str {
 /// Checks what must hold in every state.
 fn assert_sound(shown: &Value) {
     assert_eq!(shown["overflow"], 0, "wider than its screen: {shown}");
+    assert_eq!(shown["clipped"], Value::Array(vec![]));
+    let words = text(shown, "words");
+    assert!(!words.contains("ghost") && !words.contains('λ'), "{words}");
     assert_eq!(shown["ghosts"], "0");
     assert_eq!(shown["console"], Value::Array(vec![]), "{shown}");
 }
@@ -82,7 +85,7 @@ fn assert_sound(shown: &Value) {
 async fn the_live_page_at_rest_says_that_nothing_is_sent_and_fits_a_phone() {
     let sidecar = Sidecar::start().await;
     let look = Look {
-        until: TELLS,
+        until: &format!("{TELLS} && document.getElementById('next').textContent"),
         phone: true,
         dark: true,
         picture: "at-rest-phone-dark",
@@ -92,6 +95,14 @@ async fn the_live_page_at_rest_says_that_nothing_is_sent_and_fits_a_phone() {
     assert_sound(&shown);
     assert_eq!(text(&shown, "state"), "ready");
     assert!(text(&shown, "sentence").starts_with("Idle"), "{shown}");
+    let (about, address) = (text(&shown, "about"), sidecar.address);
+    for fact in [env!("CARGO_PKG_VERSION"), "embedded.yaml", "the store in"] {
+        assert!(about.contains(fact), "{about}");
+    }
+    assert_eq!(
+        text(&shown, "next"),
+        format!("Next: Point a client at {address}.")
+    );
     let background = text(&shown, "background");
     assert_eq!(background, "rgb(16, 21, 27)", "dark was asked for");
 }
@@ -120,9 +131,9 @@ async fn the_live_page_under_load_says_how_many_proposals_are_saved() {
     assert_sound(&shown);
     assert_sound(&on_phone);
     let sentence = text(&shown, "sentence");
-    assert!(sentence.contains("proposals saved"), "{sentence}");
+    assert!(sentence.contains("calls saved"), "{sentence}");
     assert!(
-        text(&shown, "method-rows").contains("MqttService/CreateSession"),
+        text(&shown, "method-rows").starts_with("MqttService/CreateSession"),
         "{shown}"
     );
     assert!(text(&shown, "chart").starts_with("limit "), "{shown}");
@@ -216,6 +227,42 @@ async fn the_live_page_of_a_node_or_of_a_sidecar_that_observes_says_what_it_serv
         let sentence = text(&shown, "sentence");
         assert!(sentence.contains(served), "{sentence}");
     }
+}
+
+#[tokio::test]
+async fn the_live_page_lists_busy_methods_first_says_why_they_are_unbatched_and_keeps_its_history()
+{
+    let sidecar = Sidecar::start().await;
+    let line = Line::open(sidecar.address).await;
+    let request = with(DELETE, &[("x-unknown", "secret")]);
+    line.ask(request, b"\0\0\0\0\x03\x12\x01c"[..].into()).await;
+    let look = Look {
+        // Reloads the page, and waits until it has added to the points from before.
+        until: "(() => {
+            const points = () => JSON.parse(sessionStorage.getItem('ferry-history') || '[]').length;
+            if (!sessionStorage.reloaded && points() >= 3) {
+              sessionStorage.reloaded = Date.now();
+              location.reload();
+            }
+            return performance.timeOrigin >= Number(sessionStorage.reloaded) - 1
+              && document.getElementById('unbatched').textContent
+              && document.getElementById('rate-in').textContent !== '–'
+              && JSON.parse(sessionStorage.getItem('ferry-history'))[0].at < performance.timeOrigin;
+          })()",
+        phone: true,
+        picture: "unbatched-phone",
+        ..Look::default()
+    };
+    let shown = look.at(sidecar.admin).await;
+    assert_sound(&shown);
+    let why = text(&shown, "unbatched");
+    assert!(
+        why.contains("metadata: {identity: [") && why.contains("x-unknown]}"),
+        "{why}"
+    );
+    assert!(why.contains("DeleteSession: 1 entries"), "{why}");
+    assert!(!text(&shown, "words").contains("secret"));
+    assert!(text(&shown, "method-rows").starts_with("MqttService/DeleteSession"));
 }
 
 /// A sidecar in front of `upstream` that has little room for waiting calls, and soon sheds.

@@ -51,6 +51,11 @@ impl Sidecar {
         Self::run(home, &root.join("policies/embedded.yaml")).await
     }
 
+    /// What it has logged since it announced its addresses.
+    pub(crate) fn said(&self) -> String {
+        self.said.lock().expect("nobody panics under it").clone()
+    }
+
     /// Starts with a policy of the test's own.
     pub(crate) async fn with_policy(policy: &str) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");

@@ -73,7 +73,7 @@ async fn a_policy_that_the_schema_refuses_is_told_where() {
     wrong("/methods/0/window", json!({"max_entires": 2}));
     wrong("/upstream/embedded", json!({}));
     wrong("/upstream/limit", json!({"max": 0}));
-    wrong("/admin", json!(false));
+    wrong("/admin", json!(7));
     wrong("/methods/0/reply", json!({"require": [{"field": "x"}]}));
     let said = judged(&policies).await;
     assert_eq!(said[0], "valid");

@@ -27,18 +27,29 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut shipped = protox::Compiler::new(["proto"])?;
     shipped.include_imports(true);
     for service in ["bazel", "kserve", "milvus", "otlp"] {
-        let files = fs::read_dir(PathBuf::from("proto").join(service))?;
-        let files = files.map(|file| Ok(file?.path()));
-        let mut files = files.collect::<Result<Vec<_>, std::io::Error>>()?;
-        files.sort();
-        shipped.open_files(files)?;
+        shipped.open_files(files_in(service)?)?;
     }
     fs::write(
         out.join("shipped.bin"),
         shipped.encode_file_descriptor_set(),
     )?;
+    // What services commonly import.
+    let mut google = protox::Compiler::new(["proto"])?;
+    google.include_imports(true);
+    for package in ["api", "longrunning", "rpc", "type"] {
+        google.open_files(files_in(&format!("google/{package}"))?)?;
+    }
+    fs::write(out.join("google.bin"), google.encode_file_descriptor_set())?;
     tonic_prost_build::configure()
         .bytes(".")
         .compile_fds(compiler.file_descriptor_set())?;
     Ok(())
+}
+
+fn files_in(folder: &str) -> std::io::Result<Vec<PathBuf>> {
+    let files = fs::read_dir(PathBuf::from("proto").join(folder))?;
+    let files = files.map(|file| Ok(file?.path()));
+    let mut files = files.collect::<std::io::Result<Vec<_>>>()?;
+    files.sort();
+    Ok(files)
 }

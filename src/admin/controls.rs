@@ -21,15 +21,23 @@ use axum::{
 use ferry_base::telemetry::log;
 use ferry_policy as policy;
 use ferry_policy::{Mode, ReloadCause, ReloadablePolicy};
+use ferry_proxy::telemetry::SeparatingKey;
 use tokio::sync::Notify;
 
-use super::plan::{self, MethodCounts};
+use super::{
+    About,
+    plan::{self, MethodCounts},
+};
 
 /// What these pages can see of a sidecar, and do to it.
 pub(crate) struct Controls {
     pub(crate) live: Arc<ReloadablePolicy>,
     /// Notified to stop intake and then end the process.
     pub(crate) drain_asked: Arc<Notify>,
+    /// Where calls arrive.
+    pub(crate) listeners: Vec<String>,
+    /// The metadata keys that have kept calls apart.
+    pub(crate) separating: Box<dyn Fn() -> Vec<SeparatingKey> + Send + Sync>,
     /// What was counted of the calls of a path.
     pub(crate) counts: Box<dyn Fn(&str) -> MethodCounts + Send + Sync>,
 }
@@ -61,8 +69,10 @@ pub(super) fn guarded(pages: Router, is_token: IsToken) -> Router {
 
 /// The current policy, and the results of the last reloads.
 async fn in_force(State(controls): State<Shared>) -> Json<serde_json::Value> {
+    let (live, in_force) = (&controls.live, controls.live.policy());
     Json(serde_json::json!({
-        "policy": policy::describe(&controls.live.policy()),
+        "about": About::of(&in_force, live.path(), controls.listeners.clone()),
+        "policy": policy::describe(&in_force),
         "reloads": controls.live.recent(),
     }))
 }

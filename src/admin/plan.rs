@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use ferry_policy as policy;
-use ferry_proxy::telemetry::{ObservedCounts, reasons};
+use ferry_proxy::telemetry::{Forecast, ObservedCounts, SeparatingKey, reasons};
 use serde::{Serialize, Serializer};
 
 use super::controls::{Controls, Shared};
@@ -25,6 +25,8 @@ pub(crate) struct MethodCounts {
     pub(crate) last_key: Option<String>,
     /// What batching would have done with its calls, if the method was ever observed.
     pub(crate) observed: Option<ObservedCounts>,
+    /// The range of that, of which `observed` is the low end.
+    pub(crate) forecast: Option<Forecast>,
 }
 
 /// One method of the current policy.
@@ -59,6 +61,9 @@ impl MethodPlan {
             let reasons = reasons(&counts.alone, counts.last_key.as_deref());
             line("unbatched", &format!("entries: {reasons}"));
         }
+        if let Some(forecast) = &counts.forecast {
+            line("forecast", &forecast.to_string());
+        }
         if let Some(observed) = &counts.observed {
             line("observed", &observed.line());
             if !observed.sizes.is_empty() {
@@ -66,7 +71,7 @@ impl MethodPlan {
                 let sizes: Vec<_> = sizes
                     .map(|(size, n)| format!("{n} with up to {size}"))
                     .collect();
-                let what = format!("by their entries: {}", sizes.join(", "));
+                let what = format!("at the low end, by their entries: {}", sizes.join(", "));
                 line("batches", &what);
             }
             if let Some(refusal) = &observed.last_refusal {
@@ -80,9 +85,28 @@ impl MethodPlan {
 #[derive(Serialize)]
 struct Plans {
     methods: Vec<MethodPlan>,
+    /// Methods that are forwarded until the upstream's descriptors have been read.
+    pending: Vec<String>,
+    separating_keys: Vec<SeparatingKey>,
 }
 
-fn plans(controls: &Controls) -> Vec<MethodPlan> {
+impl Plans {
+    fn text(&self) -> String {
+        let mut parts: Vec<_> = self.methods.iter().map(MethodPlan::text).collect();
+        let pending = "pending    forwarded until the upstream's descriptors have been read";
+        parts.extend(self.pending.iter().map(|it| format!("{it}\n  {pending}\n")));
+        if !self.separating_keys.is_empty() {
+            let keys = self.separating_keys.iter().map(|it| format!("  {it}\n"));
+            parts.push(format!(
+                "Metadata that keeps calls apart\n{}",
+                keys.collect::<String>()
+            ));
+        }
+        parts.join("\n")
+    }
+}
+
+fn plans(controls: &Controls) -> Plans {
     let policy = controls.live.policy();
     let methods = policy.methods.iter().map(|method| MethodPlan {
         method: method.path[1..].to_owned(),
@@ -90,17 +114,18 @@ fn plans(controls: &Controls) -> Vec<MethodPlan> {
         plan: policy::plan(&policy, method),
         counts: (controls.counts)(&method.path),
     });
-    methods.collect()
+    Plans {
+        methods: methods.collect(),
+        pending: policy.extensions().reflection.pending.clone(),
+        separating_keys: (controls.separating)(),
+    }
 }
 
 pub(super) async fn plan(State(controls): State<Shared>, RawQuery(asked): RawQuery) -> Response {
-    let methods = plans(&controls);
+    let plans = plans(&controls);
     match asked.as_deref() {
-        Some("format=text") => {
-            let methods: Vec<_> = methods.iter().map(MethodPlan::text).collect();
-            methods.join("\n").into_response()
-        }
-        None | Some("format=json") => Json(Plans { methods }).into_response(),
+        Some("format=text") => plans.text().into_response(),
+        None | Some("format=json") => Json(plans).into_response(),
         Some(other) => {
             let why = format!("{other}: must be format=text or format=json, or nothing\n");
             (StatusCode::BAD_REQUEST, why).into_response()

@@ -1,4 +1,4 @@
-//! `ferry check`: validates policy files with the loader that the sidecar uses.
+//! `ferry check`: validates policies and node files with the loader that the sidecar uses.
 
 use std::{
     fs::{self, File},
@@ -10,19 +10,19 @@ use std::{
 
 use anyhow::Result;
 use ferry_policy as policy;
-use ferry_policy::{Fault, Faults, Policy, Upstream};
+use ferry_policy::{AddressOverrides, Fault, Faults, NodeFile, Policy, Source, Upstream};
 
-use super::stderr::say;
+use super::{service, stderr::say};
 use crate::stack::StackError;
 
-/// The most bytes read from a pipe. It is more than a policy may have, so that a larger
+/// The most bytes read from a file. It is more than a policy may have, so that a larger
 /// one is refused with the usual message.
 const PIPED_MAX: u64 = 2 << 20;
 
 /// The flags of `ferry check`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Check {
-    /// The policy files to check
+    /// The policies and node files to check. For `descriptors: reflection`, the upstream is asked
     #[arg(required_unless_present = "schema", value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Print the JSON Schema of policy files, for editors, instead of checking any
@@ -37,10 +37,10 @@ pub(super) struct Check {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
-    /// Plans on stdout, errors on stderr.
+pub(super) enum Format {
+    /// For people.
     Text,
-    /// One list to stdout, for editors and CI.
+    /// One JSON value on stdout, for editors and CI.
     Json,
 }
 
@@ -66,7 +66,7 @@ struct FoundFault {
 impl Checked {
     fn of(path: &Path, strict: bool) -> Self {
         let read = read(path);
-        let warnings = read.as_ref().map(policy::warnings).unwrap_or_default();
+        let warnings = read.as_ref().map(|it| it.1.clone()).unwrap_or_default();
         let faults = read.as_ref().err().map(|faults| &faults.faults[..]);
         let faults = faults.unwrap_or_default().iter();
         Self {
@@ -80,33 +80,59 @@ impl Checked {
                     message: fault.what.clone(),
                 })
                 .collect(),
-            plan: read.ok().map(|policy| policy::describe(&policy)),
+            plan: read.ok().map(|(plan, _)| plan),
         }
     }
 }
 
-/// The policy at `path`, with files with which its TLS can be spoken.
-fn read(path: &Path) -> Result<Policy, Faults> {
+/// The file at `path` in words, and its warnings.
+fn read(path: &Path) -> Result<(String, Vec<String>), Faults> {
     let refused = |faults| Faults {
         origin: path.display().to_string(),
         faults,
     };
-    let policy = match piped(path) {
-        None => Policy::read(path)?,
-        Some(Ok(yaml)) => Policy::load(&yaml, path)?,
-        Some(Err(error)) => {
-            let what = format!("cannot be read: {error}");
-            return Err(refused(vec![Fault { at: None, what }]));
-        }
+    let one = |what| refused(vec![Fault { at: None, what }]);
+    let piped = piped(path).transpose();
+    let piped = piped.map_err(|error| one(format!("cannot be read: {error}")))?;
+    // The loader says why a file cannot be read.
+    let regular = || path.is_file().then(|| text(path).ok()).flatten();
+    if let Some(yaml) = piped
+        .clone()
+        .or_else(regular)
+        .filter(|it| NodeFile::is_one(it))
+    {
+        return Ok((
+            policy::describe_node(&NodeFile::load(&yaml, path)?),
+            Vec::new(),
+        ));
+    }
+    let load = |reflected| {
+        let source = Source::new(path.to_owned(), AddressOverrides::default());
+        let source = source.with_reflected(reflected);
+        piped
+            .as_ref()
+            .map_or_else(|| source.read(), |yaml| source.load(yaml))
     };
+    let mut policy: Policy = load(None)?;
     if !cfg!(feature = "store") && matches!(policy.upstream, Upstream::Embedded { .. }) {
-        let what = StackError::NoGroup.to_string();
-        return Err(refused(vec![Fault { at: None, what }]));
+        return Err(one(StackError::NoGroup.to_string()));
     }
-    match policy.tls_faults() {
-        faults if faults.is_empty() => Ok(policy),
-        faults => Err(refused(faults)),
+    let (faults, mut warnings) = (policy.tls_faults(), Vec::new());
+    if !faults.is_empty() {
+        return Err(refused(faults));
     }
+    if policy.extensions().reflection.is_used {
+        match service::block_on(service::reflect(&policy, &[])) {
+            Ok(set) => policy = load(Some(set))?,
+            Err(error) => warnings.push(format!("the methods were not checked: {error}")),
+        }
+    }
+    warnings.extend(policy::warnings(&policy));
+    Ok((policy::describe(&policy), warnings))
+}
+
+fn text(path: &Path) -> io::Result<String> {
+    io::read_to_string(File::open(path)?.take(PIPED_MAX))
 }
 
 /// What stands in a pipe, `ferry check /dev/stdin` for one; `None` of any other
@@ -114,7 +140,7 @@ fn read(path: &Path) -> Result<Policy, Faults> {
 fn piped(path: &Path) -> Option<io::Result<String>> {
     // What cannot even be looked at, the policy's own reader tells of.
     let is_pipe = fs::metadata(path).is_ok_and(|file| file.file_type().is_fifo());
-    is_pipe.then(|| io::read_to_string(File::open(path)?.take(PIPED_MAX)))
+    is_pipe.then(|| text(path))
 }
 
 impl Check {
@@ -144,9 +170,7 @@ impl Check {
         let mut code = ExitCode::SUCCESS;
         for path in &self.files {
             match read(path) {
-                Ok(policy) => {
-                    let plan = policy::describe(&policy);
-                    let warnings = policy::warnings(&policy);
+                Ok((plan, warnings)) => {
                     let fails = self.strict && !warnings.is_empty();
                     let verdict = if fails { "has warnings" } else { "ok" };
                     let told = format!("{}: {verdict}\n{plan}", path.display());

@@ -29,17 +29,20 @@ mod cluster;
 #[cfg(feature = "store")]
 pub mod demo;
 mod generate;
+mod init;
 mod log_targets;
 #[cfg(not(feature = "store"))]
 mod no_store;
 #[cfg(feature = "store")]
 mod node;
 mod proxy;
+mod service;
 mod settings;
 mod signals;
 #[cfg(feature = "store")]
 mod snapshot;
 mod stderr;
+mod verify;
 
 #[cfg(not(feature = "store"))]
 use self::no_store::{Absent as Cluster, Absent as Demo, Absent as Node, Absent as Snapshot};
@@ -52,9 +55,16 @@ const USAGE: u8 = 2;
 /// Ended by SIGINT or SIGTERM, as shells report it.
 pub(crate) const INTERRUPTED: u8 = 130;
 
+const EXAMPLE: &str = "\
+Example, for a gRPC service with server reflection:
+  ferry init --upstream http://127.0.0.1:50051 > policy.yaml
+  ferry verify --policy policy.yaml samples.jsonl
+  ferry proxy --policy policy.yaml
+Then point clients at 127.0.0.1:1229, and open http://127.0.0.1:9901/";
+
 /// A batching proxy for gRPC: merges concurrent calls, and returns each caller's own reply.
 #[derive(Debug, Parser)]
-#[command(name = "ferry", version, arg_required_else_help = true)]
+#[command(name = "ferry", version, arg_required_else_help = true, after_help = EXAMPLE)]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -64,6 +74,10 @@ pub struct Cli {
 enum Command {
     /// Run the proxy
     Proxy(proxy::Proxy),
+    /// Write a policy for a gRPC service, from its server reflection or its descriptors
+    Init(init::Init),
+    /// Send sample requests singly and batched to a staging server, and show how the answers differ
+    Verify(verify::Verify),
     /// Run a node of the Raft store without the proxy, standalone or in a cluster
     Node(Node),
     /// Show the state of a cluster, or change its members
@@ -71,11 +85,11 @@ enum Command {
     /// Back up a node's data to a file, or restore it from one
     #[cfg_attr(feature = "store", command(subcommand))]
     Snapshot(Snapshot),
-    /// Validate policy files and print each method's plan
+    /// Validate policies and node files, and print each method's plan
     Check(check::Check),
     /// Load-test a server with single or batched calls
     #[command(subcommand)]
-    Bench(bench::BenchCommand),
+    Bench(bench::Bench),
     /// Compare single calls to ferry's own store with and without batching; takes a minute
     Demo(Demo),
     /// Print the completion script for a shell
@@ -99,7 +113,7 @@ pub enum Output {
 /// Names what is allowed.
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let must = "must be IP:port, such as 127.0.0.1:1229 or [::1]:1229";
-    text.parse().map_err(|_| must.into())
+    ferry_policy::address(text).parse().map_err(|_| must.into())
 }
 
 /// An error in the flags, rather than in carrying them out.
@@ -163,12 +177,14 @@ impl Cli {
     /// Whatever ended the command, worded so that it fits on one line.
     pub fn run(self) -> Result<ExitCode> {
         match self.command {
-            Command::Proxy(proxy) => serve(proxy.run()),
+            Command::Proxy(proxy) => serve_logging(proxy.log_level.clone(), proxy.run()),
+            Command::Init(init) => service::block_on(init.run()),
+            Command::Verify(verify) => service::block_on(verify.run()),
             Command::Node(node) => serve(node.run()),
             Command::Cluster(cluster) => serve(cluster.run()),
             Command::Snapshot(snapshot) => serve(snapshot.run()),
             Command::Check(check) => check.run(),
-            Command::Bench(command) => bench::run(command),
+            Command::Bench(command) => command.run(),
             #[cfg(feature = "store")]
             Command::Demo(flags) => demo::run(flags),
             #[cfg(not(feature = "store"))]
@@ -195,6 +211,14 @@ const LAST_THREADS: Duration = Duration::from_secs(1);
 
 /// Runs a server on all cores, with its log on stderr.
 fn serve(run: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
+    serve_logging(None, run)
+}
+
+/// The same with the log `filter` of a flag, which outranks FERRY_LOG.
+fn serve_logging(
+    filter: Option<String>,
+    run: impl Future<Output = Result<ExitCode>>,
+) -> Result<ExitCode> {
     // The runtime reads it too, and panics.
     if let Some(threads) = env::var_os(THREADS) {
         let count = threads.to_str().and_then(|text| text.parse::<usize>().ok());
@@ -203,7 +227,7 @@ fn serve(run: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
             bail!("{THREADS} {told}: must be a number of threads; leave it out for all cores");
         }
     }
-    let filter = match env::var("FERRY_LOG") {
+    let filter = match filter.map_or_else(|| env::var("FERRY_LOG"), Ok) {
         Err(VarError::NotPresent) => LOG.into(),
         Err(error) => bail!("FERRY_LOG: {error}; write info, or warn,ferry=debug"),
         Ok(told) => logged(&told).map_err(|why| anyhow!("FERRY_LOG {why}"))?,
@@ -279,6 +303,16 @@ fn logged(told: &str) -> Result<EnvFilter, String> {
     }
     let filter = EnvFilter::builder().parse(log_targets::translated(told));
     filter.map_err(|error| format!("{told}: {error}; {remedy}"))
+}
+
+/// Parses `--log-level`. A level alone is ferry's own, and leaves its libraries quiet.
+fn log_level(text: &str) -> Result<String, String> {
+    let level = text.to_ascii_lowercase().replace("warning", "warn");
+    let filter = match LEVELS[1..].contains(&&*level) {
+        true => LOG.replacen("info", &level, 1),
+        false => text.to_owned(),
+    };
+    logged(&filter).map(|_| filter)
 }
 
 /// An error and its causes, without those that an error's own text already contains.

@@ -23,7 +23,10 @@ use super::{
     signals::{Signals, hangups, unless_interrupted_twice},
     stderr::say,
 };
-use crate::stack::{self, DrainReport, Groups, Stack, StackError, open_files};
+use crate::{
+    admin::About,
+    stack::{self, DrainReport, Groups, Stack, StackError, open_files},
+};
 
 /// How long calls that were already accepted may take to finish once a drain has begun.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,7 +36,7 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Proxy {
     /// The policy file. Without it the built-in policy applies: it batches RobustMQ's
     /// frequent writes into an embedded Raft group in ./ferry-data
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, visible_alias = "config", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// Listen at this address instead of the policy's, with the TLS settings of the
     /// policy's first listener that has any
@@ -45,6 +48,9 @@ pub(super) struct Proxy {
     /// Serve metrics and probes at this address instead of the policy's
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
     admin: Option<SocketAddr>,
+    /// How much to log: error, warn, info or debug, or a filter as in FERRY_LOG, which it replaces
+    #[arg(long, value_name = "LEVEL", value_parser = super::log_level)]
+    pub(super) log_level: Option<String>,
     /// Print the settings that would apply and where each one comes from, and exit
     #[arg(long)]
     print_config: bool,
@@ -72,13 +78,15 @@ impl Proxy {
             super::print_result(told.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
         }
-        for warning in policy::warnings(&policy) {
-            tracing::warn!("{warning}");
-        }
         open_files::raise_limit(policy.listen.len(), &policy.guards);
         let metrics = Metrics::default();
         let listen = policy.listen.iter().map(|listen| listen.address.clone());
         stack::are_free(listen.chain(policy.admin.map(ListenAddress::Tcp)))?;
+        let listeners = policy.listen.iter().map(ToString::to_string).collect();
+        tracing::info!("{}", About::of(&policy, file.as_deref(), listeners));
+        for warning in policy::warnings(&policy) {
+            tracing::warn!("{warning}");
+        }
         let (mut signals, mut hangups) = (Signals::listen()?, hangups()?);
         let groups = unless_interrupted_twice(stack::open_groups(&policy, &metrics)).await??;
         let stack = Stack::of_source(&policy, source, groups.clone(), metrics).await;

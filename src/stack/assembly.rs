@@ -29,7 +29,7 @@ use ferry_proxy::{
     },
     telemetry::{
         AccessLog, CallRecords, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
-        ObservedMetrics, Recent, Traces,
+        ObservedMetrics, Recent, SeparatingKey, SeparatingKeys, Traces,
     },
 };
 use prometheus::IntCounterVec;
@@ -65,6 +65,7 @@ pub(super) struct Assembly {
     barriers: Arc<Barriers>,
     recent: Arc<Recent>,
     traces: Mutex<Option<Exporter>>,
+    separating: Mutex<Arc<SeparatingKeys>>,
 }
 
 /// What sends spans, and where to.
@@ -116,6 +117,7 @@ impl Assembly {
             barriers: Arc::default(),
             recent: Arc::clone(metrics.recent()),
             traces: Mutex::default(),
+            separating: Mutex::new(Arc::new(SeparatingKeys::new(policy.metadata.clone()))),
         })
     }
 
@@ -207,6 +209,7 @@ impl Assembly {
                 .observing(looked_at)
                 .limiting(limited)
                 .passing(unmerged)
+                .watching(self.separating(policy))
                 .validating(Validator::all(policy, &self.validation_failures)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),
@@ -243,6 +246,20 @@ impl Assembly {
             fixed.then_some(policy.limit.max as usize),
             Arc::clone(&self.kept),
         )))
+    }
+
+    /// What watches the metadata under `policy`: the present one, unless the rules have changed.
+    fn separating(&self, policy: &Policy) -> Arc<SeparatingKeys> {
+        let mut present = lock(&self.separating);
+        if !present.follows(&policy.metadata) {
+            *present = Arc::new(SeparatingKeys::new(policy.metadata.clone()));
+        }
+        Arc::clone(&present)
+    }
+
+    /// The metadata keys that have kept calls apart under the present rules.
+    pub(super) fn separating_keys(&self) -> Vec<SeparatingKey> {
+        lock(&self.separating).found()
     }
 
     /// Keeps all limiters aligned to the time of day.
@@ -361,6 +378,7 @@ impl MethodCounters {
             alone: counters
                 .map(|counters| counters.alone())
                 .unwrap_or_default(),
+            forecast: observed.as_ref().and_then(|it| it.forecast()),
             observed: observed.map(|observed| observed.counts()),
         }
     }

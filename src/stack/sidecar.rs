@@ -9,7 +9,7 @@ use ferry_policy::{Guards, Policy, ReloadablePolicy, Source};
 use ferry_proxy::{accept::request::Dispatcher, pipeline::WaitForReady, telemetry::Metrics};
 use tokio::sync::Notify;
 
-use super::{StackError, assembly::Assembly, open_files};
+use super::{StackError, assembly::Assembly, open_files, reflection::keep_reflected};
 use crate::admin::Controls;
 
 /// What callers meet first, and what a reload replaces.
@@ -67,6 +67,7 @@ impl Sidecar {
             let collector = traces.and_then(|traces| traces.certificate_expiry());
             listeners.chain(upstream).chain(collector).collect()
         })?;
+        let in_force = Arc::downgrade(&frontend.dispatcher);
         let builder = Arc::clone(&assembly);
         let install = move |policy: &Policy| {
             // Everything that can fail comes before anything is swapped. The dispatcher comes
@@ -98,7 +99,11 @@ impl Sidecar {
             assembly,
             live,
             watch: tokio::spawn(async move {
-                tokio::join!(watched.watch(), aligned.keep_aligned());
+                tokio::join!(
+                    watched.watch(),
+                    aligned.keep_aligned(),
+                    keep_reflected(&watched, &in_force)
+                );
             }),
         })
     }
@@ -114,11 +119,13 @@ impl Sidecar {
     }
 
     /// What the admin pages can see of the sidecar, and do to it.
-    pub(super) fn controls(&self, drain_asked: Arc<Notify>) -> Controls {
-        let assembly = Arc::clone(&self.assembly);
+    pub(super) fn controls(&self, drain_asked: Arc<Notify>, listeners: Vec<String>) -> Controls {
+        let (assembly, watched) = (Arc::clone(&self.assembly), Arc::clone(&self.assembly));
         Controls {
             live: Arc::clone(&self.live),
             drain_asked,
+            listeners,
+            separating: Box::new(move || watched.separating_keys()),
             counts: Box::new(move |path| assembly.counts(path)),
         }
     }

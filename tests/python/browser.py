@@ -25,11 +25,20 @@ STARTS = 5
 READ = """
 const text = (id) => document.getElementById(id).textContent;
 const ids = ['state', 'sentence', 'limit', 'shed', 'shed-note', 'failed', 'queued',
-             'ghosts', 'p50', 'p50-note', 'p99', 'method-rows', 'group-rows', 'recent', 'policy', 'reloads'];
+             'ghosts', 'p50', 'p50-note', 'p99', 'method-rows', 'group-rows', 'recent', 'policy', 'reloads',
+             'about', 'next', 'forecast', 'unbatched'];
 const texts = Object.fromEntries(ids.map((id) => [id, text(id)]));
 texts.flow = document.getElementById('flow').getAttribute('aria-label');
 texts.chart = document.getElementById('chart-limit').getAttribute('aria-label') || '';
 texts.overflow = document.documentElement.scrollWidth - document.documentElement.clientWidth;
+// What sticks out of its box, or would need scrolling sideways.
+texts.clipped = [...document.querySelectorAll('main *')].filter((one) => {
+  const [own, box] = [one, one.closest('svg, .tile, figure, section')].map((it) => it.getBoundingClientRect());
+  if (!own.width || one.closest('thead')) return false;
+  return own.left < box.left - 1 || own.right > box.right + 1
+    || one instanceof HTMLElement && one.clientWidth > 0 && one.scrollWidth > one.clientWidth + 1;
+}).map((one) => one.outerHTML.slice(0, 80));
+texts.words = document.body.innerText;
 texts.background = getComputedStyle(document.body).backgroundColor;
 texts.focusable = document.querySelectorAll('a[href],button,summary,[tabindex="0"]').length;
 return texts;

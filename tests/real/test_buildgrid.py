@@ -1,7 +1,10 @@
 """policies/bazel-cache.yaml in front of BuildGrid, called with BuildGrid's own client."""
 
+import base64
 import hashlib
 import io
+import json
+import subprocess
 
 import harness
 import pytest
@@ -224,3 +227,41 @@ def test_a_policy_without_match_gives_no_wrong_answer(rng, tmp_path, tmp_path_fa
             # Callers repeat what failed, so that both servers hold the same blobs.
             retried = [row for row in zip(requests, through, strict=True) if row[1][0] != "OK"]
             answers(pair.behind, method, [request for request, _ in retried])
+
+
+def test_init_finds_the_batch_methods_by_reflection_and_verify_passes_them(tmp_path):
+    def ferry(*arguments):
+        command = [harness.ferry_binary(), *arguments]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    blobs = [b"blob %d" % n for n in range(8)]
+    digests = [{"hash": hashlib.sha256(it).hexdigest(), "sizeBytes": len(it)} for it in blobs]
+    uploads = [
+        {"digest": digest, "data": base64.b64encode(blob).decode()}
+        for digest, blob in zip(digests[:5], blobs, strict=False)
+    ]
+    lists = {
+        "BatchUpdateBlobs": ("requests", uploads),
+        "BatchReadBlobs": ("digests", digests),
+        "FindMissingBlobs": ("blobDigests", digests),
+    }
+    samples = [
+        json.dumps({"method": method, "request": {"instanceName": "main", field: [entry]}})
+        for method, (field, entries) in lists.items()
+        for entry in entries
+    ]
+    (tmp_path / "samples.jsonl").write_text("\n".join(samples))
+    with harness.buildgrid(tmp_path) as server:
+        policy = ferry("init", "--upstream", server.address)
+        (tmp_path / "policy.yaml").write_text(policy)
+        ferry("check", "--strict", "policy.yaml")
+        report = ferry("verify", "--policy", "policy.yaml", "--allow-writes", "samples.jsonl")
+    found = {it["selector"]: it["reply"]["match"] for it in yaml.safe_load(policy)["methods"]}
+    assert found == {
+        f"{SERVICE}/BatchUpdateBlobs": {"key": {"digest": "digest"}},
+        f"{SERVICE}/BatchReadBlobs": {"key": {".": "digest"}},
+        f"{SERVICE}/FindMissingBlobs": {"key": {".": "."}},
+    }
+    assert report.count(": same") == len(lists), report

@@ -81,3 +81,23 @@ def test_a_shipped_policy_needs_no_file_beside_it(name, tmp_path):
     policy = tmp_path / "policy.yaml"
     policy.write_text(harness.shipped(name).read_text())
     check(policy)
+
+
+@pytest.mark.parametrize(
+    ("package", "modes"),
+    [
+        ("qdrant", {"Query": "enforce", "Search": "enforce", "Upsert": "observe"}),
+        ("authzed", {"CheckBulkPermissions": "enforce", "CheckPermission": "observe"}),
+        ("google", {"Publish": "enforce", "Acknowledge": "enforce"}),
+    ],
+)
+def test_init_finds_what_the_recipes_batch(package, modes, tmp_path):
+    compiled = tmp_path / "client.binpb"
+    compiled.write_bytes(OFFICIAL[package]().SerializeToString())
+    command = [harness.ferry_binary(), "init", "--enforce", "--descriptors", compiled]
+    policy = tmp_path / "policy.yaml"
+    policy.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
+    subprocess.run([harness.ferry_binary(), "check", policy], check=True)
+    methods = yaml.safe_load(policy.read_text())["methods"]
+    found = {method["selector"].partition("/")[2]: method["mode"] for method in methods}
+    assert modes.items() <= found.items()

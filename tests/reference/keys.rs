@@ -44,14 +44,14 @@ fn type_of(schema: &Value) -> String {
         let names = names.iter().map(|name| format!("`{name}`"));
         return names.chain(status).collect::<Vec<_>>().join(", ");
     }
-    if let Some(types) = schema["type"].as_array() {
+    if let (Some(types), None) = (schema["type"].as_array(), schema.get("pattern")) {
         let types: Vec<_> = types.iter().filter_map(Value::as_str).collect();
         return types.join(" or ");
     }
     let values = &schema["additionalProperties"];
     match (schema["type"].as_str(), schema["pattern"].as_str()) {
-        (None, _) => format!("`{}`", schema["const"]),
         (_, Some(units)) if units.contains("MiB") => "size".into(),
+        (None, _) => format!("`{}`", schema["const"]),
         (_, Some(units)) if units.contains("|ms|") => "duration".into(),
         (Some("array"), _) => format!("list of {}", type_of(&schema["items"])),
         (Some("object"), _) if values.is_object() => format!("map to {}", type_of(values)),

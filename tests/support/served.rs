@@ -16,7 +16,7 @@ use super::{WITHIN, admin, client::Line, until};
 /// CreateSession as in both shipped policies, but patient: a call waits for as long as the
 /// test wants.
 pub(crate) const METHODS: &str = "
-metadata: {ignore: []}
+metadata: {ignore: [], other: alone}
 methods:
   - selector: meta.service.mqtt.MqttService/CreateSession
     batched_field: sessions

@@ -24,3 +24,6 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 pub const ETCD: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd.bin"));
 /// The compiled descriptors that the other shipped policies use.
 pub const SHIPPED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shipped.bin"));
+/// The compiled descriptors of Google's common protos, which many services import.
+#[doc(hidden)]
+pub const GOOGLE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/google.bin"));

@@ -11,11 +11,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use ferry_layers::wire::frame::framed;
 
 use super::{
     answer::Verdict,
+    calls::{Calls, Content},
     hpack::RequestHead,
-    message::{Messages, Values},
+    message::Messages,
     plan::{AfterTimeout, Deadline, Form, LoadPlan},
     tally::Tally,
 };
@@ -34,6 +36,8 @@ pub(super) type SharedWorkload = Rc<RefCell<Workload>>;
 pub(super) struct Workload {
     pub(super) tally: Tally,
     messages: Messages,
+    /// What is sent in the place of sessions, if anything.
+    calls: Option<Calls>,
     after_timeout: AfterTimeout,
     timeout: Duration,
     batch: u64,
@@ -48,6 +52,7 @@ impl Workload {
         Self {
             tally: Tally::new(started),
             messages: Messages::new(plan),
+            calls: None,
             after_timeout: plan.after_timeout,
             timeout: plan.timeout,
             batch: u64::from(plan.batch_size.get()),
@@ -57,9 +62,19 @@ impl Workload {
         }
     }
 
-    pub(super) fn of(mut self, values: Values) -> Self {
-        self.messages = self.messages.of(values);
+    pub(super) fn of(mut self, content: &Content) -> Self {
+        match content {
+            Content::Sessions(values) => self.messages = self.messages.of(*values),
+            Content::Calls(calls) => self.calls = Some(calls.clone()),
+        }
         self
+    }
+
+    fn frame(&mut self, numbers: Range<u64>) -> Bytes {
+        match &self.calls {
+            Some(calls) => framed(&(calls.message)(numbers.start)),
+            None => self.messages.frame(numbers),
+        }
     }
 
     /// How long a caller waits for one answer.
@@ -105,12 +120,13 @@ impl Workload {
 }
 
 /// The head of every call of `plan`.
-pub(super) fn request_head(plan: &LoadPlan) -> RequestHead {
+pub(super) fn request_head(plan: &LoadPlan, content: &Content) -> RequestHead {
     let (target, timeout) = (plan.target.to_string(), grpc_timeout(plan.timeout));
-    let path = match plan.form {
-        Form::Legacy | Form::Batch => CREATE,
-        Form::Put => PUT,
-        Form::Txn => TXN,
+    let (path, headers) = match (content, plan.form) {
+        (Content::Calls(calls), _) => (&*calls.path, &calls.headers[..]),
+        (_, Form::Legacy | Form::Batch) => (CREATE, &[][..]),
+        (_, Form::Put) => (PUT, &[][..]),
+        (_, Form::Txn) => (TXN, &[][..]),
     };
     let mut fields = vec![
         (":path", path),
@@ -125,6 +141,7 @@ pub(super) fn request_head(plan: &LoadPlan) -> RequestHead {
     if plan.deadline == Deadline::Announced {
         fields.push(("grpc-timeout", &timeout));
     }
+    fields.extend(headers.iter().map(|(name, value)| (&**name, &**value)));
     RequestHead::new(&fields)
 }
 
@@ -202,7 +219,7 @@ impl Caller {
         (meant, now): (Instant, Instant),
         open: impl FnOnce(Bytes) -> u32,
     ) {
-        let stream = open(workload.messages.frame(self.sessions.clone()));
+        let stream = open(workload.frame(self.sessions.clone()));
         self.stage = Stage::Sent {
             meant,
             at: now,

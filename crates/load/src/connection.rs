@@ -22,6 +22,7 @@ use tokio::{
 use super::{
     arrivals::ArrivalSchedule,
     caller::{CallTimeout, Caller, SharedWorkload, Workload, request_head},
+    calls::Content,
     frame::Broken,
     http2::{Answer, Http2},
     lateness::{Cause, LATE},
@@ -85,7 +86,11 @@ impl Connection {
     ///
     /// # Errors
     /// Gives the crew back with the reason.
-    pub(super) async fn connect(plan: &LoadPlan, crew: Crew) -> Result<Self, (Crew, io::Error)> {
+    pub(super) async fn connect(
+        plan: &LoadPlan,
+        content: &Content,
+        crew: Crew,
+    ) -> Result<Self, (Crew, io::Error)> {
         let connected = timeout(CONNECT_TIMEOUT, open(plan.target)).await;
         let stream = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(stream) => stream,
@@ -94,7 +99,7 @@ impl Connection {
         let Crew { callers, schedule } = crew;
         let connection = Self {
             stream,
-            http2: Http2::new(request_head(plan)),
+            http2: Http2::new(request_head(plan, content)),
             read: vec![0; READ].into(),
             answers: Vec::new(),
             eager: (0..callers.len()).collect(),

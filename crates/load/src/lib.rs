@@ -8,6 +8,7 @@ mod acknowledged;
 mod answer;
 mod arrivals;
 mod caller;
+mod calls;
 mod connection;
 mod cpu;
 mod frame;
@@ -26,6 +27,7 @@ mod upload;
 
 pub use acknowledged::Acknowledged;
 pub use arrivals::{Arrivals, Rate};
+pub use calls::{Calls, Content};
 pub use connection::CONNECT_TIMEOUT;
 pub use load::{Load, LoadError};
 pub use message::{Messages, Sessions, Values};

@@ -14,6 +14,7 @@ use tokio::{
 use super::{
     arrivals::ArrivalSchedule,
     caller::{Caller, SharedWorkload, Workload},
+    calls::Content,
     connection::{Connection, Crew, Ended},
     cpu::{self, ThreadTime},
     message::Values,
@@ -41,9 +42,7 @@ pub enum LoadError {
     #[error("cannot start the load generator's runtime")]
     Runtime(#[source] io::Error),
     /// Nobody listens.
-    #[error(
-        "{target}: cannot connect ({reason}); start a server there, or give another --host and --port"
-    )]
+    #[error("{target}: cannot connect ({reason}); start a server there, or give another address")]
     Connect {
         /// Where the load was to go.
         target: SocketAddr,
@@ -70,15 +69,28 @@ impl Load {
         values: Values,
         progress: &Progress,
     ) -> Result<Report, LoadError> {
+        Self::run_of(plan, &Content::Sessions(values), progress)
+    }
+
+    /// [`Load::run`] with any `content`.
+    pub fn run_of(
+        plan: &LoadPlan,
+        content: &Content,
+        progress: &Progress,
+    ) -> Result<Report, LoadError> {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(LoadError::Runtime)?;
-        LocalSet::new().block_on(&runtime, drive(plan, values, progress))
+        LocalSet::new().block_on(&runtime, drive(plan, content, progress))
     }
 }
 
-async fn drive(plan: &LoadPlan, values: Values, progress: &Progress) -> Result<Report, LoadError> {
+async fn drive(
+    plan: &LoadPlan,
+    content: &Content,
+    progress: &Progress,
+) -> Result<Report, LoadError> {
     let target = plan.target;
     let mut connections = Vec::new();
     for callers in plan.callers_of_each_connection() {
@@ -87,7 +99,7 @@ async fn drive(plan: &LoadPlan, values: Values, progress: &Progress) -> Result<R
             callers,
             schedule: None,
         };
-        let connection = Connection::connect(plan, crew).await;
+        let connection = Connection::connect(plan, content, crew).await;
         connections.push(connection.map_err(|(_, reason)| LoadError::Connect { target, reason })?);
     }
     let (started, busy) = (Instant::now().into_std(), ThreadTime::now());
@@ -100,10 +112,15 @@ async fn drive(plan: &LoadPlan, values: Values, progress: &Progress) -> Result<R
         let paced: Result<_, _> = paced.collect();
         connections = paced.map_err(|(_, reason)| LoadError::Connect { target, reason })?;
     }
-    let workload = Rc::new(RefCell::new(Workload::new(plan, started).of(values)));
+    let workload = Rc::new(RefCell::new(Workload::new(plan, started).of(content)));
     let mut tasks = JoinSet::new();
     for connection in connections {
-        tasks.spawn_local(serve(plan.clone(), connection, Rc::clone(&workload)));
+        tasks.spawn_local(serve(
+            plan.clone(),
+            content.clone(),
+            connection,
+            Rc::clone(&workload),
+        ));
     }
     watch(&mut tasks, &workload, progress).await;
     let spent = ThreadTime::now()
@@ -150,7 +167,12 @@ async fn watch(tasks: &mut JoinSet<()>, workload: &SharedWorkload, progress: &Pr
 }
 
 /// Keeps one connection's callers connected until they are done.
-async fn serve(plan: LoadPlan, mut connection: Connection, workload: SharedWorkload) {
+async fn serve(
+    plan: LoadPlan,
+    content: Content,
+    mut connection: Connection,
+    workload: SharedWorkload,
+) {
     let mut lost_in_a_row = 0;
     loop {
         let answered = workload.borrow().tally.success;
@@ -185,7 +207,7 @@ async fn serve(plan: LoadPlan, mut connection: Connection, workload: SharedWorkl
                 pass_over(&workload, &mut crew);
                 return;
             }
-            match Connection::connect(&plan, crew).await {
+            match Connection::connect(&plan, &content, crew).await {
                 Ok(connection) => break connection,
                 Err((back, refused)) => {
                     crew = back;

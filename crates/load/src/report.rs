@@ -94,10 +94,14 @@ impl Report {
 
     /// The figures as a table, one row each.
     pub fn table(&self) -> Table {
+        self.table_of(["create-session", ""], "sessions")
+    }
+
+    /// The same under this `header`, with rates in this `unit`.
+    pub fn table_of(&self, header: [&str; 2], unit: &str) -> Table {
+        let (mean, peak) = (format!("mean {unit}/s"), format!("peak {unit}/s"));
         let mut table = Table::new();
-        table
-            .load_style(UTF8_FULL_CONDENSED)
-            .set_header(["create-session", ""]);
+        table.load_style(UTF8_FULL_CONDENSED).set_header(header);
         let latency = &self.latency_ms;
         for (name, value) in [
             ("total", self.total.to_string()),
@@ -105,8 +109,8 @@ impl Report {
             ("failed", self.failed.to_string()),
             ("timeout", self.timeout.to_string()),
             ("seconds", format!("{:.2}", self.seconds)),
-            ("mean sessions/s", format!("{:.0}", self.avg_ops_per_sec)),
-            ("peak sessions/s", format!("{:.0}", self.peak_ops_per_sec)),
+            (&mean, format!("{:.0}", self.avg_ops_per_sec)),
+            (&peak, format!("{:.0}", self.peak_ops_per_sec)),
             ("success", format!("{:.3} %", self.success_rate)),
             ("latency min", milliseconds(latency.min)),
             ("latency avg", milliseconds(latency.avg)),

@@ -487,7 +487,9 @@ async fn a_server_that_accepts_a_connection_and_says_nothing_is_given_up() {
         callers: vec![Caller::default()],
         schedule: None,
     };
-    let mut connection = Connection::connect(&plan, crew).await.unwrap();
+    let mut connection = Connection::connect(&plan, &crate::Content::default(), crew)
+        .await
+        .unwrap();
     // Not before: a paused clock does not wait for the system to connect.
     tokio::time::pause();
     let ended = tokio::time::timeout(Duration::from_secs(600), connection.run(&workload)).await;

@@ -13,6 +13,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod describe;
+mod infer;
 mod keys;
 mod load;
 mod method;
@@ -33,5 +34,8 @@ pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
     describe::warnings,
+    infer::{Inferred, has_no_side_effects, infer},
+    method::Descriptors,
     sections::{Layout, Limited},
+    yaml::spelling::{address, endpoint, selector},
 };

@@ -5,14 +5,18 @@ use std::{path::Path, sync::Arc};
 use tonic::Code;
 
 use crate::{
+    keys::TOP,
     method::{self, Descriptors, broadcast, limited},
+    reload::Source,
     sections::{
         AddressOverrides, File, Health, Policy, Secret, ShedAnswer, TOKEN_CHARS, Upstream,
         idempotent, listen, metadata, upstream,
     },
-    yaml::{At, Faults, FileStamp, Found, regular_file, tree},
+    yaml::{At, Faults, FileStamp, Found, regular_file, spelling, tree},
 };
 
+/// Under `descriptors`, this stands for the upstream's server reflection.
+const REFLECTION: &str = "reflection";
 const EMBEDDED: &str = include_str!("../embedded.yaml");
 
 impl Policy {
@@ -28,25 +32,22 @@ impl Policy {
     }
 
     fn load_with(yaml: &str, origin: &Path, overrides: AddressOverrides) -> Result<Self, Faults> {
-        Self::load_for(yaml, origin, overrides, &[])
+        Self::load_for(yaml, &Source::new(origin.to_owned(), overrides))
     }
 
-    /// Unless `endpoints` is empty, they replace the policy's upstream.
-    fn load_for(
-        yaml: &str,
-        origin: &Path,
-        overrides: AddressOverrides,
-        endpoints: &[String],
-    ) -> Result<Self, Faults> {
+    /// Checks `yaml` as if it had been read from `source`.
+    pub(super) fn load_for(yaml: &str, source: &Source) -> Result<Self, Faults> {
+        let origin = source.path();
         let mut root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
-        if !endpoints.is_empty() {
-            upstream::replace_endpoints(&mut root, endpoints);
-        }
         let mut found = Found::default();
         tree::find_twice(&root, &mut found);
+        if !source.endpoints.is_empty() {
+            upstream::replace_endpoints(&mut root, &source.endpoints);
+        }
+        spelling::normalize(&mut root, &TOP, &mut found);
         let folder = origin.parent().unwrap_or(Path::new(""));
         let file = File::read(&root, folder, &mut found);
-        let policy = file.and_then(|file| check(file, overrides, folder, &mut found));
+        let policy = file.and_then(|file| check(file, source, folder, &mut found));
         let mut policy = found.finish(&origin.display().to_string(), policy)?;
         policy.text = yaml.into();
         Ok(policy)
@@ -67,18 +68,13 @@ impl Policy {
     /// # Errors
     /// The same as for [`Policy::read`].
     pub fn read_with(path: &Path, overrides: AddressOverrides) -> Result<Self, Faults> {
-        Self::read_for(path, overrides, &[])
+        Self::read_for(&Source::new(path.to_owned(), overrides))
     }
 
-    /// [`Policy::read_with`] for an upstream at these `endpoints`, unless there are none.
-    pub(super) fn read_for(
-        path: &Path,
-        overrides: AddressOverrides,
-        endpoints: &[String],
-    ) -> Result<Self, Faults> {
-        let stamp = FileStamp::of(path);
-        let yaml = regular_file::text(path)?;
-        let mut policy = Self::load_for(&yaml, path, overrides, endpoints)?;
+    pub(super) fn read_for(source: &Source) -> Result<Self, Faults> {
+        let stamp = FileStamp::of(source.path());
+        let yaml = regular_file::text(source.path())?;
+        let mut policy = Self::load_for(&yaml, source)?;
         policy.files.push(stamp);
         Ok(policy)
     }
@@ -100,12 +96,8 @@ impl Policy {
 }
 
 /// Checks everything before it gives up, so that all faults are found.
-fn check(
-    file: File,
-    overrides: AddressOverrides,
-    folder: &Path,
-    found: &mut Found,
-) -> Option<Policy> {
+fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> Option<Policy> {
+    let overrides = source.overrides;
     let listen = listen::check(file.listen, overrides.listen, folder, found);
     let admin = listen::admin(file.admin.as_ref(), overrides.admin, &listen, found);
     let token_file = file.admin_token.as_ref();
@@ -141,8 +133,13 @@ fn check(
     let urgent = file.methods.iter().filter(|it| it.bounds.priority > 0);
     let urgent = urgent.map(|it| (format!("/{}", it.selector.value), it.bounds.priority));
     metadata.extensions.priorities = urgent.collect();
+    // A policy may have a file of that name.
+    let is_reflection =
+        |it: &mut At<String>| it.value == REFLECTION && !folder.join(REFLECTION).is_file();
+    let reflection = file.descriptors.extract_if(.., is_reflection).last();
     let descriptions = file.descriptors.iter();
     let descriptions = descriptions.map(|file| folder.join(&file.value));
+    metadata.extensions.descriptors = descriptions.clone().collect();
     // A folder changes with every file in it, whether that is imported or not.
     let descriptions = descriptions.filter(|file| !file.is_dir());
     let traces = file.telemetry.traces.iter();
@@ -150,10 +147,27 @@ fn check(
     let files = descriptions.chain(secrets);
     let files = files.map(|file| FileStamp::of(&file));
     let mut files: Vec<_> = files.chain(token_file).collect();
-    let descriptors = Descriptors::open(&file.descriptors, folder, found);
+    let mut descriptors = Descriptors::open(&file.descriptors, folder, found);
     // The imported files are known only after the descriptors have been read.
     files.extend(descriptors.imported.iter().map(|file| FileStamp::of(file)));
     let embedded = matches!(upstream, Some(Upstream::Embedded { .. }));
+    if let Some(word) = reflection {
+        let reflection = &mut metadata.extensions.reflection;
+        reflection.is_used = true;
+        let fault = match source.reflected.as_deref() {
+            _ if embedded => Some("is for endpoints; leave it out".to_owned()),
+            Some(set) => descriptors.add_reflected(set).err(),
+            None => {
+                let deferred = file.methods.drain(..);
+                reflection.pending = deferred.map(|it| it.selector.value).collect();
+                None
+            }
+        };
+        if let Some(why) = fault {
+            file.methods.clear();
+            word.fault::<()>("descriptors", why, found);
+        }
+    }
     let methods = method::check_all(file.methods, &descriptors, embedded, found);
     metadata.extensions.broadcast = broadcast::check(&broadcast, &methods, &descriptors, found);
     metadata.extensions.limited = limited::check(file.limited, &descriptors, embedded, found);

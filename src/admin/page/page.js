@@ -1,5 +1,5 @@
 // The live page: reads /metrics once a second and draws what changed. It keeps
-// two minutes in memory, needs nothing but this file, and changes nothing.
+// two minutes in the tab's storage, needs nothing but this file, and changes nothing.
 "use strict";
 (() => {
   const WINDOW = 10; // seconds that rates and quantiles look back
@@ -97,10 +97,11 @@
   // lines: [{label, kind: a|b|c, points: [[secondsAgo, value]]}]
   function draw(id, lines, { log = false, format = rateText } = {}) {
     const chart = byId(id), width = chart.clientWidth || 480, height = chart.clientHeight || 176;
-    const left = 52, right = 8, top = 18, bottom = 20;
+    const left = 52, right = 8, top = 8, bottom = 20;
     const all = lines.flatMap((line) => line.points.map((point) => point[1])).filter((value) => Number.isFinite(value) && (!log || value > 0));
     chart.setAttribute("viewBox", `0 0 ${width} ${height}`);
     chart.replaceChildren();
+    chart.previousElementSibling.replaceChildren();
     const last = (line) => (line.points.length ? line.points[line.points.length - 1][1] : NaN);
     chart.setAttribute("aria-label", lines.map((line) => `${line.label} ${format(last(line))}`).join(", "));
     if (!all.length) {
@@ -126,10 +127,11 @@
     for (const ago of [120, 60, 0]) {
       chart.append(svg("text", { x: x(ago), y: height - 4, "text-anchor": ago === 120 ? "start" : ago ? "middle" : "end" }, ago ? `−${ago} s` : "now"));
     }
-    let label = left;
     for (const line of lines) {
-      let path = "", pen = "M";
+      let path = "", pen = "M", before = 0;
       for (const [ago, value] of line.points) {
+        if (before - ago > WINDOW) pen = "M";
+        before = ago;
         if (!Number.isFinite(value) || (log && value <= 0)) { pen = "M"; continue; }
         // One sample alone is a dot.
         path += `${pen}${x(ago).toFixed(1)} ${y(value).toFixed(1)}${pen === "M" ? "h2" : ""}`;
@@ -137,15 +139,16 @@
       }
       chart.append(svg("path", { class: line.kind, d: path || "M0 0" }));
       const name = `${{ a: "━", b: "╍", c: "┈" }[line.kind]} ${line.label} ${format(last(line))}`;
-      chart.append(svg("text", { class: line.kind, x: label, y: 12 }, name));
-      label += name.length * 6.6 + 14;
+      chart.previousElementSibling.append(element("span", name, { class: line.kind }));
     }
   }
 
   // ---- one second
 
   const samples = []; // {at, series}
-  const history = []; // {at, carried, out, limit, flight, little, p50, p99, upstream, size}
+  // Storage has no NaN, and may be switched off.
+  const stored = (use) => { try { return use(sessionStorage); } catch { return null; } };
+  const history = stored((storage) => JSON.parse(storage.getItem("ferry-history"), (_, value) => value ?? NaN)) || [];
   const rate = (before, after, name, want) =>
     Math.max(0, sum(after.series, name, want) - sum(before.series, name, want)) / ((after.at - before.at) / 1000);
 
@@ -181,15 +184,17 @@
     const limit = sum(series, "ferry_limit"), flight = sum(series, "ferry_in_flight");
     // Little's law: batches a second times the seconds each is at the upstream.
     const little = now.out * now.upstream;
-    history.push({ at: after.at, limit, flight, little: now.out ? little : 0, ...now });
-    while (history.length && after.at - history[0].at > KEEP * 1000) history.shift();
+    const at = Date.now();
+    history.push({ at, limit, flight, little: now.out ? little : 0, ...now });
+    while (at - history[0].at > KEEP * 1000) history.shift();
+    stored((storage) => storage.setItem("ferry-history", JSON.stringify(history)));
 
     const sentence = byId("sentence");
     sentence.replaceChildren();
     if (now.carried > 0) {
       const saved = 100 * (1 - now.out / now.carried);
       sentence.append(element("b", number(now.carried)), " calls a second leave as ", element("b", rateText(now.out)),
-        " batches of ", element("b", number(now.size, 1)), ` entries on average: ${number(Math.max(saved, 0), 1)}\u00a0% of the upstream's proposals saved.`);
+        " batches of ", element("b", number(now.size, 1)), ` entries on average: ${number(Math.max(saved, 0), 1)}\u00a0% of the upstream's calls saved.`);
     } else {
       // A node batches nothing, nor does a sidecar that only observes.
       const served = [["served one by one", now.committed], ["forwarded", now.forwarded]].filter(([, value]) => value > 0);
@@ -208,7 +213,7 @@
 
     say("p50", time(now.p50)); say("p50-note", unqueued(now.alone50));
     say("p99", time(now.p99)); say("p99-note", unqueued(now.alone99));
-    say("limit", number(limit)); say("limit-note", `${number(flight)} in flight, L = λW ${number(little, 1)}`);
+    say("limit", number(limit)); say("limit-note", `batches allowed at once; ${number(flight)} in flight`);
     say("queued", number(sum(series, "ferry_queued_entries"))); say("queued-note", size(sum(series, "ferry_queued_bytes")));
     const perReason = values(series, "ferry_entries_shed_total", "reason")
       .map((reason) => [reason, rate(before, after, "ferry_entries_shed_total", { reason })]).filter(([, value]) => value > 0);
@@ -231,12 +236,12 @@
   }
 
   function charts() {
-    const end = history[history.length - 1].at;
-    const line = (label, kind, of) => ({ label, kind, points: history.map((one) => [(end - one.at) / 1000, of(one)]) });
+    const end = Date.now(), recent = history.filter((one) => end - one.at <= KEEP * 1000);
+    const line = (label, kind, of) => ({ label, kind, points: recent.map((one) => [(end - one.at) / 1000, of(one)]) });
     draw("chart-rate", [line("calls", "a", (one) => one.carried), line("batches", "b", (one) => one.out)], { log: true, format: thousands });
-    draw("chart-limit", [line("limit", "a", (one) => one.limit), line("in flight", "b", (one) => one.flight), line("λW", "c", (one) => one.little)], { format: (value) => number(value, 1) });
+    draw("chart-limit", [line("limit", "a", (one) => one.limit), line("in flight", "b", (one) => one.flight), line("average", "c", (one) => one.little)], { format: (value) => number(value, 1) });
     const ms = (value) => number(value, value < 1 ? 2 : value < 10 ? 1 : 0);
-    draw("chart-latency", [line("p50", "a", (one) => one.p50 * 1e3), line("p99", "b", (one) => one.p99 * 1e3), line("without queue", "c", (one) => one.alone50 * 1e3)], { log: true, format: ms });
+    draw("chart-latency", [line("p50", "a", (one) => one.p50 * 1e3), line("p99", "b", (one) => one.p99 * 1e3), line("upstream", "c", (one) => one.alone50 * 1e3)], { log: true, format: ms });
     draw("chart-size", [line("entries", "a", (one) => one.size)], { format: (value) => number(value, value < 10 ? 1 : 0) });
   }
 
@@ -258,16 +263,24 @@
   // Without the package: the page is narrow, and methods rarely share a name.
   const short = (method) => method.replace(/^\//, "").replace(/^.*\.([^.]+\/)/, "$1");
 
+  const CLOSED_BY = { ready: "upstream was ready", full: "full", linger: "wait was over", deadline: "deadline was near", drain: "shutting down" };
+
   function methods(before, after) {
-    rows("method-rows", values(after.series, "ferry_batch_entries_count", "method").map((method) => {
+    const names = ["ferry_batch_entries_count", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method"));
+    const all = [...new Set(names)].map((method) => {
       const of = figures(before, after, { method });
+      const unbatched = rate(before, after, "ferry_entries_alone_total", { method }) + rate(before, after, "ferry_observed_calls_total", { method });
+      const total = ["ferry_entries_total", "ferry_entries_alone_total", "ferry_observed_calls_total"].reduce((total, name) => total + sum(after.series, name, { method }), 0);
+      return { method, of, unbatched, calls: of.carried + unbatched, total };
+    }).sort((a, b) => b.calls - a.calls || b.total - a.total);
+    rows("method-rows", all.map(({ method, of, unbatched, calls }) => {
       const closed = values(after.series, "ferry_batches_total", "closed_by")
         .map((why) => [why, rate(before, after, "ferry_batches_total", { method, closed_by: why })])
         .filter(([, value]) => value > 0).sort((a, b) => b[1] - a[1])
-        .map(([why, value]) => `${why} ${number((100 * value) / of.out)} %`);
-      return [short(method), rateText(of.carried), rateText(of.out), number(of.size, 1),
+        .map(([why, value]) => `${CLOSED_BY[why] || why} ${number((100 * value) / of.out)}\u00a0%`);
+      return [short(method), rateText(calls), rateText(unbatched), rateText(of.out), number(of.size, 1),
         time(of.p50), time(of.p99), time(of.wait50), rateText(of.shed), rateText(of.failed), closed.join(", ") || "–"];
-    }), 10, "No method is batched.");
+    }), 11, "No method is batched.");
   }
 
   function groups(before, after) {
@@ -305,7 +318,7 @@
     const counted = (one) => sum(one.series, "ferry_entries_total");
     while (after.at - samples[0].at > (WINDOW + 1) * 1000 || counted(samples[0]) > counted(after)) samples.shift();
     if (samples.length > 1) show(samples[0], after);
-    const now = history[history.length - 1];
+    const now = samples.length > 1 && history[history.length - 1];
     const but = !now ? "" : now.failed > 0 ? ", but calls fail" : now.shed > 0 ? ", but calls are shed" : "";
     state(ready.ok && !but ? "good" : "warn", ready.ok ? `ready${but}` : ready.body.trim() || "not ready");
     say("fresh", `sampled ${new Date().toLocaleTimeString()}`);
@@ -322,10 +335,58 @@
     const sidecar = last && last.series.some((one) => one.name === "ferry_limit");
     byId("policy-section").hidden = !sidecar;
     if (sidecar) await optional("policy", policy);
+    if (sidecar) await optional("plan", (body) => plan(JSON.parse(body), last.series));
+  }
+
+  const REASONS = {
+    metadata: "they carry metadata that the policy sends unbatched",
+    unmerged: "the waiting calls could not share a batch: each had its own metadata or fields, or all had one key",
+    unknown_field: "they set a field that the descriptors lack or the batch cannot carry",
+    unbatchable_if: "they meet an unbatchable_if condition",
+    partitions: "more kinds of call waited than queue.max_partitions allows",
+    unanswered: "the batch's reply had nothing for them, so they were sent again",
+    unreadable: "they do not parse as the descriptors say",
+    too_large: "they exceed max_message_bytes",
+    duplicate_key: "one call has the same key twice",
+    empty: "they have no entries",
+  };
+
+  // What /plan knows: the forecast, the reasons for unbatched calls, and what to do next.
+  function plan(told, series) {
+    const item = (name, text, code) => {
+      const made = element("li", "");
+      made.append(element("b", name), `: ${text} `, ...(code ? [element("code", code)] : []));
+      return made;
+    };
+    const list = (id, items) => { byId(id).replaceChildren(...items); byId(id + "-section").hidden = !items.length; };
+    const observed = told.methods.filter((one) => one.mode === "observe");
+    const forecasts = observed.filter((one) => one.forecast).sort((a, b) => b.forecast.calls - a.forecast.calls);
+    list("forecast", forecasts.map(({ method, forecast: { calls, calls_per_batch: [small, large], calls_saved: [least, most] } }) =>
+      item(short(method), `${number(small, 1)} to ${number(large, 1)} calls a batch, which would save ${number(least)} to ${number(most)} of ${number(calls)} calls.`)));
+    say("assumption", forecasts.length ? forecasts[0].forecast.assumption : "");
+    const reasons = told.methods.flatMap((one) => Object.entries((one.mode === "observe" && one.observed ? one.observed : one).alone)
+      .map(([reason, count]) => ({ method: one.method, reason, count }))).sort((a, b) => b.count - a.count);
+    list("unbatched", [
+      ...told.separating_keys.map((one) => item(one.key, `${one.effect}. ${one.advice}`, one.yaml)),
+      ...reasons.map(({ method, reason, count }) => item(short(method), `${number(count)} entries since start, because ${REASONS[reason] || "of their encoding or content"} (${reason}).`)),
+    ]);
+    const called = ["ferry_entries_total", "ferry_forwarded_total"].some((name) => sum(series, name) > 0);
+    const listed = ["ferry_entries_total", "ferry_entries_alone_total", "ferry_observed_calls_total", "ferry_limited_calls_total"].some((name) => sum(series, name) > 0);
+    const next = byId("state").textContent.startsWith("not ready") ? "Start the upstream, or correct its address in the policy."
+      : told.pending.length ? "Enable server reflection at the upstream, or see the log. Until its descriptors are read, all calls are forwarded."
+      : !called ? `Point a client at ${byId("listeners").textContent}.`
+      : !told.methods.length && !listed ? "No method batches. Write a policy with: ferry init --upstream URL"
+      : !listed ? "Calls arrive, but none of a method in the policy. Compare its selectors with what clients call."
+      : forecasts.length ? "If the forecast is worth it, run ferry verify, and then write mode: enforce."
+      : "";
+    say("next", next && `Next: ${next}`);
   }
 
   function policy(body) {
     const told = JSON.parse(body), at = byId("reloads");
+    const { version, policy: file, listeners, upstream } = told.about;
+    say("version", version); say("policy-file", file); say("listeners", listeners.join(", ")); say("upstream", upstream);
+    byId("about").hidden = false;
     say("policy", typeof told.policy === "string" ? told.policy : JSON.stringify(told.policy, null, 2));
     at.replaceChildren(...told.reloads.slice(-5).reverse().map((one) =>
       element("p", `${one.accepted ? "✓ reloaded" : "✕ refused"} ${new Date(one.unix_seconds * 1000).toLocaleTimeString()} (${one.cause})${one.faults.length ? ": " + one.faults.join("; ") : ""}`,
@@ -351,7 +412,7 @@
     busy = true;
     try {
       await sample();
-      if (turn++ % 5 === 0) await slowly();
+      if (turn++ % 2 === 0) await slowly();
     } catch (error) {
       state("bad", "the admin address does not answer");
     }
@@ -364,6 +425,7 @@
     event.target.textContent = paused ? "Resume" : "Pause";
   });
   document.addEventListener("visibilitychange", tick);
+  if (history.length) charts();
   setInterval(tick, 1000);
   tick();
 })();

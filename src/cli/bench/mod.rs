@@ -15,9 +15,10 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result};
-use ferry_load::{CONNECT_TIMEOUT, Values};
+use anyhow::Result;
+use ferry_load::{CONNECT_TIMEOUT, Content, Values};
 
+mod call;
 mod running;
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,7 @@ pub use ferry_load::{Messages, Sessions};
 pub use running::Running;
 
 use super::{
-    INTERRUPTED, Output, Usage, print_json, print_line, signals::interrupted, stderr::say,
+    INTERRUPTED, Output, Usage, print_json, print_line, service, signals::interrupted, stderr::say,
 };
 
 /// Callers that share one connection unless `--connections` says otherwise.
@@ -46,6 +47,24 @@ const CALLERS: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
 const OPEN_CALLERS: NonZeroU32 = NonZeroU32::new(10_000).expect("10,000 is not zero");
 /// Sessions in each call of the batch form, as in the article.
 const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
+
+/// The commands of `ferry bench`. [`BenchCommand`] is public, so it cannot gain a variant.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Bench {
+    /// Load any unary method from a JSON template, and compare two servers
+    Call(call::Call),
+    #[command(flatten)]
+    Sessions(BenchCommand),
+}
+
+impl Bench {
+    pub(super) fn run(self) -> Result<ExitCode> {
+        match self {
+            Self::Call(call) => service::block_on(call.run()),
+            Self::Sessions(command) => run(command),
+        }
+    }
+}
 
 /// What to load.
 #[derive(Debug, clap::Subcommand)]
@@ -167,11 +186,8 @@ impl CreateSession {
 pub fn run(command: BenchCommand) -> Result<ExitCode> {
     let BenchCommand::CreateSession(flags) = command;
     let plan = flags.plan()?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
-    let (report, interrupted) = runtime.block_on(until_interrupted(plan, flags.values))?;
+    let load = until_interrupted(plan, Content::Sessions(flags.values), "create-session");
+    let (report, interrupted) = service::block_on(load)?;
     match flags.output {
         Output::Json => print_json(&report)?,
         Output::Table => print_line(report.table())?,
@@ -179,16 +195,20 @@ pub fn run(command: BenchCommand) -> Result<ExitCode> {
     for warning in &report.warnings {
         say(format_args!("warning: {warning}"));
     }
-    Ok(match interrupted {
+    Ok(exit_code(&[report], interrupted))
+}
+
+fn exit_code(reports: &[Report], interrupted: bool) -> ExitCode {
+    match interrupted {
         true => ExitCode::from(INTERRUPTED),
-        false if report.success == 0 || report.cut_short => ExitCode::FAILURE,
+        false if reports.iter().any(|it| it.success == 0 || it.cut_short) => ExitCode::FAILURE,
         false => ExitCode::SUCCESS,
-    })
+    }
 }
 
 /// The report, and whether an interruption cut it short.
-async fn until_interrupted(plan: LoadPlan, values: Values) -> Result<(Report, bool)> {
-    let mut running = Running::start_with(plan, values, "create-session")?;
+async fn until_interrupted(plan: LoadPlan, content: Content, name: &str) -> Result<(Report, bool)> {
+    let mut running = Running::start_with(plan, content, name)?;
     let cut_short = tokio::select! {
         finished = running.report() => return Ok((finished?, false)),
         signal = interrupted() => signal,

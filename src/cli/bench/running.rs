@@ -3,7 +3,7 @@
 use std::{sync::Arc, thread, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use ferry_load::{Load, LoadError, LoadPlan, Progress, Report, Values, milliseconds};
+use ferry_load::{Content, Load, LoadError, LoadPlan, Progress, Report, milliseconds};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::{
     sync::oneshot,
@@ -25,6 +25,7 @@ pub struct Running {
     started: Instant,
     count: Option<u64>,
     duration: Option<Duration>,
+    unit: &'static str,
 }
 
 impl Running {
@@ -34,19 +35,23 @@ impl Running {
     /// # Errors
     /// If the system gives no thread.
     pub fn start(plan: LoadPlan, name: &str) -> Result<Self> {
-        Self::start_with(plan, Values::Random, name)
+        Self::start_with(plan, Content::default(), name)
     }
 
-    pub(super) fn start_with(plan: LoadPlan, values: Values, name: &str) -> Result<Self> {
+    pub(super) fn start_with(plan: LoadPlan, content: Content, name: &str) -> Result<Self> {
         let (sender, report) = oneshot::channel();
         let progress = Arc::new(Progress::default());
         let (count, duration) = (plan.count, plan.duration);
+        let unit = match content {
+            Content::Sessions(_) => "sessions",
+            Content::Calls(_) => "calls",
+        };
         let shown = Arc::clone(&progress);
         thread::Builder::new()
             .name("ferry-load".into())
             .spawn(move || {
                 // Nobody waits for the report of a load that was dropped.
-                let _ = sender.send(Load::run_with(&plan, values, &shown));
+                let _ = sender.send(Load::run_of(&plan, &content, &shown));
             })
             .context("cannot start the load generator's thread")?;
         let style = ProgressStyle::with_template("{prefix:>16} {bar:24.cyan/dim} {msg}")
@@ -61,6 +66,7 @@ impl Running {
             started: Instant::now(),
             count,
             duration,
+            unit,
         })
     }
 
@@ -105,8 +111,9 @@ impl Running {
             some => format!(" · {some} failed or timed out"),
         };
         self.bar.set_message(format!(
-            "{:>7} sessions/s · p99 {} · {done} done{not_done}",
+            "{:>7} {}/s · p99 {} · {done} done{not_done}",
             self.progress.last_second(),
+            self.unit,
             milliseconds(p99),
         ));
     }

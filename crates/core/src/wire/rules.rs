@@ -28,6 +28,8 @@ pub struct Rules {
     pub missing: Option<Missing>,
     /// The parts are the values of a map.
     pub is_map: bool,
+    /// The number and name of the field of a caller's reply that takes its part, if any does.
+    pub part_field: Option<(u32, String)>,
     /// How the reply is streamed, if it is.
     pub stream: Option<Stream>,
     /// Where a part reports that its entry failed.

@@ -234,7 +234,14 @@ impl Plan {
                 ))));
             }
         }
+        let mut wrapped = Vec::new();
         let part = match (part, missing) {
+            (Some(part), _) if let Some((number, _)) = &self.rules.part_field => {
+                put_tag(&mut wrapped, *number, WireType::Len);
+                put_len(&mut wrapped, part.len());
+                wrapped.extend_from_slice(part);
+                &wrapped
+            }
             (Some(part), _) => part,
             (None, Ok(Some(Missing::Empty))) => &[],
             (None, missing) => return Ok(Err(absent(missing))),

@@ -69,7 +69,9 @@ fn calls_that_were_due_while_there_was_no_connection_were_sent_late() {
     };
     let workload = Rc::new(RefCell::new(Workload::new(&plan, started)));
     let ended = Runtime::new().unwrap().block_on(async {
-        let mut connection = Connection::connect(&plan, crew).await.unwrap();
+        let mut connection = Connection::connect(&plan, &crate::Content::default(), crew)
+            .await
+            .unwrap();
         connection.run(&workload).await
     });
     assert!(matches!(ended, Ended::Done), "{ended:?}");

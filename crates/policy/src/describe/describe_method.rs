@@ -434,6 +434,9 @@ fn reply(method: &Method) -> String {
         }
         None => format!("{reply}: each caller gets its own {name}[]{by}"),
     };
+    if let Some((_, field)) = &plan.rules().part_field {
+        what += &format!(", as the {field} of its reply");
+    }
     for fill in &split.fill {
         let (from, to) = (&fill.from_name, &fill.to_name);
         what += &match fill.message {

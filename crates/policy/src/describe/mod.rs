@@ -27,7 +27,7 @@ pub use warnings::warnings;
 /// What `policy` does, method by method, as `ferry check` prints it.
 #[must_use]
 pub fn describe(policy: &Policy) -> String {
-    let mut text = String::new();
+    let mut text = methods(policy);
     let listen: Vec<_> = policy.listen.iter().map(ToString::to_string).collect();
     line(&mut text, "listen", &listen.join(", "));
     line(
@@ -86,8 +86,13 @@ pub fn describe(policy: &Policy) -> String {
         "telemetry",
         &telemetry::describe(&policy.telemetry),
     );
+    text
+}
+
+fn methods(policy: &Policy) -> String {
+    let (mut text, extensions) = (String::new(), policy.extensions());
     for method in &policy.methods {
-        writeln!(text, "\n{}", &method.path[1..]).expect("a String takes all that is written");
+        text += &format!("{}\n", &method.path[1..]);
         for (name, what) in plan(policy, method) {
             line(&mut text, &format!("  {name} "), &what);
         }
@@ -95,9 +100,16 @@ pub fn describe(policy: &Policy) -> String {
             let priority = policy.priority(&method.path).to_string();
             line(&mut text, "  priority ", &priority);
         }
+        text.push('\n');
+    }
+    for selector in &extensions.reflection.pending {
+        text += &format!("{selector}\n");
+        let what = "forwarded until the upstream's descriptors have been read by reflection";
+        line(&mut text, "  pending ", what);
+        text.push('\n');
     }
     for method in &extensions.limited {
-        writeln!(text, "\n{}", &method.path[1..]).expect("a String takes all that is written");
+        text += &format!("{}\n", &method.path[1..]);
         let what = format!(
             "forwarded calls wait for the limit: {} at most, up to {} in all; priority {}",
             show_duration(method.queue.max_wait),
@@ -105,6 +117,7 @@ pub fn describe(policy: &Policy) -> String {
             method.priority
         );
         line(&mut text, "  limited ", &what);
+        text.push('\n');
     }
     text
 }

@@ -2,14 +2,15 @@
 //! so the two cannot differ.
 //!
 //! It describes which keys exist, what kind of value each takes, and which are required.
-//! Whatever depends on descriptors or on other keys is left to the loader.
+//! Whatever depends on descriptors or on other keys is left to the loader, which also accepts
+//! other spellings (`yaml/spelling.rs`).
 
 use serde_json::{Map, Value, json};
 
-use crate::{
-    keys::{Keys, TOP, Takes},
-    yaml::units,
-};
+use crate::keys::{Keys, TOP, Takes};
+
+const SIZE: &str = r"^[0-9][0-9_.]*\s*(B|KiB|MiB|[kKmMgGtT]i?[bB]?)?$|\$\{";
+const DURATION: &str = r"^([0-9][0-9.]*\s*(ns|us|µs|ms|s|sec|m|min|h|d)\s*)+$|\$\{";
 
 /// The schema of a policy file, which is also in `policies/schema.json`.
 #[must_use]
@@ -20,6 +21,7 @@ pub fn schema() -> Value {
         "$schema".into(),
         "http://json-schema.org/draft-07/schema#".into(),
     );
+    top.insert("patternProperties".into(), json!({"^x-": {}}));
     top.insert("title".into(), "A policy of ferry".into());
     schema
 }
@@ -54,8 +56,8 @@ fn of_value(takes: &Takes) -> Value {
         Takes::Text => json!({"type": "string"}),
         Takes::Count => json!({"type": "integer", "minimum": 1}),
         Takes::Flag => json!({"type": "boolean"}),
-        Takes::Size => with_unit(units::SIZES.iter().map(|(unit, _)| *unit)),
-        Takes::Duration => with_unit(units::DURATIONS.iter().map(|(unit, _)| *unit)),
+        Takes::Size => json!({"type": ["string", "integer"], "pattern": SIZE}),
+        Takes::Duration => json!({"type": "string", "pattern": DURATION}),
         Takes::Texts => json!({"type": "array", "items": {"type": "string"}}),
         Takes::Codes => json!({"type": "array", "items": {"type": ["integer", "string"]}}),
         Takes::Pairs => json!({"type": "object", "additionalProperties": {"type": "string"}}),
@@ -74,13 +76,6 @@ fn of_value(takes: &Takes) -> Value {
     }
 }
 
-/// A whole number with one of these units, as the reader accepts it.
-fn with_unit(units: impl Iterator<Item = &'static str>) -> Value {
-    let units: Vec<_> = units.collect();
-    let pattern = format!("^[0-9]+\\s*({})$", units.join("|"));
-    json!({"type": "string", "pattern": pattern})
-}
-
 #[cfg(test)]
 mod tests {
     use std::{collections::BTreeSet, path::Path};
@@ -89,7 +84,7 @@ mod tests {
     use crate::{
         keys::CLIENT_TLS,
         sections::Policy,
-        yaml::{tree, was_asked},
+        yaml::{tree, units, was_asked},
     };
 
     const SHIPPED: &str = include_str!("../../../../policies/schema.json");
@@ -231,7 +226,7 @@ mod tests {
             let pattern = regex::Regex::new(&pattern).expect("it is one");
             for text in [
                 "1MiB", "64 KiB", "0B", "2ms", "10m", "", "1", "MiB", "1mib", "-1MiB", "1.5s",
-                "1MiBs", " 1s", "9x",
+                "1m30s", "5Mi", "1MiBs", "9x",
             ] {
                 assert_eq!(pattern.is_match(text), reads(text), "{text:?}");
             }

@@ -2,8 +2,8 @@
 //! default.
 //!
 //! The list is made from the tree, so it shows each key in the file's own words, whatever
-//! became of it. Secrets are safe, since a file refers to them only by the names of the files
-//! that hold them.
+//! became of it. Variables stay unexpanded, and the only secrets that a file may hold itself are left
+//! out.
 
 use std::{fmt, path::Path};
 
@@ -53,7 +53,10 @@ fn collect(node: &Node, path: &str, all: &mut Vec<SetKey>) {
         }
         value => all.push(SetKey {
             key: path.to_owned(),
-            value: shown(value),
+            value: match path.contains("reflection_headers.") {
+                true => "(not shown)".to_owned(),
+                false => shown(value),
+            },
             line: node.at.line,
         }),
     }

@@ -152,8 +152,8 @@ pub(crate) static LIFT: Keys = Keys::with(
         key(
             "fields",
             Pairs,
-            "Maps each field of the single form to a field of the \
-             entry.",
+            "Maps each field of the single form to a field of the entry, or one field that is the \
+             whole entry to batched_field.",
         ),
     ],
     &["fields"],
@@ -199,6 +199,11 @@ pub(crate) static REPLY: Keys = Keys::any_of(&[
         "unwrap",
         Text,
         "The field of a part that holds the caller's reply.",
+    ),
+    key(
+        "wrap",
+        Text,
+        "The field of the caller's reply that takes its part, if the part is not the whole reply.",
     ),
     key(
         "fill",

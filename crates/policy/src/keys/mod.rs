@@ -45,7 +45,7 @@ pub(crate) enum Takes {
     /// A whole number, at least 1.
     Count,
     Flag,
-    /// A number of bytes, with its unit.
+    /// A number of bytes.
     Size,
     /// A duration, with its unit.
     Duration,
@@ -154,9 +154,10 @@ pub(crate) static TOP: Keys = Keys::with(
         key(
             "descriptors",
             Texts,
-            ".proto files or compiled descriptor sets, relative to this file, that describe the \
-             methods, and folders that have what they import. Options and imports may nest 64 levels \
-             deep.",
+            "What describes the methods: `reflection` for the upstream's server reflection; .proto \
+             files or descriptor sets, which may be gzipped, relative to this file; and folders \
+             that have what they import. Google's common protos are built in. Options and imports \
+             may nest 64 levels deep.",
         ),
         key(
             "methods",
@@ -305,6 +306,12 @@ pub(crate) static UPSTREAM: Keys = Keys {
              The caller gets the first OK reply, or an error once all have failed.",
         ),
         key(
+            "reflection_headers",
+            Pairs,
+            "Headers for ferry's own calls to server reflection, such as credentials from a \
+             variable. One with an empty value is not sent.",
+        ),
+        key(
             "validate",
             OneOf(&["robustmq-v0.3.4", "robustmq-v0.2.14", "off"]),
             "Refuses sessions and subscriptions that RobustMQ cannot decode: in the layout of \
@@ -403,7 +410,7 @@ pub(crate) static METADATA: Keys = Keys::any_of(&[
         "identity",
         Texts,
         "Keys whose values must be equal within a batch; authorization and token by default. \
-         x-forwarded-client-cert and l5d-client-id always count too, unless \
+         These two cannot be ignored. x-forwarded-client-cert and l5d-client-id count too, unless \
          ignored.",
     ),
     key(
@@ -416,8 +423,8 @@ pub(crate) static METADATA: Keys = Keys::any_of(&[
     key(
         "other",
         OneOf(&["alone", "identity"]),
-        "What to do with a call that has any other metadata: forward it unbatched (alone), or treat that metadata \
-         as identity.",
+        "What any other metadata means. identity: calls share a batch if it is equal, and the \
+         batch carries it. alone: the call is forwarded unbatched.",
     ),
     key(
         "drop_from_replies",

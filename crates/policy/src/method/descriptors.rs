@@ -2,8 +2,7 @@
 //! plan needs.
 //!
 //! Each source is a pool of its own. The policy's pools come before the built-in one, so that a
-//! policy can bring its own version of a service that ferry knows. A .proto file is compiled in
-//! this process, so no compiler has to be installed.
+//! policy can bring its own version of a service that ferry knows.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -11,33 +10,22 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use prost::Message as _;
 use prost_reflect::{
-    Cardinality, DescriptorError, DescriptorPool, FieldDescriptor, Kind as ProtoKind,
-    MessageDescriptor, MethodDescriptor, ServiceDescriptor, Syntax,
-    prost_types::{DescriptorProto, FileDescriptorSet},
+    Cardinality, DescriptorPool, FieldDescriptor, Kind as ProtoKind, MessageDescriptor,
+    MethodDescriptor, ServiceDescriptor, Syntax,
 };
 
 use ferry_layers::wire::{Field, Kind, Message, NonPortable, Require};
-use protox::file::{ChainFileResolver, GoogleFileResolver};
 
-use super::{
-    editions,
-    nesting::{ShallowFiles, ShallowImports},
-};
-use crate::yaml::{At, Found, fault, nearest, regular_file};
-
-/// The most bytes that a descriptor file may have.
-const MAX_BYTES: u64 = 32 << 20;
-/// The fault of a .proto file of an edition.
-const EDITION: &str = "editions are supported only in a compiled descriptor set: make one with protoc \
-                       --include_imports --descriptor_set_out, and list that";
-/// How many folders above a .proto file are tried as the root of its imports.
-const MAX_ROOTS: usize = 16;
+use super::descriptor_files::{pool, reflected};
+use crate::yaml::{At, Found, Position, fault, nearest};
 
 /// All descriptors that a policy can refer to.
-pub(crate) struct Descriptors {
+#[derive(Debug)]
+pub struct Descriptors {
     pools: Vec<DescriptorPool>,
+    /// How many of them are not built in.
+    own: usize,
     /// Whether all of the policy's files could be read.
     is_whole: bool,
     /// The files that the policy's own files import.
@@ -66,6 +54,7 @@ impl Descriptors {
                 }
             }
         }
+        let own = pools.len();
         for built_in in [
             ferry_base::proto::DESCRIPTORS,
             ferry_base::proto::ETCD,
@@ -76,9 +65,45 @@ impl Descriptors {
         }
         Self {
             pools,
+            own,
             is_whole,
             imported,
         }
+    }
+
+    /// Opens `files`, and the descriptor set that server reflection has given.
+    ///
+    /// # Errors
+    /// Why one of them cannot be read.
+    pub fn of(files: &[PathBuf], reflected: Option<&[u8]>) -> Result<Self, String> {
+        let named = |path: &PathBuf| At {
+            value: path.display().to_string(),
+            at: Position { line: 1, column: 1 },
+        };
+        let (files, mut found) = (Vec::from_iter(files.iter().map(named)), Found::default());
+        let opened = Self::open(&files, Path::new(""), &mut found);
+        let opened = found.finish("", Some(opened));
+        let mut opened = opened.map_err(|mut all| all.faults.swap_remove(0).what)?;
+        reflected.map_or(Ok(()), |set| opened.add_reflected(set))?;
+        Ok(opened)
+    }
+
+    /// Adds what server reflection has given, after the policy's files.
+    pub(crate) fn add_reflected(&mut self, set: &[u8]) -> Result<(), String> {
+        let pool = reflected(set).map_err(|why| format!("the upstream's descriptors: {why}"))?;
+        self.pools.insert(self.own, pool);
+        self.own += 1;
+        Ok(())
+    }
+
+    /// The services that are not built in, each once.
+    pub(crate) fn own_services(&self) -> Vec<ServiceDescriptor> {
+        let mut seen = HashSet::new();
+        let all = self.pools[..self.own]
+            .iter()
+            .flat_map(DescriptorPool::services);
+        all.filter(|service| seen.insert(service.full_name().to_owned()))
+            .collect()
     }
 
     /// Whether a file that could not be read may describe the service of `selector`. The file
@@ -90,8 +115,11 @@ impl Descriptors {
     }
 
     /// The method that `selector` (`package.Service/Method`) names.
-    pub(super) fn method(&self, selector: &str) -> Result<MethodDescriptor, String> {
-        let form = "must be package.Service/Method, with no slash in front";
+    ///
+    /// # Errors
+    /// If there is none, with the nearest name.
+    pub fn method(&self, selector: &str) -> Result<MethodDescriptor, String> {
+        let form = "must be package.Service/Method";
         let (service, method) = selector.split_once('/').ok_or(form)?;
         if service.is_empty() || method.is_empty() || method.contains('/') {
             return Err(form.into());
@@ -198,136 +226,6 @@ fn seen_from<'a>(message: &'a MessageDescriptor, package: &str) -> impl Iterator
     let is_near = message.package_name() == package && message.parent_message().is_none();
     let full = std::iter::once(message.full_name());
     full.chain(is_near.then(|| message.name()))
-}
-
-/// The pool of one descriptor file, which is read according to its extension.
-fn pool(
-    path: &Path,
-    folders: &[PathBuf],
-    imported: &mut Vec<PathBuf>,
-) -> Result<DescriptorPool, String> {
-    let size = regular_file::size(path).map_err(|error| format!("cannot be read: {error}"))?;
-    if size > MAX_BYTES {
-        return Err(format!(
-            "{size} bytes: must be at most {MAX_BYTES}; leave unused files out of it"
-        ));
-    }
-    if path.extension().is_some_and(|ending| ending == "proto") {
-        return compile(path, folders, imported);
-    }
-    let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"))?;
-    decode(&bytes)
-}
-
-/// The pool of a compiled descriptor set.
-fn decode(bytes: &[u8]) -> Result<DescriptorPool, String> {
-    let set = FileDescriptorSet::decode(bytes).ok();
-    let Some(mut set) = set.filter(|set| !set.file.is_empty()) else {
-        return Err("neither a .proto file nor a compiled descriptor set".into());
-    };
-    editions::as_proto2(&mut set, bytes)?;
-    // The library would end the process if it met another syntax.
-    let known = |syntax: &str| matches!(syntax, "" | "proto2" | "proto3");
-    if let Some(file) = set.file.iter().find(|file| !known(file.syntax())) {
-        let (name, syntax) = (file.name(), file.syntax());
-        return Err(format!(
-            "{name}: {syntax}: must be proto2, proto3 or editions"
-        ));
-    }
-    for file in &mut set.file {
-        forget_json_names(&mut file.message_type);
-    }
-    DescriptorPool::from_file_descriptor_set(set)
-        .map_err(|error| format!("{error:?}{}", remedy(&error)))
-}
-
-fn remedy(error: &DescriptorError) -> &'static str {
-    match error.to_string().contains("has not been added") {
-        true => "; protoc --include_imports makes a complete set",
-        false => "",
-    }
-}
-
-/// The library refuses two fields with the same JSON name, which proto2 allows. ferry reads no JSON.
-fn forget_json_names(messages: &mut [DescriptorProto]) {
-    for message in messages {
-        for field in &mut message.field {
-            field.json_name.clone_from(&field.name);
-        }
-        forget_json_names(&mut message.nested_type);
-    }
-}
-
-/// Compiles a .proto file, and reports which files it imports. The root of its imports is the
-/// nearest folder above it from which all of them are found. They are looked for in the listed
-/// `folders` too; one that holds the file is the first root that is tried.
-fn compile(
-    path: &Path,
-    folders: &[PathBuf],
-    imported: &mut Vec<PathBuf>,
-) -> Result<DescriptorPool, String> {
-    let path = fs::canonicalize(path).map_err(|error| format!("cannot be read: {error}"))?;
-    let named = folders.iter().filter(|folder| path.starts_with(folder));
-    let above = path.ancestors().skip(1).take(MAX_ROOTS);
-    let mut first = None;
-    for root in named.map(PathBuf::as_path).chain(above) {
-        let mut compiler = protox::Compiler::with_file_resolver(files(root, folders));
-        let compiled = compiler.include_imports(true).open_file(&path);
-        let compiled = compiled.map(|compiler| {
-            let imports = compiler.files().filter(|file| file.is_import());
-            let imports = imports.filter_map(|file| file.path().map(Path::to_owned));
-            (compiler.descriptor_pool(), imports.collect::<Vec<_>>())
-        });
-        match compiled {
-            Ok((pool, imports)) => {
-                imported.extend(imports);
-                return Ok(pool);
-            }
-            // Another root may have the import. Any other error would stay the same.
-            Err(error) if error.is_file_not_found() => first = first.or(Some(error)),
-            Err(error) if begins_with_a_mark(&path) => {
-                let told = at_its_place(&error);
-                return Err(format!(
-                    "{told}; save it without the byte order mark it begins with"
-                ));
-            }
-            Err(error) => return Err(at_its_place(&error)),
-        }
-    }
-    let nowhere = "; imports are searched for in the file's folder, in the folders above it, and in \
-                   folders that are listed under descriptors: list the one that has it";
-    Err(first.map_or_else(
-        || "has no folder".into(),
-        |error| at_its_place(&error) + nowhere,
-    ))
-}
-
-/// Where a compiler finds files: in `root`, then in the listed `folders`.
-fn files(root: &Path, folders: &[PathBuf]) -> ShallowImports<ChainFileResolver> {
-    let mut files = ChainFileResolver::new();
-    // Protobuf's own files come first from the compiler, which does not know the syntax that
-    // newer ones on disk are written in.
-    files.add(GoogleFileResolver::new());
-    files.add(ShallowFiles(root.to_owned()));
-    for folder in folders {
-        files.add(ShallowFiles(folder.clone()));
-    }
-    ShallowImports::of(files)
-}
-
-/// Whether the file begins with a byte order mark, which some editors write and the compiler
-/// refuses.
-fn begins_with_a_mark(path: &Path) -> bool {
-    fs::read(path).is_ok_and(|text| text.starts_with(b"\xef\xbb\xbf"))
-}
-
-/// What is wrong with a .proto file, with file, line and column.
-fn at_its_place(error: &protox::Error) -> String {
-    let told = format!("{error:?}");
-    match told.ends_with("but found 'edition'") {
-        true => format!("{told}: {EDITION}"),
-        false => told,
-    }
 }
 
 /// The message types that can be reached from a request, in the form that `wire` needs.

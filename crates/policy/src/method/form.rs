@@ -25,8 +25,8 @@ pub(super) struct Form {
     pub(super) around: Vec<FieldDescriptor>,
     /// The type that has the entry's fields, by which rules refer to them.
     pub(super) entry: MessageDescriptor,
-    /// Whether entries are strings or bytes. Then `entry` is the type of the request that holds
-    /// them.
+    /// Whether entries are strings or bytes, or messages that a call has as one field. Then `entry`
+    /// is the type of the request that holds them.
     pub(super) bare: bool,
     /// How a request becomes an entry, if the target is another method.
     pub(super) wrap: Option<Wrap>,
@@ -80,6 +80,13 @@ impl Form {
             return fault("is the method that clients call; leave call out", found);
         }
         let share = share::resolve(file, &method.input(), &batched, found).unwrap_or_default();
+        let lifts_whole = |element: &MessageDescriptor| {
+            let mut fields = file.lift.iter().flat_map(|lift| &lift.fields);
+            element.get_field_by_name(batched.name()).is_none()
+                && fields.any(|(_, to)| to.value == batched.name())
+        };
+        let element = element.filter(|element| !lifts_whole(element));
+        let lift = file.lift.as_ref().filter(|_| element.is_some());
         let within = match &file.lift {
             None => self::wrap(file, method, element.as_ref(), &batched, found)?,
             Some(_) => None,
@@ -110,7 +117,7 @@ impl Form {
         let wrap = Wrap {
             request: target.input().full_name().into(),
             batched: batched.name().into(),
-            empty: share::unfilled(&batched, &share, within.as_ref(), file.lift.as_ref()),
+            empty: share::unfilled(&batched, &share, within.as_ref(), lift),
             unlike: share::unlike_if_absent(&method.input(), element.as_ref(), file.lift.as_ref()),
             field: within,
             entry: None, // set with the other types

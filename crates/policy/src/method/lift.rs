@@ -72,8 +72,7 @@ impl<'a> Single<'a> {
         self.file.from.as_ref().map_or(self.file.at, |from| from.at)
     }
 
-    /// Resolves which field of a request becomes an entry of `batched`, a list of strings or
-    /// bytes.
+    /// Resolves which field of a request becomes an entry of `batched`, as a whole.
     pub(super) fn value(&self, batched: &FieldDescriptor, found: &mut Found) -> Option<Lift> {
         let (path, list, of) = (self.path, batched.name(), kind(batched));
         let of = of.trim_start_matches("repeated ");
@@ -240,7 +239,7 @@ impl<'a> Single<'a> {
 }
 
 /// Why a value of `one` does not mean the same as a value of `other`; `None` if it does.
-pub(super) fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
+pub(crate) fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
     if !alike(one, other) {
         let (is, must) = (kind(one), kind(other));
         let name = other.name();

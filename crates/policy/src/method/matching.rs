@@ -49,6 +49,11 @@ impl<'a> Sides<'a> {
         }
     }
 
+    /// Whether entries are strings or bytes.
+    fn is_scalar(&self) -> bool {
+        self.element.message().is_none()
+    }
+
     /// Sets how `rules` match parts with entries.
     pub(super) fn resolve(&self, rules: &mut Rules, found: &mut Found) -> Option<()> {
         let at = format!("{}.reply.match", self.file.path);
@@ -123,7 +128,7 @@ impl<'a> Sides<'a> {
     ) -> Option<(Place, (u32, WireType))> {
         let id = self.element.resolve(name, at, found)?;
         let mut lifted = self.file.lift.iter().flat_map(|lift| &lift.fields);
-        let is_made = self.file.lift.is_some() || self.entry != self.element;
+        let is_made = self.file.lift.is_some() && !self.form.bare || self.entry != self.element;
         if self.form.wrap.is_none() || !is_made || lifted.any(|(_, to)| to.value == name.value) {
             let what = "callers can set this field; match by it with key instead of id";
             return name.fault(at, what, found);
@@ -146,7 +151,7 @@ impl<'a> Sides<'a> {
     /// What the keys of a map are: the entry itself, its key, or its only field of their type.
     fn map_key(&self, at: &str, found: &mut Found) -> Option<KeyPair> {
         let key = self.parts.element.children().into_iter().next()?;
-        let mut candidates = match (&self.file.entry_key[..], self.form.bare) {
+        let mut candidates = match (&self.file.entry_key[..], self.is_scalar()) {
             (_, true) => vec![self.entry.clone()],
             ([], _) => self.entry.children(),
             _ => self.written_keys(),
@@ -222,7 +227,7 @@ impl<'a> Sides<'a> {
                     .map(|p| (entry, p, is_written)),
             );
         }
-        if self.form.bare {
+        if self.is_scalar() {
             let lifted = self.file.lift.iter().flat_map(|lift| &lift.fields);
             let list = self.form.batched.name();
             let mut names = vec![list, list.strip_suffix('s').unwrap_or(list)];
@@ -254,7 +259,7 @@ impl<'a> Sides<'a> {
                         part: other,
                     },
                     identifies: *identifies && (!has_written || written.contains(entry)),
-                    is_whole_entry: self.form.bare
+                    is_whole_entry: self.is_scalar()
                         || self.entry.message().is_some_and(|m| m.fields().len() == 1),
                 });
             }
@@ -265,7 +270,7 @@ impl<'a> Sides<'a> {
     }
 }
 
-fn is_key_name(name: &str) -> bool {
+pub(crate) fn is_key_name(name: &str) -> bool {
     let last = name.rsplit('_').next().unwrap_or(name);
     KEY_WORDS.contains(&&*last.to_lowercase())
 }

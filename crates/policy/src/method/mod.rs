@@ -3,6 +3,7 @@
 mod barrier;
 pub(crate) mod broadcast;
 mod columns;
+mod descriptor_files;
 mod descriptors;
 mod editions;
 mod entry;
@@ -34,13 +35,15 @@ use crate::{
     sections::{Method, MethodFile, Mode, REPLY_BYTES, SPLIT_BYTES},
     yaml::{At, Found},
 };
-pub(crate) use descriptors::Descriptors;
+pub use descriptors::Descriptors;
+pub(crate) use lift::unlike;
+pub(crate) use matching::is_key_name;
 
 /// The embedded group keeps a key's length in 16 bits, as MQTT does.
 const MAX_KEY: usize = 65_535;
 
 /// Checks every method, and returns those without a fault.
-pub(super) fn check_all(
+pub(crate) fn check_all(
     mut files: Vec<MethodFile>,
     descriptors: &Descriptors,
     embedded: bool,

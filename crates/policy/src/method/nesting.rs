@@ -34,9 +34,15 @@ impl FileResolver for ShallowFiles {
     fn open_file(&self, name: &str) -> Result<File, Error> {
         let path = self.0.join(name);
         // The compiler says why a file cannot be read.
-        match path.is_file() && fs::read(&path).is_ok_and(|text| is_too_deep(&text)) {
-            false => self.all().open_file(name),
-            true => Err(Error::new(TooDeep(name.to_owned(), "messages or options"))),
+        let text = path.is_file().then(|| fs::read(&path).ok()).flatten();
+        let text = text.unwrap_or_default();
+        if is_too_deep(&text) {
+            return Err(Error::new(TooDeep(name.to_owned(), "messages or options")));
+        }
+        // protoc accepts a byte order mark, and this compiler does not.
+        match text.strip_prefix(b"\xef\xbb\xbf") {
+            Some(text) => File::from_source(name, &String::from_utf8_lossy(text)),
+            None => self.all().open_file(name),
         }
     }
 }

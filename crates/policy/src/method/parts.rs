@@ -15,7 +15,7 @@ use super::{
     matching::{Sides, read_fields},
     reply::{named, no_list_for_all, none_of},
     statuses,
-    value_path::{Place, single},
+    value_path::{Place, single, type_name},
 };
 use crate::{
     sections::{MethodFile, ReplyFile},
@@ -121,7 +121,7 @@ impl Splitting<'_> {
         if self.form.wrap.is_none() {
             let what = "is for batches that call another method: without call, each caller gets \
                         the reply with its own sub-responses; leave it out";
-            none_of(&["unwrap", "fill"], (path, file), what, found)?;
+            none_of(&["unwrap", "wrap", "fill"], (path, file), what, found)?;
             let remedy = "write replicate: true beside subresponse_field if that is right; else \
                           its calls cannot share a batch";
             let lists = rules.status_lists.iter().map(|list| list.number);
@@ -147,6 +147,10 @@ impl Splitting<'_> {
                 statuses::guess_in_part(parts, field, rules);
             }
             return Some((split, Vec::new(), Vec::new()));
+        }
+        if let (Some(name), None) = (&file.wrap, &file.unwrap) {
+            let lacks = self.wrap(name, &parts.part.kind, method, rules, found)?;
+            return self.filled(split, (lacks, Vec::new()), method, found);
         }
         let Some(element) = parts.part.message() else {
             let at = format_args!("{path}.reply.subresponse_field");
@@ -180,6 +184,11 @@ impl Splitting<'_> {
             // They are beside the caller's reply, not in it.
             read.clear();
         }
+        split.unwrap = unwrap;
+        if let Some(name) = &file.wrap {
+            let lacks = self.wrap(name, &Kind::Message(part), method, rules, found)?;
+            return self.filled(split, (lacks, unread), method, found);
+        }
         let Fit { renumber, lacks } = match Fit::of(&part, &reply, &read) {
             Ok(fit) => fit,
             Err(why) => {
@@ -194,15 +203,46 @@ impl Splitting<'_> {
                 return found.add(at, format!("{path}.reply: a part {what}"));
             }
         };
-        let fill = file.fill.iter();
+        split.renumber = renumber;
+        self.filled(split, (lacks, unread), method, found)
+    }
+
+    /// Resolves `reply.fill`, after which callers of `method` lack fewer fields.
+    fn filled(
+        &self,
+        mut split: SplitShape,
+        (mut lacks, unread): (Vec<String>, Vec<String>),
+        method: &MethodDescriptor,
+        found: &mut Found,
+    ) -> Option<(SplitShape, Vec<String>, Vec<String>)> {
+        let fill = self.file().fill.iter();
         let fill: Vec<_> = fill
-            .map(|(from, to)| self.fill(&reply, from, to, found))
+            .map(|(from, to)| self.fill(&method.output(), from, to, found))
             .collect();
         split.fill = fill.into_iter().collect::<Option<_>>()?;
-        let unfilled = |name: &String| split.fill.iter().all(|fill| fill.to_name != *name);
-        let lacks = lacks.into_iter().filter(unfilled).collect();
-        (split.unwrap, split.renumber) = (unwrap, renumber);
+        lacks.retain(|name| split.fill.iter().all(|fill| fill.to_name != *name));
         Some((split, lacks, unread))
+    }
+
+    /// Resolves `reply.wrap`, the field `name` for parts of this `kind`. Returns the other fields.
+    fn wrap(
+        &self,
+        name: &At<String>,
+        part: &Kind,
+        method: &MethodDescriptor,
+        rules: &mut Rules,
+        found: &mut Found,
+    ) -> Option<Vec<String>> {
+        let (path, reply) = (format!("{}.reply.wrap", self.whole.path), method.output());
+        let field = named(&reply, name, &path, found)?;
+        let has_length = matches!(part, Kind::Message(_) | Kind::String | Kind::Bytes);
+        if !single(&field) || !has_length || type_name(&field.kind()) != type_name(part) {
+            let what = format!("is {}: must be one {}", kind(&field), type_name(part));
+            return name.fault(path, what, found);
+        }
+        rules.part_field = Some((field.number(), field.name().into()));
+        let others = reply.fields().filter(|other| *other != field);
+        Some(others.map(|other| other.name().to_owned()).collect())
     }
 
     /// The part of a sub-response that is the caller's reply, and its type.

@@ -71,6 +71,7 @@ pub(super) fn check(
         None => {
             let keys = [
                 "unwrap",
+                "wrap",
                 "fill",
                 "status_field",
                 "status",
@@ -257,6 +258,7 @@ pub(super) fn none_of(
 ) -> Option<()> {
     let names = [
         ("unwrap", file.unwrap.as_ref().map(|name| name.at)),
+        ("wrap", file.wrap.as_ref().map(|name| name.at)),
         ("fill", file.fill.first().map(|(from, _)| from.at)),
         ("status_field", file.status.as_ref().map(|name| name.at)),
         ("status", file.status_type.place.as_ref().map(|key| key.at)),

@@ -22,7 +22,7 @@ use prometheus::{IntCounterVec, IntGauge};
 
 use crate::{
     sections::{AddressOverrides, Mode, Policy},
-    yaml::{Faults, FileStamp, is_settled},
+    yaml::{Faults, FileStamp, is_settled, spelling},
 };
 
 /// How often the files are checked. A change takes effect at the second check that sees it, so
@@ -38,9 +38,14 @@ const REMEMBERED: usize = 32;
 #[derive(Clone, Debug)]
 pub struct Source {
     path: PathBuf,
-    overrides: AddressOverrides,
-    endpoints: Vec<String>,
+    pub(crate) overrides: AddressOverrides,
+    /// Unless there are none, they replace the policy's upstream.
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) reflected: Reflected,
 }
+
+/// The descriptor set that the upstream's server reflection has given, if any.
+type Reflected = Option<Arc<[u8]>>;
 
 impl Source {
     /// The file at `path`, with `overrides` in the place of what it says.
@@ -50,6 +55,7 @@ impl Source {
             path,
             overrides,
             endpoints: Vec::new(),
+            reflected: None,
         }
     }
 
@@ -59,12 +65,27 @@ impl Source {
         Self { endpoints, ..self }
     }
 
+    /// The same with the descriptor `set` that the upstream's server reflection has given.
+    #[doc(hidden)]
+    pub fn with_reflected(self, set: Option<Arc<[u8]>>) -> Self {
+        Self {
+            reflected: set,
+            ..self
+        }
+    }
+
+    /// Checks `yaml` in the place of the file's content.
+    #[doc(hidden)]
+    pub fn load(&self, yaml: &str) -> Result<Policy, Faults> {
+        Policy::load_for(yaml, self)
+    }
+
     /// Reads the policy as it is now.
     ///
     /// # Errors
     /// Every fault of the file at once.
     pub fn read(&self) -> Result<Policy, Faults> {
-        Policy::read_for(&self.path, self.overrides, &self.endpoints)
+        Policy::read_for(self)
     }
 
     /// The path of the policy file.
@@ -106,6 +127,7 @@ pub type Install = Box<dyn Fn(&Policy) -> Result<(), String> + Send + Sync>;
 /// The policy in force, and the means to replace it.
 pub struct ReloadablePolicy {
     source: Option<Source>,
+    reflected: Mutex<Reflected>,
     in_force: ArcSwap<Policy>,
     install: Install,
     reloads: IntCounterVec,
@@ -134,6 +156,7 @@ impl ReloadablePolicy {
             reloads.with_label_values(&[label(result)]);
         }
         Self {
+            reflected: Mutex::new(source.as_ref().and_then(|it| it.reflected.clone())),
             source,
             read: Mutex::new(policy.files.clone()),
             in_force: ArcSwap::from_pointee(policy),
@@ -167,7 +190,22 @@ impl ReloadablePolicy {
         self.note(cause, outcome)
     }
 
-    /// The same for a policy that was refused. It is reported again only if the result has
+    /// Reloads the policy with the descriptor `set` of its upstream, unless it has that already.
+    #[doc(hidden)]
+    pub async fn reflect(&self, set: Arc<[u8]>) {
+        let before = lock(&self.reflected).replace(Arc::clone(&set));
+        if before != Some(set) {
+            self.reload(ReloadCause::Request).await;
+        }
+    }
+
+    /// The file that the policy is read from, if any.
+    #[doc(hidden)]
+    pub fn path(&self) -> Option<&Path> {
+        self.source.as_ref().map(Source::path)
+    }
+
+    /// The same as a reload, for a policy that was refused. It is reported again only if the result has
     /// changed.
     async fn retry_refused(&self) {
         let _turn = self.turn.lock().await;
@@ -226,6 +264,7 @@ impl ReloadablePolicy {
     /// If the policy has no such method, or if the changed policy cannot be put into force.
     pub async fn switch(&self, selector: &str, mode: Mode) -> Result<(), String> {
         let _turn = self.turn.lock().await;
+        let selector = &spelling::selector(selector);
         let mut policy = Policy::clone(&self.policy());
         let mut methods = policy.methods.iter_mut();
         let Some(method) = methods.find(|method| method.path[1..] == *selector) else {
@@ -250,6 +289,7 @@ impl ReloadablePolicy {
             let what = "ferry was started without a policy file; start it with --policy FILE";
             return Err(vec![what.to_owned()]);
         };
+        let source = source.with_reflected(lock(&self.reflected).clone());
         let old = self.policy();
         // Taken before the files are read, so that a change in between is noticed later. A
         // network mount may not answer, so no thread that serves calls asks it.

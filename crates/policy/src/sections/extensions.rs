@@ -1,9 +1,11 @@
 //! Settings of a whole policy that have no field in [`Policy`]. All of its fields are public, so
 //! another one would break programs that construct it or match on it.
 
+use std::path::PathBuf;
+
 use super::{
-    layout::Layout, limited::Limited, metadata::MetadataRules, rules::Policy,
-    upstream::BATCH_TIMEOUT,
+    layout::Layout, limited::Limited, metadata::MetadataRules, reflection::Reflection,
+    rules::Policy, upstream::BATCH_TIMEOUT,
 };
 
 /// They travel in the policy's `metadata`, whose fields are private.
@@ -25,6 +27,10 @@ pub struct Extensions {
     pub validate: Option<Layout>,
     /// `shed.message`.
     pub shed_message: Option<String>,
+    /// The files and folders under `descriptors`.
+    pub descriptors: Vec<PathBuf>,
+    /// `descriptors: reflection`.
+    pub reflection: Reflection,
     /// `limited`.
     pub limited: Vec<Limited>,
     /// The paths of the batched methods that have a `priority`, with it.

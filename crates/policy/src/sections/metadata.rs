@@ -7,6 +7,8 @@
 
 use std::cmp::Ordering;
 
+use ferry_base::command::WRITE_ID;
+
 use super::{extensions::Extensions, file::MetadataFile};
 use crate::yaml::{At, Found};
 
@@ -33,6 +35,9 @@ pub enum OtherMetadata {
 /// The identity unless the policy names other keys: the credentials by which calls are
 /// admitted.
 const IDENTITY: [&str; 2] = ["authorization", "token"];
+/// Keys that name one call. Two calls with the same value are a call and its retry, which a batch
+/// would both apply. They go alone unless the policy names them.
+const PER_CALL: [&str; 3] = [WRITE_ID, "idempotency-key", "x-idempotency-key"];
 /// Also part of the identity, unless the policy ignores them: whom the proxies of a mesh
 /// declare the caller to be.
 const VOUCHED: [&str; 2] = ["l5d-client-id", "x-forwarded-client-cert"];
@@ -169,6 +174,12 @@ impl MetadataRules {
         named.map(|(name, _)| name.clone())
     }
 
+    /// Whether the policy lists `name` as identity, by default or in writing.
+    #[doc(hidden)]
+    pub fn lists(&self, name: &str) -> bool {
+        self.of_class(Classify::Identity).any(|held| held == name)
+    }
+
     /// What happens to a call with any other key.
     #[must_use]
     pub fn other(&self) -> OtherMetadata {
@@ -244,13 +255,15 @@ pub(crate) fn check(
         if identity.contains(name) {
             let what = match &file.identity {
                 Some(_) => "is listed under identity too; keep it in one of the two lists",
-                None => "keeps callers apart by default; write an identity list without it, too",
+                None => "is a credential, which always keeps callers apart; leave it out",
             };
             found.add::<()>(written.at, format!("metadata.ignore: {name}: {what}"));
         }
     }
+    let credentials = IDENTITY.into_iter().filter(|name| is_ignored(name));
+    identity.extend(credentials.map(str::to_owned));
     let other = file.other.as_ref();
-    let other = other.map_or(OtherMetadata::Alone, |other| other.value);
+    let other = other.map_or(OtherMetadata::Identity, |other| other.value);
     // If the policy asks for it, it separates callers even where the upstream is not told.
     let by_authority = identity.iter().any(|name| name == AUTHORITY)
         || passes_authority && !ignore.iter().any(|name| name == AUTHORITY);
@@ -259,6 +272,11 @@ pub(crate) fn check(
     // A certificate is a credential, so it separates callers unless the policy ignores it.
     rules.certificate = !ignore.iter().any(|name| name == CERTIFICATE);
     rules.authority = by_authority;
+    for name in PER_CALL.into_iter().filter(|name| !is_ignored(name)) {
+        if let Err(place) = rules.named.binary_search_by(|(held, _)| order(held, name)) {
+            rules.named.insert(place, (name.into(), Classify::Alone));
+        }
+    }
     rules
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod on_error;
 mod read;
 mod read_form;
 mod read_reply;
+mod reflection;
 mod rules;
 mod secret;
 mod shed;

@@ -33,7 +33,7 @@ use crate::{
         Keys,
         keys_node::{ADDRESS, ADMIN, ELECTION, PEER, TLS, TOP},
     },
-    yaml::{At, Faults, Found, Node, Section, regular_file, tree},
+    yaml::{At, Faults, Found, Node, Section, regular_file, spelling, tree},
 };
 
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1228);
@@ -121,10 +121,17 @@ impl NodeFile {
         Self::parse(&regular_file::text(path)?, path, false)
     }
 
+    /// Whether `yaml` is meant as a node's file, and not as a policy.
+    #[doc(hidden)]
+    pub fn is_one(yaml: &str) -> bool {
+        tree::parse(yaml).is_ok_and(|root| read::is_node(&root))
+    }
+
     fn parse(yaml: &str, origin: &Path, with_token: bool) -> Result<Self, Faults> {
-        let root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
+        let mut root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
         let mut found = Found::default();
         tree::find_twice(&root, &mut found);
+        spelling::normalize(&mut root, &TOP, &mut found);
         let folder = origin.parent().unwrap_or(Path::new(""));
         let file = check(&root, folder, with_token, &mut found);
         found.finish(&origin.display().to_string(), file)

@@ -13,7 +13,7 @@ use super::{
     },
     guards, on_error,
     read_form::FormFile,
-    telemetry,
+    reflection, telemetry,
     upstream::{batch_timeout, embedded, limit},
 };
 use crate::{
@@ -89,7 +89,7 @@ impl File {
 }
 
 /// Whether it has keys that only a node file has, and none that only a policy has.
-fn is_node(root: &Node) -> bool {
+pub(super) fn is_node(root: &Node) -> bool {
     let Value::Map(entries) = &root.value else {
         return false;
     };
@@ -203,6 +203,7 @@ fn upstream(
     };
     extensions.wait_for_ready = of_remote("wait_for_ready");
     extensions.http1 = of_remote("http1");
+    extensions.reflection.headers = reflection::headers(&upstream, found);
     let layout = upstream.choice("validate", &super::layout::Layout::ALL, found);
     extensions.validate = layout.and_then(|layout| layout.value);
     let broadcast = upstream.texts("broadcast", found).unwrap_or_default();

@@ -39,6 +39,7 @@ pub(crate) struct ReplyFile {
     pub(crate) replicate: Option<Position>,
     pub(crate) subresponse: Option<At<String>>,
     pub(crate) unwrap: Option<At<String>>,
+    pub(crate) wrap: Option<At<String>>,
     pub(crate) fill: Vec<(At<String>, At<String>)>,
     pub(crate) status: Option<At<String>>,
     pub(crate) status_type: StatusFile,
@@ -117,7 +118,7 @@ fn sizes(method: &Section<'_>, found: &mut Found) -> Vec<(At<String>, usize)> {
             Some(size) => sizes.push((field, size)),
             None => {
                 let (path, value) = (method.path_of(key), Value::Text(text.value).kind());
-                let what = "must be a size with its unit, such as 64KiB or 1MiB";
+                let what = "must be a size, such as 64KiB or 1MiB";
                 found.add::<()>(text.at, format!("{path}.{}: {value}: {what}", field.value));
             }
         }
@@ -149,6 +150,7 @@ fn reply(method: &Section<'_>, found: &mut Found) -> ReplyFile {
         replicate: replicate.and_then(|replicate| replicate.value.then_some(replicate.at)),
         subresponse,
         unwrap: reply.text("unwrap", found),
+        wrap: reply.text("wrap", found),
         fill: reply.pairs("fill", found).unwrap_or_default(),
         status: reply.text("status_field", found),
         status_type: read_reply::status(&reply, found),

@@ -204,7 +204,7 @@ mod tests {
         for (section, told) in [
             ("{one_in: 10}".to_owned(), "traces.endpoint: is missing"),
             (
-                "{endpoint: 'localhost:4317'}".to_owned(),
+                "{endpoint: 'ftp://localhost:4317'}".to_owned(),
                 "must be http://host:port or https://host:port",
             ),
             (

@@ -171,6 +171,10 @@ fn endpoint(
             path => Some(Endpoint::Unix(path.into())),
         };
     }
+    if let Some((_, after)) = value.split_once('$') {
+        let name = after.split([':', '/', '.']).next().unwrap_or_default();
+        return fault(&format!("${name} is no host name; write ${{{name}}}"));
+    }
     let Ok(uri) = value.parse::<http::Uri>() else {
         return fault("must be a URL, such as http://127.0.0.1:1228");
     };
@@ -248,6 +252,9 @@ pub(crate) fn replace_endpoints(root: &mut Node, endpoints: &[String]) {
         top.push((key("upstream"), node(Value::Map(Vec::new()))));
     }
     for (_, upstream) in top.iter_mut().filter(|(key, _)| key.value == "upstream") {
+        if matches!(upstream.value, Value::Null | Value::Text(_)) {
+            upstream.value = Value::Map(Vec::new());
+        }
         if let Value::Map(keys) = &mut upstream.value {
             keys.retain(|(key, _)| !matches!(&*key.value, "endpoints" | "embedded"));
             let list = endpoints.iter().map(|url| node(Value::Text(url.clone())));

@@ -68,8 +68,8 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "admin: {address: 127.0.0.1:0}",
-        "admin: false",
-        "line 4, column 8: admin: false: must be off, or a map with the keys address, token_file",
+        "admin: [a]",
+        "line 4, column 8: admin: a list: must be off, or a map with the keys address, token_file",
     ),
     (
         "mode: enforce",
@@ -99,8 +99,8 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "max_bytes: 1MiB",
-        "max_bytes: 1mb",
-        "line 25, column 43: methods[0].window.max_bytes: \"1mb\": must be a size with its unit, such as 64KiB or 1MiB",
+        "max_bytes: 1mx",
+        "line 25, column 43: methods[0].window.max_bytes: \"1mx\": must be a size, such as 64KiB or 1MiB",
     ),
     (
         "pushback: true",
@@ -109,8 +109,8 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "identity: [authorization]",
-        "identity: authorization",
-        "line 11, column 13: metadata.identity: \"authorization\": must be a list, such as [a, b]",
+        "identity: {a: b}",
+        "line 11, column 13: metadata.identity[0]: a map: must be text",
     ),
     (
         "identity: [authorization]",
@@ -206,8 +206,8 @@ const CASES: &[(&str, &str, &str)] = &[
     // Addresses.
     (
         "- address: 127.0.0.1:0",
-        "- address: localhost:1",
-        "line 3, column 14: listen[0].address: localhost:1: must be IP:port, such as 127.0.0.1:1229 or [::1]:1229",
+        "- address: somewhere:1",
+        "line 3, column 14: listen[0].address: somewhere:1: must be IP:port, such as 127.0.0.1:1229 or [::1]:1229",
     ),
     (
         "- address: 127.0.0.1:0",
@@ -271,8 +271,8 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "http://127.0.0.1:1228",
-        "127.0.0.1",
-        "line 6, column 15: upstream.endpoints[0]: 127.0.0.1: must begin with http://, https:// or unix:",
+        "ftp://127.0.0.1",
+        "line 6, column 15: upstream.endpoints[0]: ftp://127.0.0.1: must begin with http://, https:// or unix:",
     ),
     (
         "http://127.0.0.1:1228",
@@ -281,7 +281,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "http://127.0.0.1:1228",
-        "http://127.0.0.1",
+        "127.0.0.1",
         "line 6, column 15: upstream.endpoints[0]: http://127.0.0.1: must name a port from 1 to 65535, such as :1228",
     ),
     (
@@ -349,7 +349,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "identity: [authorization]\n  ignore: [x-request-id]",
         "ignore: [token]",
-        "line 11, column 12: metadata.ignore: token: keeps callers apart by default; write an identity list without it, too",
+        "line 11, column 12: metadata.ignore: token: is a credential, which always keeps callers apart; leave it out",
     ),
     (
         "ignore: [x-request-id]",
@@ -369,8 +369,8 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "selector: meta",
-        "selector: /meta",
-        "line 15, column 15: methods[0].selector: /meta.service.mqtt.MqttService/CreateSession: must be package.Service/Method, with no slash in front",
+        "selector: a/meta",
+        "line 15, column 15: methods[0].selector: a/meta.service.mqtt.MqttService/CreateSession: must be package.Service/Method",
     ),
     (
         "batched_field: sessions",
@@ -491,7 +491,7 @@ fn what_is_wrong_with_the_statuses_of_a_retry_is_told_once() {
     for on in [
         "true: [UNAVAILABLE]",
         "on: [UNAVAILABEL]",
-        "on: UNAVAILABLE",
+        "on: {a: b}",
         "on: []",
     ] {
         let retry = format!("on_error: {{retry: {{{on}, idempotent: true}}}}");

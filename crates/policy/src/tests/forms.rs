@@ -375,7 +375,7 @@ fn forms_that_do_not_fit_are_faults_in_words() {
         ("Place", reply(", fill: {stamps: stamp}"), "reply.fill.stamps: stamps: shop.Receipts has no such field; did you mean stamp?"),
         ("Place", reply(", status_field: stamp"), "status_field: stamp: has no code or text"),
         ("Place", reply(", require: [{field: text, is: true}]"), "require[0].field: text: is string: must be bool to be true or false"),
-        ("Place", reply(", require: [{field: done, is: yes}]"), "require[0].is: \"yes\": must be true, false or present"),
+        ("Place", reply(", require: [{field: done, is: maybe}]"), "require[0].is: \"maybe\": must be true, false or present"),
         ("Place", reply(", require: [{field: done, is: true, else: ABORT}]"), "did you mean ABORTED?"),
         ("Move", own("reply: {unwrap: receipt}"), "reply.unwrap: needs sub-responses: name their field with subresponse_field"),
         ("Move", own("reply: {subresponse_field: results, unwrap: receipt}"), "reply.unwrap: is for batches that call another method"),

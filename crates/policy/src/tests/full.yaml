@@ -30,6 +30,7 @@ upstream:
   idempotent: [etcdserverpb.KV/Range, etcdserverpb.Watch/*]
   broadcast: [meta.service.common.MetaServiceService/Heartbeat]
   validate: robustmq-v0.3.4
+  reflection_headers: {authorization: Bearer secret}
 shed: {status: UNAVAILABLE, message: busy, pushback: true}
 metadata: {identity: [authorization], ignore: [x-request-id], other: alone, drop_from_replies: [x-cost-*]}
 telemetry:

@@ -481,7 +481,7 @@ fn the_description_says_what_the_plan_does() {
         "embedded Raft in ferry-data (1 group, pipelined, a snapshot once the log reaches 1GiB)",
         "1 to 256 batches in flight",
         "authorization, l5d-client-id, token, x-forwarded-client-cert must be equal within a batch",
-        "\nmeta.service.mqtt.MqttService/CreateSession\n",
+        "meta.service.mqtt.MqttService/CreateSession\n  mode",
         "meta.service.mqtt.CreateSessionRequest: field 1 (sessions)",
         "meta.service.mqtt.OldCreateSession: field 2 (client_id) -> sessions[].client_id (1), \
          field 3 (session) -> sessions[].session (2); both forms may share a batch and leave in \

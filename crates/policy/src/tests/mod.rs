@@ -6,12 +6,14 @@ mod editions;
 mod faults;
 mod forms;
 mod hostile;
+mod inferred;
 mod loads;
 mod other_forms;
 mod poison;
 mod rows;
 mod services;
 mod shapes;
+mod spellings;
 
 use std::path::Path;
 

@@ -99,9 +99,6 @@ fn descriptors_and_names_that_do_not_fit_are_faults_with_their_line() {
     );
     let broken = "line 3, column 15: descriptors[0]: broken.proto: broken.proto:1:9: expected";
     assert!(fault("broken.proto", "Place", plain).contains(broken));
-    let marked = format!("\u{feff}{COMMON}");
-    fs::write(folder.path().join("marked.proto"), marked).expect("it is writable");
-    assert!(fault("marked.proto", "Place", plain).contains("save it without the byte order mark"));
     let unread = fault("broken.proto", "Place", plain);
     assert!(
         !unread.contains("methods[0]"),

@@ -65,13 +65,16 @@ impl Faults {
     }
 }
 
-/// Collects the faults while a file is read and checked.
+/// Collects the faults while a file is read and checked, and the places that get no further ones.
 #[derive(Debug, Default)]
-pub(crate) struct Found(Vec<Fault>);
+pub(crate) struct Found(Vec<Fault>, Vec<Position>);
 
 impl Found {
     /// Adds a fault. Returns `None`, so that a check can end with this call.
     pub(crate) fn add<T>(&mut self, at: Position, what: impl Into<String>) -> Option<T> {
+        if self.1.contains(&at) {
+            return None;
+        }
         if self.0.len() < MAX_FAULTS {
             self.0.push(Fault {
                 at: Some(at),
@@ -82,6 +85,14 @@ impl Found {
             self.0.push(Fault { at: None, what });
         }
         None
+    }
+
+    /// Adds a fault of a value, after which nothing else about that value is worth reporting.
+    pub(crate) fn add_final(&mut self, at: Position, what: String) {
+        self.add::<()>(at, what);
+        if !self.is_full() {
+            self.1.push(at);
+        }
     }
 
     /// Whether further faults would not be reported.

@@ -3,8 +3,10 @@
 pub(crate) mod fault;
 pub(crate) mod regular_file;
 mod section;
+pub(crate) mod spelling;
 pub(crate) mod tree;
 pub(crate) mod units;
+mod variables;
 mod watch;
 
 pub use fault::{Fault, Faults, Position};

@@ -208,12 +208,9 @@ impl<'a> Section<'a> {
     /// Reads a number of bytes.
     pub(crate) fn size(&self, key: &str, found: &mut Found) -> Option<At<u64>> {
         self.asks(key, |takes| matches!(takes, Takes::Size));
-        self.read(
-            key,
-            "a size with its unit, such as 64KiB or 1MiB",
-            found,
-            |value| units::size(&text(value)?),
-        )
+        self.read(key, "a size, such as 64KiB or 1MiB", found, |value| {
+            units::size(&text(value)?)
+        })
     }
 
     /// Reads a duration.

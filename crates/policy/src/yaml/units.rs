@@ -1,23 +1,20 @@
-//! Sizes and durations as people write them, always with a unit.
+//! Sizes and durations as people write them.
 //!
-//! A bare number is refused: `max_wait: 1000` is a second to one reader and a quarter of an
-//! hour to another.
+//! A duration needs its unit: `max_wait: 1000` is a second to one reader and a quarter of an hour
+//! to another.
 
 use std::time::Duration;
 
-/// The units of sizes, in bytes.
-pub(crate) const SIZES: [(&str, u64); 7] = [
+/// The units in which sizes are shown, in bytes.
+const SIZES: [(&str, u64); 4] = [
     ("B", 1),
-    ("kB", 1_000),
     ("KiB", 1 << 10),
-    ("MB", 1_000_000),
     ("MiB", 1 << 20),
-    ("GB", 1_000_000_000),
     ("GiB", 1 << 30),
 ];
 
-/// The units of durations, in nanoseconds.
-pub(crate) const DURATIONS: [(&str, u64); 6] = [
+/// The units in which durations are shown, in nanoseconds.
+const DURATIONS: [(&str, u64); 6] = [
     ("ns", 1),
     ("us", 1_000),
     ("ms", 1_000_000),
@@ -26,23 +23,19 @@ pub(crate) const DURATIONS: [(&str, u64); 6] = [
     ("h", 3_600 * 1_000_000_000),
 ];
 
-/// Bytes from text such as `64MiB`; `None` if it is not a size.
+/// Bytes from text such as `64MiB`, `1.5 MB`, `5Mi` or `4096`; `None` if it is not a size.
 pub(crate) fn size(text: &str) -> Option<u64> {
-    whole(text, &SIZES)
+    parse_size::parse_size(text).ok()
 }
 
-/// A duration from text such as `2ms`; `None` if it is not one.
+/// A duration from text such as `2ms`, `1.5s` or `1m30s`; `None` if it is not one.
 pub(crate) fn duration(text: &str) -> Option<Duration> {
-    whole(text, &DURATIONS).map(Duration::from_nanos)
+    humantime::parse_duration(text).ok()
 }
 
 /// Writes `bytes` in the largest binary unit that leaves a whole number.
 pub(crate) fn show_size(bytes: u64) -> String {
-    let binary = ["GiB", "MiB", "KiB", "B"];
-    show(
-        bytes,
-        SIZES.iter().rev().filter(|(unit, _)| binary.contains(unit)),
-    )
+    show(bytes, SIZES.iter().rev())
 }
 
 /// Writes `duration` in the largest unit that leaves a whole number.
@@ -67,39 +60,45 @@ fn show<'a>(value: u64, units: impl Iterator<Item = &'a (&'a str, u64)>) -> Stri
     format!("{value}{smallest}")
 }
 
-fn whole(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let digits = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let (_, scale) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
-    number.parse::<u64>().ok()?.checked_mul(*scale)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_durations_have_units() {
-        assert_eq!(size("1MiB"), Some(1 << 20));
-        assert_eq!(size("64 KiB"), Some(64 << 10));
-        assert_eq!(size("0B"), Some(0));
-        assert_eq!(duration("2ms"), Some(Duration::from_millis(2)));
-        assert_eq!(duration("10m"), Some(Duration::from_secs(600)));
-        for wrong in [
-            "",
-            "1",
-            "MiB",
-            "1mib",
-            "-1MiB",
-            "1.5MiB",
-            "1MiBs",
-            "99999999999GiB",
-            "9x",
+    fn sizes_and_durations_are_read_as_people_write_them() {
+        for (text, bytes) in [
+            ("1MiB", 1 << 20),
+            ("64 KiB", 64 << 10),
+            ("0B", 0),
+            ("4096", 4_096),
+            ("5Mi", 5 << 20),
+            ("5M", 5_000_000),
+            ("1.5MiB", 3 << 19),
+            ("2kB", 2_000),
+            ("2KB", 2_000),
+            ("1gib", 1 << 30),
         ] {
-            assert_eq!(size(wrong), None, "{wrong}");
-            assert_eq!(duration(wrong), None, "{wrong}");
+            assert_eq!(size(text), Some(bytes), "{text}");
+        }
+        for (text, micros) in [
+            ("2ms", 2_000),
+            ("0.5ms", 500),
+            ("1.5s", 1_500_000),
+            ("1m30s", 90_000_000),
+            ("1m 30s", 90_000_000),
+            ("10 s", 10_000_000),
+            ("50µs", 50),
+            ("2min", 120_000_000),
+        ] {
+            assert_eq!(
+                duration(text),
+                Some(Duration::from_micros(micros)),
+                "{text}"
+            );
+        }
+        assert_eq!(duration("1000"), None);
+        for wrong in ["", "MiB", "-1MiB", "-1s", "1MiBs", "99999999999GiB", "9x"] {
+            assert_eq!((size(wrong), duration(wrong)), (None, None), "{wrong}");
         }
     }
 

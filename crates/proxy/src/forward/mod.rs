@@ -118,6 +118,15 @@ impl Forwarder {
         self
     }
 
+    /// The client of the upstream, if that is remote.
+    #[doc(hidden)]
+    pub fn client(&self) -> Option<RemoteClient> {
+        match &self.to.0 {
+            Forward::Remote(client, _) => Some(client.clone()),
+            Forward::Local(_) => None,
+        }
+    }
+
     /// Whether calls leave this process.
     pub(crate) fn is_remote(&self) -> bool {
         matches!(self.to.0, Forward::Remote(..))

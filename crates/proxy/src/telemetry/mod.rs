@@ -11,6 +11,7 @@ mod limits;
 mod metrics;
 mod observed;
 mod recent;
+mod separating_keys;
 mod traces;
 
 pub use access_log::{AccessLine, AccessLog};
@@ -19,6 +20,7 @@ pub use call_record::{CallRecord, CallRecords, EXPLAIN, Sent, TRACEPARENT, expla
 pub use endpoints::EndpointMetrics;
 pub use limits::LimitMetrics;
 pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};
-pub use observed::{ObservedCounts, ObservedMetrics, reasons};
+pub use observed::{Forecast, ObservedCounts, ObservedMetrics, reasons};
 pub use recent::{Recent, RecentBatch};
+pub use separating_keys::{SeparatingKey, SeparatingKeys};
 pub use traces::{BatchSpan, Traces, TracesError};

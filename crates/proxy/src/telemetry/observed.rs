@@ -1,7 +1,11 @@
 //! What batching would have done for observed methods, had the policy been enforced: as
 //! metrics, and read back for the log and for `/plan`.
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::{
+    collections::BTreeMap,
+    fmt::Write as _,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use ferry_base::telemetry::{names, opts};
 use ferry_layers::batch::ShadowBatch;
@@ -27,6 +31,40 @@ pub struct ObservedMetrics {
     saved: IntCounter,
     refusal: LastEvent,
     alone_key: LastEvent,
+    /// The calls and the batches of the model with one batch in flight.
+    backlogged: [AtomicU64; 2],
+}
+
+/// The range within which `enforce` is expected to lie. Each pair is its low end and its high end.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Forecast {
+    /// The calls that would have been batched.
+    pub calls: u64,
+    /// The batches that they would have made.
+    pub batches: [u64; 2],
+    /// Calls in a batch, on average.
+    pub calls_per_batch: [f64; 2],
+    /// Calls that the upstream would have been spared.
+    pub calls_saved: [u64; 2],
+    /// What the two ends assume.
+    pub assumption: &'static str,
+}
+
+const ASSUMPTION: &str = "The low end holds if the upstream has capacity to spare. The high end holds \
+    if it is the bottleneck, a batch costs it little more than a call, and as many callers wait at \
+    once as now.";
+
+impl std::fmt::Display for Forecast {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let ([small, large], [few, many]) = (self.calls_per_batch, self.batches);
+        let (calls, [least, most]) = (self.calls, self.calls_saved);
+        write!(
+            to,
+            "{small:.1} to {large:.1} calls a batch: {calls} calls in {few} to {many} batches, \
+             saving {least} to {most} upstream calls. {}",
+            self.assumption
+        )
+    }
 }
 
 /// The counts so far.
@@ -76,6 +114,7 @@ impl Metrics {
             saved: self.keep(IntCounter::with_opts(opts(names::OBSERVED_CALLS_SAVED))?)?,
             refusal: LastEvent::default(),
             alone_key: LastEvent::default(),
+            backlogged: Default::default(),
         })
     }
 }
@@ -142,6 +181,31 @@ impl ObservedMetrics {
         self.batches.with_label_values(&[closed_by]).inc();
         self.batch_entries.observe(f64::from(batch.entries));
         self.saved.inc_by(batch.calls as u64 - 1);
+    }
+
+    /// Counts a batch that would have been sent if only one could be in flight.
+    pub(crate) fn on_backlogged_batch(&self, batch: &ShadowBatch) {
+        let [calls, batches] = &self.backlogged;
+        calls.fetch_add(batch.calls as u64, Relaxed);
+        batches.fetch_add(u64::from(batch.calls > 0), Relaxed);
+    }
+
+    /// What `enforce` would have done so far; `None` until a call would have been batched.
+    #[doc(hidden)]
+    pub fn forecast(&self) -> Option<Forecast> {
+        let many = self.batch_entries.get_sample_count();
+        let calls = Some(many + self.saved.get()).filter(|_| many > 0)?;
+        let small = calls as f64 / many as f64;
+        let [backlogged, batches] = self.backlogged.each_ref().map(|it| it.load(Relaxed) as f64);
+        let large = small.max(backlogged / batches.max(1.0));
+        let few = (calls as f64 / large).round() as u64;
+        Some(Forecast {
+            calls,
+            batches: [few, many],
+            calls_per_batch: [small, large],
+            calls_saved: [calls - many, calls.saturating_sub(few)],
+            assumption: ASSUMPTION,
+        })
     }
 
     /// Reads all counts back.
@@ -228,8 +292,8 @@ impl ObservedCounts {
         };
         if batches > 0 {
             add(format_args!(
-                ": {} would have left as {batches} batches of {:.1} entries on average, saving {} \
-                 upstream calls",
+                ": {} would have left as at most {batches} batches of {:.1} entries on average, saving \
+                 at least {} upstream calls",
                 of(BATCHED),
                 self.entries as f64 / batches as f64,
                 self.calls_saved
@@ -293,8 +357,8 @@ mod tests {
         let line = counts.since(&before).expect("calls were seen");
         assert_eq!(
             line,
-            "13 calls: 10 would have left as 2 batches of 5.0 entries on average, saving 8 \
-             upstream calls; 1 would have been unbatched (entries: metadata 3, the last for \
+            "13 calls: 10 would have left as at most 2 batches of 5.0 entries on average, saving at \
+             least 8 upstream calls; 1 would have been unbatched (entries: metadata 3, the last for \
              x-real-ip; partitions 1); 1 would have been refused; 1 could not be examined completely"
         );
         assert_eq!(counts.line(), line);
@@ -303,7 +367,7 @@ mod tests {
         observed.on_batch(&batch(2, ClosedBy::Full));
         let later = observed.counts().since(&counts).expect("more was seen");
         assert!(
-            later.starts_with("2 calls: 2 would have left as 1 batches"),
+            later.starts_with("2 calls: 2 would have left as at most 1 batches"),
             "{later}"
         );
         assert_eq!(observed.counts().since(&observed.counts()), None);

@@ -2,9 +2,11 @@
 
 mod body;
 mod client;
+mod exchange;
 mod late_end;
 mod leader;
 pub(crate) mod pool;
+mod reflection;
 mod replay;
 #[cfg(test)]
 pub(crate) mod stub;
@@ -13,6 +15,8 @@ pub use body::ReplyBody;
 pub(crate) use body::RequestBody;
 pub use client::RemoteClient;
 pub(crate) use client::{GRPC_TIMEOUT, WaitsForReady};
+pub use exchange::Replies;
 pub(crate) use late_end::read_late_end;
 pub use leader::{LeaderCall, LeaderTracker};
 pub(crate) use leader::{LeaderHint, MAX_REDIRECTS, lost_leader, no_leader};
+pub use reflection::ReflectionError;

@@ -266,6 +266,10 @@ impl Plan {
                 Form::Whole
             }
             // No longer a single form, which would be rewritten even if it went alone.
+            Form::Single if self.lacks_one_message(buf) => {
+                tally.alone(Reason::Empty);
+                Form::Fields
+            }
             Form::Single => match self.lone_value(buf) {
                 None => Form::Fields,
                 Some(value) => {
@@ -277,8 +281,19 @@ impl Plan {
         }
     }
 
-    /// The value that is an entry by itself, if entries are made of one field and are no
-    /// messages.
+    /// Whether a message that is the whole entry is absent, which an entry cannot be, or comes in
+    /// parts.
+    fn lacks_one_message(&self, message: &[u8]) -> bool {
+        let Some(Made::Value(_)) = self.wrap.as_ref().and_then(|wrap| wrap.entry) else {
+            return false;
+        };
+        let lifted = |read: &Record| matches!(self.top.at(read.number), Some(Role::Lifted { .. }));
+        let mut fields = self.messages[self.entry].fields.iter();
+        fields.any(|known| matches!(known.field.kind, Kind::Message(_)))
+            && record::records(message).flatten().filter(lifted).count() != 1
+    }
+
+    /// The value that is an entry by itself, if entries are made of one field.
     pub(in crate::wire) fn lone_value(&self, message: &[u8]) -> Option<Record> {
         let made = self.wrap.as_ref()?.entry?;
         let lifted = |read: &Record| matches!(self.top.at(read.number), Some(Role::Lifted { .. }));

@@ -87,10 +87,6 @@ pub struct Dispatcher<S> {
 }
 
 /// What the dispatcher decides from a call's body and metadata.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every call is the large variant, and a box would cost each an allocation"
-)]
 pub(super) enum Verdict {
     /// With its body, if it may have to be forwarded after all.
     Batch(Call, Option<Bytes>),
@@ -140,6 +136,7 @@ impl<S: Submit> Dispatcher<S> {
             Route::Observe(method) => return self.observe(method, request, deadline),
             Route::Batch(method) => method,
         };
+        self.router.watch(request.headers());
         let rules = &self.methods[method];
         match caller::not_grpc(&request) {
             Some(refusal) if !rules.plan.rules().forwards_unreadable => Step::Refused {
@@ -391,6 +388,7 @@ impl<S: Submit> Dispatcher<S> {
             return self.pass(request, deadline, None);
         };
         let from = Arc::clone(request.body().from());
+        self.router.watch(request.headers());
         let started = tokio::time::Instant::now();
         let forwarded = self.forwarded(observer.observe(method, request), deadline, None, &from);
         let forwarded = forwarded.inspect(move |_| observer.answered(method, started.elapsed()));

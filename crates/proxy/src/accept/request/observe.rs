@@ -95,14 +95,19 @@ impl Observer {
         let (shadow, events) = mpsc::channel(QUEUE_MAX);
         let metrics = methods.iter().map(|method| Arc::clone(&method.metrics));
         let metrics = metrics.collect();
-        let (window, partitions) = (rules.clone(), rules);
-        let rules = ShadowRules {
-            window: Box::new(move |partition| window.window(partition)),
-            partition_limit: Box::new(move |partition| partitions.partition_limit(partition)),
-            kind: Box::new(Partition::method),
-            limit,
+        let model = |limit| {
+            let (window, partitions) = (rules.clone(), rules.clone());
+            let rules = ShadowRules {
+                window: Box::new(move |partition| window.window(partition)),
+                partition_limit: Box::new(move |partition| partitions.partition_limit(partition)),
+                kind: Box::new(Partition::method),
+                limit,
+            };
+            Shadow::new(rules, now())
         };
-        tokio::spawn(run_shadow(Shadow::new(rules, now()), events, metrics));
+        // Each method has its own, since its calls share no batch with the others'.
+        let backlogged = methods.iter().map(|_| model(Some(1))).collect();
+        tokio::spawn(run_shadow(model(limit), backlogged, events, metrics));
         Arc::new(Self {
             methods,
             metadata,
@@ -311,14 +316,22 @@ impl Body for ObservedBody {
 }
 
 /// Models the windows of the observed calls until the observer is gone.
+///
+/// `shadow` assumes an upstream with room for all batches. `backlogged` has one batch in flight for
+/// as long as a call takes now, so by Little's law it gathers all calls that are in flight at once.
 async fn run_shadow(
     mut shadow: Shadow<Partition>,
+    mut backlogged: Vec<Shadow<Partition>>,
     mut events: mpsc::Receiver<ShadowEvent>,
     metrics: Vec<Arc<ObservedMetrics>>,
 ) {
     let mut left = |partition: &Partition, batch: ShadowBatch| {
         metrics[partition.method()].on_batch(&batch);
     };
+    let mut left_backlogged = |partition: &Partition, batch: ShadowBatch| {
+        metrics[partition.method()].on_backlogged_batch(&batch);
+    };
+    let mut has_latency = vec![false; metrics.len()];
     let mut reported: Vec<_> = metrics.iter().map(|method| method.counts()).collect();
     let mut report_at = tokio::time::Instant::now() + REPORT;
     let mut calls = Vec::with_capacity(AT_ONCE);
@@ -327,9 +340,17 @@ async fn run_shadow(
         let taken = tokio::time::timeout(CATCH_UP, taken).await;
         for event in calls.drain(..) {
             match event {
-                ShadowEvent::Answer(method, latency) => shadow.answered(method, latency),
+                ShadowEvent::Answer(method, latency) => {
+                    shadow.answered(method, latency);
+                    backlogged[method].answered(method, latency);
+                    has_latency[method] = true;
+                }
                 ShadowEvent::Call(at, partition, call) => {
                     let (method, entries) = (partition.method(), call.weight.entries);
+                    if has_latency[method] {
+                        let (partition, call) = (partition.clone(), call.clone());
+                        backlogged[method].arrived(at, partition, call, &mut left_backlogged);
+                    }
                     if shadow.arrived(at, partition, call, &mut left) {
                         metrics[method].on_overflowed(entries);
                     }
@@ -339,6 +360,9 @@ async fn run_shadow(
         // Only when no call waits to be seen: one that still does would come too late.
         if taken.is_err() {
             shadow.advance(now(), &mut left);
+            for shadow in &mut backlogged {
+                shadow.advance(now(), &mut left_backlogged);
+            }
         }
         let over = taken == Ok(0);
         if over {
@@ -349,7 +373,11 @@ async fn run_shadow(
             for (method, reported) in metrics.iter().zip(&mut reported) {
                 let counts = method.counts();
                 if let Some(line) = counts.since(reported) {
-                    tracing::info!("{}: observed: {line}", method.path());
+                    let range = method
+                        .forecast()
+                        .map(|it| format!("; since the start: {it}"));
+                    let range = range.unwrap_or_default();
+                    tracing::info!("{}: observed: {line}{range}", method.path());
                 }
                 *reported = counts;
             }
@@ -357,5 +385,62 @@ async fn run_shadow(
         if over {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_layers::batch::WindowSettings;
+
+    use super::*;
+    use crate::telemetry::Metrics;
+
+    /// The forecast for `callers` in a closed loop at an upstream that takes 5 ms for one call at a
+    /// time.
+    async fn calls_per_batch(callers: u32) -> [f64; 2] {
+        let metrics = Arc::new(Metrics::default().observed("/s.S/M").unwrap());
+        let (start, service) = (now(), Duration::from_millis(5));
+        let model = |limit| {
+            let rules = ShadowRules {
+                window: Box::new(|_| WindowSettings::default()),
+                partition_limit: Box::new(|_| None),
+                kind: Box::new(Partition::method),
+                limit,
+            };
+            Shadow::new(rules, start)
+        };
+        let (events, taken) = mpsc::channel(QUEUE_MAX);
+        for n in 0..1_500 {
+            let call = ShadowCall {
+                weight: Weight {
+                    entries: 1,
+                    overhead: 0,
+                    bytes: 10,
+                },
+                deadline: None,
+                keys: Box::default(),
+            };
+            let partition = Partition::of(0, 0, None, None, Bytes::new());
+            let arrives = ShadowEvent::Call(start + n * service, partition, call);
+            for event in [arrives, ShadowEvent::Answer(0, callers * service)] {
+                events.try_send(event).unwrap();
+            }
+        }
+        drop(events);
+        run_shadow(
+            model(None),
+            vec![model(Some(1))],
+            taken,
+            vec![Arc::clone(&metrics)],
+        )
+        .await;
+        metrics.forecast().unwrap().calls_per_batch
+    }
+
+    #[tokio::test]
+    async fn the_forecast_for_a_closed_loop_reaches_up_to_its_callers() {
+        let [low, high] = calls_per_batch(50).await;
+        assert!(low < 2.0 && (40.0..=50.0).contains(&high), "{low} {high}");
+        assert_eq!(calls_per_batch(1).await, [1.0; 2]);
     }
 }

@@ -1,7 +1,14 @@
 //! Decides from a method's path where its calls go. PURE.
 
+use std::sync::Arc;
+
+use http::HeaderMap;
+
 use super::validate::Validator;
-use crate::pipeline::{LimitedCalls, UnmergedCalls};
+use crate::{
+    pipeline::{LimitedCalls, UnmergedCalls},
+    telemetry::SeparatingKeys,
+};
 
 /// Where a call goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +30,7 @@ pub struct Router {
     pub(super) validators: Vec<Validator>,
     limited: Option<LimitedCalls>,
     pub(super) unmerged: Option<UnmergedCalls>,
+    separating: Option<Arc<SeparatingKeys>>,
 }
 
 impl Router {
@@ -53,6 +61,20 @@ impl Router {
     /// Has calls that cannot share a batch skip the windows.
     pub fn passing(self, unmerged: Option<UnmergedCalls>) -> Self {
         Self { unmerged, ..self }
+    }
+
+    /// Shows `separating` the metadata of the calls that are batched or observed.
+    pub fn watching(self, separating: Arc<SeparatingKeys>) -> Self {
+        let separating = Some(separating);
+        Self { separating, ..self }
+    }
+
+    /// A call with these `headers` is to be batched or observed.
+    #[inline]
+    pub(super) fn watch(&self, headers: &HeaderMap) {
+        if let Some(separating) = &self.separating {
+            separating.on_call(headers);
+        }
     }
 
     /// Where the forwarded calls of `path` wait, and its index there, if they do.

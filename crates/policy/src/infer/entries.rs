@@ -1,0 +1,235 @@
+//! Finds the list that takes a method's calls, and how a call becomes its entries.
+
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::{
+    draft::Draft,
+    fields::{by_name, can_hold_entries, fits, is_call_id, name, names, selector, singles},
+    names::{Likeness, Name},
+};
+use crate::method::is_key_name;
+
+const NUMBERS: &str =
+    "its list holds numbers, and ferry joins lists of messages, strings and bytes";
+/// Fields of a request that is answered as a whole.
+const OF_THE_WHOLE: [&str; 6] = ["page", "limit", "offset", "cursor", "etag", "transaction"];
+
+/// The request side of a batch.
+#[derive(Clone, Debug)]
+pub(super) struct Entries {
+    pub(super) draft: Draft,
+    /// The type of what a policy calls the entry.
+    pub(super) kind: Kind,
+    /// What callers and the batch call an entry.
+    pub(super) names: Vec<Name>,
+    /// The entry's fields that callers fill.
+    pub(super) fields: Vec<FieldDescriptor>,
+    /// The path from a call's request to them, with a dot at its end unless it is empty.
+    pub(super) path: String,
+    /// A field of the list's element that no caller fills, and that can take an id.
+    pub(super) free_id: Option<FieldDescriptor>,
+    /// The items of `unbatchable_if`.
+    pub(super) conditions: Vec<(String, &'static str)>,
+    /// Whether it is evident that the list's items are independent.
+    pub(super) is_evident: bool,
+}
+
+impl Entries {
+    fn of(list: &FieldDescriptor, draft: Draft) -> Self {
+        Self {
+            draft,
+            kind: list.kind(),
+            names: vec![name(list)],
+            fields: singles(&list.kind()),
+            path: String::new(),
+            free_id: None,
+            conditions: Vec::new(),
+            is_evident: true,
+        }
+    }
+
+    /// How calls of `single` become entries of `batch`; `Ok(None)` if the two are unrelated.
+    pub(super) fn for_twin(
+        single: &MethodDescriptor,
+        batch: &MethodDescriptor,
+        likeness: Likeness,
+    ) -> Result<Option<Self>, String> {
+        let (request, target) = (single.input(), batch.input());
+        let is_named = likeness >= Likeness::Near;
+        let is_shared = |field: &FieldDescriptor| {
+            let other = target.get_field_by_name(field.name());
+            let is_choice = field
+                .containing_oneof()
+                .is_some_and(|it| !it.is_synthetic());
+            other.is_some_and(|other| fits(field, &other)) && !is_choice && !is_call_id(field)
+        };
+        let shared: Vec<_> = request.fields().filter(is_shared).collect();
+        let is_own = |list: &FieldDescriptor| shared.iter().all(|it| it.name() != list.name());
+        let lists = target.fields().filter(|it| it.is_list() && is_own(it));
+        let mut lists: Vec<_> = lists.collect();
+        if lists.len() > 1 {
+            lists.retain(|list| list.kind().as_enum().is_none() && !name(list).is_qualifier());
+        }
+        let (mut lists, mut numbers): (Vec<_>, Vec<_>) =
+            lists.into_iter().partition(can_hold_entries);
+        if lists.is_empty() {
+            lists.append(&mut numbers);
+        }
+        let list = match &lists[..] {
+            [list] if can_hold_entries(list) => list,
+            _ if !is_named => return Ok(None),
+            [] => return Err("it takes no list".into()),
+            [_] => return Err(NUMBERS.into()),
+            _ => return Err(format!("it takes several lists: {}", names(&lists))),
+        };
+        let mut draft = Draft::default().key("call", selector(batch));
+        if !numbers.is_empty() {
+            draft = draft.doubt(format!("a batch leaves {} empty", names(&numbers)));
+        }
+        let entries = Self::of(list, draft.key("batched_field", list.name()));
+        let mut entries = match entries.with_request(&request) {
+            Ok(entries) => entries,
+            Err(_) if !is_named => return Ok(None),
+            Err(entries) => entries.lifted(&request, list, &shared, likeness)?,
+        };
+        if !shared.is_empty() {
+            let comment = "Only calls that agree in these fields share a batch.";
+            entries.draft = entries
+                .draft
+                .comment(comment)
+                .key("share", by_name(&shared));
+        }
+        Ok(Some(entries))
+    }
+
+    /// For an element that is the `request`, or has it as a field.
+    fn with_request(mut self, request: &MessageDescriptor) -> Result<Self, Box<Self>> {
+        let request = Kind::Message(request.clone());
+        if self.kind == request {
+            return Ok(self);
+        }
+        let mut holders = self.fields.iter().filter(|field| field.kind() == request);
+        let (Some(holder), None) = (holders.next(), holders.next()) else {
+            return Err(Box::new(self));
+        };
+        self.draft = self.draft.key("wrap", holder.name());
+        self.free_id = free_id(&self.fields, std::slice::from_ref(holder));
+        (self.fields, self.kind) = (singles(&request), request);
+        Ok(self)
+    }
+
+    /// For an element that is made of fields of the `request`, or is one of them.
+    fn lifted(
+        mut self,
+        request: &MessageDescriptor,
+        list: &FieldDescriptor,
+        shared: &[FieldDescriptor],
+        likeness: Likeness,
+    ) -> Result<Self, String> {
+        let mut rest: Vec<_> = request.fields().filter(|it| !shared.contains(it)).collect();
+        let is_message = self.kind.as_message().is_some();
+        let is_only = rest.len() == 1 && likeness == Likeness::Same;
+        let is_element = |field: &&FieldDescriptor| {
+            let is_named = name(field).ends_in(&name(list)) || name(list).ends_in(&name(field));
+            !field.is_list() && field.kind() == self.kind && (is_named || is_only || is_message)
+        };
+        let mut elements = rest.iter().filter(is_element).cloned();
+        let (lifted, pairs) = match (elements.next(), elements.next(), self.kind.as_message()) {
+            (Some(whole), None, _) => {
+                self.names.push(name(&whole));
+                self.path = format!("{}.", whole.name());
+                let pairs = format!("{{{}: {}}}", whole.name(), list.name());
+                (vec![whole], pairs)
+            }
+            (None, _, Some(element)) => {
+                let is_in_element = |field: &&FieldDescriptor| {
+                    let other = element.get_field_by_name(field.name());
+                    other.is_some_and(|other| fits(field, &other))
+                };
+                let lifted: Vec<_> = rest.iter().filter(is_in_element).cloned().collect();
+                self.free_id = free_id(&self.fields, &lifted);
+                (self.fields).retain(|own| lifted.iter().any(|it| it.name() == own.name()));
+                let pairs = by_name(&lifted);
+                (lifted, pairs)
+            }
+            _ => Default::default(),
+        };
+        if lifted.is_empty() {
+            let (request, list) = (request.name(), list.name());
+            return Err(format!("no field of {request} makes an entry of {list}"));
+        }
+        rest.retain(|field| !lifted.contains(field));
+        if !rest.is_empty() {
+            let comment = format!("A call that sets {} is forwarded unbatched.", names(&rest));
+            self.draft = self.draft.comment(comment);
+        }
+        self.draft = self.draft.key("lift", format!("{{fields: {pairs}}}"));
+        Ok(self)
+    }
+
+    /// The list that callers of `method` send themselves; `Ok(None)` if there is none.
+    pub(super) fn for_list(method: &MethodDescriptor) -> Result<Option<Self>, String> {
+        let (request, own) = (method.input(), Name::of(method.name()));
+        let is_named = |list: &FieldDescriptor| {
+            let element = list.kind().as_message().map(|it| Name::of(it.name()));
+            own.has_plural_of(&name(list)) || element.is_some_and(|it| own.has_plural_of(&it))
+        };
+        let is_subject = |list: &FieldDescriptor| {
+            let qualifies = list.kind().as_enum().is_some() || name(list).is_qualifier();
+            list.is_list() && (is_named(list) || !qualifies)
+        };
+        let (lists, numbers): (Vec<_>, Vec<_>) =
+            (request.fields().filter(is_subject)).partition(can_hold_entries);
+        let mut lists: Vec<_> = lists.into_iter().map(|it| (String::new(), it)).collect();
+        if lists.is_empty() {
+            for outer in singles(&Kind::Message(request.clone())) {
+                let inner = outer.kind().as_message().cloned();
+                let inner = inner.iter().flat_map(|message| message.fields());
+                let inner = inner.filter(|list| can_hold_entries(list) && is_named(list));
+                lists.extend(inner.map(|list| (format!("{}.", outer.name()), list)));
+            }
+        }
+        let (around, list) = match &lists[..] {
+            [] if numbers.is_empty() => return Ok(None),
+            [] => return Err(NUMBERS.into()),
+            [one] => one,
+            _ => {
+                let lists = names(lists.iter().map(|(_, list)| list));
+                return Err(format!("it takes several lists: {lists}"));
+            }
+        };
+        let of_the_whole = request.fields().find(|it| name(it).has(&OF_THE_WHOLE));
+        if own.takes_list_as_whole() || of_the_whole.is_some() {
+            let clue = of_the_whole.map_or("name".into(), |it| format!("field {}", it.name()));
+            return Err(format!("by its {clue}, {} is one whole", list.name()));
+        }
+        let path = format!("{around}{}", list.name());
+        let mut entries = Self::of(list, Draft::default().key("batched_field", &path));
+        entries.path = format!("{path}.");
+        let is_record =
+            list.kind().as_message().is_some() || name(list).has(&["id", "key", "name"]);
+        entries.is_evident = own.has_batch_word()
+            || is_named(list)
+            || own.is_one_word() && own.is_itemwise() && is_record;
+        // Numbers may run parallel to the entries, and a call must not merge with its own retry.
+        let unshared = numbers
+            .into_iter()
+            .chain(request.fields().filter(is_call_id));
+        entries.conditions = unshared.map(|it| (it.name().into(), "present")).collect();
+        if !own.is_itemwise() {
+            let doubt = format!("the items of {path} must not affect each other's results");
+            entries.draft = entries.draft.doubt(doubt);
+        }
+        Ok(Some(entries))
+    }
+}
+
+/// The one of an element's `fields` that is an id and is not `filled`, if there is just one.
+fn free_id(fields: &[FieldDescriptor], filled: &[FieldDescriptor]) -> Option<FieldDescriptor> {
+    let mut free = fields.iter().filter(|field| {
+        filled.iter().all(|it| it.name() != field.name())
+            && is_key_name(field.name())
+            && name(field).has(&["id"])
+    });
+    free.next().filter(|_| free.next().is_none()).cloned()
+}

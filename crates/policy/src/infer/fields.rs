@@ -1,0 +1,91 @@
+//! Small questions about descriptors.
+
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::names::Name;
+
+/// Values of `MethodOptions.idempotency_level`.
+const NO_SIDE_EFFECTS: i32 = 1;
+const IDEMPOTENT: i32 = 2;
+/// A value of `google.api.field_behavior`.
+const REQUIRED: i32 = 2;
+
+pub(super) fn selector(method: &MethodDescriptor) -> String {
+    format!("{}/{}", method.parent_service().full_name(), method.name())
+}
+
+pub(super) fn name(field: &FieldDescriptor) -> Name {
+    Name::of(field.name())
+}
+
+pub(super) fn is_single(field: &FieldDescriptor) -> bool {
+    !field.is_list() && !field.is_map()
+}
+
+/// The fields of a value of this `kind` that hold one value.
+pub(super) fn singles(kind: &Kind) -> Vec<FieldDescriptor> {
+    let fields = kind.as_message().into_iter().flat_map(|it| it.fields());
+    fields.filter(is_single).collect()
+}
+
+/// Whether it is a list that ferry can append to.
+pub(super) fn can_hold_entries(field: &FieldDescriptor) -> bool {
+    field.is_list() && matches!(field.kind(), Kind::Message(_) | Kind::String | Kind::Bytes)
+}
+
+/// Whether a value of `one` can be copied to `other`.
+pub(super) fn fits(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
+    crate::method::unlike(one, other).is_none()
+}
+
+pub(super) fn names<'a>(fields: impl IntoIterator<Item = &'a FieldDescriptor>) -> String {
+    let names: Vec<_> = fields.into_iter().map(FieldDescriptor::name).collect();
+    names.join(", ")
+}
+
+/// `{a: a, b: b}` for the `fields` a and b.
+pub(super) fn by_name(fields: &[FieldDescriptor]) -> String {
+    let pairs = fields.iter().map(|it| format!("{0}: {0}", it.name()));
+    format!("{{{}}}", pairs.collect::<Vec<_>>().join(", "))
+}
+
+/// Whether it identifies one call, so that its retry has the same value.
+pub(super) fn is_call_id(field: &FieldDescriptor) -> bool {
+    let name = name(field);
+    name.has(&["idempotency"]) || name.is_like(&Name::of("request_id"))
+}
+
+fn extension(options: &DynamicMessage, name: &str) -> Option<prost_reflect::Value> {
+    let mut set = options.extensions();
+    let found = set.find(|(extension, _)| extension.full_name() == name);
+    found.map(|(_, value)| value.clone())
+}
+
+fn idempotency_level(method: &MethodDescriptor) -> Option<i32> {
+    let options = method.method_descriptor_proto().options.as_ref();
+    options?.idempotency_level
+}
+
+/// Whether the descriptors declare that `method` changes nothing: by its `idempotency_level`, or by
+/// mapping it to HTTP's GET.
+pub fn has_no_side_effects(method: &MethodDescriptor) -> bool {
+    let http = extension(&method.options(), "google.api.http");
+    let http = http.as_ref().and_then(|rule| rule.as_message());
+    idempotency_level(method) == Some(NO_SIDE_EFFECTS)
+        || http.is_some_and(|rule| rule.has_field_by_name("get"))
+}
+
+pub(super) fn is_declared_idempotent(method: &MethodDescriptor) -> bool {
+    matches!(
+        idempotency_level(method),
+        Some(NO_SIDE_EFFECTS | IDEMPOTENT)
+    )
+}
+
+/// Whether the field `name` of `message` is declared as required.
+pub(super) fn is_required(message: &MessageDescriptor, name: &str) -> bool {
+    let options = message.get_field_by_name(name).map(|it| it.options());
+    let behaviors = options.and_then(|it| extension(&it, "google.api.field_behavior"));
+    let mut behaviors = behaviors.iter().filter_map(|it| it.as_list()).flatten();
+    behaviors.any(|behavior| behavior.as_enum_number() == Some(REQUIRED))
+}

@@ -1,0 +1,147 @@
+//! Finds what a part of a reply repeats of its entry: a key, an index or an id.
+
+use prost_reflect::{FieldDescriptor, Kind};
+
+use super::{
+    entries::Entries,
+    fields::{name, singles},
+    names::Name,
+};
+use crate::method::is_key_name;
+
+/// Keys that need no other beside them, the most reliable first.
+const SUFFICIENT: [&str; 5] = ["id", "key", "digest", "uuid", "name"];
+const INDEXES: [&str; 5] = ["index", "idx", "position", "entry_index", "request_index"];
+
+/// A value for `reply.match`.
+#[derive(Clone, Debug)]
+pub(super) struct Match {
+    pub(super) yaml: String,
+    /// The entry's field, if one field is the key.
+    pub(super) field: Option<String>,
+}
+
+/// A field, by its path from an entry or a part.
+type Located = (String, FieldDescriptor);
+
+/// The single fields among `fields`, and then theirs.
+fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
+    let own = fields.iter().map(|it| (it.name().to_owned(), it.clone()));
+    let inner = fields.iter().flat_map(|outer| {
+        let inner = singles(&outer.kind()).into_iter();
+        inner.map(move |it| (format!("{}.{}", outer.name(), it.name()), it))
+    });
+    [own.collect(), inner.collect()]
+}
+
+fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
+    let all: Vec<_> = pairs.iter().map(|(a, b)| format!("{a}: {b}")).collect();
+    Match {
+        yaml: format!("{{{how}: {{{}}}}}", all.join(", ")),
+        field: match (how, pairs) {
+            ("key", [(field, _)]) if *field != "." => Some((*field).to_owned()),
+            _ => None,
+        },
+    }
+}
+
+fn by_index(field: &str) -> Match {
+    Match {
+        yaml: format!("{{index: {field}}}"),
+        field: None,
+    }
+}
+
+/// Whether the two are the same key: a `user_id` is also the `id` of a `User`.
+fn is_same_key(own: &Name, part: &FieldDescriptor) -> bool {
+    let (other, owner) = (name(part), Name::of(part.parent_message().name()));
+    own.is_like(&other)
+        || own.is_like(&other.of_owner(&owner))
+        || own.of_owner(&owner).is_like(&other)
+}
+
+/// How a map with keys of this `kind` is matched with `entries`.
+pub(super) fn of_map(entries: &Entries, kind: &Kind) -> Option<Match> {
+    if entries.kind == *kind {
+        return Some(by("key", &[(".", "key")]));
+    }
+    if let Some(id) = entries.free_id.as_ref().filter(|id| id.kind() == *kind) {
+        return Some(by("id", &[(id.name(), "key")]));
+    }
+    let is_key = |field: &&FieldDescriptor| field.kind() == *kind && is_key_name(field.name());
+    match &entries.fields.iter().filter(is_key).collect::<Vec<_>>()[..] {
+        [key] => Some(by("key", &[(key.name(), "key")])),
+        [] if *kind != Kind::String => Some(by_index("key")),
+        _ => None,
+    }
+}
+
+/// The ways to match the parts of the list `list`, which are of this `kind`, with `entries`. The
+/// most reliable comes first. If the method `creates`, the service may choose its records' keys.
+pub(super) fn of_list(
+    entries: &Entries,
+    (list, kind): (&Name, &Kind),
+    creates: bool,
+) -> Vec<Match> {
+    let fields = singles(kind);
+    let [near, far] = located(&fields);
+    let mut found = Vec::new();
+    let index = fields.iter().find(|it| INDEXES.contains(&it.name()));
+    let is_callers =
+        |index: &&FieldDescriptor| entries.fields.iter().any(|it| it.name() == index.name());
+    found.extend(
+        index
+            .filter(|it| !is_callers(it))
+            .map(|it| by_index(it.name())),
+    );
+    if let Some(id) = entries
+        .free_id
+        .as_ref()
+        .filter(|_| !creates || fields.len() < 4)
+    {
+        let is_repeated = fields
+            .iter()
+            .any(|it| it.name() == id.name() && it.name() != "id");
+        found.extend(is_repeated.then(|| by("id", &[(id.name(), id.name())])));
+    }
+    let is_message = entries.kind.as_message().is_some();
+    // The part is the entry, or holds it. Records that have a key of their own come back changed.
+    let is_whole_key = entries.fields.is_empty() || entries.names.iter().any(is_key_list);
+    let is_entry = |(_, part): &&Located| {
+        part.kind() == entries.kind
+            && match is_message {
+                true => is_whole_key || part.name() == "request",
+                false => entries.names.iter().any(|own| is_same_key(own, part)),
+            }
+    };
+    let holder = near.iter().chain(&far).find(is_entry);
+    found.extend(holder.map(|(path, _)| by("key", &[(".", path)])));
+    let is_listed = entries.names.iter().any(|own| list.ends_in(own));
+    if entries.kind == *kind && is_whole_key && is_listed {
+        found.push(by("key", &[(".", ".")]));
+    }
+    for own in located(&entries.fields) {
+        let own = own.iter().filter(|(_, field)| is_key_name(field.name()));
+        let mut pairs: Vec<(&str, &str)> = Vec::new();
+        for (path, field) in own {
+            let is_its = |(_, part): &&Located| {
+                let is_echo = creates && field.parent_message() == part.parent_message();
+                field.kind() == part.kind() && is_same_key(&name(field), part) && !is_echo
+            };
+            let part = near.iter().chain(&far).find(is_its);
+            pairs.extend(part.map(|(other, _)| (&**path, &**other)));
+        }
+        let named = |key: &&str| pairs.iter().find(|it| it.1.rsplit('.').next() == Some(key));
+        match SUFFICIENT.iter().find_map(named) {
+            Some(pair) => found.push(by("key", &[*pair])),
+            None if pairs.is_empty() => {}
+            None => found.push(by("key", &pairs)),
+        }
+    }
+    found
+}
+
+/// Whether a list of this name holds keys.
+fn is_key_list(list: &Name) -> bool {
+    list.has(&["id", "key", "digest", "name", "ref", "hash"])
+}

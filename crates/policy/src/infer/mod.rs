@@ -1,0 +1,224 @@
+//! Writes the `methods` of a policy from descriptors alone, for `ferry init`.
+//!
+//! Names and types suggest drafts, and the loader checks each. So whatever is written loads, and
+//! what the loader refuses becomes the reason for leaving a method out.
+
+mod draft;
+mod entries;
+mod fields;
+mod keys;
+mod names;
+mod replies;
+
+use std::{cmp::Reverse, path::Path};
+
+use prost_reflect::MethodDescriptor;
+
+pub use self::fields::has_no_side_effects;
+use self::{
+    draft::Draft,
+    entries::Entries,
+    fields::{is_declared_idempotent, is_required, selector},
+    names::{Likeness, Name},
+    replies::Pairing,
+};
+use crate::{
+    method::{self, Descriptors},
+    sections::{File, Method},
+    yaml::{Found, tree},
+};
+
+/// Why a method is left out if nothing suggests that it batches.
+const NO_BATCH_FORM: &str = "no list and no batch form";
+const STREAM: &str = "streaming";
+/// Services that every server may have.
+const INFRASTRUCTURE: [&str; 3] = ["grpc.reflection.", "grpc.health.", "grpc.channelz."];
+
+/// What the descriptors suggest.
+#[derive(Debug, Default)]
+pub struct Inferred {
+    /// The items of `methods`, as commented YAML.
+    pub methods: Vec<String>,
+    /// The methods that are declared idempotent.
+    pub idempotent: Vec<String>,
+    /// The methods that are left out, each with the reason.
+    pub skipped: Vec<(String, String)>,
+    /// The methods that stay in observe mode until a person has looked, each with the reason.
+    pub doubtful: Vec<(String, String)>,
+}
+
+/// A draft that the loader accepts.
+struct Accepted {
+    draft: Draft,
+    notes: Vec<String>,
+}
+
+/// Finds the methods of `descriptors` that can batch. They are written in observe mode, unless they
+/// are to be enforced and nothing is in doubt.
+pub fn infer(descriptors: &Descriptors, enforce: bool) -> Inferred {
+    let mut inferred = Inferred::default();
+    let mut services = descriptors.own_services();
+    services.retain(|it| {
+        !INFRASTRUCTURE
+            .iter()
+            .any(|own| it.full_name().starts_with(own))
+    });
+    for method in services.iter().flat_map(|service| service.methods()) {
+        let selector = selector(&method);
+        if is_declared_idempotent(&method) {
+            inferred.idempotent.push(selector.clone());
+        }
+        let Accepted { draft, mut notes } = match best(&method, descriptors) {
+            Ok(accepted) => accepted,
+            Err(why) => {
+                inferred.skipped.push((selector, why));
+                continue;
+            }
+        };
+        let doubts = draft.doubts.join("; ");
+        let is_enforced = enforce && doubts.is_empty();
+        if !doubts.is_empty() {
+            notes.insert(0, format!("Check before you enforce it: {doubts}."));
+            inferred.doubtful.push((selector.clone(), doubts));
+        }
+        let mode = if is_enforced { "enforce" } else { "observe" };
+        inferred.methods.push(draft.yaml(&selector, mode, &notes));
+    }
+    inferred
+}
+
+/// The best way to batch `method`: through a twin, or by joining its own lists.
+fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted, String> {
+    if method.is_client_streaming() || method.is_server_streaming() {
+        return Err(STREAM.into());
+    }
+    let (own, service) = (Name::of(method.name()), method.parent_service());
+    let (mut twins, mut reasons) = (Vec::new(), Vec::new());
+    let others = service
+        .methods()
+        .filter(|it| it != method && !it.is_client_streaming());
+    for batch in others.filter(|_| !own.has_batch_word()) {
+        let likeness = own.likeness(&Name::of(batch.name()));
+        match twin(method, &batch, likeness, descriptors) {
+            Ok(accepted) => twins.extend(accepted.map(|it| (likeness, batch, it))),
+            Err(why) => reasons.push(format!("{} does not fit: {why}", batch.name())),
+        }
+    }
+    twins.sort_by_key(|(likeness, _, it)| {
+        (it.draft.doubts.len(), Reverse(*likeness), it.notes.len())
+    });
+    let mut twins = twins.into_iter();
+    if let Some((_, _, mut accepted)) = twins.next() {
+        let others: Vec<_> = twins.map(|(_, batch, _)| batch.name().to_owned()).collect();
+        if !others.is_empty() {
+            let note = format!("Other batch forms: {}.", others.join(", "));
+            accepted.notes.push(note);
+        }
+        return Ok(accepted);
+    }
+    match Entries::for_list(method) {
+        Ok(Some(entries)) => match first_accepted(method, method, &entries, descriptors) {
+            Ok(accepted) => return Ok(accepted),
+            Err(why) => reasons.push(why),
+        },
+        Ok(None) => {}
+        Err(why) => reasons.push(why),
+    }
+    Err(match reasons.is_empty() {
+        true => NO_BATCH_FORM.into(),
+        false => reasons.join("; "),
+    })
+}
+
+/// How `batch` takes the calls of `single`; `Ok(None)` if nothing suggests that it does.
+fn twin(
+    single: &MethodDescriptor,
+    batch: &MethodDescriptor,
+    likeness: Likeness,
+    descriptors: &Descriptors,
+) -> Result<Option<Accepted>, String> {
+    let (request, service) = (single.input(), single.parent_service());
+    let has_own_request = service.methods().filter(|it| it.input() == request).count() == 1;
+    // By types alone, only a request that no other method takes says which method is meant.
+    if likeness == Likeness::Opposed || likeness == Likeness::Unrelated && !has_own_request {
+        return Ok(None);
+    }
+    let Some(mut entries) = Entries::for_twin(single, batch, likeness)? else {
+        return Ok(None);
+    };
+    if likeness == Likeness::Unrelated && request.name() != format!("{}Request", single.name()) {
+        let doubt = format!("only the types say that {} does the same", batch.name());
+        entries.draft = entries.draft.doubt(doubt);
+    }
+    first_accepted(single, batch, &entries, descriptors).map(Some)
+}
+
+/// The first draft that loads without a doubt of its own, or else the first that loads.
+fn first_accepted(
+    single: &MethodDescriptor,
+    batch: &MethodDescriptor,
+    entries: &Entries,
+    descriptors: &Descriptors,
+) -> Result<Accepted, String> {
+    let pairing = Pairing {
+        single,
+        batch,
+        entries,
+    };
+    let (mut accepted, mut refusal) = (Vec::new(), None);
+    for draft in pairing.drafts() {
+        match load(&draft.yaml(&selector(single), "enforce", &[]), descriptors) {
+            Ok(loaded) => accepted.push(reviewed(draft, &loaded, batch)),
+            // A key that does not fit is no reason yet: a later draft has none.
+            Err(why) if why.starts_with("reply.match") => {}
+            Err(why) => refusal = refusal.or(Some(why)),
+        }
+    }
+    let unmatched = || match entries.is_evident {
+        true => "nothing in the reply says which entry a part belongs to".into(),
+        false => "nothing says that the items of its list are independent calls".into(),
+    };
+    let best = accepted.into_iter().min_by_key(|it| it.draft.doubts.len());
+    best.ok_or_else(|| refusal.unwrap_or_else(unmatched))
+}
+
+/// Checks one `item` of `methods`.
+fn load(item: &str, descriptors: &Descriptors) -> Result<Method, String> {
+    let yaml = format!("version: 1\nupstream: {{embedded: {{}}}}\nmethods:\n{item}");
+    let root = tree::parse(&yaml).map_err(|fault| fault.what)?;
+    let mut found = Found::default();
+    let file = File::read(&root, Path::new(""), &mut found);
+    let methods = file.map(|file| method::check_all(file.methods, descriptors, false, &mut found));
+    let method = found.finish("", methods.and_then(|mut all| all.pop()));
+    method.map_err(|all| {
+        let first = all.faults.first().map_or("", |fault| &fault.what);
+        first.trim_start_matches("methods[0].").to_owned()
+    })
+}
+
+/// Adds to a `draft` what the loader has found out about it.
+fn reviewed(mut draft: Draft, loaded: &Method, batch: &MethodDescriptor) -> Accepted {
+    let (plan, mut notes) = (&loaded.plan, Vec::new());
+    // Such a field is empty whenever a call succeeds.
+    let is_of_failures = |field: &&String| Name::of(field).has(&["error", "not"]);
+    let lacks = plan.reply().lacks.iter().filter(|it| !is_of_failures(it));
+    let lacks: Vec<_> = lacks.map(String::as_str).collect();
+    if !lacks.is_empty() {
+        draft = draft.doubt(format!("callers would not get {}", lacks.join(", ")));
+    }
+    let empty = plan.wrap().map_or(&[][..], |wrap| &wrap.empty);
+    if let Some(field) = empty.iter().find(|it| is_required(&batch.input(), it)) {
+        draft = draft.doubt(format!("a batch leaves the required {field} empty"));
+    }
+    if plan.wrap().is_none() && !plan.rules().read {
+        let note = "If the service rejects a batch because of one entry, all of its calls fail; see \
+                    on_error.bisect.";
+        notes.push(note.into());
+    }
+    for warning in &plan.rules().warnings {
+        // The remedy is a promise about the service, which only its owner can make.
+        let (risk, _) = warning.split_once("; ").unwrap_or((warning, ""));
+        notes.push(format!("Warning: {risk}. `ferry check` names the remedy."));
+    }
+    Accepted { draft, notes }
+}

@@ -1,0 +1,255 @@
+//! Lists the ways in which the reply to a batch might be split, the most likely first. The loader
+//! decides which of them fit.
+
+use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
+
+use super::{
+    draft::Draft,
+    entries::Entries,
+    fields::{by_name, fits, has_no_side_effects, is_single, name, names, singles},
+    keys::{self, Match},
+    names::{Name, Verb},
+};
+
+const FAILURES: [&str; 5] = ["error", "failed", "failure", "unprocessed", "rejected"];
+
+/// A list, a map or a stream that may hold the parts.
+struct Parts {
+    field: String,
+    kind: Kind,
+    /// The kind of its keys, if it is a map.
+    key: Option<Kind>,
+}
+
+/// The method that clients call, the one that takes the batch, and the request between them.
+pub(super) struct Pairing<'a> {
+    pub(super) single: &'a MethodDescriptor,
+    pub(super) batch: &'a MethodDescriptor,
+    pub(super) entries: &'a Entries,
+}
+
+impl Pairing<'_> {
+    fn is_twin(&self) -> bool {
+        self.single != self.batch
+    }
+
+    fn own_name(&self) -> Name {
+        Name::of(self.single.name())
+    }
+
+    /// All drafts worth trying.
+    pub(super) fn drafts(&self) -> Vec<Draft> {
+        let (all, mut drafts) = (self.parts(), Vec::new());
+        let may_be_parts = |parts: &&Parts| {
+            let (list, own) = (Name::of(&parts.field), Name::of(self.batch.name()));
+            (!list.is_qualifier() || own.has_plural_of(&list))
+                && (parts.key.is_none() || self.entries.is_evident)
+        };
+        for parts in all.iter().filter(may_be_parts) {
+            let matches = self.matches(parts).into_iter().map(Some);
+            // A list of failures has no element for most entries.
+            let is_complete = !Name::of(&parts.field).has(&FAILURES) && parts.key.is_none();
+            let by_position = (self.entries.is_evident && is_complete).then_some(None);
+            for matched in matches.chain(by_position) {
+                drafts.extend(self.split(parts, matched.as_ref()));
+            }
+        }
+        if all.is_empty() && self.entries.is_evident {
+            drafts.push(self.replicated());
+        }
+        // The loader refuses a reply with lists deeper down, such as those of its statistics.
+        if !self.is_twin() && all.len() < 2 {
+            let doubt = "every caller gets all lists that lie deeper in the reply";
+            let copied = |draft: &Draft| draft.clone().key("reply.replicate", "true").doubt(doubt);
+            drafts.extend(drafts.iter().map(copied).collect::<Vec<_>>());
+        }
+        drafts
+    }
+
+    fn parts(&self) -> Vec<Parts> {
+        let reply = self.batch.output();
+        let lists = reply.fields().filter(|field| !is_single(field));
+        let lists = lists.map(|list| match (list.kind(), list.is_map()) {
+            (Kind::Message(entry), true) => Parts {
+                field: list.name().into(),
+                kind: entry.map_entry_value_field().kind(),
+                key: Some(entry.map_entry_key_field().kind()),
+            },
+            (kind, _) => Parts {
+                field: list.name().into(),
+                kind,
+                key: None,
+            },
+        });
+        let stream = self.batch.is_server_streaming().then(|| Parts {
+            field: ".".into(),
+            kind: Kind::Message(reply.clone()),
+            key: None,
+        });
+        let mut all: Vec<_> = lists.chain(stream).collect();
+        all.sort_by_key(|parts| is_status(&Name::of(&parts.field)));
+        all
+    }
+
+    fn matches(&self, parts: &Parts) -> Vec<Match> {
+        let verb = self.own_name().verb();
+        let creates = matches!(verb, None | Some(Verb::Create));
+        match &parts.key {
+            Some(key) => Vec::from_iter(keys::of_map(self.entries, key)),
+            None => keys::of_list(
+                self.entries,
+                (&Name::of(&parts.field), &parts.kind),
+                creates,
+            ),
+        }
+    }
+
+    fn replicated(&self) -> Draft {
+        let draft = self.entries.draft.clone();
+        let draft = draft.unbatchable_if(&self.entries.conditions);
+        let fields: Vec<_> = self.batch.output().fields().collect();
+        match fields.is_empty() {
+            true => draft,
+            false => draft.doubt(format!(
+                "every caller gets the {} of the whole batch",
+                names(&fields)
+            )),
+        }
+    }
+
+    /// The drafts for these `parts`, matched in this way or by position.
+    fn split(&self, parts: &Parts, matched: Option<&Match>) -> Vec<Draft> {
+        let is_declared = has_no_side_effects(self.single) || has_no_side_effects(self.batch);
+        let is_read = is_declared || matched.is_some() && self.own_name().only_gets();
+        let mut draft = self.entries.draft.clone();
+        if is_read {
+            let why = match is_declared {
+                true => "The descriptors declare that it changes nothing.",
+                false => "By its name it changes nothing; remove this if it does.",
+            };
+            draft = draft.comment(why).key("read", "true");
+        }
+        draft = draft.key("reply.subresponse_field", &parts.field);
+        if let Some(matched) = matched {
+            draft = draft.key("reply.match", &matched.yaml);
+        }
+        let mut drafts = match self.is_twin() {
+            true => self.of_twin(draft, parts, matched.map(|_| is_read)),
+            false => vec![self.of_own_list(draft, parts)],
+        };
+        // The service may choose a key that a write leaves empty.
+        let key = matched
+            .and_then(|it| it.field.as_ref())
+            .filter(|_| !is_read);
+        let empty = key.map(|key| (format!("{}{key}", self.entries.path), "empty"));
+        let conditions = &self.entries.conditions;
+        let guarded = [&conditions[..], empty.as_slice()].concat();
+        let plain = empty
+            .is_some()
+            .then(|| drafts.clone())
+            .into_iter()
+            .flatten();
+        let guarded = drafts.drain(..).map(|draft| draft.unbatchable_if(&guarded));
+        let plain = plain.map(|draft| draft.unbatchable_if(conditions));
+        guarded.chain(plain).collect()
+    }
+
+    /// Callers get their own parts in the reply that they know.
+    fn of_own_list(&self, mut draft: Draft, parts: &Parts) -> Draft {
+        if let Some(list) = self.status_list(parts) {
+            draft = draft.key("reply.status_field", list.name());
+        }
+        let beside = singles(&Kind::Message(self.batch.output()));
+        let is_sum = |field: &&FieldDescriptor| {
+            let words = ["count", "total", "num", "usage", "token", "affected"];
+            name(field).has(&words)
+        };
+        match names(beside.iter().filter(is_sum)) {
+            none if none.is_empty() => draft,
+            sums => draft.doubt(format!("every caller gets the {sums} of the whole batch")),
+        }
+    }
+
+    /// A list of statuses beside the `parts`.
+    fn status_list(&self, parts: &Parts) -> Option<FieldDescriptor> {
+        let reply = self.batch.output();
+        let mut lists = reply
+            .fields()
+            .filter(|it| it.is_list() && it.name() != parts.field);
+        lists.find(|list| is_status(&name(list)))
+    }
+
+    /// A part becomes the reply of another method. `keyed_read` is `None` for matching by position,
+    /// else whether the method is a read.
+    fn of_twin(&self, mut draft: Draft, parts: &Parts, keyed_read: Option<bool>) -> Vec<Draft> {
+        let reply = Kind::Message(self.single.output());
+        let (own, of_part) = (singles(&reply), singles(&parts.kind));
+        let list = Name::of(&parts.field);
+        let in_part = of_part.iter().find(|field| {
+            let is_callers = parts.kind == reply || own.iter().any(|it| it.name() == field.name());
+            is_status(&name(field)) && field.kind().as_message().is_some() && !is_callers
+        });
+        let beside = self.status_list(parts);
+        let status = in_part.or(beside.as_ref()).map(FieldDescriptor::name);
+        let status = status.or((is_status(&list) && parts.kind != reply).then_some("."));
+        let says_absent = own.iter().any(|it| name(it).has(&["found", "exists"]));
+        let missing = match keyed_read {
+            Some(_) if list.has(&FAILURES) => Some("empty"),
+            Some(true) if says_absent => Some("alone"),
+            Some(_) if self.own_name().verb() == Some(Verb::Get) => Some("NOT_FOUND"),
+            _ => None,
+        };
+        if let Some(missing) = missing {
+            let comment = "What a caller gets if the reply has nothing for its entry.";
+            draft = draft.comment(comment).key("reply.missing", missing);
+        }
+        let outer = singles(&Kind::Message(self.batch.output()));
+        let is_outer = |field: &&FieldDescriptor| {
+            let mut outer = outer.iter().filter(|it| it.name() == field.name());
+            outer.any(|it| fits(it, field)) && parts.field != "."
+        };
+        let filled: Vec<_> = own.iter().filter(is_outer).cloned().collect();
+        if !filled.is_empty() {
+            let comment = "Callers get these values of the whole batch.";
+            draft = draft.comment(comment).key("reply.fill", by_name(&filled));
+        }
+        let with_status = status.map(|status| draft.clone().key("reply.status_field", status));
+        let drafts = with_status.into_iter().chain([draft]);
+        let shapes = |draft| shapes(&draft, &list, &parts.kind, &reply);
+        drafts.flat_map(shapes).collect()
+    }
+}
+
+fn is_status(name: &Name) -> bool {
+    name.has(&FAILURES) || name.has(&["status"])
+}
+
+/// The ways in which a `part` of the `list` may hold a caller's `reply`, or the reverse.
+fn shapes(draft: &Draft, list: &Name, part: &Kind, reply: &Kind) -> Vec<Draft> {
+    let (of_part, own) = (singles(part), singles(reply));
+    let holder = |fields: &[FieldDescriptor], held: &Kind| {
+        let is_named =
+            |field: &FieldDescriptor| held.as_message().is_some() || list.ends_in(&name(field));
+        let mut holders = fields
+            .iter()
+            .filter(|it| it.kind() == *held && is_named(it));
+        let holder = holders.next().filter(|_| holders.next().is_none());
+        holder.map(|field| field.name().to_owned())
+    };
+    if part == reply {
+        return vec![draft.clone()];
+    }
+    let mut shapes = Vec::new();
+    shapes.extend(holder(&of_part, reply).map(|it| draft.clone().key("reply.unwrap", it)));
+    shapes.extend(holder(&own, part).map(|it| draft.clone().key("reply.wrap", it)));
+    shapes.push(draft.clone());
+    let is_record =
+        |it: &&FieldDescriptor| it.kind().as_message().is_some() && !is_status(&name(it));
+    for inner in of_part.iter().filter(is_record) {
+        let unwrapped = draft.clone().key("reply.unwrap", inner.name());
+        let outer = holder(&own, &inner.kind());
+        shapes.extend(outer.map(|it| unwrapped.clone().key("reply.wrap", it)));
+        shapes.push(unwrapped);
+    }
+    shapes
+}

@@ -1,0 +1,222 @@
+//! Reads .proto files and descriptor sets. A .proto file is compiled in this process, so no
+//! compiler has to be installed. Imports of Google's common protos need no file.
+
+use std::{
+    collections::HashSet,
+    fs,
+    io::Read as _,
+    path::{Path, PathBuf},
+};
+
+use ferry_base::proto::GOOGLE;
+use flate2::read::MultiGzDecoder;
+use prost::Message as _;
+use prost_reflect::{
+    DescriptorError, DescriptorPool,
+    prost_types::{DescriptorProto, FileDescriptorProto, FileDescriptorSet},
+};
+use protox::file::{
+    ChainFileResolver, DescriptorSetFileResolver, FileResolver as _, GoogleFileResolver,
+};
+
+use super::{
+    editions,
+    nesting::{ShallowFiles, ShallowImports},
+};
+use crate::yaml::regular_file;
+
+/// How a gzip file begins (RFC 1952).
+const GZIP: [u8; 2] = [0x1f, 0x8b];
+/// The most bytes that a descriptor file may have.
+const MAX_BYTES: u64 = 32 << 20;
+/// The fault of a .proto file of an edition.
+const EDITION: &str = "editions are supported only in a compiled descriptor set: make one with protoc \
+                       --include_imports --descriptor_set_out, and list that";
+/// How many folders above a .proto file are tried as the root of its imports.
+const MAX_ROOTS: usize = 16;
+
+/// The pool of one descriptor file, which is read according to its extension.
+pub(super) fn pool(
+    path: &Path,
+    folders: &[PathBuf],
+    imported: &mut Vec<PathBuf>,
+) -> Result<DescriptorPool, String> {
+    let size = regular_file::size(path).map_err(|error| format!("cannot be read: {error}"))?;
+    if size > MAX_BYTES {
+        return Err(format!(
+            "{size} bytes: must be at most {MAX_BYTES}; leave unused files out of it"
+        ));
+    }
+    if path.extension().is_some_and(|ending| ending == "proto") {
+        return compile(path, folders, imported);
+    }
+    let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"))?;
+    if !bytes.starts_with(&GZIP) {
+        return decode(bytes, false);
+    }
+    let mut inflated = Vec::new();
+    let mut bounded = MultiGzDecoder::new(&bytes[..]).take(MAX_BYTES + 1);
+    match bounded.read_to_end(&mut inflated) {
+        Ok(size) if size as u64 > MAX_BYTES => Err(format!(
+            "must be at most {MAX_BYTES} bytes when decompressed; leave unused files out of it"
+        )),
+        Ok(_) => decode(inflated, false),
+        Err(error) => Err(format!("cannot be decompressed: {error}")),
+    }
+}
+
+/// The pool of the files that a server has given. Servers often lack imports that only define
+/// options, so a missing one counts as empty.
+pub(super) fn reflected(set: &[u8]) -> Result<DescriptorPool, String> {
+    decode(set.to_vec(), true)
+}
+
+/// The pool of a compiled descriptor set.
+fn decode(mut bytes: Vec<u8>, may_lack_imports: bool) -> Result<DescriptorPool, String> {
+    let set = FileDescriptorSet::decode(&bytes[..]).ok();
+    let Some(mut set) = set.filter(|set| !set.file.is_empty()) else {
+        return Err("neither a .proto file nor a compiled descriptor set".into());
+    };
+    let file = missing_imports(&set, may_lack_imports);
+    set.file.extend(file.iter().cloned());
+    bytes.extend(FileDescriptorSet { file }.encode_to_vec());
+    let has_editions = set.file.iter().any(|file| file.syntax() == "editions");
+    editions::as_proto2(&mut set, &bytes)?;
+    // The library would end the process if it met another syntax.
+    let known = |syntax: &str| matches!(syntax, "" | "proto2" | "proto3");
+    if let Some(file) = set.file.iter().find(|file| !known(file.syntax())) {
+        let (name, syntax) = (file.name(), file.syntax());
+        return Err(format!(
+            "{name}: {syntax}: must be proto2, proto3 or editions"
+        ));
+    }
+    // Only this keeps custom options and JSON names.
+    if !has_editions && let Ok(pool) = DescriptorPool::decode(&bytes[..]) {
+        return Ok(pool);
+    }
+    DescriptorPool::from_file_descriptor_set(set.clone()).or_else(|_| {
+        for file in &mut set.file {
+            forget_json_names(&mut file.message_type);
+        }
+        DescriptorPool::from_file_descriptor_set(set)
+            .map_err(|error| format!("{error:?}{}", remedy(&error)))
+    })
+}
+
+/// The built-in files that `set` imports and lacks, and empty ones for all others if it `may_lack`
+/// them.
+fn missing_imports(set: &FileDescriptorSet, may_lack: bool) -> Vec<FileDescriptorProto> {
+    let mut built_in = ChainFileResolver::new();
+    built_in.add(common());
+    built_in.add(GoogleFileResolver::new());
+    let mut known: HashSet<_> = set.file.iter().map(|it| it.name().to_owned()).collect();
+    let mut wanted: Vec<_> = set
+        .file
+        .iter()
+        .flat_map(|it| it.dependency.clone())
+        .collect();
+    let mut files = Vec::new();
+    while let Some(name) = wanted.pop() {
+        if !known.insert(name.clone()) {
+            continue;
+        }
+        let file = match built_in.open_file(&name) {
+            Ok(file) => file.file_descriptor_proto().clone(),
+            Err(_) if may_lack => FileDescriptorProto {
+                name: Some(name),
+                ..FileDescriptorProto::default()
+            },
+            Err(_) => continue,
+        };
+        wanted.extend(file.dependency.iter().cloned());
+        files.push(file);
+    }
+    files
+}
+
+/// Google's common protos.
+fn common() -> DescriptorSetFileResolver {
+    DescriptorSetFileResolver::decode(GOOGLE).expect("the build script wrote these descriptors")
+}
+
+fn remedy(error: &DescriptorError) -> &'static str {
+    match error.to_string().contains("has not been added") {
+        true => "; protoc --include_imports makes a complete set",
+        false => "",
+    }
+}
+
+/// The library refuses two fields with the same JSON name, which proto2 allows.
+fn forget_json_names(messages: &mut [DescriptorProto]) {
+    for message in messages {
+        for field in &mut message.field {
+            field.json_name.clone_from(&field.name);
+        }
+        forget_json_names(&mut message.nested_type);
+    }
+}
+
+/// Compiles a .proto file, and reports which files it imports. The root of its imports is the
+/// nearest folder above it from which all of them are found. They are looked for in the listed
+/// `folders` too; one that holds the file is the first root that is tried.
+fn compile(
+    path: &Path,
+    folders: &[PathBuf],
+    imported: &mut Vec<PathBuf>,
+) -> Result<DescriptorPool, String> {
+    let path = fs::canonicalize(path).map_err(|error| format!("cannot be read: {error}"))?;
+    let named = folders.iter().filter(|folder| path.starts_with(folder));
+    let above = path.ancestors().skip(1).take(MAX_ROOTS);
+    let mut first = None;
+    for root in named.map(PathBuf::as_path).chain(above) {
+        let mut compiler = protox::Compiler::with_file_resolver(files(root, folders));
+        let compiled = compiler.include_imports(true).open_file(&path);
+        let compiled = compiled.map(|compiler| {
+            let imports = compiler.files().filter(|file| file.is_import());
+            let imports = imports.filter(|file| !file.name().starts_with("google/protobuf/"));
+            let folders = || std::iter::once(root).chain(folders.iter().map(PathBuf::as_path));
+            let place = |name: &str| folders().map(|it| it.join(name)).find(|it| it.is_file());
+            let imports = imports.filter_map(|file| place(file.name()));
+            (compiler.descriptor_pool(), imports.collect::<Vec<_>>())
+        });
+        match compiled {
+            Ok((pool, imports)) => {
+                imported.extend(imports);
+                return Ok(pool);
+            }
+            // Another root may have the import. Any other error would stay the same.
+            Err(error) if error.is_file_not_found() => first = first.or(Some(error)),
+            Err(error) => return Err(at_its_place(&error)),
+        }
+    }
+    let nowhere = "; imports are searched for in the file's folder, in the folders above it, and in \
+                   folders that are listed under descriptors: list the one that has it";
+    Err(first.map_or_else(
+        || "has no folder".into(),
+        |error| at_its_place(&error) + nowhere,
+    ))
+}
+
+/// Where a compiler finds files: in `root`, then in the listed `folders`, then among the built-in
+/// ones.
+fn files(root: &Path, folders: &[PathBuf]) -> ShallowImports<ChainFileResolver> {
+    let mut files = ChainFileResolver::new();
+    // Protobuf's own files come first from the compiler, which does not know the syntax that
+    // newer ones on disk are written in.
+    files.add(GoogleFileResolver::new());
+    files.add(ShallowFiles(root.to_owned()));
+    for folder in folders {
+        files.add(ShallowFiles(folder.clone()));
+    }
+    files.add(common());
+    ShallowImports::of(files)
+}
+
+/// What is wrong with a .proto file, with file, line and column.
+fn at_its_place(error: &protox::Error) -> String {
+    let told = format!("{error:?}");
+    match told.ends_with("but found 'edition'") {
+        true => format!("{told}: {EDITION}"),
+        false => told,
+    }
+}

@@ -1,0 +1,37 @@
+//! `descriptors: reflection` and `upstream.reflection_headers`.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use crate::yaml::{Found, Section};
+
+/// What a policy has to do with the upstream's server reflection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reflection {
+    /// Whether its descriptors come from there.
+    pub is_used: bool,
+    /// Sent with each reflection call.
+    pub headers: HeaderMap,
+    /// The selectors of the methods that are forwarded until the descriptors have been read.
+    pub pending: Vec<String>,
+}
+
+/// Reads the headers. One with an empty value is left out, as for a variable that is not set.
+pub(super) fn headers(upstream: &Section<'_>, found: &mut Found) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    let written = upstream.pairs("reflection_headers", found);
+    for (name, value) in written.into_iter().flatten() {
+        let both = HeaderName::try_from(&name.value).ok();
+        match both.zip(HeaderValue::try_from(&value.value).ok()) {
+            Some((_, value)) if value.is_empty() => {}
+            Some((name, mut value)) => {
+                value.set_sensitive(true);
+                headers.append(name, value);
+            }
+            None => {
+                let what = "must be a metadata key, with one line of text as its value";
+                name.fault::<()>("upstream.reflection_headers", what, found);
+            }
+        }
+    }
+    headers
+}

@@ -1,0 +1,204 @@
+//! What is inferred from services of many styles, and what is not.
+
+use super::*;
+
+const TYPES: &str = "
+    message None {}
+    message Ids { repeated string ids = 1; }
+    message Id { string id = 1; }
+    message User { string id = 1; string email = 2; }
+    message Users { repeated User users = 1; }
+    message OneUser { User user = 1; }";
+
+/// What is inferred for a service with these `methods` and further `types`.
+fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
+    let home = tempfile::tempdir().unwrap();
+    let file = home.path().join("s.proto");
+    let proto = format!(
+        "syntax = 'proto3'; package s; import 'google/rpc/status.proto';
+         service S {{ {methods} }} {TYPES} {types}"
+    );
+    std::fs::write(&file, proto).unwrap();
+    let inferred = infer(&Descriptors::of(&[file], None).unwrap(), enforce);
+    let all = inferred.methods.concat();
+    let yaml = format!("version: 1\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{all}");
+    Policy::load(&yaml, &home.path().join("p.yaml")).unwrap_or_else(|it| panic!("{it}\n{yaml}"));
+    inferred
+}
+
+/// The keys of the item for the service's first method, on one line.
+fn first(methods: &str, types: &str) -> Result<String, String> {
+    let inferred = inferred(methods, types, true);
+    let name = methods["rpc ".len()..].split('(').next().unwrap();
+    let selector = format!("s.S/{name}");
+    if let Some((_, why)) = inferred.skipped.iter().find(|it| it.0 == selector) {
+        return Err(why.clone());
+    }
+    let lines = inferred.methods[0].lines().map(str::trim);
+    let keys: Vec<_> = lines.filter(|line| !line.starts_with(['#', '-'])).collect();
+    Ok(keys.join(" "))
+}
+
+#[test]
+fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
+    for (methods, types, keys) in [
+        (
+            "rpc GetUser(Id) returns (User); rpc GetUsers(Ids) returns (Users);",
+            "",
+            "mode: enforce call: s.S/GetUsers batched_field: ids lift: {fields: {id: ids}} read: \
+             true reply: subresponse_field: users match: {key: {.: id}} missing: NOT_FOUND",
+        ),
+        (
+            "rpc FetchUser(One) returns (OneUser); rpc MultiGetUsers(Many) returns (Users);",
+            "message One { string user_id = 1; } message Many { repeated string user_ids = 1; }",
+            "match: {key: {.: id}} missing: NOT_FOUND wrap: user",
+        ),
+        (
+            "rpc Get(Id) returns (User); rpc MGet(Ids) returns (ById);",
+            "message ById { map<string, User> users = 1; }",
+            "match: {key: {.: key}} missing: NOT_FOUND",
+        ),
+        (
+            "rpc GetUser(Id) returns (User); rpc BatchGetUsers(Ids) returns (stream User);",
+            "",
+            "subresponse_field: . match: {key: {.: id}}",
+        ),
+        (
+            "rpc UpdateUser(OneUser) returns (OneUser); rpc UpdateUsers(Users) returns (Users);",
+            "",
+            "lift: {fields: {user: users}} unbatchable_if: [{field: user.id, is: empty}] reply: \
+             subresponse_field: users match: {key: {id: id}} wrap: user",
+        ),
+        (
+            // The service may choose the id, so the loader's check by position stays.
+            "rpc AddUser(User) returns (User); rpc AddManyUsers(Users) returns (Users);",
+            "",
+            "batched_field: users reply: subresponse_field: users",
+        ),
+        (
+            "rpc Place(User) returns (Receipt); rpc PlaceAll(Users) returns (Receipts);",
+            "message Receipt { string id = 1; int64 n = 2; } message Receipts { repeated Receipt all = 1; }",
+            "subresponse_field: all match: {key: {id: id}}",
+        ),
+        (
+            "rpc Publish(Event) returns (None); rpc BulkPublishAlpha1(Events) returns (Failed);",
+            "message Event { string topic = 1; bytes data = 2; }
+             message Entry { string entry_id = 1; bytes data = 2; }
+             message Events { string topic = 1; repeated Entry entries = 2; }
+             message Failure { string entry_id = 1; string error = 2; }
+             message Failed { repeated Failure failed_entries = 1; }",
+            "share: {topic: topic} reply: subresponse_field: failed_entries match: {id: \
+             {entry_id: entry_id}} missing: empty status_field: .",
+        ),
+        (
+            "rpc Mutate(User) returns (None); rpc MutateAll(Users) returns (stream Done);",
+            "message Row { int64 index = 1; google.rpc.Status status = 2; }
+             message Done { repeated Row entries = 1; }",
+            "match: {index: index} status_field: status",
+        ),
+        (
+            "rpc Enrol(EnrolRequest) returns (None); rpc Run(Jobs) returns (None);",
+            "message EnrolRequest { string id = 1; } message Job { EnrolRequest enrol = 1; }
+             message Jobs { repeated Job jobs = 1; }",
+            "mode: enforce call: s.S/Run batched_field: jobs wrap: enrol",
+        ),
+        (
+            "rpc Publish(Post) returns (Ids);",
+            "message Post { string request_id = 1; repeated User messages = 2; }",
+            "batched_field: messages unbatchable_if: [{field: request_id, is: present}]",
+        ),
+        (
+            "rpc PostSpans(Post) returns (None);",
+            "message Batch { repeated User spans = 1; } message Post { Batch batch = 1; }",
+            "mode: enforce batched_field: batch.spans",
+        ),
+    ] {
+        let found = first(methods, types).unwrap_or_else(|why| panic!("{methods}: {why}"));
+        assert!(found.contains(keys), "{methods}: {found}");
+    }
+}
+
+#[test]
+fn what_only_looks_like_a_batch_is_skipped_with_its_reason() {
+    for (methods, types, why) in [
+        (
+            "rpc GetUser(Id) returns (User); rpc DeleteUsers(Ids) returns (Users);",
+            "",
+            "no list",
+        ),
+        ("rpc SetUsers(Users) returns (None);", "", "one whole"),
+        (
+            "rpc CreateTeam(Users) returns (Id);",
+            "",
+            "independent calls",
+        ),
+        ("rpc Watch(Ids) returns (stream User);", "", "streaming"),
+        (
+            "rpc FindUsers(Page) returns (Users);",
+            "message Page { repeated string ids = 1; string page_token = 2; }",
+            "page_token",
+        ),
+        (
+            "rpc Put(User) returns (None); rpc PutMany(Columns) returns (None);",
+            "message Columns { repeated string ids = 1; repeated string emails = 2; }",
+            "several lists",
+        ),
+        (
+            "rpc GetRow(Row) returns (User); rpc GetRows(Rows) returns (Users);",
+            "message Row { int64 id = 1; } message Rows { repeated int64 ids = 1; }",
+            "numbers",
+        ),
+        (
+            "rpc AlterIndex(Ids) returns (Status);",
+            "message Status { map<string, string> extra_info = 1; }",
+            "independent calls",
+        ),
+    ] {
+        let told = first(methods, types).expect_err(methods);
+        assert!(told.contains(why), "{methods}: {told}");
+    }
+}
+
+#[test]
+fn what_could_change_an_answer_stays_in_observe_mode() {
+    for (methods, types, doubt) in [
+        (
+            "rpc InsertUsers(Users) returns (Count);",
+            "message Count { int32 inserted = 1; }",
+            "every caller gets the inserted",
+        ),
+        (
+            "rpc Validate(User) returns (None); rpc SubmitAll(Users) returns (None);",
+            "",
+            "only the types",
+        ),
+        (
+            "rpc GetUser(Id) returns (Cached); rpc GetUsers(Ids) returns (Users);",
+            "message Cached { User user = 1; int64 expires = 2; }",
+            "would not get expires",
+        ),
+        (
+            "rpc RankUsers(Users) returns (Users);",
+            "",
+            "affect each other",
+        ),
+    ] {
+        let inferred = inferred(methods, types, true);
+        assert!(inferred.methods[0].contains("mode: observe"), "{methods}");
+        assert!(inferred.doubtful[0].1.contains(doubt), "{inferred:?}");
+    }
+}
+
+#[test]
+fn by_default_nothing_is_enforced_and_only_what_is_declared_is_idempotent() {
+    let methods = "rpc Put(User) returns (None) { option idempotency_level = IDEMPOTENT; }
+                   rpc PutAll(Users) returns (None);";
+    let inferred = inferred(methods, "", false);
+    assert_eq!(inferred.idempotent, ["s.S/Put"]);
+    let text = inferred.methods.concat();
+    assert_eq!(text.matches("mode: observe").count(), 2);
+    assert!(
+        !text.contains("atomic") && !text.contains("idempotent"),
+        "{text}"
+    );
+}

@@ -1,0 +1,228 @@
+//! Finds the metadata keys that keep calls out of each other's batches, and says which YAML would
+//! help. Values are only ever hashed.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    hash::{BuildHasher as _, RandomState},
+    sync::{
+        Mutex,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+};
+
+use ferry_base::command::WRITE_ID;
+use ferry_layers::lock::lock;
+use ferry_policy::{Classify, MetadataRules};
+use http::HeaderMap;
+use serde::Serialize;
+
+/// So many calls are all looked at, and after them one in [`SAMPLED_ONE_IN`].
+const FIRST_CALLS: u32 = 1_024;
+const SAMPLED_ONE_IN: u32 = 64;
+/// Callers choose the names, so their number and length are bounded.
+const MAX_KEYS: usize = 64;
+const MAX_NAME_BYTES: usize = 128;
+/// A key is per call if this many calls in a row had different values.
+const PER_CALL_RUN: usize = 32;
+/// Words in the names of keys that a service needs in order to answer correctly.
+const NEEDED: [&str; 10] = [
+    "auth", "token", "key", "secret", "cookie", "session", "password", "tenant", "cert", "user",
+];
+
+/// Watches the metadata of the calls of batched and observed methods.
+#[derive(Debug)]
+pub struct SeparatingKeys {
+    rules: MetadataRules,
+    calls: AtomicU32,
+    hasher: RandomState,
+    keys: Mutex<BTreeMap<String, Seen>>,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
+    /// The hashes of its latest values, as long as none has come again.
+    run: HashSet<u64>,
+    varies: bool,
+    is_per_call: bool,
+    is_logged: bool,
+}
+
+/// A key that keeps calls apart.
+#[derive(Clone, Debug, Serialize)]
+pub struct SeparatingKey {
+    /// Its name.
+    pub key: String,
+    /// What it does to calls.
+    pub effect: &'static str,
+    /// What to do, in words.
+    pub advice: &'static str,
+    /// What to add to the policy, if anything helps.
+    pub yaml: Option<String>,
+}
+
+impl std::fmt::Display for SeparatingKey {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(to, "{}: {}. {}", self.key, self.effect, self.advice)?;
+        self.yaml.iter().try_for_each(|yaml| write!(to, " {yaml}"))
+    }
+}
+
+impl SeparatingKeys {
+    /// Has seen no call yet.
+    pub fn new(rules: MetadataRules) -> Self {
+        Self {
+            rules,
+            calls: AtomicU32::new(0),
+            hasher: RandomState::new(),
+            keys: Mutex::default(),
+        }
+    }
+
+    /// Whether it goes by these `rules`.
+    pub fn follows(&self, rules: &MetadataRules) -> bool {
+        self.rules == *rules
+    }
+
+    /// Takes note of a call with these `headers`, if it is in the sample.
+    #[inline]
+    pub(crate) fn on_call(&self, headers: &HeaderMap) {
+        if self.calls.load(Relaxed) < FIRST_CALLS {
+            self.calls.fetch_add(1, Relaxed);
+        } else if fastrand::u32(..SAMPLED_ONE_IN) > 0 {
+            return;
+        }
+        self.look_at(headers);
+    }
+
+    #[cold]
+    fn look_at(&self, headers: &HeaderMap) {
+        for name in headers.keys().map(|name| name.as_str()) {
+            let is_ignored = self.rules.classify(name) == Classify::Ignore;
+            if is_ignored || name == WRITE_ID || name.len() > MAX_NAME_BYTES {
+                continue;
+            }
+            let mut keys = lock(&self.keys);
+            if keys.len() == MAX_KEYS && !keys.contains_key(name) {
+                continue;
+            }
+            let seen = keys.entry(name.to_owned()).or_default();
+            seen.add(self.hasher.hash_one(Vec::from_iter(headers.get_all(name))));
+            if let Some(finding) = self.finding(name, seen).filter(|_| !seen.is_logged) {
+                seen.is_logged = true;
+                tracing::warn!("metadata keeps calls apart: {finding}");
+            }
+        }
+    }
+
+    /// All keys that have kept calls apart.
+    pub fn found(&self) -> Vec<SeparatingKey> {
+        let keys = lock(&self.keys);
+        let found = keys
+            .iter()
+            .filter_map(|(name, seen)| self.finding(name, seen));
+        found.collect()
+    }
+
+    fn finding(&self, name: &str, seen: &Seen) -> Option<SeparatingKey> {
+        let is_alone = self.rules.classify(name) == Classify::Alone;
+        let effect = match () {
+            () if is_alone => "a call with this key is forwarded unbatched",
+            () if seen.is_per_call => "nearly every call has its own value, so none share a batch",
+            // The policy's author has said that these differ.
+            () if seen.varies && !self.rules.lists(name) => {
+                "calls with different values never share a batch"
+            }
+            () => return None,
+        };
+        let is_needed = NEEDED.iter().any(|word| name.contains(word));
+        let ignore = || format!("metadata: {{ignore: [{name}]}}");
+        let identity = || {
+            let keys = self.rules.identity().join(", ");
+            format!("metadata: {{identity: [{keys}, {name}]}}")
+        };
+        let (advice, yaml) = match () {
+            () if is_alone && !seen.is_per_call => (
+                "List it under metadata.ignore if the upstream does not need it. To batch calls \
+                 with equal values, write:",
+                Some(identity()),
+            ),
+            () if is_needed && seen.is_per_call => (
+                "It looks like a credential or an idempotency key, which no batch can stand in for. \
+                 Only clients that reuse its value will batch.",
+                None,
+            ),
+            () if is_needed => (
+                "It seems to say who is calling. To confirm that, write:",
+                Some(identity()),
+            ),
+            () => ("If the upstream does not need it, add:", Some(ignore())),
+        };
+        Some(SeparatingKey {
+            key: name.to_owned(),
+            effect,
+            advice,
+            yaml,
+        })
+    }
+}
+
+impl Seen {
+    fn add(&mut self, hash: u64) {
+        if !self.run.insert(hash) {
+            self.run.retain(|held| *held == hash);
+            self.is_per_call = false;
+        }
+        self.varies |= self.run.len() > 1;
+        if self.run.len() == PER_CALL_RUN {
+            self.run.clear();
+            self.is_per_call = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_policy::OtherMetadata;
+
+    use super::*;
+
+    /// What is found after 100 calls, as text.
+    fn found(other: OtherMetadata) -> Vec<String> {
+        let keys = SeparatingKeys::new(MetadataRules::new(&["authorization", "x-org"], &[], other));
+        for n in 0..100 {
+            let headers = [
+                ("authorization", format!("secret-{n}")),
+                ("x-org", format!("secret-{}", n % 3)),
+                ("x-span", format!("secret-{n}")),
+                ("x-tenant", format!("secret-{}", n % 3)),
+                ("x-version", "secret".into()),
+                ("x-request-id", format!("secret-{n}")),
+            ];
+            let header =
+                |(name, value): (&str, String)| (name.parse().unwrap(), value.parse().unwrap());
+            keys.on_call(&headers.into_iter().map(header).collect());
+        }
+        let found: Vec<_> = keys.found().iter().map(ToString::to_string).collect();
+        assert!(!found.concat().contains("secret"), "{found:?}");
+        found
+    }
+
+    #[test]
+    fn keys_that_differ_are_named_and_no_credential_is_to_be_ignored() {
+        let [credential, span, tenant] = &found(OtherMetadata::Identity)[..] else {
+            panic!("a constant key, a listed one and an ignored one are no finding");
+        };
+        assert!(credential.starts_with("authorization: nearly every call"));
+        assert!(!credential.contains("ignore"));
+        assert!(span.ends_with("metadata: {ignore: [x-span]}"), "{span}");
+        assert!(tenant.ends_with("{identity: [authorization, x-org, x-tenant]}"));
+    }
+
+    #[test]
+    fn every_key_that_sends_calls_alone_is_named() {
+        let found = found(OtherMetadata::Alone);
+        assert_eq!(found.len(), 4, "{found:?}");
+        assert!(found[1].ends_with("{ignore: [x-span]}"), "{found:?}");
+        assert!(found[3].ends_with("x-org, x-version]}"), "{found:?}");
+    }
+}

@@ -1,0 +1,112 @@
+//! Calls that ferry makes for itself, with messages as bytes.
+
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use http::{HeaderMap, uri::PathAndQuery};
+use tokio::time::{Instant, timeout_at};
+use tonic::{
+    Extensions, Request, Status,
+    client::Grpc,
+    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    metadata::MetadataMap,
+};
+
+use super::RemoteClient;
+
+/// The most bytes that all replies of one call may have.
+const MAX_REPLY_BYTES: usize = 64 << 20;
+
+/// The answer to a call that succeeded.
+#[derive(Debug, Default)]
+pub struct Replies {
+    /// Its messages.
+    pub messages: Vec<Bytes>,
+    /// Its headers and trailers.
+    pub metadata: HeaderMap,
+}
+
+impl RemoteClient {
+    /// Sends one `request` to `path`, and reads the replies to their end.
+    ///
+    /// # Errors
+    /// The status of the call, unless it is OK.
+    #[doc(hidden)]
+    pub async fn exchange(
+        &self,
+        path: &str,
+        headers: HeaderMap,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Replies, Status> {
+        let path = PathAndQuery::try_from(path);
+        let path = path.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let deadline = Instant::now() + timeout;
+        let client = self.clone();
+        let service = tower::service_fn(move |request| {
+            let client = client.clone();
+            async move { client.send(request, Some(deadline)).await }
+        });
+        let mut grpc = Grpc::new(service).max_decoding_message_size(MAX_REPLY_BYTES);
+        let (metadata, requests) = (
+            MetadataMap::from_headers(headers),
+            futures_util::stream::iter([request]),
+        );
+        let mut request = Request::from_parts(metadata, Extensions::new(), requests);
+        request.set_timeout(timeout);
+        let call = async {
+            let (metadata, mut stream, _) = grpc.streaming(request, path, Raw).await?.into_parts();
+            let (mut replies, mut bytes) = (Replies::default(), 0);
+            while let Some(message) = stream.message().await? {
+                bytes += message.len() + size_of::<Bytes>();
+                if bytes > MAX_REPLY_BYTES {
+                    return Err(Status::resource_exhausted("the replies are too large"));
+                }
+                replies.messages.push(message);
+            }
+            replies.metadata = metadata.into_headers();
+            let trailers = stream.trailers().await?.unwrap_or_default();
+            replies.metadata.extend(trailers.into_headers());
+            Ok(replies)
+        };
+        let late = |_| Status::deadline_exceeded(format!("no answer within {timeout:?}"));
+        timeout_at(deadline, call).await.map_err(late)?
+    }
+}
+
+/// Leaves messages encoded.
+struct Raw;
+
+impl Codec for Raw {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        to.put(message);
+        Ok(())
+    }
+}
+
+impl Decoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(from.copy_to_bytes(from.remaining())))
+    }
+}

@@ -1,0 +1,146 @@
+//! Reads an upstream's descriptors by server reflection, v1 or v1alpha. The two have the same
+//! messages. See <https://github.com/grpc/grpc/blob/master/doc/server-reflection.md>.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use http::HeaderMap;
+use prost::Message as _;
+use prost_reflect::prost_types::FileDescriptorProto;
+use tonic::Code;
+use tonic_reflection::pb::v1::{
+    ServerReflectionRequest, ServerReflectionResponse,
+    server_reflection_request::MessageRequest as Question,
+    server_reflection_response::MessageResponse as Answer,
+};
+
+use super::RemoteClient;
+
+const V1: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
+const V1_ALPHA: &str = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo";
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Each round asks for the imports that the last one lacked.
+const MAX_ROUNDS: usize = 64;
+/// The most bytes that all files may have.
+const MAX_BYTES: usize = 32 << 20;
+/// The number of `FileDescriptorSet.file`.
+const FILE: u32 = 1;
+
+/// Why an upstream's descriptors could not be read.
+#[derive(Debug, thiserror::Error)]
+#[error("server reflection failed: {0}")]
+pub struct ReflectionError(String);
+
+impl From<tonic::Status> for ReflectionError {
+    fn from(status: tonic::Status) -> Self {
+        let remedy = match status.code() {
+            Code::Unimplemented => "; enable reflection in the server, or use its .proto files",
+            Code::Unauthenticated | Code::PermissionDenied => "; send credentials as a header",
+            _ => "",
+        };
+        Self(format!("{:?}: {}{remedy}", status.code(), status.message()))
+    }
+}
+
+impl RemoteClient {
+    /// The descriptor set of all services that the upstream lists. Equal files give equal bytes.
+    ///
+    /// # Errors
+    /// If the upstream cannot be reached, has no reflection, or describes no service.
+    #[doc(hidden)]
+    pub async fn reflect(&self, headers: &HeaderMap) -> Result<Arc<[u8]>, ReflectionError> {
+        let list = || Question::ListServices(String::new());
+        let (path, listed) = match self.ask(V1, headers, list()).await {
+            Err(status) if status.code() != Code::DeadlineExceeded => {
+                let older = self.ask(V1_ALPHA, headers, list()).await;
+                let is_absent = |older: &tonic::Status| older.code() == Code::Unimplemented;
+                (
+                    V1_ALPHA,
+                    older.map_err(|it| if is_absent(&it) { status } else { it })?,
+                )
+            }
+            listed => (V1, listed?),
+        };
+        let services = listed.into_iter().flat_map(|answer| match answer {
+            Answer::ListServicesResponse(listed) => listed.service,
+            _ => Vec::new(),
+        });
+        let services = services.filter(|it| !it.name.starts_with("grpc.reflection."));
+        let mut questions: Vec<_> = services
+            .map(|it| Question::FileContainingSymbol(it.name))
+            .collect();
+        let (mut files, mut asked) = (BTreeMap::new(), BTreeSet::new());
+        for _ in 0..MAX_ROUNDS {
+            if questions.is_empty() {
+                break;
+            }
+            let mut imports = Vec::new();
+            for bytes in self.files(path, headers, questions).await? {
+                let file = FileDescriptorProto::decode(&bytes[..]);
+                let file = file.map_err(|error| ReflectionError(error.to_string()))?;
+                files.insert(file.name().to_owned(), bytes);
+                imports.extend(file.dependency);
+            }
+            if files.values().map(Vec::len).sum::<usize>() > MAX_BYTES {
+                return Err(ReflectionError(format!("more than {MAX_BYTES} bytes")));
+            }
+            imports.retain(|name| !files.contains_key(name) && asked.insert(name.clone()));
+            questions = imports.into_iter().map(Question::FileByFilename).collect();
+        }
+        if files.is_empty() {
+            return Err(ReflectionError("the server describes no service".into()));
+        }
+        let mut set = Vec::new();
+        for file in files.values() {
+            prost::encoding::bytes::encode(FILE, file, &mut set);
+        }
+        Ok(set.into())
+    }
+
+    /// The files that answer `questions`. A service or an import that the server lacks is left out.
+    async fn files(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        questions: Vec<Question>,
+    ) -> Result<Vec<Vec<u8>>, tonic::Status> {
+        let mut files = Vec::new();
+        // One call each, since tonic's server ends the call at the first unknown name.
+        for question in questions {
+            let answers = match self.ask(path, headers, question).await {
+                Err(status) if status.code() == Code::NotFound => continue,
+                answers => answers?,
+            };
+            for answer in answers {
+                if let Answer::FileDescriptorResponse(found) = answer {
+                    files.extend(found.file_descriptor_proto);
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    async fn ask(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        question: Question,
+    ) -> Result<Vec<Answer>, tonic::Status> {
+        let request = ServerReflectionRequest {
+            host: String::new(),
+            message_request: Some(question),
+        };
+        let replies = self.exchange(
+            path,
+            headers.clone(),
+            request.encode_to_vec().into(),
+            TIMEOUT,
+        );
+        let replies = replies.await?.messages.into_iter();
+        let replies = replies.filter_map(|reply| ServerReflectionResponse::decode(reply).ok());
+        Ok(replies.filter_map(|it| it.message_response).collect())
+    }
+}

@@ -1,0 +1,45 @@
+//! What a sidecar is: for the first line of its log, and for the live page.
+
+use std::{fmt, path::Path};
+
+use ferry_policy::{Policy, Upstream};
+use serde::Serialize;
+
+/// Version, policy, listeners and upstream.
+#[derive(Debug, Serialize)]
+pub(crate) struct About {
+    version: &'static str,
+    policy: String,
+    listeners: Vec<String>,
+    upstream: String,
+}
+
+impl About {
+    /// For a `policy` from this `file`, which listens at `listeners`.
+    pub(crate) fn of(policy: &Policy, file: Option<&Path>, listeners: Vec<String>) -> Self {
+        let upstream = match &policy.upstream {
+            Upstream::Embedded { data_dir, .. } => format!("the store in {}", data_dir.display()),
+            Upstream::Remote { endpoints, .. } => {
+                let all: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
+                all.join(", ")
+            }
+        };
+        Self {
+            version: env!("CARGO_PKG_VERSION"),
+            policy: file.map_or("built in".into(), |file| file.display().to_string()),
+            listeners,
+            upstream,
+        }
+    }
+}
+
+impl fmt::Display for About {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (version, listeners) = (self.version, self.listeners.join(", "));
+        let (policy, upstream) = (&self.policy, &self.upstream);
+        write!(
+            to,
+            "ferry {version} starts; policy: {policy}; listeners: {listeners}; upstream: {upstream}"
+        )
+    }
+}

@@ -1,0 +1,206 @@
+//! `ferry init`: writes a first policy for a service, from its descriptors.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{self, Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context as _, Result};
+use ferry_policy::{Descriptors, Inferred};
+
+use super::{
+    service::{self, Header, quoted},
+    stderr::say,
+};
+
+/// The upstream of a policy for which none was named.
+const PLACEHOLDER: &str = "http://127.0.0.1:50051";
+
+/// The flags of `ferry init`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Init {
+    /// The service, such as http://127.0.0.1:50051. ferry calls only its server reflection, and not
+    /// even that with --descriptors
+    #[arg(long, value_name = "URL", required_unless_present = "descriptors")]
+    upstream: Option<String>,
+    /// A .proto file, a descriptor set, or a folder of imports; repeat it for several
+    #[arg(long, value_name = "PATH", num_args = 1..)]
+    descriptors: Vec<PathBuf>,
+    /// Write the methods switched on, except those in doubt. By default they are only observed
+    #[arg(long)]
+    enforce: bool,
+    /// Send this header with the reflection calls; repeat it for several. The policy takes its value
+    /// from a variable
+    #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
+    header: Vec<Header>,
+    /// Write the reflected descriptors to this file, and have the policy use it instead of reflection
+    #[arg(long, value_name = "FILE", conflicts_with = "descriptors")]
+    save_descriptors: Option<PathBuf>,
+    /// The CA of an https upstream, if the system does not trust it
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// A client certificate for the upstream
+    #[arg(long, value_name = "FILE", requires = "key")]
+    cert: Option<PathBuf>,
+    /// Its private key
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// The name in the upstream's certificate, if it is not the URL's host
+    #[arg(long, value_name = "NAME")]
+    server_name: Option<String>,
+}
+
+impl Init {
+    pub(super) async fn run(self) -> Result<ExitCode> {
+        let endpoint = ferry_policy::endpoint(self.upstream.as_deref().unwrap_or(PLACEHOLDER));
+        let mut upstream = self.tls()?;
+        let bare = service::policy_for(&endpoint, &upstream)?;
+        let reflected = match self.descriptors.is_empty() {
+            true => Some(
+                service::reflect(&bare, &self.header)
+                    .await
+                    .context(endpoint.clone())?,
+            ),
+            false => None,
+        };
+        let descriptors = Descriptors::of(&self.descriptors, reflected.as_deref());
+        let inferred = ferry_policy::infer(&descriptors.map_err(anyhow::Error::msg)?, self.enforce);
+        if let Some((file, set)) = self.save_descriptors.as_ref().zip(reflected) {
+            fs::write(file, set).with_context(|| format!("cannot write {}", file.display()))?;
+        }
+        let files = self.descriptors.iter().chain(&self.save_descriptors);
+        let files = files
+            .map(|file| absolute(file))
+            .collect::<Result<Vec<_>>>()?;
+        let descriptors = match files.is_empty() {
+            true => "reflection".to_owned(),
+            false => format!("[{}]", files.join(", ")),
+        };
+        if files.is_empty() {
+            upstream += &self.reflection_headers();
+        }
+        super::print_result(
+            self.policy(&endpoint, &upstream, &descriptors, &inferred)
+                .as_bytes(),
+        )?;
+        self.report(&inferred);
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// The `tls` line of the upstream, if it needs one.
+    fn tls(&self) -> Result<String> {
+        let mut keys = Vec::new();
+        for (key, file) in [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)] {
+            if let Some(file) = file {
+                keys.push(format!("{key}: {}", absolute(file)?));
+            }
+        }
+        keys.extend(
+            self.server_name
+                .iter()
+                .map(|it| format!("server_name: {}", quoted(it))),
+        );
+        Ok(match keys.is_empty() {
+            true => String::new(),
+            false => format!("  tls: {{{}}}\n", keys.join(", ")),
+        })
+    }
+
+    /// The lines for the headers. Their values may be secret, so each comes from a variable.
+    fn reflection_headers(&self) -> String {
+        let mut lines = String::new();
+        for name in service::headers(&self.header).keys() {
+            let words = name
+                .as_str()
+                .replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+            let variable = format!("REFLECTION_{}", words.to_ascii_uppercase());
+            say(format_args!(
+                "note: set {variable} to the value of {name} wherever the policy is used, or run \
+                 again with --save-descriptors FILE"
+            ));
+            lines += &format!("    {name}: \"${{{variable}:-}}\"\n");
+        }
+        match lines.is_empty() {
+            true => lines,
+            false => format!("  reflection_headers:\n{lines}"),
+        }
+    }
+
+    fn policy(
+        &self,
+        endpoint: &str,
+        upstream: &str,
+        descriptors: &str,
+        inferred: &Inferred,
+    ) -> String {
+        let mode = match self.enforce {
+            true => "Methods in enforce mode are batched, and all others are forwarded.",
+            false => "In observe mode all calls are forwarded, and /plan forecasts the batches.",
+        };
+        let address = match self.upstream {
+            Some(_) => "",
+            None => "  # Replace this with the address of the service.\n",
+        };
+        // The upstream may be another ferry.
+        let port = if endpoint.ends_with(":1229") {
+            1230
+        } else {
+            1229
+        };
+        let mut text = format!(
+            "# Written by `ferry init`, from names and types alone.\n\
+             # {mode}\n\
+             # `ferry verify` compares single and batched answers at a staging server.\n\
+             version: 1\n\n\
+             # Point clients here.\n\
+             listen:\n  - address: 127.0.0.1:{port}\n\
+             upstream:\n{address}  endpoints: [{}]\n{upstream}",
+            quoted(endpoint)
+        );
+        if !inferred.idempotent.is_empty() {
+            text += "  # As the descriptors declare.\n  idempotent:\n";
+            text.extend(inferred.idempotent.iter().map(|it| format!("    - {it}\n")));
+        }
+        let methods = match inferred.methods.is_empty() {
+            true => " []\n".to_owned(),
+            false => format!("\n{}", inferred.methods.join("\n")),
+        };
+        text + &format!("descriptors: {descriptors}\n\nmethods:{methods}")
+    }
+
+    fn report(&self, inferred: &Inferred) {
+        let mut skipped: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (selector, why) in &inferred.skipped {
+            let (service, method) = selector.split_once('/').unwrap_or_default();
+            skipped.entry((service, why)).or_default().push(method);
+        }
+        for ((service, why), methods) in skipped {
+            say(format_args!(
+                "skipped {service}/{}: {why}",
+                methods.join(", ")
+            ));
+        }
+        for (selector, why) in &inferred.doubtful {
+            say(format_args!(
+                "check {selector} before you enforce it: {why}"
+            ));
+        }
+        let (found, skipped) = (inferred.methods.len(), inferred.skipped.len());
+        let next = match found {
+            0 => "To put methods under the concurrency limit alone, list them under `limited`.",
+            _ => "Save the policy, then run `ferry verify` and `ferry proxy --policy FILE`.",
+        };
+        say(format_args!(
+            "{found} of {} methods can batch. {next}",
+            found + skipped
+        ));
+    }
+}
+
+/// A policy's paths are relative to its file, and where that will be is not known.
+fn absolute(file: &Path) -> Result<String> {
+    let file = path::absolute(file).with_context(|| file.display().to_string())?;
+    Ok(quoted(&file.display().to_string()))
+}

@@ -1,0 +1,86 @@
+//! How `init`, `check`, `verify` and `bench call` reach a service and learn its messages.
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use ferry_policy::{AddressOverrides, Policy, Source, Upstream};
+use ferry_proxy::upstream::RemoteClient;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use prost::Message as _;
+use prost_reflect::{DynamicMessage, MessageDescriptor};
+
+/// In a request, this stands for a word that is new in each run.
+pub(super) const RUN: &str = "{{run}}";
+
+/// One `--header`.
+#[derive(Clone, Debug)]
+pub(super) struct Header(pub(super) HeaderName, pub(super) HeaderValue);
+
+/// Parses `name: value` or `name=value`.
+pub(super) fn header(text: &str) -> Result<Header, String> {
+    let (name, value) = text.split_once([':', '=']).unwrap_or_default();
+    let both = name.trim().parse().ok().zip(value.trim().parse().ok());
+    let header = both.map(|(name, value)| Header(name, value));
+    header.ok_or_else(|| "must be NAME: VALUE, such as 'x-tenant: a'".into())
+}
+
+pub(super) fn headers(all: &[Header]) -> HeaderMap {
+    all.iter().map(|it| (it.0.clone(), it.1.clone())).collect()
+}
+
+/// Runs a command that calls a service and keeps no log.
+pub(super) fn block_on<T>(run: impl Future<Output = Result<T>>) -> Result<T> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build();
+    runtime.context("cannot start the runtime")?.block_on(run)
+}
+
+/// A client of the upstream of `policy`.
+pub(super) fn client(policy: &Policy) -> Result<RemoteClient> {
+    let Upstream::Remote {
+        endpoints,
+        tls,
+        connections,
+    } = policy.upstream.clone()
+    else {
+        bail!("the policy has no endpoints; name a server with --upstream");
+    };
+    Ok(RemoteClient::new(endpoints, tls, connections)?)
+}
+
+/// A policy that only names `endpoint` as its upstream, with `more` keys under that.
+pub(super) fn policy_for(endpoint: &str, more: &str) -> Result<Policy> {
+    let endpoint = quoted(endpoint);
+    let yaml =
+        format!("version: 1\nlisten: 0\nmethods: []\nupstream:\n  endpoints: [{endpoint}]\n{more}");
+    let loaded = Source::new(Path::new("").into(), AddressOverrides::default()).load(&yaml);
+    loaded.map_err(|all| anyhow!("{}", all.faults[0].what))
+}
+
+/// `text` as a YAML string in which nothing is expanded.
+pub(super) fn quoted(text: &str) -> String {
+    serde_json::Value::from(text.replace("${", "$${")).to_string()
+}
+
+/// The descriptor set that the upstream of `policy` gives to a caller with `more` headers.
+pub(super) async fn reflect(policy: &Policy, more: &[Header]) -> Result<Arc<[u8]>> {
+    let mut all = policy.extensions().reflection.headers.clone();
+    all.extend(headers(more));
+    Ok(client(policy)?.reflect(&all).await?)
+}
+
+/// The message of this type that `json` describes, encoded.
+pub(super) fn encoded(json: &str, message: &MessageDescriptor) -> Result<Vec<u8>> {
+    let mut reader = serde_json::Deserializer::from_str(json);
+    let read = DynamicMessage::deserialize(message.clone(), &mut reader);
+    let read = read.and_then(|read| reader.end().map(|()| read));
+    let read = read.with_context(|| format!("not a {} in JSON", message.full_name()))?;
+    Ok(read.encode_to_vec())
+}
+
+/// A value for [`RUN`]. It is valid in most names, and all such values have the same length.
+pub(super) fn fresh_run() -> String {
+    std::iter::repeat_with(fastrand::lowercase)
+        .take(12)
+        .collect()
+}

@@ -1,0 +1,166 @@
+//! What `ferry verify` has found out about one method.
+
+use std::{collections::BTreeSet, fmt};
+
+use serde::Serialize;
+
+use super::compare::{Answer, Difference};
+
+/// The most characters of a value that a line shows.
+const SHOWN_CHARS: usize = 120;
+
+/// The result for the samples of one method.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Findings {
+    method: String,
+    samples: usize,
+    /// Whether it may write, and was not called.
+    pub(super) skipped: bool,
+    /// Calls that were compared, in all orders.
+    compared: usize,
+    /// Those of them that succeeded when sent singly.
+    succeeded: usize,
+    /// The most entries of one batch.
+    largest_batch: usize,
+    /// Why calls were forwarded instead.
+    unbatched: BTreeSet<String>,
+    differences: Vec<Found>,
+    /// Whether calls have shared a batch. One call may have many entries.
+    #[serde(skip)]
+    has_merged: bool,
+    #[serde(skip)]
+    last_error: String,
+}
+
+#[derive(Debug, Serialize)]
+struct Found {
+    /// The sample's line.
+    line: usize,
+    /// The first order in which it showed, from 1.
+    order: u32,
+    /// Whether it makes the verification fail.
+    fails: bool,
+    #[serde(flatten)]
+    difference: Difference,
+}
+
+impl Findings {
+    pub(super) fn new(method: &str, samples: usize, skipped: bool) -> Self {
+        Self {
+            method: method.to_owned(),
+            samples,
+            skipped,
+            ..Self::default()
+        }
+    }
+
+    /// Counts the two answers to one sample.
+    pub(super) fn count(&mut self, single: &Answer, batched: &Answer) {
+        self.compared += 1;
+        match single.status() {
+            ("OK", _) => self.succeeded += 1,
+            (code, message) => self.last_error = format!("{code} {message}"),
+        }
+        let items = batched.explained.split(", ");
+        for item in items.filter_map(|item| item.split_once('=')) {
+            match item {
+                ("entries", entries) => {
+                    self.largest_batch = self.largest_batch.max(entries.parse().unwrap_or(0));
+                }
+                ("reason", reason) => _ = self.unbatched.insert(reason.to_owned()),
+                _ => {}
+            }
+        }
+    }
+
+    /// Notes that calls have shared a batch.
+    pub(super) const fn on_merged(&mut self) {
+        self.has_merged = true;
+    }
+
+    /// Adds a difference of the sample on `line`, unless an earlier order has shown it.
+    pub(super) fn add(
+        &mut self,
+        (line, order): (usize, u32),
+        difference: Difference,
+        strict: bool,
+    ) {
+        let is_it = |it: &Found| it.line == line && it.difference.field == difference.field;
+        if !self.differences.iter().any(is_it) {
+            self.differences.push(Found {
+                line,
+                order,
+                fails: strict || !difference.is_minor(),
+                difference,
+            });
+        }
+    }
+
+    pub(super) fn differs(&self) -> bool {
+        self.differences.iter().any(|it| it.fails)
+    }
+
+    /// Why equal answers prove nothing, if that is so.
+    fn vacuous(&self) -> Option<String> {
+        if self.succeeded == 0 {
+            return Some(format!(
+                "every single call failed, the last with {}",
+                self.last_error
+            ));
+        }
+        let reasons = Vec::from_iter(self.unbatched.iter().map(String::as_str)).join(", ");
+        (!self.has_merged).then(|| match reasons.is_empty() {
+            true => "no calls shared a batch; add samples that can".into(),
+            false => format!("no calls shared a batch; they were forwarded for: {reasons}"),
+        })
+    }
+
+    pub(super) fn fails(&self) -> bool {
+        !self.skipped && (self.differs() || self.vacuous().is_some())
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            method, samples, ..
+        } = self;
+        if self.skipped {
+            let why = "it may write; add --allow-writes, or write read: true in the policy";
+            return writeln!(to, "{method}: not called: {why}");
+        }
+        let verdict = match self.vacuous() {
+            _ if self.differs() => "DIFFERENT".into(),
+            Some(why) => format!("NOT VERIFIED: {why}"),
+            None => "same".into(),
+        };
+        let (compared, largest) = (self.compared, self.largest_batch);
+        writeln!(
+            to,
+            "{method}: {verdict} ({samples} samples, {compared} comparisons, batches of up to \
+             {largest} entries)"
+        )?;
+        let mut all: Vec<_> = self.differences.iter().collect();
+        all.sort_by_key(|it| (!it.fails, it.line));
+        for found in all {
+            let (line, order, field) = (found.line, found.order, &found.difference.field);
+            let note = if found.fails { "" } else { "note: " };
+            let [single, batched] =
+                [&found.difference.single, &found.difference.batched].map(shown);
+            writeln!(
+                to,
+                "  {note}line {line}, order {order}: {field}: single {single}, batched {batched}"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn shown(value: &serde_json::Value) -> String {
+    let text = value.to_string();
+    match text.char_indices().nth(SHOWN_CHARS) {
+        _ if value.is_null() => "(absent)".into(),
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}

@@ -1,0 +1,308 @@
+//! From a running service to a verified policy: `init`, reflection, `verify` and `bench call`.
+
+mod users;
+
+use std::{fs, process::Stdio};
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::process::Command;
+
+use self::users::{Reflection, Users};
+use crate::{
+    process::Sidecar,
+    support::{admin, authority::Authority, ports::Kept, served::Served, soon, until},
+};
+
+const GETS: &str = r#"{"method": "GetUser", "request": {"userId": "c"}}
+{"method": "/people.v1.Users/GetUser", "request": {"user_id": "a"}}
+{"method": "GetUser", "request": {"userId": "b"}, "metadata": {"x-request-id": "1"}}
+"#;
+const SAVES: &str = r#"{"method": "SaveUser", "request": {"user": {"id": "{{run}}-z", "fullName": "Z"}}}
+{"method": "SaveUser", "request": {"user": {"id": "{{run}}-y"}}}
+{"method": "SaveUser", "request": {}}
+{"method": "GetUser", "request": {"userId": "{{run}}-z"}}
+{"method": "GetUser", "request": {"userId": "nobody"}}
+"#;
+
+/// A directory in which ferry is run.
+struct Desk(TempDir);
+
+struct Ran {
+    code: i32,
+    out: String,
+    told: String,
+}
+
+impl Desk {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    async fn run(&self, line: &str, variables: &[(&str, &str)]) -> Ran {
+        let mut ferry = Command::new(env!("CARGO_BIN_EXE_ferry"));
+        ferry
+            .args(line.split_whitespace())
+            .envs(variables.iter().copied());
+        ferry.current_dir(self.0.path()).stdin(Stdio::null());
+        let ran = soon(line, ferry.kill_on_drop(true).output()).await.unwrap();
+        Ran {
+            code: ran.status.code().unwrap(),
+            out: String::from_utf8(ran.stdout).unwrap(),
+            told: String::from_utf8(ran.stderr).unwrap(),
+        }
+    }
+
+    async fn succeeds(&self, line: &str) -> Ran {
+        let ran = self.run(line, &[]).await;
+        assert_eq!(ran.code, 0, "{line}: {}{}", ran.out, ran.told);
+        ran
+    }
+
+    /// Runs `ferry init`, and saves the policy as `policy.yaml`.
+    async fn init(&self, flags: &str) -> Ran {
+        let ran = self.succeeds(&format!("init {flags}")).await;
+        self.write("policy.yaml", &ran.out);
+        ran
+    }
+}
+
+#[tokio::test]
+async fn init_calls_only_reflection_and_writes_a_careful_policy_that_passes_check() {
+    let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
+    let ran = desk.init(&format!("--upstream {}", users.address)).await;
+    assert!(
+        ran.told.contains("skipped people.v1.Users/Ping: no list"),
+        "{}",
+        ran.told
+    );
+    assert_eq!(ran.out.matches("mode: observe").count(), 4, "{}", ran.out);
+    assert!(ran.out.contains("missing: NOT_FOUND"), "{}", ran.out);
+    let plan = desk.succeeds("check policy.yaml").await.out;
+    assert!(
+        plan.starts_with("policy.yaml: ok\npeople.v1.Users/GetUser\n"),
+        "{plan}"
+    );
+    assert!(plan.contains("by key: entry = part.id"), "{plan}");
+    assert_eq!(users.calls(), [""; 0]);
+    let from_file = desk
+        .init(&format!("--descriptors {}", users::proto().display()))
+        .await;
+    let methods = |text: &str| text.split_once("\nmethods:").unwrap().1.to_owned();
+    assert_eq!(methods(&from_file.out), methods(&ran.out));
+}
+
+#[tokio::test]
+async fn init_reads_v1alpha_over_tls_with_a_header_that_it_does_not_print() {
+    let (users, desk) = (
+        Users::start(Reflection::V1Alpha("secret")).await,
+        Desk::new(),
+    );
+    let authority = Authority::new();
+    authority.sign("server");
+    let [ca, cert, key] = ["ca.pem", "server.pem", "server.key"].map(|it| authority.path(it));
+    let terminator = Served::by(&format!(
+        "version: 1\nlisten: {{address: 0, tls: {{cert: {cert}, key: {key}}}}}\nadmin: 0\n\
+         upstream: {}\nmethods:",
+        users.address
+    ))
+    .await;
+    let flags = format!(
+        "--upstream https://{} --ca {ca} --server-name localhost",
+        terminator.address()
+    );
+    let refused = desk.run(&format!("init {flags}"), &[]).await;
+    assert!(
+        refused.code == 1 && refused.told.contains("Unauthenticated"),
+        "{}",
+        refused.told
+    );
+    let ran = desk.init(&format!("{flags} -H authorization:secret")).await;
+    assert!(!(ran.out + &ran.told).contains("secret"));
+    let token = [("REFLECTION_AUTHORIZATION", "secret")];
+    let checked = desk.run("check policy.yaml", &token).await;
+    assert!(checked.out.contains("by key"), "{}", checked.told);
+    let unchecked = desk.succeeds("check policy.yaml").await.told;
+    assert!(
+        unchecked.contains("methods were not checked"),
+        "{unchecked}"
+    );
+    desk.init(&format!(
+        "{flags} -H authorization:secret --save-descriptors set.binpb"
+    ))
+    .await;
+    assert!(
+        desk.succeeds("check policy.yaml")
+            .await
+            .out
+            .contains("by key")
+    );
+}
+
+#[tokio::test]
+async fn a_proxy_forwards_until_reflection_answers_and_then_batches() {
+    let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
+    let policy = desk
+        .init(&format!("--enforce --upstream {}", users.address))
+        .await
+        .out;
+    users.reflect(Reflection::None);
+    let sidecar = Sidecar::with_policy(&policy).await;
+    let load = format!(
+        r#"bench call people.v1.Users/GetUser -d {{"userId":"a"}} --count 1 --address {} --descriptors {}"#,
+        sidecar.address,
+        users::proto().display()
+    );
+    desk.succeeds(&load).await;
+    let plan = async || {
+        admin::fetch(sidecar.admin, "/plan?format=text")
+            .await
+            .unwrap()
+            .1
+    };
+    assert!(plan().await.contains("pending"));
+    users.reflect(Reflection::V1);
+    until("it has the descriptors", async || {
+        !plan().await.contains("pending")
+    })
+    .await;
+    desk.succeeds(&load).await;
+    assert_eq!(users.calls(), ["GetUser", "GetUsers"]);
+}
+
+#[tokio::test]
+async fn a_policy_with_reflection_starts_while_its_upstream_is_away() {
+    let nobody = Kept::port();
+    let yaml = format!(
+        "version: 1\nlisten: 0\nadmin: 0\nupstream: {}\ndescriptors: reflection\n\
+         methods: [{{selector: a.B/C, batched_field: all}}]",
+        nobody.address
+    );
+    let served = Served::by(&yaml).await;
+    let (_, plan) = admin::fetch(served.admin(), "/plan").await.unwrap();
+    assert!(plan.contains(r#""pending":["a.B/C"]"#), "{plan}");
+}
+
+#[tokio::test]
+async fn verify_passes_the_inferred_policy_and_calls_writes_only_when_told_to() {
+    let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
+    desk.init(&format!("--upstream {}", users.address)).await;
+    desk.write("samples.jsonl", &format!("{SAVES}{GETS}"));
+    let verify = "verify --policy policy.yaml samples.jsonl";
+    let reads = desk.succeeds(verify).await.out;
+    assert!(
+        reads.contains("SaveUser: not called") && reads.contains("GetUser: same"),
+        "{reads}"
+    );
+    assert!(
+        reads.contains("note: line 5, order 1: status.message"),
+        "{reads}"
+    );
+    assert!(users.calls().iter().all(|call| call.starts_with("Get")));
+    assert_eq!(desk.run(&format!("{verify} --strict"), &[]).await.code, 1);
+    let writes = desk
+        .run(&format!("{verify} --allow-writes --format json"), &[])
+        .await;
+    let report: Value = serde_json::from_str(&writes.out).unwrap();
+    assert_eq!(writes.code, 1);
+    assert_eq!(
+        report["methods"][0]["differences"][0]["field"],
+        "reply.user.revision"
+    );
+    let ignoring = desk
+        .succeeds(&format!("{verify} --allow-writes --ignore revision"))
+        .await;
+    assert!(ignoring.out.contains("SaveUser: same"), "{}", ignoring.out);
+    assert!(users.calls().iter().any(|call| call == "SaveUsers"));
+}
+
+#[tokio::test]
+async fn verify_fails_a_policy_that_swaps_answers_and_samples_that_prove_nothing() {
+    let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
+    let policy = desk
+        .init(&format!("--upstream {}", users.address))
+        .await
+        .out;
+    let verify = async |samples: &str| {
+        desk.write("samples.jsonl", samples);
+        let ran = desk
+            .run("verify --policy policy.yaml samples.jsonl", &[])
+            .await;
+        assert_eq!(ran.code, 1, "{}", ran.out);
+        ran.out + &ran.told
+    };
+    let one = verify(GETS.lines().next().unwrap()).await;
+    assert!(one.contains("no calls shared a batch"), "{one}");
+    let absent = verify(&GETS.replace("\"}}", "x\"}}").replace("\"b\"", "\"x\"")).await;
+    assert!(absent.contains("every single call failed"), "{absent}");
+    let wrong = verify(&GETS.replace("user_id", "name")).await;
+    assert!(
+        wrong.contains("line 2") && wrong.contains("name"),
+        "{wrong}"
+    );
+    desk.write("policy.yaml", &policy.replace("{key: {.: id}}", "position"));
+    let swapped = verify(GETS).await;
+    assert!(
+        swapped.contains("line 1, order") && swapped.contains(r#"reply.user.id: single "c""#),
+        "{swapped}"
+    );
+}
+
+#[tokio::test]
+async fn bench_call_sends_its_template_with_a_counter_and_compares_two_servers() {
+    let (one, other) = (
+        Users::start(Reflection::V1).await,
+        Users::start(Reflection::None).await,
+    );
+    let call = |data: &str| {
+        let (one, other) = (one.address, other.address);
+        format!(
+            "bench call people.v1.Users.SaveUser -d {data} --count 30 --address {one} --compare {other}"
+        )
+    };
+    let (desk, load) = (Desk::new(), call(r#"{"user":{"id":"u{{n}}"}}"#));
+    let report = desk.succeeds(&format!("{load} --output json")).await.out;
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(
+        [&report["address"]["success"], &report["compare"]["success"]],
+        [30, 30]
+    );
+    assert!(report["ratio"]["avg_ops_per_sec"].as_f64().unwrap() > 0.0);
+    for server in [&one, &other] {
+        assert!(server.has("u0") && server.has("u29") && !server.has("u30"));
+    }
+    assert!(desk.succeeds(&load).await.out.contains("mean calls/s"));
+    let wrong = desk.run(&call(r#"{"user":{"age":1}}"#), &[]).await;
+    assert!(
+        wrong.code == 1 && wrong.told.contains("age"),
+        "{}",
+        wrong.told
+    );
+}
+
+#[tokio::test]
+async fn check_takes_a_nodes_file_and_proxy_takes_config_and_a_log_level() {
+    let desk = Desk::new();
+    desk.write(
+        "node.yaml",
+        "version: 1\ncluster: c\nnode: '2'\nlisten: ':7'",
+    );
+    let node = desk.succeeds("check node.yaml").await.out;
+    assert!(
+        node.contains("c, as node 2") && node.contains("0.0.0.0:7"),
+        "{node}"
+    );
+    desk.write("policy.yaml", "version: 1\nupstream: ${TO}\nmethods:");
+    let line = "proxy --config policy.yaml --log-level debug --print-config";
+    let ran = desk.run(line, &[("TO", "db:5")]).await;
+    assert!(
+        ran.code == 0 && ran.out.contains("upstream     db:5"),
+        "{}",
+        ran.told
+    );
+    assert_eq!(desk.run("proxy --log-level loud", &[]).await.code, 2);
+}
