@@ -59,11 +59,12 @@ fn variable(name: &str) -> Option<u64> {
 
 /// A random place to die at, and at which pass; with `soon`, a place that any load passes.
 fn place(random: &mut fastrand::Rng, soon: bool) -> String {
-    // Votes are saved before the process listens, and an install needs a second node:
-    // crates/store/src/tests/crash.rs has the tests for both.
+    // Votes are saved before the process listens, and only a cluster writes or installs snapshot
+    // files: crates/store/src/tests/crash.rs has the tests for these.
     let places: Vec<_> = crash_point::PLACES
         .into_iter()
         .filter(|place| !place.starts_with("vote") && !place.starts_with("install"))
+        .filter(|place| ![crash_point::SNAPSHOT_HALF, crash_point::SNAPSHOT_WHOLE].contains(place))
         .filter(|place| !soon || place.starts_with("log") || place.starts_with("apply"))
         .collect();
     let place = places[random.usize(..places.len())];

@@ -64,6 +64,8 @@ pub(crate) struct StateMachine {
     store: Arc<StateStore>,
     apply: ApplyThread,
     log_bytes_max: u64,
+    /// Whether there are other nodes, which may need a snapshot as a file.
+    has_peers: bool,
     /// Whether the last snapshot that was due had no room on the disk.
     lacks_room: bool,
     /// For the snapshot that is about to be written.
@@ -90,12 +92,19 @@ impl StateMachine {
                 store,
                 apply,
                 log_bytes_max,
+                has_peers: true,
                 lacks_room: false,
                 room: None,
                 _alive: alive,
             },
             gone,
         ))
+    }
+
+    /// Makes this the machine of a standalone node. Its snapshots copy nothing, so they are due
+    /// after `log_bytes_max` whatever the size of the state.
+    pub(crate) const fn stand_alone(&mut self) {
+        self.has_peers = false;
     }
 
     /// Whether a snapshot of a state of `bytes` should be made now.
@@ -155,7 +164,9 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        if force || self.is_due(self.store.stored_bytes()) {
+        let since = self.store.bytes_since_snapshot.load(Ordering::Relaxed);
+        let is_long = since >= self.log_bytes_max;
+        if force || is_long && (!self.has_peers || self.is_due(self.store.stored_bytes())) {
             Some(self.get_snapshot_builder().await)
         } else {
             None
@@ -166,10 +177,13 @@ impl RaftStateMachine<Types> for StateMachine {
         let covered = self.store.bytes_since_snapshot.swap(0, Ordering::Relaxed);
         let (store, room) = (Arc::clone(&self.store), self.room.take());
         let (fixed, is_fixed) = oneshot::channel();
+        let has_peers = self.has_peers;
         let writing = task::spawn_blocking(move || {
-            let written = snapshot::write(&store, || {
-                fixed.send(()).ok();
-            });
+            let fixed = || fixed.send(()).unwrap_or(());
+            let written = match has_peers {
+                true => snapshot::write(&store, fixed),
+                false => snapshot::flush(&store, fixed),
+            };
             match &written {
                 Ok((meta, _)) => {
                     let end = meta.last_log_id.map_or(0, |id| id.index);

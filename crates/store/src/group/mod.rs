@@ -409,10 +409,15 @@ async fn start(
     let started = StateMachine::start(
         Arc::clone(&state),
         Arc::clone(&metrics),
-        settings.log_bytes_max,
+        settings.snapshot_log_bytes(),
     );
-    let (machine, machine_gone) = started.map_err(|source| settings.store_error(source))?;
-    let config = timing::config(&settings.timing, settings.log_bytes_max).validate();
+    let (mut machine, machine_gone) = started.map_err(|source| settings.store_error(source))?;
+    let mut config = timing::config(&settings.timing, settings.snapshot_log_bytes());
+    if settings.peers.is_none() {
+        machine.stand_alone();
+        config.max_in_snapshot_log_to_keep = 0;
+    }
+    let config = config.validate();
     let config = Arc::new(config.map_err(|error| settings.raft_error(&error))?);
     let node = settings.identity.node;
     // A standalone node calls nobody, but openraft wants a network all the same.

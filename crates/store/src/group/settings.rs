@@ -11,6 +11,10 @@ use crate::{disk::RESTORE, log::BUFFER_BYTES, network::Peers};
 /// The smallest write buffer of the log, in bytes.
 const LOG_BUFFER_LEAST: usize = 1 << 20;
 
+/// A standalone node purges its log after this many bytes. Most entries then leave while they are
+/// in the write buffer, and are never written to a table or compacted.
+const STANDALONE_LOG_BYTES: u64 = BUFFER_BYTES as u64 / 4;
+
 /// The settings with which the groups of a node are opened.
 #[derive(Clone, Debug)]
 pub struct GroupSettings {
@@ -23,7 +27,8 @@ pub struct GroupSettings {
     /// The node that the directory belongs to, and how many groups it holds.
     pub identity: Identity,
     /// A group's snapshot is due when the log since the last one weighs this
-    /// many bytes, or as many as the state if that is more.
+    /// many bytes, or as many as the state if that is more. A standalone node
+    /// copies nothing for a snapshot, and makes one after 16 MiB at the latest.
     pub log_bytes_max: u64,
     /// How fast the loss of a leader is noticed.
     pub timing: Timing,
@@ -44,6 +49,14 @@ impl GroupSettings {
             log_bytes_max: 1 << 30,
             timing: Timing::default(),
             peers: None,
+        }
+    }
+
+    /// The least weight of log that makes a snapshot due.
+    pub(super) fn snapshot_log_bytes(&self) -> u64 {
+        match self.peers {
+            Some(_) => self.log_bytes_max,
+            None => self.log_bytes_max.min(STANDALONE_LOG_BYTES),
         }
     }
 

@@ -37,7 +37,8 @@ const DAMAGED_REMEDY: &str = "a new one is made to replace it";
 /// An open snapshot file. It stays readable when another file takes its name.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
-    file: File,
+    /// `None` on a standalone node: see [`flush`].
+    file: Option<File>,
     path: PathBuf,
     remedy: &'static str,
     /// The state that it is of, if it was opened to be sent.
@@ -87,7 +88,7 @@ impl SnapshotFile {
 
     fn begin(path: &Path, remedy: &'static str) -> io::Result<(SnapshotMeta, Self)> {
         let mut snapshot = Self {
-            file: File::open(path)?,
+            file: Some(File::open(path)?),
             path: path.to_owned(),
             remedy,
             store: None,
@@ -109,11 +110,12 @@ impl SnapshotFile {
     /// Copies the file to `path`, replacing what is there.
     pub(crate) fn save_as(&mut self, path: &Path) -> io::Result<()> {
         use io::Seek as _;
-        self.file.rewind()?;
+        let mut file = self.file()?;
+        file.rewind()?;
         // Another snapshot may be being written to the usual temporary file.
         let temporary = database::temporary(&path.with_extension("installed"));
         let mut copy = File::create(&temporary)?;
-        io::copy(&mut self.file, &mut copy)?;
+        io::copy(&mut file, &mut copy)?;
         copy.sync_all()?;
         database::move_into_place(&temporary, path)
     }
@@ -124,7 +126,10 @@ impl SnapshotFile {
         use std::os::unix::fs::FileExt as _;
         let mut len = 0;
         while len < bytes.len() {
-            match self.file.read_at(&mut bytes[len..], offset + len as u64)? {
+            match self
+                .file()?
+                .read_at(&mut bytes[len..], offset + len as u64)?
+            {
                 0 => break,
                 more => len += more,
             }
@@ -132,15 +137,21 @@ impl SnapshotFile {
         Ok(len)
     }
 
+    fn file(&self) -> io::Result<&File> {
+        let none = || io::Error::other("a standalone node writes no snapshot file");
+        self.file.as_ref().ok_or_else(none)
+    }
+
     fn blocks(&mut self) -> io::Result<Blocks<'_, BufReader<&File>>> {
         use io::Seek as _;
-        self.file.rewind()?;
+        let mut file = self.file()?;
+        file.rewind()?;
         let label = FileLabel {
             what: "snapshot",
             path: &self.path,
             remedy: self.remedy,
         };
-        let file = BufReader::with_capacity(BLOCK_BYTES, &self.file);
+        let file = BufReader::with_capacity(BLOCK_BYTES, file);
         Blocks::begin(label, file, MAGIC)
     }
 }
@@ -167,6 +178,29 @@ pub(crate) fn write(
     fixed();
     let _only = store.lock_snapshot_writer();
     write_moment(store, &db, &moment, &position)
+}
+
+/// The snapshot of a standalone node: flushes the state, so that the log can be purged, and
+/// writes no file, which only another node would read. Calls `fixed` as [`write()`] does. Blocks.
+pub(crate) fn flush(
+    store: &StateStore,
+    fixed: impl FnOnce(),
+) -> io::Result<(SnapshotMeta, SnapshotFile)> {
+    let position = store.position();
+    fixed();
+    store.flush()?;
+    crash_point::reached(crash_point::SNAPSHOT_FLUSHED);
+    // An earlier release wrote one.
+    if store.snapshot_path().exists() {
+        store.remove_snapshot()?;
+    }
+    let unwritten = SnapshotFile {
+        file: None,
+        path: store.snapshot_path(),
+        remedy: DAMAGED_REMEDY,
+        store: None,
+    };
+    Ok((meta(&position), unwritten))
 }
 
 /// Replaces a snapshot file that cannot be read to its end by a new one, and

@@ -21,6 +21,7 @@
 
 mod apply;
 mod checkpoint;
+mod options;
 mod pending_changes;
 mod sessions;
 mod view;
@@ -37,10 +38,10 @@ use std::{
 };
 
 use ferry_layers::lock::lock;
-use rocksdb::{BlockBasedOptions, Cache, DB, Options, Snapshot, WriteBatch, WriteOptions};
+use rocksdb::{DB, Snapshot, WriteBatch, WriteOptions};
 use tokio::sync::watch;
 
-use self::{checkpoint::StateCheckpoint, write_sessions::WriteSessions};
+use self::{checkpoint::StateCheckpoint, options::options, write_sessions::WriteSessions};
 use crate::{
     disk::{Database, RESTORE, codec, crash_point, database, keys},
     types::{LogId, StoredMembership},
@@ -55,14 +56,6 @@ const CURRENT: &str = "CURRENT";
 const SNAPSHOT: &str = "snapshot";
 const STATE_PREFIX: &str = "state-";
 const CHECKPOINT_PREFIX: &str = "saving-";
-
-/// The size of one memtable, in bytes. Inserting into its skip list is most of
-/// the cost of a write, so it is small enough to stay in the processor's cache,
-/// even when several groups take turns.
-const MEMTABLE_BYTES: usize = 2 << 20;
-/// How many memtables are flushed together, into one file.
-const FLUSHED_TOGETHER: i32 = 4;
-const CACHE_BYTES: usize = 32 << 20;
 
 /// The state of one group.
 pub(crate) struct StateStore {
@@ -351,29 +344,6 @@ pub(crate) fn open_checkpoint(path: &Path) -> io::Result<DB> {
 
 fn open_database(path: &Path) -> io::Result<DB> {
     DB::open(&options(), path).map_err(database::io_error(path))
-}
-
-fn options() -> Options {
-    let mut options = database::options();
-    options.set_write_buffer_size(MEMTABLE_BYTES);
-    options.set_min_write_buffer_number_to_merge(FLUSHED_TOGETHER);
-    // Room for bursts: writes stall only when enough memtables for six files are
-    // full.
-    options.set_max_write_buffer_number(6 * FLUSHED_TOGETHER);
-    options.set_level_zero_file_num_compaction_trigger(8);
-    options.set_level_zero_slowdown_writes_trigger(40);
-    options.set_level_zero_stop_writes_trigger(64);
-    // There is one writer, which should not pay for concurrency that it does not
-    // need.
-    options.set_allow_concurrent_memtable_write(false);
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
-    table.set_bloom_filter(10.0, false);
-    // The indexes of open files are in memory. This shares the prefixes of their keys: with long
-    // keys that differ only at the end, an index would be as large as its file.
-    table.set_index_block_restart_interval(16);
-    options.set_block_based_table_factory(&table);
-    options
 }
 
 /// Removes what a crash left behind: states, checkpoints and temporary files

@@ -22,7 +22,7 @@ use openraft::{
 };
 use prometheus::Registry;
 
-use super::{create, log_id, machine, open_with};
+use super::{create, log_id, machine, open_member, open_with};
 use crate::{
     disk::crash_point,
     group::{Group, GroupSettings},
@@ -42,8 +42,17 @@ const WRITES: u64 = 20_000;
 const ABORTED: i32 = 6;
 
 /// A snapshot every hundred log entries or so, and a log with small buffers.
-async fn open(home: &Path) -> Group {
-    open_with(home, |settings| settings.log_bytes_max = 4 << 10).await
+async fn open(home: &Path, place: &str) -> Group {
+    match writes_a_file(place) {
+        true => open_member(home, 4 << 10).await,
+        false => open_with(home, |settings| settings.log_bytes_max = 4 << 10).await,
+    }
+}
+
+/// Whether only a member of a cluster passes this place.
+fn writes_a_file(place: &str) -> bool {
+    let places = [crash_point::SNAPSHOT_HALF, crash_point::SNAPSHOT_WHOLE];
+    places.iter().any(|known| place.starts_with(known))
 }
 
 fn value(group: &Group, id: &str) -> Option<u64> {
@@ -68,7 +77,11 @@ async fn write_until_the_place_has_come() {
     let Some(directory) = env::var_os(DIRECTORY) else {
         return;
     };
-    let group = open(Path::new(&directory)).await;
+    let group = open(
+        Path::new(&directory),
+        &env::var(crash_point::VARIABLE).unwrap(),
+    )
+    .await;
     // Numbers go on where the previous process ended.
     let begin = (0..KEYS).filter_map(|key| whole(&group, key)).max();
     let begin = begin.map_or(0, |highest| highest + WIDTH);
@@ -160,7 +173,7 @@ async fn wherever_the_process_dies_no_acknowledged_write_is_lost_and_none_is_hal
             "{armed}, seed {seed}: {told}"
         );
         acknowledged(&output, written);
-        let group = open(home.path()).await;
+        let group = open(home.path(), place).await;
         assert_eq!(
             lost(&group, written),
             Vec::<u64>::new(),

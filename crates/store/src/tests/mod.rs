@@ -16,13 +16,14 @@ use ferry_base::{
     proto::mqtt::{CreateSessionRaw, CreateSessionRequest, DeleteSessionRaw, DeleteSessionRequest},
     store_settings::Timing,
 };
-use openraft::impls::leader_id_adv::LeaderId;
+use openraft::{BasicNode, impls::leader_id_adv::LeaderId};
 use prometheus::Registry;
 use prost::Message as _;
 
 use crate::{
     group::{Group, GroupSettings, Groups, OpenError},
     metrics::{LogMetrics, RaftMetrics},
+    network::Peers,
     state::StateStore,
     state_machine::StateMachine,
     types::LogId,
@@ -127,6 +128,26 @@ async fn open_with(path: &Path, change: impl FnOnce(&mut GroupSettings)) -> Grou
     let mut settings = GroupSettings::new(path);
     change(&mut settings);
     Group::open(settings, &Registry::new()).await.unwrap()
+}
+
+/// Opens the only member of a cluster. Unlike a standalone node, it writes snapshot files.
+async fn open_member(path: &Path, log_bytes_max: u64) -> Group {
+    let group = open_with(path, |settings| {
+        settings.log_bytes_max = log_bytes_max;
+        settings.peers = Some(Peers::none("ferry", 1, settings.timing));
+    })
+    .await;
+    let members = BTreeMap::from([(1, BasicNode::default())]);
+    // It fails if it was done before.
+    group.raft().initialize(members).await.ok();
+    let recovered = group
+        .raft()
+        .wait_for_recovery(Some(Duration::from_secs(60)));
+    recovered.await.unwrap();
+    while !group.is_ready() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    group
 }
 
 /// Writes so many sessions at once; each must be acknowledged.

@@ -17,7 +17,7 @@ use openraft::{
     storage::{RaftStateMachine as _, Snapshot},
 };
 
-use super::{create, fill, log_id, machine, open_with};
+use super::{create, fill, log_id, machine, open_member};
 use crate::{
     disk::temporary,
     snapshot::{BLOCK_BYTES, Blocks, FileLabel, SnapshotFile},
@@ -230,7 +230,7 @@ async fn a_group_is_closed_in_the_midst_of_a_snapshot() {
     let home = tempfile::tempdir().unwrap();
     // More than founding the group takes, so that no snapshot begins before the
     // pipe is there.
-    let group = open_with(home.path(), |settings| settings.log_bytes_max = 64 << 10).await;
+    let group = open_member(home.path(), 64 << 10).await;
     let state = group.store();
     let pipe = temporary(&state.snapshot_path());
     // As above, a snapshot is stuck until somebody reads its file.
@@ -282,7 +282,7 @@ fn a_file_that_names_no_state_is_refused_by_name_and_nothing_is_removed() {
 #[tokio::test]
 async fn a_snapshot_whose_head_is_damaged_is_made_anew_when_its_group_opens() {
     let home = tempfile::tempdir().unwrap();
-    let group = open_with(home.path(), |settings| settings.log_bytes_max = 1).await;
+    let group = open_member(home.path(), 1).await;
     for n in 0..200 {
         let create = create(&[(&n.to_string(), "session")]);
         group.propose(create, 1).await.unwrap();
@@ -305,4 +305,33 @@ async fn a_snapshot_whose_head_is_damaged_is_made_anew_when_its_group_opens() {
         assert_eq!(group.sessions().count().unwrap(), 200);
         group.shutdown().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_standalone_node_purges_its_log_without_a_snapshot_file_and_removes_an_old_one() {
+    let home = tempfile::tempdir().unwrap();
+    let group = open_member(home.path(), 1).await;
+    fill(&group, 200).await;
+    group.wait_until_purged().await;
+    let path = group.store().snapshot_path();
+    group.shutdown().await.unwrap();
+    assert!(path.exists());
+
+    // With the default of 1 GiB, it purges after 16 MiB.
+    let group = super::open(home.path()).await;
+    let mut ends = group.store().snapshot_ends.subscribe();
+    let session = "x".repeat(1 << 20);
+    for n in 0..40 {
+        let create = create(&[(&format!("large-{n}"), &session)]);
+        group.propose(create, 1).await.unwrap();
+    }
+    let made = tokio::time::timeout(WITHIN, ends.wait_for(|[_, last]| *last > 200));
+    assert!(made.await.is_ok(), "no snapshot was made");
+    group.shutdown().await.unwrap();
+    assert!(!path.exists());
+
+    let group = super::open(home.path()).await;
+    assert_eq!(group.sessions().count().unwrap(), 240);
+    assert!(!path.exists(), "a start copies nothing either");
+    group.shutdown().await.unwrap();
 }
