@@ -253,6 +253,8 @@
     for (const cells of made) {
       const row = document.createElement("tr");
       cells.forEach((cell, at) => row.append(element("td", cell, at ? { "data-name": names[at] } : { title: cell })));
+      // A long method name breaks after its service.
+      row.firstChild.replaceChildren(...cells[0].split(/(?<=\/)/).flatMap((part) => [part, document.createElement("wbr")]));
       // All figures are zero: a phone then shows only the name.
       if (cells.slice(1).every((cell) => cell === "0" || cell === "–")) row.dataset.idle = "";
       body.append(row);

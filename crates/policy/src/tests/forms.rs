@@ -393,7 +393,7 @@ fn forms_that_do_not_fit_are_faults_in_words() {
         ("Move", own("unbatchable_if: [{field: orders.id, is: set}]"), "unbatchable_if[0].is: \"set\": must be present or empty"),
         ("Move", own("unbatchable_if: [orders.id]"), "unbatchable_if[0]: \"orders.id\": must be a map with the keys field, is"),
         ("Move", own("on_duplicate_key: next_batch"), "on_duplicate_key: next_batch: needs entry_key"),
-        ("Move", own("max_field_bytes: {id: 5}"), "max_field_bytes"),
+        ("Move", own("max_field_bytes: {id: 5x}"), "max_field_bytes"),
         ("Move", own("max_field_bytes: {idd: 5B}"), "max_field_bytes.idd: shop.Order has no such field; did you mean id?"),
     ];
     for (method, keys, words) in cases {
