@@ -99,10 +99,12 @@ bench-unbatched: setup-bench $(REAL)-etcd/.done $(VENV)/.bench
 	FERRY="$(CARGO_TARGET_DIR)/release/ferry" FERRY_ENVOY="$(VENV)/bin/envoy" \
 	  "$(REAL)-etcd/bin/python" -B tests/real/bench_unbatched.py $(BENCH_ARGS)
 
-##: bench        what a call costs (BENCH_ARGS='…' goes to each benchmark)
+SUITE := scripts/dev bench --locked --bench suite --
+
+##: bench        what scanning and merging a message cost (BENCH_ARGS='…' goes to each benchmark)
 .PHONY: bench
-bench: setup-bench
-	scripts/dev bench --locked --bench hot_path --bench wire -- $(BENCH_ARGS)
+bench: setup-build
+	$(SUITE) wire $(BENCH_ARGS)
 
 ##: bench-limiter  the limit against modelled upstreams, beside known rules (BENCH_ARGS='--seeds 20')
 .PHONY: bench-limiter
@@ -127,43 +129,26 @@ linearizable:
 ##: test-upgrade  builds the last release from git's history, and upgrades its cluster under load
 RELEASE := 07af60c6
 .PHONY: test-upgrade
-test-upgrade: setup-build $(CACHE)/ferry-$(RELEASE)
-	FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)" \
+test-upgrade: setup-build $(CACHE)/ferry-$(RELEASE)-debug
+	FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-debug" \
 	  scripts/dev test --locked --test main a_released_cluster -- --ignored
 
-$(CACHE)/ferry-$(RELEASE):
+# The last release, as a debug or a release build.
+$(CACHE)/ferry-$(RELEASE)-%:
 	mkdir -p "$@.source"
 	git archive $(RELEASE) | tar -x -C "$@.source"
 	export ROCKSDB_LIB_DIR=$$(scripts/rocksdb); \
 	  [[ -e "$$ROCKSDB_LIB_DIR/librocksdb.so" ]] || export ROCKSDB_STATIC=1; \
 	  cd "$@.source" && CARGO_TARGET_DIR=target cargo rustc --locked --bin ferry \
-	  -- -C "link-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR"
-	mv "$@.source/target/debug/ferry" "$@"
+	  $(if $(filter release,$*),--release) -- -C "link-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR"
+	mv "$@.source/target/$*/ferry" "$@"
 	rm -rf -- "$@.source"
-
-##: bench-fixed  the limit that ferry finds against fixed ones, and what a single caller pays
-.PHONY: bench-fixed
-bench-fixed:
-	scripts/dev bench --locked --bench fixed -- $(BENCH_ARGS)
 
 ##: bench-overload  what an upstream still gets done at three times the load that it can carry
 .PHONY: bench-overload
-bench-overload:
-	scripts/dev bench --locked --bench overload -- $(BENCH_ARGS)
+bench-overload: setup-build
+	$(SUITE) overload $(BENCH_ARGS)
 
-##: bench-fleet  eight sidecar processes that share one upstream; 12 minutes (BENCH_ARGS='--sidecars 4')
-.PHONY: bench-fleet
-bench-fleet:
-	scripts/dev bench --locked --bench fleet -- $(BENCH_ARGS)
-
-##: bench-batch-layer  what an entry costs in BatchLayer, in channels and in other crates
-.PHONY: bench-batch-layer
-bench-batch-layer:
-	cargo bench --locked $(CORE) --bench batch_layer -- $(BENCH_ARGS)
-##: bench-metrics  what recording metrics costs a call; two minutes (BENCH_ARGS='--rounds 80')
-.PHONY: bench-metrics
-bench-metrics: setup-bench
-	scripts/dev bench --locked --bench metrics -- $(BENCH_ARGS)
 ##: bench-guards what attacks cost other callers, as a table for docs/security.md; two minutes
 .PHONY: bench-guards
 bench-guards: setup-test
@@ -172,15 +157,26 @@ bench-guards: setup-test
 ##: bench-etcd   single puts to etcd, directly and through ferry (BENCH_ARGS='--rounds 5')
 .PHONY: bench-etcd
 bench-etcd: setup-bench
-	scripts/dev bench --locked --bench etcd -- $(BENCH_ARGS)
-##: bench-raft   the Raft groups, beside RocksDB alone and etcd (BENCH_ARGS='--only growth'); 14 minutes
-.PHONY: bench-raft
-bench-raft: setup-bench
-	scripts/dev bench --locked --bench raft -- $(BENCH_ARGS)
+	$(SUITE) etcd $(BENCH_ARGS)
+
+##: bench-store  ten million sessions, beside the last release and RocksDB alone; 20 minutes
+.PHONY: bench-store
+bench-store: setup-build $(CACHE)/ferry-$(RELEASE)-release
+	FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-release" FERRY_PLOT="$(CACHE)/store.svg" \
+	  $(SUITE) store $(BENCH_ARGS)
+
 ##: bench-proxies  ferry compared with nginx, HAProxy and Envoy, one core each; 10 minutes
 .PHONY: bench-proxies
 bench-proxies: setup-proxies $(VENV)/.bench
-	FERRY_ENVOY="$(VENV)/bin/envoy" scripts/dev bench --locked --bench proxies -- $(BENCH_ARGS)
+	FERRY_ENVOY="$(VENV)/bin/envoy" $(SUITE) proxies $(BENCH_ARGS)
+
+# Benchmarks that others have replaced.
+.PHONY: bench-raft bench-fixed bench-fleet bench-metrics bench-batch-layer
+bench-raft: SUCCESSOR := bench-store
+bench-fixed bench-fleet: SUCCESSOR := bench-limiter
+bench-metrics bench-batch-layer: SUCCESSOR := bench-proxies
+bench-raft bench-fixed bench-fleet bench-metrics bench-batch-layer:
+	$(error make $(SUCCESSOR) replaces make $@)
 
 ##: fuzz         hostile bytes through the wire code, guided by coverage (SECONDS=60)
 .PHONY: fuzz

@@ -1,9 +1,6 @@
 //! What it costs to handle the bytes alone: nanoseconds an entry to scan a call's message,
 //! and to merge 100 messages into one.
 
-// A benchmark's output is its result, and it measures wall-clock time.
-#![allow(clippy::print_stdout, clippy::disallowed_methods)]
-
 use std::{
     hint::black_box,
     time::{Duration, Instant},
@@ -11,7 +8,6 @@ use std::{
 
 use anyhow::{Result, bail};
 use bytes::{BufMut, Bytes, BytesMut};
-use clap::Parser;
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
 use ferry::{
     cli::Output,
@@ -20,18 +16,15 @@ use ferry::{
 };
 use serde::Serialize;
 
-mod flags;
-
-use flags::{Flags, median};
+use crate::harness::flags::{Flags, median};
 
 /// Entries in a batch, as in the article.
 const ENTRIES: usize = 100;
 /// Bytes of a session's value.
 const VALUE_BYTES: usize = 250;
-/// The arguments of `cargo bench --bench wire -- …`.
-#[derive(Debug, Parser)]
-#[command(name = "wire")]
-struct Arguments {
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
     #[command(flatten)]
     flags: Flags,
 }
@@ -45,8 +38,7 @@ struct Figure {
     slowest: f64,
 }
 
-fn main() -> Result<()> {
-    let Arguments { flags } = Arguments::parse();
+pub(crate) fn run(Arguments { flags }: &Arguments) -> Result<()> {
     let policy = Policy::embedded();
     let plan = &*policy.methods[0].plan;
     let single: Vec<Bytes> = (0..ENTRIES).map(single_form).collect();

@@ -7,10 +7,10 @@ use ferry::wire::frame::framed;
 use serde::Serialize;
 
 use super::{
-    h2load::Crowd,
     proxy::Side,
     upstream::{Kind, filled},
 };
+use crate::harness::h2load::Crowd;
 
 /// Messages in a stream, in each direction.
 const STREAM_MESSAGES: u64 = 16;
@@ -34,7 +34,7 @@ pub(crate) struct Cell {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Part {
-    /// Calls of one message of 256 bytes; ferry coalesces them too
+    /// Calls of one message of 256 bytes; ferry batches them too, and holds them under the limit
     Small,
     /// Calls of one message of 64 KiB
     Large,
@@ -42,12 +42,14 @@ pub(crate) enum Part {
     Streams,
     /// The small calls to a server like most, to see the CPU of proxy and server together
     Usual,
-    /// ferry's CPU a call with two workers, compared with one
-    Workers,
+    /// Small calls with a key each, which ferry batches and finds again in the reply
+    Keyed,
+    /// The small calls to a real `ferry node`, with all processes on all cores
+    Node,
 }
 
 impl Cell {
-    /// The comparisons of a part. The one for workers has many streams on few connections.
+    /// The comparisons of a part.
     pub(crate) fn of(part: Part) -> Vec<Self> {
         let cell = |crowd, bytes, messages, upstream| Self {
             part,
@@ -59,28 +61,26 @@ impl Cell {
         let small = |crowd| cell(crowd, SMALL, 1, Kind::Lean);
         match part {
             Part::Small => CROWDS.map(small).into(),
-            Part::Large => CROWDS.map(|crowd| cell(crowd, LARGE, 1, Kind::Lean)).into(),
+            Part::Large => vec![cell(CROWDS[1], LARGE, 1, Kind::Lean)],
             Part::Streams => [SMALL, LARGE]
-                .into_iter()
-                .flat_map(|bytes| {
-                    CROWDS.map(|crowd| cell(crowd, bytes, STREAM_MESSAGES, Kind::Lean))
-                })
-                .collect(),
-            Part::Usual => CROWDS[..2]
-                .iter()
-                .map(|crowd| cell(*crowd, SMALL, 1, Kind::Usual))
-                .collect(),
-            Part::Workers => vec![small(CROWDS[1])],
+                .map(|bytes| cell(CROWDS[1], bytes, STREAM_MESSAGES, Kind::Lean))
+                .into(),
+            Part::Usual => vec![cell(CROWDS[1], SMALL, 1, Kind::Usual)],
+            Part::Keyed => vec![cell(CROWDS[1], SMALL, 1, Kind::Echo)],
+            Part::Node => [(16, 10), (8, 250)]
+                .map(|crowd| cell(crowd, SMALL, 1, Kind::Node))
+                .into(),
         }
     }
 
-    /// The sides that are compared. Coalescing takes part only where a call is one small entry.
+    /// The sides that are compared. Batching takes part only where a call is one small entry.
     pub(crate) fn sides(self) -> Vec<Side> {
-        let coalesced = matches!(self.part, Part::Small | Part::Usual);
-        let sides = Side::ALL.into_iter();
-        sides
-            .filter(|side| coalesced || *side != Side::Coalescing)
-            .collect()
+        let takes_part = |side: &Side| match side {
+            Side::Batching => !matches!(self.part, Part::Large | Part::Streams),
+            Side::Limited => self.part == Part::Small,
+            _ => true,
+        };
+        Side::ALL.into_iter().filter(takes_part).collect()
     }
 
     pub(crate) const fn alone(self) -> bool {
@@ -116,7 +116,10 @@ impl Cell {
 
     /// The bytes of a call's whole answer, frames included.
     pub(crate) const fn reply_bytes(self) -> u64 {
-        (self.bytes as u64 + 5) * self.messages
+        match self.upstream {
+            Kind::Node => 5,
+            _ => (self.bytes as u64 + 5) * self.messages,
+        }
     }
 }
 
@@ -136,6 +139,8 @@ impl fmt::Display for Cell {
         match self.upstream {
             Kind::Lean => Ok(()),
             Kind::Usual => f.write_str(", to tonic"),
+            Kind::Echo => f.write_str(", by key"),
+            Kind::Node => f.write_str(", to ferry node"),
         }
     }
 }

@@ -24,7 +24,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use super::{telling, upstream::Counted};
+use super::upstream::Counted;
+use crate::harness::telling;
 
 const PREFACE: usize = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len();
 const HEAD: usize = 9;
@@ -60,8 +61,8 @@ struct Counts {
     message_bytes: AtomicU64,
 }
 
-/// Serves until its input is closed.
-pub(crate) async fn serve(reply_bytes: usize) -> anyhow::Result<()> {
+/// Serves until its input is closed. Without `reply_bytes`, the reply is the request.
+pub(crate) async fn serve(reply_bytes: Option<usize>) -> anyhow::Result<()> {
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     let counts = Arc::new(Counts::default());
     let told = Arc::clone(&counts);
@@ -73,7 +74,7 @@ pub(crate) async fn serve(reply_bytes: usize) -> anyhow::Result<()> {
             entries: None,
         })
     })?;
-    let reply = framed(&super::upstream::reply(reply_bytes));
+    let reply = reply_bytes.map(|bytes| framed(&super::upstream::reply(bytes)));
     let accepting = async {
         loop {
             let (socket, _) = listener.accept().await?;
@@ -91,7 +92,7 @@ pub(crate) async fn serve(reply_bytes: usize) -> anyhow::Result<()> {
 
 /// One connection's state.
 struct Connection {
-    reply: Bytes,
+    reply: Option<Bytes>,
     counts: Arc<Counts>,
     out: BytesMut,
     streams: HashMap<u32, Stream>,
@@ -119,7 +120,7 @@ struct Stream {
 }
 
 impl Connection {
-    fn new(reply: Bytes, counts: Arc<Counts>) -> Self {
+    fn new(reply: Option<Bytes>, counts: Arc<Counts>) -> Self {
         Self {
             reply,
             counts,
@@ -253,8 +254,10 @@ impl Connection {
         }
         let messages = stream.take(content, &self.counts.message_bytes);
         self.counts.messages.fetch_add(messages, Ordering::Relaxed);
-        for _ in 0..messages {
-            stream.pending.push_back(self.reply.clone());
+        match &self.reply {
+            Some(reply) => stream.pending.extend((0..messages).map(|_| reply.clone())),
+            None if content.is_empty() => {}
+            None => stream.pending.push_back(Bytes::copy_from_slice(content)),
         }
         if frame.flags & END_STREAM != 0 {
             self.end(frame.stream);

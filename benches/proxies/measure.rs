@@ -2,11 +2,14 @@
 //! client, warm up, run the load, and check the counts.
 
 use std::{
+    net::SocketAddr,
     path::{Path, PathBuf},
+    process, thread,
     time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
+use ferry::cli::bench::{Form, Progress};
 use ferry::proto::mqtt::{
     CreateSessionRaw, CreateSessionRequest, mqtt_service_client::MqttServiceClient,
 };
@@ -14,10 +17,15 @@ use serde::Serialize;
 
 use super::{
     cell::Cell,
+    proxy::{Proxy, Side},
+    upstream::{Counted, Kind, Upstream},
+};
+use crate::harness::{
+    calls::{Calls, Until},
+    child::cpu_of,
     flags::median,
     h2load::{H2load, Loaded},
-    proxy::{Place, Proxy, Side},
-    upstream::{Counted, Kind, Upstream},
+    machine::pin,
 };
 
 /// The first load makes this many calls for each one in flight. Its rate tells how many calls
@@ -27,6 +35,8 @@ const FIRST_ROUNDS: u64 = 4;
 const LARGE_CALL: u64 = 1 << 16;
 /// The length of the second load, after which memory and connections have reached their size.
 const WARM_UP: Duration = Duration::from_millis(300);
+/// About what a key and the tags take of a message.
+const KEY_BYTES: usize = 20;
 /// The longest that the real client's call may take.
 const PROBE: Duration = Duration::from_secs(10);
 
@@ -57,22 +67,17 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// Measures a side with the proxy on one core, and upstream and load on the other.
-    pub(crate) fn pinned(&self, cell: Cell, side: Side) -> Result<Figures> {
-        self.measure(cell, side, Place::Core(self.proxy_core))
-    }
-
-    pub(crate) fn measure(&self, cell: Cell, side: Side, place: Place) -> Result<Figures> {
+    /// Measures a side with the proxy on one core, and upstream and load on the other. In front
+    /// of a node, all share all cores.
+    pub(crate) fn measure(&self, cell: Cell, side: Side) -> Result<Figures> {
         let home = tempfile::tempdir_in(&self.folder)?;
-        let load_core = match place {
-            Place::Core(_) => Some(self.load_core),
-            Place::Workers(_) => None,
-        };
-        let mut upstream = Upstream::start(cell.upstream, cell.bytes, load_core)?;
-        let proxy = Proxy::start(side, upstream.address, place, home.path())?;
+        let pinned = |core| (cell.upstream != Kind::Node).then_some(core);
+        let (proxy_core, load_core) = (pinned(self.proxy_core), pinned(self.load_core));
+        let mut upstream = Upstream::start(cell.upstream, cell.bytes, self.load_core, home.path())?;
+        let proxy = Proxy::start(cell, side, upstream.address(), proxy_core, home.path())?;
         let address = proxy
             .as_ref()
-            .map_or(upstream.address, |proxy| proxy.address);
+            .map_or(upstream.address(), |proxy| proxy.address);
         probe(address).with_context(|| format!("{}, one call by tonic", side.name()))?;
         let h2load = H2load::new(&cell.body(), load_core, home.path())?;
         let crowd = u64::from(cell.crowd.0 * cell.crowd.1);
@@ -82,13 +87,18 @@ impl Bench {
         };
         let run = |upstream: &mut Upstream, calls, log: Option<&Path>| {
             let before = upstream.counted()?;
-            let loaded = h2load.run(address, cell.h2load(), calls, log)?;
-            ensure!(
-                loaded.reply_bytes == calls * cell.reply_bytes(),
-                "{calls} calls were answered with {} bytes instead of {} each: some were errors",
-                loaded.reply_bytes,
-                cell.reply_bytes()
-            );
+            let loaded = if cell.upstream == Kind::Echo {
+                with_keys(address, cell, calls, self.load_core)?
+            } else {
+                let loaded = h2load.run(address, cell.h2load(), calls, log)?;
+                ensure!(
+                    loaded.reply_bytes == calls * cell.reply_bytes(),
+                    "{calls} calls were answered with {} bytes instead of {} each: some were errors",
+                    loaded.reply_bytes,
+                    cell.reply_bytes()
+                );
+                loaded
+            };
             let after = upstream.counted_when(|now| all_came(cell, side, calls, before, *now))?;
             anyhow::Ok((loaded, before, after))
         };
@@ -127,7 +137,33 @@ impl Bench {
     }
 }
 
-/// Whether the upstream has received each call exactly once, with all its bytes.
+/// A load in which each call has a key of its own, which `h2load` cannot send. It comes from the
+/// generator of `ferry bench`, which checks every status.
+fn with_keys(address: SocketAddr, cell: Cell, count: u64, core: usize) -> Result<Loaded> {
+    let (connections, streams) = cell.crowd;
+    let calls = Calls {
+        form: Form::Batch,
+        batch_size: 1,
+        connections,
+        callers: connections * streams,
+        value_bytes: cell.bytes - KEY_BYTES,
+    };
+    let before = cpu_of(process::id())?;
+    let load = || {
+        pin(&[core])?;
+        calls.run(address, "bench-", Until::Count(count), &Progress::default())
+    };
+    let report =
+        thread::scope(|scope| scope.spawn(load).join()).expect("the load does not panic")?;
+    let used = cpu_of(process::id())?.saturating_sub(before);
+    Ok(Loaded {
+        requests_per_second: report.avg_ops_per_sec,
+        generator_busy: used.as_secs_f64() / report.seconds,
+        reply_bytes: 0,
+    })
+}
+
+/// Whether the upstream has received each call exactly once, as far as it counts them.
 fn all_came(cell: Cell, side: Side, calls: u64, before: Counted, now: Counted) -> bool {
     let came = now.calls - before.calls;
     let bytes = now.message_bytes - before.message_bytes;
@@ -136,11 +172,13 @@ fn all_came(cell: Cell, side: Side, calls: u64, before: Counted, now: Counted) -
         .zip(before.entries)
         .map(|(now, before)| now - before);
     match (side, cell.upstream) {
-        (Side::Coalescing, Kind::Lean) => {
+        (Side::Batching, Kind::Lean) => {
             // A batch of one is in the batch form too.
             came > 0 && bytes == calls * cell.entry_bytes()
         }
-        (Side::Coalescing, Kind::Usual) => came > 0 && entries == Some(calls),
+        (Side::Batching, Kind::Usual) => came > 0 && entries == Some(calls),
+        (Side::Batching, Kind::Echo | Kind::Node) => came > 0,
+        (_, Kind::Echo | Kind::Node) => came == calls,
         (_, Kind::Lean) => {
             let messages = now.messages - before.messages;
             came == calls
@@ -152,7 +190,7 @@ fn all_came(cell: Cell, side: Side, calls: u64, before: Counted, now: Counted) -
 }
 
 /// Makes one call with tonic's client, which checks the status.
-fn probe(address: std::net::SocketAddr) -> Result<()> {
+fn probe(address: SocketAddr) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

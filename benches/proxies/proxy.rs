@@ -4,7 +4,7 @@
 //! access log, and serve calls with one thread (nginx with one process). Limits on streams,
 //! on requests per connection and on the size of a body are raised beyond what the load
 //! needs; everything else has its default. nginx does not multiplex calls to the upstream, so
-//! it opens a connection for each call in flight, and keeps up to a thousand of them.
+//! it opens a connection for each call in flight, and keeps all of them.
 
 use std::{
     fs,
@@ -18,10 +18,12 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use super::{
-    child::cpu_of,
+use super::{cell::Cell, upstream::Kind};
+use crate::harness::{
+    child::{cpu_of, memory_mib},
     h2load::on_core,
     running::{Process, free_port},
+    served::THIS_BUILD,
 };
 
 /// Longer than a proxy takes to start.
@@ -39,18 +41,21 @@ pub(crate) enum Side {
     Envoy,
     /// ferry with the method's `mode: off`, which forwards it.
     Forwarding,
+    /// ferry with the method under `limited`.
+    Limited,
     /// ferry with a policy that batches the method.
-    Coalescing,
+    Batching,
 }
 
 impl Side {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::None,
         Self::Haproxy,
         Self::Nginx,
         Self::Envoy,
         Self::Forwarding,
-        Self::Coalescing,
+        Self::Limited,
+        Self::Batching,
     ];
 
     pub(crate) const fn name(self) -> &'static str {
@@ -60,18 +65,10 @@ impl Side {
             Self::Nginx => "nginx",
             Self::Envoy => "Envoy",
             Self::Forwarding => "ferry, forwarding",
-            Self::Coalescing => "ferry, coalescing",
+            Self::Limited => "ferry, limited",
+            Self::Batching => "ferry, batching",
         }
     }
-}
-
-/// Where a proxy runs, and on how many threads.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Place {
-    /// On this core only.
-    Core(usize),
-    /// Wherever the system places it; ferry with this many workers.
-    Workers(u32),
 }
 
 /// A running proxy.
@@ -82,11 +79,12 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     /// Starts a proxy in front of `upstream`, with its files in `folder`, and returns once it
-    /// listens. Returns `None` for [`Side::None`].
+    /// listens. Without a `core`, the system places it. Returns `None` for [`Side::None`].
     pub(crate) fn start(
+        cell: Cell,
         side: Side,
         upstream: SocketAddr,
-        place: Place,
+        core: Option<usize>,
         folder: &Path,
     ) -> Result<Option<Self>> {
         let address = free_port()?;
@@ -96,23 +94,24 @@ impl Proxy {
             Side::Haproxy => haproxy(address, upstream),
             Side::Nginx => nginx(address, upstream),
             Side::Envoy => envoy(address, upstream),
-            Side::Forwarding => ferry(address, upstream, "off"),
-            Side::Coalescing => ferry(address, upstream, "enforce"),
+            Side::Forwarding => ferry(address, upstream, &format!("{LIFTED}    mode: off\n")),
+            Side::Limited => ferry(address, upstream, LIMITED),
+            Side::Batching if cell.upstream == Kind::Echo => {
+                fs::write(folder.join("echo.proto"), ECHO_PROTO)?;
+                ferry(address, upstream, KEYED)
+            }
+            Side::Batching => ferry(address, upstream, LIFTED),
         };
         fs::write(&file, configuration)?;
         let program = match side {
             Side::Haproxy => found("haproxy"),
             Side::Nginx => found("nginx"),
             Side::Envoy => std::env::var("FERRY_ENVOY").unwrap_or_else(|_| "envoy".into()),
-            _ => env!("CARGO_BIN_EXE_ferry").into(),
+            _ => THIS_BUILD.into(),
         };
-        let mut command = match place {
-            Place::Core(core) => on_core(core, &program),
-            Place::Workers(workers) => {
-                let mut command = Command::new(&program);
-                command.env("TOKIO_WORKER_THREADS", workers.to_string());
-                command
-            }
+        let mut command = match core {
+            Some(core) => on_core(core, &program),
+            None => Command::new(&program),
         };
         match side {
             Side::Haproxy => command.args(["-db", "-f"]).arg(&file),
@@ -129,6 +128,7 @@ impl Proxy {
         };
         let process = command
             .env("FERRY_LOG", "error")
+            .env("TOKIO_WORKER_THREADS", "1")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(fs::File::create(folder.join("proxy.log"))?)
@@ -160,11 +160,7 @@ impl Proxy {
 
     /// The most memory that the process has used at any time, in MiB.
     pub(crate) fn peak_mib(&self) -> Result<f64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.process.0.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        let kibibytes = line.and_then(|line| line.trim().strip_suffix(" kB"));
-        let kibibytes = kibibytes.context("/proc/PID/status has a VmHWM")?;
-        Ok(kibibytes.parse::<f64>()? / 1_024.0)
+        memory_mib(self.process.0.id(), "VmHWM")
     }
 }
 
@@ -181,7 +177,7 @@ fn haproxy(listen: SocketAddr, upstream: SocketAddr) -> String {
     format!(
         "global
   nbthread 1
-  maxconn 2000
+  maxconn 4000
   tune.h2.max-concurrent-streams 10000
 defaults
   mode http
@@ -205,7 +201,7 @@ master_process off;
 worker_processes 1;
 pid nginx.pid;
 error_log stderr error;
-events {{ worker_connections 4096; }}
+events {{ worker_connections 8192; }}
 http {{
   access_log off;
   client_body_temp_path body;
@@ -219,7 +215,7 @@ http {{
   keepalive_timeout 1h;
   upstream only {{
     server {upstream};
-    keepalive 1000;
+    keepalive 2000;
     keepalive_requests 1000000000;
     keepalive_timeout 1h;
   }}
@@ -289,21 +285,42 @@ fn envoy(listen: SocketAddr, upstream: SocketAddr) -> String {
     )
 }
 
-fn ferry(listen: SocketAddr, upstream: SocketAddr, mode: &str) -> String {
+fn ferry(listen: SocketAddr, upstream: SocketAddr, methods: &str) -> String {
     format!(
         "version: 1
 listen: [{{address: {listen}}}]
 admin: off
 upstream: {{endpoints: [http://{upstream}]}}
-methods:
+{methods}"
+    )
+}
+
+const LIFTED: &str = "methods:
   - selector: meta.service.mqtt.MqttService/CreateSession
-    mode: {mode}
     batched_field: sessions
     lift:
       from: OldCreateSession
-      fields: {{client_id: client_id, session: session}}
+      fields: {client_id: client_id, session: session}
     entry_key: [client_id]
     require: [client_id, session]
-"
-    )
-}
+";
+
+const LIMITED: &str = "limited: [{selector: meta.service.mqtt.MqttService/CreateSession}]\n";
+
+/// A call whose key is not found in the reply fails, and the run with it.
+const KEYED: &str = "descriptors: [echo.proto]
+methods:
+  - selector: meta.service.mqtt.MqttService/CreateSession
+    batched_field: sessions
+    reply:
+      subresponse_field: sessions
+      match: {key: {client_id: client_id}}
+      missing: INTERNAL
+";
+
+const ECHO_PROTO: &str = r#"syntax = "proto3";
+package meta.service.mqtt;
+service MqttService { rpc CreateSession(Sessions) returns (Sessions); }
+message Sessions { repeated Session sessions = 1; }
+message Session { string client_id = 1; bytes session = 2; }
+"#;

@@ -1,14 +1,20 @@
 //! The upstreams behind the proxies: their kinds, what they count, and the benchmark's side
 //! of their process.
 
-use std::{net::SocketAddr, process::ExitCode, thread, time::Duration};
+use std::{net::SocketAddr, path::Path, thread, time::Duration};
 
 use anyhow::{Result, bail};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
 
-use super::{asked::Asked, child::cpu_of, h2load::on_core, lean, usual};
+use super::{lean, usual};
+use crate::harness::{
+    asked::Asked,
+    child::cpu_of,
+    h2load::on_core,
+    served::{Served, THIS_BUILD},
+};
 
 /// How many pauses the upstream gets to count calls that were answered.
 const COUNT_PATIENCE: u32 = 200;
@@ -22,6 +28,11 @@ pub(crate) enum Kind {
     Lean,
     /// A plain tonic server, which decodes each call.
     Usual,
+    /// The lean server, which answers each call with its request.
+    Echo,
+    /// `ferry node`, which syncs each write to the disk.
+    #[value(skip)]
+    Node,
 }
 
 /// Arguments of the hidden subcommand.
@@ -34,7 +45,7 @@ pub(crate) struct Serve {
 }
 
 /// What a server has counted since it began.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Counted {
     /// Calls whose request has ended.
     pub(crate) calls: u64,
@@ -45,15 +56,14 @@ pub(crate) struct Counted {
 }
 
 impl Serve {
-    pub(crate) fn run(&self) -> Result<ExitCode> {
+    pub(crate) fn run(&self) -> Result<()> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
-            match self.kind {
-                Kind::Lean => lean::serve(self.reply_bytes).await,
-                Kind::Usual => usual::serve(self.reply_bytes).await,
-            }
-        })?;
-        Ok(ExitCode::SUCCESS)
+        match self.kind {
+            Kind::Lean => runtime.block_on(lean::serve(Some(self.reply_bytes))),
+            Kind::Echo => runtime.block_on(lean::serve(None)),
+            Kind::Usual => runtime.block_on(usual::serve(self.reply_bytes)),
+            Kind::Node => bail!("ferry node is a program of its own"),
+        }
     }
 }
 
@@ -77,33 +87,41 @@ pub(crate) fn filled(tag: u8, bytes: usize) -> Vec<u8> {
 }
 
 /// A running upstream.
-pub(crate) struct Upstream {
-    asked: Asked,
-    pub(crate) address: SocketAddr,
+pub(crate) enum Upstream {
+    Own(Asked),
+    Node(Served),
 }
 
 impl Upstream {
-    /// Starts an upstream on `core`, or wherever the system places it.
-    pub(crate) fn start(kind: Kind, reply_bytes: usize, core: Option<usize>) -> Result<Self> {
-        let itself = std::env::current_exe()?;
-        let mut command = match core {
-            Some(core) => on_core(core, itself),
-            None => std::process::Command::new(itself),
+    /// Starts an upstream on `core`; or a node on all cores, with its data in `home`.
+    pub(crate) fn start(kind: Kind, reply_bytes: usize, core: usize, home: &Path) -> Result<Self> {
+        let Some(name) = kind.to_possible_value() else {
+            return Served::start(Path::new(THIS_BUILD), "node", home).map(Self::Node);
         };
-        let name = kind.to_possible_value().expect("no kind is left out");
+        let mut command = on_core(core, std::env::current_exe()?);
         command
             .arg("serve")
             .arg(name.get_name())
             .args(["--reply-bytes", &reply_bytes.to_string()]);
-        let asked = Asked::start(command, name.get_name())?;
-        Ok(Self {
-            address: asked.address,
-            asked,
-        })
+        Asked::start(command, name.get_name()).map(Self::Own)
+    }
+
+    pub(crate) const fn address(&self) -> SocketAddr {
+        match self {
+            Self::Own(asked) => asked.address,
+            Self::Node(node) => node.address,
+        }
     }
 
     pub(crate) fn counted(&mut self) -> Result<Counted> {
-        self.asked.counted()
+        match self {
+            Self::Own(asked) => asked.counted(),
+            // It has one group, so each call is one proposal.
+            Self::Node(node) => Ok(Counted {
+                calls: node.metric("ferry_raft_write_seconds_count")? as u64,
+                ..Counted::default()
+            }),
+        }
     }
 
     /// Waits until `whole` accepts what the upstream has counted, and returns that. Fails if
@@ -124,10 +142,16 @@ impl Upstream {
     }
 
     pub(crate) fn cpu(&self) -> Result<Duration> {
-        cpu_of(self.asked.id())
+        cpu_of(match self {
+            Self::Own(asked) => asked.id(),
+            Self::Node(node) => node.id(),
+        })
     }
 
     pub(crate) fn end(self) -> Result<()> {
-        self.asked.end()
+        match self {
+            Self::Own(asked) => asked.end(),
+            Self::Node(node) => node.stop(),
+        }
     }
 }

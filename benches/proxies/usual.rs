@@ -1,5 +1,5 @@
 //! An upstream like most services: a plain tonic server that decodes each call into strings
-//! and bytes, takes the sessions, and answers. Coalescing saves most of this work.
+//! and bytes, takes the sessions, and answers. Batching saves most of this work.
 
 use std::{
     convert::Infallible,
@@ -25,7 +25,8 @@ use tonic::{
 use tonic_prost::ProstCodec;
 use tower::Service;
 
-use super::{telling, upstream::Counted};
+use super::upstream::Counted;
+use crate::harness::telling;
 
 #[derive(Clone, Default)]
 struct Sessions {

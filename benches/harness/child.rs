@@ -1,4 +1,4 @@
-//! Reads from `/proc` how much CPU a child process used; the benchmarks run on Linux only.
+//! Reads from `/proc` how much CPU, memory and disk a process used; the benchmarks run on Linux only.
 
 use std::{fs, time::Duration};
 
@@ -21,4 +21,26 @@ pub(crate) fn cpu_of(id: u32) -> Result<Duration> {
     };
     let ticks = next()? + next()?;
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_A_SECOND))
+}
+
+/// A figure of a process's memory, in MiB: `VmRSS` for now, `VmHWM` for the peak.
+pub(crate) fn memory_mib(id: u32, name: &str) -> Result<f64> {
+    Ok(number(&format!("/proc/{id}/status"), name)? as f64 / 1_024.0)
+}
+
+/// The bytes that a process has caused to be written to a disk.
+pub(crate) fn written_by(id: u32) -> Result<u64> {
+    number(&format!("/proc/{id}/io"), "write_bytes")
+}
+
+/// The number in the line `name: number` of a file.
+fn number(path: &str, name: &str) -> Result<u64> {
+    let text = fs::read_to_string(path)?;
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let word = line.and_then(|line| line.split_ascii_whitespace().next());
+    Ok(word
+        .with_context(|| format!("{path} has no {name}"))?
+        .parse()?)
 }

@@ -14,7 +14,7 @@ use h2::client::SendRequest;
 use prost::Message;
 use tokio::net::TcpStream;
 
-use super::running::{Process, free_port};
+use crate::harness::running::{Process, free_port};
 
 /// Longer than a process takes to start.
 const PATIENCE: Duration = Duration::from_secs(30);

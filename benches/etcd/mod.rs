@@ -10,9 +10,6 @@
 //! the callers spend is taken from etcd. The callers use `ferry bench`'s load generator, which costs
 //! little.
 
-// A benchmark's output is its result, and it measures wall-clock time.
-#![allow(clippy::print_stdout, clippy::disallowed_methods)]
-
 use std::{
     collections::HashMap,
     iter::once,
@@ -25,27 +22,27 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use clap::Parser;
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
 use ferry::cli::{
     Output,
-    bench::{Acknowledged, Form, Sessions},
+    bench::{Acknowledged, Form, Progress, Sessions},
 };
 use prost::Message;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 
-mod calls;
-mod child;
-mod etcd_server;
-mod flags;
-mod running;
+use crate::harness::{
+    calls::{Calls, Until},
+    child,
+    flags::{Flags, median},
+    machine::{allowed_cores, pin},
+    running::{Process, free_port},
+    served::THIS_BUILD,
+};
 
-use calls::Calls;
-use etcd_server::{answers, call, connect, etcd};
-use flags::{Flags, median};
-use running::{Process, free_port};
+mod server;
+
+use server::{answers, call, connect, etcd};
 
 const POLICY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/policies/etcd.yaml");
 const VALUE_BYTES: usize = 250;
@@ -55,10 +52,8 @@ const BY_HAND: u32 = 8;
 /// Keys that are read back with one range request.
 const PAGE: i64 = 2_000;
 
-/// The arguments of `cargo bench --bench etcd -- …`.
-#[derive(Debug, Parser)]
-#[command(name = "etcd")]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
     #[command(flatten)]
     flags: Flags,
     /// Callers, each with one put in flight
@@ -83,10 +78,7 @@ struct Placement {
 impl Placement {
     /// With half of the cores for etcd, and with all of them for everybody.
     fn both() -> Result<[Self; 2]> {
-        let allowed = sched_getaffinity(None)?;
-        let cores = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
-        let cores: Vec<usize> = cores.collect();
-        ensure!(cores.len() > 1, "1 core: this benchmark needs at least 2");
+        let cores = allowed_cores()?;
         let (etcd, callers) = cores.split_at(cores.len() / 2);
         let placement = |name, etcd: &[usize], callers: &[usize]| Self {
             name,
@@ -98,13 +90,6 @@ impl Placement {
             placement("all on the same cores", &cores, &cores),
         ])
     }
-}
-
-/// Keeps this thread, and the processes that it starts from now on, on these cores.
-fn pin(cores: &[usize]) -> Result<()> {
-    let mut set = CpuSet::new();
-    cores.iter().for_each(|core| set.set(*core));
-    Ok(sched_setaffinity(None, &set)?)
 }
 
 /// The figures of one side in one round.
@@ -141,16 +126,15 @@ struct Report {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let arguments = Arguments::parse();
+pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let mut reports = Vec::new();
     for placement in Placement::both()? {
-        reports.push(measure(&arguments, &placement).await?);
+        reports.push(measure(arguments, &placement).await?);
     }
     match arguments.flags.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&reports)?),
         Output::Table => {
-            let tables = reports.iter().map(|report| table(report, &arguments));
+            let tables = reports.iter().map(|report| table(report, arguments));
             println!("{}", tables.collect::<Vec<_>>().join("\n\n"));
         }
     }
@@ -190,7 +174,7 @@ async fn measure(arguments: &Arguments, placement: &Placement) -> Result<Report>
         for (number, side) in turns {
             let prefix = format!("{number}-{round}-");
             let before = Used::so_far(address, &etcd, side).await?;
-            let (measured, keys) = run(arguments, placement, side.at, side.form, &prefix).await?;
+            let (measured, keys) = put(arguments, placement, side.at, side.form, &prefix).await?;
             let after = Used::so_far(address, &etcd, side).await?;
             let total = keys.total() as f64;
             let a_key = |cpu: Duration| cpu.as_secs_f64() * 1e6 / total;
@@ -236,7 +220,7 @@ impl Used {
 
 /// Puts from all callers until the time is up. Returns the round's figures, and each key that
 /// was acknowledged.
-async fn run(
+async fn put(
     arguments: &Arguments,
     placement: &Placement,
     at: SocketAddr,
@@ -257,7 +241,10 @@ async fn run(
     let (prefix, duration) = (prefix.to_owned(), arguments.flags.duration.0);
     // The load generator blocks, and has a runtime of its own.
     let cores = placement.callers.clone();
-    let load = move || pin(&cores).and_then(|()| calls.run(at, &prefix, duration));
+    let load = move || {
+        pin(&cores)
+            .and_then(|()| calls.run(at, &prefix, Until::Elapsed(duration), &Progress::default()))
+    };
     let report = spawn_blocking(load).await??;
     let round = Round {
         keys_per_second: report.avg_ops_per_sec,
@@ -308,7 +295,7 @@ async fn ferry(policy: &Path, path: &Path, etcd: SocketAddr) -> Result<(SocketAd
     );
     std::fs::write(path, policy.replace(USUAL, &format!("http://{etcd}")))?;
     let (listen, admin) = (free_port()?, free_port()?);
-    let process = Command::new(env!("CARGO_BIN_EXE_ferry"))
+    let process = Command::new(THIS_BUILD)
         .args(["proxy", "--listen", &listen.to_string()])
         .args(["--admin", &admin.to_string()])
         .arg("--policy")

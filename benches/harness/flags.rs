@@ -1,5 +1,4 @@
-//! The flags that every benchmark takes, so that `make bench BENCH_ARGS='…'` can pass the
-//! same ones to all of them.
+//! The flags that the short benchmarks share, and the median of their rounds.
 
 use std::time::Duration;
 
@@ -10,17 +9,14 @@ use ferry::cli::{Output, bench::parse_duration};
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
     /// Rounds; every figure is the median of them
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(3..=99))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=99))]
     pub(crate) rounds: u32,
     /// Length of one measurement; `wire` takes a tenth of it (units: ms, s, m)
-    #[arg(long, default_value = "3s", value_parser = measurement)]
+    #[arg(long, default_value = "2s", value_parser = measurement)]
     pub(crate) duration: Measurement,
     /// How to print the report
     #[arg(long, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
-    /// Cargo passes this to every benchmark
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 /// The length of one measurement: long enough to mean something, short enough to wait for.

@@ -5,20 +5,10 @@
 //! other, and give up after a second (`--deadline`). The upstream has a known capacity. Two figures count:
 //! how much was answered in time, compared with what the upstream could have done, and how
 //! much the upstream did for callers who had stopped waiting.
-//! `cargo bench --bench overload -- --help` lists the flags.
-
-// A benchmark's output is its result. The counts of a run are far below 2^52, so f64 is exact.
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    clippy::disallowed_methods,
-    clippy::cast_precision_loss
-)]
 
 use std::{num::NonZeroU32, path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
-use clap::Parser;
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
 use ferry::{
     cli::bench::{
@@ -30,16 +20,14 @@ use ferry::{
     telemetry::Metrics,
 };
 
-mod flags;
+use crate::harness::flags::{Flags, median};
+
 mod slow;
 
-use flags::{Flags, median};
 use slow::{Slow, Work};
 
-/// The arguments of `cargo bench --bench overload -- …`.
-#[derive(Debug, Parser)]
-#[command(name = "overload")]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
     #[command(flatten)]
     flags: Flags,
     /// How long a caller waits for its answer, and says so; a full batch takes 20ms
@@ -75,8 +63,7 @@ struct Round {
     in_vain: f64,
 }
 
-fn main() -> Result<()> {
-    let Arguments { flags, deadline } = Arguments::parse();
+pub(crate) fn run(Arguments { flags, deadline }: &Arguments) -> Result<()> {
     let mut rounds = vec![Vec::new(); LOADS.len()];
     for round in 0..flags.rounds {
         for (at, load) in LOADS.into_iter().enumerate() {
@@ -85,7 +72,7 @@ fn main() -> Result<()> {
                 round + 1,
                 flags.rounds
             );
-            rounds[at].push(measure(load, deadline, flags.duration.0.max(SUSTAINED))?);
+            rounds[at].push(measure(load, *deadline, flags.duration.0.max(SUSTAINED))?);
         }
     }
     let mut table = Table::new();
@@ -130,7 +117,7 @@ fn measure(load: f64, deadline: Duration, duration: Duration) -> Result<Round> {
         .worker_threads(1)
         .enable_all()
         .build()?;
-    let upstream = elsewhere.block_on(Slow::start(AN_ENTRY, Duration::ZERO));
+    let upstream = elsewhere.block_on(Slow::start(AN_ENTRY));
     let runtime = tokio::runtime::Runtime::new()?;
     let policy = Policy::load(&upstream.policy(FULL_BATCH), Path::new("bench.yaml"))?;
     let sidecar = runtime.block_on(Stack::proxy(&policy, None, Metrics::default()))?;

@@ -36,18 +36,14 @@ pub(crate) struct Slow {
 pub(crate) struct Work {
     /// Entries that it was sent.
     pub(crate) entries: u64,
-    /// The batches that they came in, and the sum of their times from arrival to answer.
-    pub(crate) batches: u64,
-    pub(crate) held: Duration,
     free_at: Option<Instant>,
     /// By how much the last answer was late: tokio's timers count whole milliseconds.
     late: Duration,
 }
 
 impl Slow {
-    /// Starts an upstream that takes `an_entry` for each entry. Each answer is under way for
-    /// `path` after that, while the upstream works on the next batch.
-    pub(crate) async fn start(an_entry: Duration, path: Duration) -> Self {
+    /// Starts an upstream that takes `an_entry` for each entry.
+    pub(crate) async fn start(an_entry: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.expect("loopback has free ports");
         let slow = Self {
@@ -60,7 +56,7 @@ impl Slow {
                 let work = Arc::clone(&work);
                 let service = service_fn(move |request| {
                     let work = Arc::clone(&work);
-                    async move { Ok::<_, Infallible>(serve(work, an_entry, path, request).await) }
+                    async move { Ok::<_, Infallible>(serve(work, an_entry, request).await) }
                 });
                 let connection = http2::Builder::new(TokioExecutor::new())
                     .serve_connection(TokioIo::new(socket), service);
@@ -92,7 +88,7 @@ impl Slow {
 
 impl Work {
     /// Queues a batch behind those that came before, and returns when it will be answered.
-    fn take(&mut self, entries: usize, an_entry: Duration, path: Duration) -> Instant {
+    fn take(&mut self, entries: usize, an_entry: Duration) -> Instant {
         // Who waited for that answer would have sent this batch as much earlier.
         let came = Instant::now() - self.late;
         let free_at = self.free_at.unwrap_or(came);
@@ -100,9 +96,7 @@ impl Work {
         self.entries += entries as u64;
         let done = free_at.max(came) + takes;
         self.free_at = Some(done);
-        self.batches += 1;
-        self.held += done + path - came;
-        done + path
+        done
     }
 }
 
@@ -113,7 +107,6 @@ type Reply = StreamBody<
 async fn serve(
     work: Arc<Mutex<Work>>,
     an_entry: Duration,
-    path: Duration,
     request: Request<Incoming>,
 ) -> Response<Reply> {
     let body = request.into_body().collect().await;
@@ -124,7 +117,7 @@ async fn serve(
     let batch = CreateSessionRequest::decode(message).expect("a batch is well-formed");
     let done = {
         let mut work = work.lock().expect("no holder panics");
-        work.take(batch.sessions.len(), an_entry, path)
+        work.take(batch.sessions.len(), an_entry)
     };
     sleep_until(done).await;
     work.lock().expect("no holder panics").late = done.elapsed();

@@ -21,15 +21,28 @@ pub(crate) struct Calls {
     pub(crate) value_bytes: usize,
 }
 
+/// When a load ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Until {
+    /// After this many sessions.
+    Count(u64),
+    Elapsed(Duration),
+}
+
 impl Calls {
-    /// Calls for `duration`, and fails unless every call was answered OK. Blocks, so it must
+    /// Runs the load, and fails unless every call was answered OK. Blocks, so it must
     /// not be called on a runtime's thread.
     pub(crate) fn run(
         &self,
         server: SocketAddr,
         prefix: &str,
-        duration: Duration,
+        until: Until,
+        progress: &Progress,
     ) -> Result<Report> {
+        let (count, duration) = match until {
+            Until::Count(count) => (Some(count), None),
+            Until::Elapsed(duration) => (None, Some(duration)),
+        };
         let some = |n| NonZeroU32::new(n).expect("somebody calls");
         let plan = LoadPlan {
             target: server,
@@ -38,15 +51,15 @@ impl Calls {
             connections: some(self.connections.min(self.callers)),
             concurrency: some(self.callers),
             rate: None,
-            count: None,
-            duration: Some(duration),
+            count,
+            duration,
             timeout: PATIENCE,
             after_timeout: AfterTimeout::NextSession,
             deadline: Deadline::Kept,
             value_bytes: self.value_bytes,
             client_id_prefix: prefix.to_owned(),
         };
-        let report = Load::run(&plan.checked()?, &Progress::default())?;
+        let report = Load::run(&plan.checked()?, progress)?;
         ensure!(
             report.failed + report.timeout == 0 && report.success > 0,
             "of {} calls {} failed and {} timed out: {:?}; no figure is taken from this run",

@@ -1,0 +1,12 @@
+//! What the benchmarks share: flags, processes, load generators and rounds.
+
+pub(crate) mod asked;
+pub(crate) mod calls;
+pub(crate) mod child;
+pub(crate) mod flags;
+pub(crate) mod h2load;
+pub(crate) mod machine;
+pub(crate) mod running;
+pub(crate) mod served;
+pub(crate) mod telling;
+pub(crate) mod turns;
