@@ -225,7 +225,7 @@ async fn an_unknown_service_is_batched_by_a_policy_of_ten_lines() {
     assert_eq!(shop.calls_of("Place"), 0);
 
     // A call that cannot share a batch reaches the method that its caller named.
-    place(200, &[("x-unheard-of", "1")]).await;
+    place(200, &[("idempotency-key", "1")]).await;
     assert_eq!(shop.calls_of("Place"), 1);
     let refused = line.ask(grpc(PLACE), framed(b"")).await.status();
     assert_eq!(

@@ -18,7 +18,7 @@ pub(super) const PUSHBACK: &str = "grpc-retry-pushback-ms";
 pub(super) const DETAILS: &str = "grpc-status-details-bin";
 /// What Envoy says with UNAVAILABLE about a call that it has passed on.
 pub(super) const LOST_BY_ENVOY: &str = "upstream request timeout";
-/// The policy does not name this key, so a call that has it is not batched.
+/// The policy has `other: alone`, so a call with this key is not batched.
 const OTHER_KEY: &str = "x-other";
 const ENCODINGS: [Option<&str>; 4] = [None, None, Some("gzip"), Some("deflate")];
 /// What gRPC's specification has encoded in `grpc-message`, beside bytes that are not ASCII.

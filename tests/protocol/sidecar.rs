@@ -89,6 +89,7 @@ guards: {{{guards}}}
 upstream: {{endpoints: [{endpoints}], {upstream}}}
 metadata:
   identity: [{CASE}, authorization, x-key-bin]
+  other: alone
   drop_from_replies: [x-cost-*, x-row]
 descriptors: [echo.proto]
 methods:\n{}",
