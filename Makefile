@@ -165,10 +165,12 @@ bench-store: setup-build $(CACHE)/ferry-$(RELEASE)-release
 	FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-release" FERRY_PLOT="$(CACHE)/store.svg" \
 	  $(SUITE) store $(BENCH_ARGS)
 
-##: bench-proxies  ferry compared with nginx, HAProxy and Envoy, one core each; 10 minutes
+##: bench-proxies  the packaged sidecar compared with nginx, HAProxy and Envoy; 10 minutes after its build
 .PHONY: bench-proxies
 bench-proxies: setup-proxies $(VENV)/.bench
-	FERRY_ENVOY="$(VENV)/bin/envoy" $(SUITE) proxies $(BENCH_ARGS)
+	scripts/dev build $(CARGO_FLAGS) --bin ferry
+	scripts/sidecar "$(CARGO_TARGET_DIR)/release/ferry" "$(CACHE)/ferry-sidecar"
+	FERRY_SIDECAR="$(CACHE)/ferry-sidecar" FERRY_ENVOY="$(VENV)/bin/envoy" $(SUITE) proxies $(BENCH_ARGS)
 
 # Benchmarks that others have replaced.
 .PHONY: bench-raft bench-fixed bench-fleet bench-metrics bench-batch-layer

@@ -107,7 +107,7 @@ impl Proxy {
             Side::Haproxy => found("haproxy"),
             Side::Nginx => found("nginx"),
             Side::Envoy => std::env::var("FERRY_ENVOY").unwrap_or_else(|_| "envoy".into()),
-            _ => THIS_BUILD.into(),
+            _ => std::env::var("FERRY_SIDECAR").unwrap_or_else(|_| THIS_BUILD.into()),
         };
         let mut command = match core {
             Some(core) => on_core(core, &program),
