@@ -1,6 +1,7 @@
 //! A ferry with a store of its own: `ferry node`, or `ferry proxy` with the built-in policy.
 
 use std::{
+    fs::{self, File},
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
     path::Path,
@@ -32,11 +33,13 @@ impl Served {
     /// Runs `program subcommand` with its data in `home`, and returns once it is ready.
     pub(crate) fn start(program: &Path, subcommand: &str, home: &Path) -> Result<Self> {
         let (address, admin) = (free_port()?, free_port()?);
+        let log = home.join("ferry.log");
         let process = Command::new(program)
             .args([subcommand, "--listen", &address.to_string()])
             .args(["--admin", &admin.to_string()])
             .current_dir(home)
             .env("FERRY_LOG", "error")
+            .stderr(File::create(&log)?)
             .spawn()
             .with_context(|| format!("{} does not start", program.display()))?;
         let mut served = Self {
@@ -49,7 +52,8 @@ impl Served {
             let is_running = served.process.0.try_wait()?.is_none();
             ensure!(
                 is_running && start.elapsed() < PATIENCE,
-                "ferry is not ready"
+                "ferry is not ready: {}",
+                fs::read_to_string(&log)?
             );
             thread::sleep(PAUSE);
         }

@@ -148,8 +148,7 @@ fn upstream(policy: &Policy) -> String {
                 Pipeline::Serial => "one proposal at a time",
             };
             format!(
-                "embedded Raft in {} ({groups}, {pipeline}{runtime}, a snapshot once the log \
-                 reaches {})",
+                "embedded Raft in {} ({groups}, {pipeline}{runtime}, a log of at most {})",
                 data_dir.display(),
                 show_size(*log_max)
             )

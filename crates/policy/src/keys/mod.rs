@@ -363,8 +363,8 @@ pub(crate) static EMBEDDED: Keys = Keys::any_of(&[
     key(
         "log_max",
         Size,
-        "How large a group's log may grow before ferry takes a snapshot and drops the log up to \
-         it, unless the state is larger: then as large as that. 1GiB by default.",
+        "How large a group's log may grow before ferry flushes the state and drops the log up to \
+         it. 1GiB by default, but ferry does so after 16MiB at the latest.",
     ),
 ]);
 

@@ -478,7 +478,7 @@ fn the_description_says_what_the_plan_does() {
     let text = describe(&Policy::embedded());
     for sentence in [
         "listen       127.0.0.1:1229\n",
-        "embedded Raft in ferry-data (1 group, pipelined, a snapshot once the log reaches 1GiB)",
+        "embedded Raft in ferry-data (1 group, pipelined, a log of at most 1GiB)",
         "1 to 256 batches in flight",
         "authorization, l5d-client-id, token, x-forwarded-client-cert must be equal within a batch",
         "meta.service.mqtt.MqttService/CreateSession\n  mode",
