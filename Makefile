@@ -159,17 +159,18 @@ bench-guards: setup-test
 bench-etcd: setup-bench
 	$(SUITE) etcd $(BENCH_ARGS)
 
-##: bench-store  ten million sessions, beside the last release and RocksDB alone; 20 minutes
+##: bench-store  ten million sessions: the packaged build, the last release and RocksDB alone; 20 minutes after the builds
 .PHONY: bench-store
 bench-store: setup-build $(CACHE)/ferry-$(RELEASE)-release
-	FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-release" FERRY_PLOT="$(CACHE)/store.svg" \
-	  $(SUITE) store $(BENCH_ARGS)
+	scripts/profiled full "$(CACHE)/ferry-full"
+	FERRY_BUILD="$(CACHE)/ferry-full" FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-release" \
+	  FERRY_PLOT="$(CACHE)/store.svg" $(SUITE) store $(BENCH_ARGS)
 
 ##: bench-proxies  the packaged sidecar compared with nginx, HAProxy and Envoy; 10 minutes after its build
 .PHONY: bench-proxies
 bench-proxies: setup-proxies $(VENV)/.bench
 	scripts/dev build $(CARGO_FLAGS) --bin ferry
-	scripts/sidecar "$(CARGO_TARGET_DIR)/release/ferry" "$(CACHE)/ferry-sidecar"
+	scripts/profiled sidecar "$(CACHE)/ferry-sidecar" "$(CARGO_TARGET_DIR)/release/ferry"
 	FERRY_SIDECAR="$(CACHE)/ferry-sidecar" FERRY_ENVOY="$(VENV)/bin/envoy" $(SUITE) proxies $(BENCH_ARGS)
 
 # Benchmarks that others have replaced.

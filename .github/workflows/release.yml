@@ -51,7 +51,7 @@ jobs:
           persist-credentials: false
       # The checkout belongs to the runner's user, not to the container's.
       - run: git config --global --add safe.directory '*'
-      # The sidecar is optimised with a profile, which llvm-profdata merges.
+      # The binaries are optimised with a profile, which llvm-profdata merges.
       - run: rustup component add llvm-tools
       - run: make dist
       - run: make test-install

@@ -1,5 +1,5 @@
 //! Calls a server with the load generator of `ferry bench`. Every session is a new one and
-//! every status is checked; a load in which a call failed gives no figure.
+//! every status is checked.
 
 use std::{net::SocketAddr, num::NonZeroU32, time::Duration};
 
@@ -30,9 +30,28 @@ pub(crate) enum Until {
 }
 
 impl Calls {
-    /// Runs the load, and fails unless every call was answered OK. Blocks, so it must
-    /// not be called on a runtime's thread.
+    /// [`Calls::attempt`], which fails unless every call was answered OK.
     pub(crate) fn run(
+        &self,
+        server: SocketAddr,
+        prefix: &str,
+        until: Until,
+        progress: &Progress,
+    ) -> Result<Report> {
+        let report = self.attempt(server, prefix, until, progress)?;
+        ensure!(
+            report.failed + report.timeout == 0 && report.success > 0,
+            "of {} calls {} failed and {} timed out: {:?}; no figure is taken from this run",
+            report.total,
+            report.failed,
+            report.timeout,
+            report.errors
+        );
+        Ok(report)
+    }
+
+    /// Runs the load. Blocks, so it must not be called on a runtime's thread.
+    pub(crate) fn attempt(
         &self,
         server: SocketAddr,
         prefix: &str,
@@ -59,15 +78,6 @@ impl Calls {
             value_bytes: self.value_bytes,
             client_id_prefix: prefix.to_owned(),
         };
-        let report = Load::run(&plan.checked()?, progress)?;
-        ensure!(
-            report.failed + report.timeout == 0 && report.success > 0,
-            "of {} calls {} failed and {} timed out: {:?}; no figure is taken from this run",
-            report.total,
-            report.failed,
-            report.timeout,
-            report.errors
-        );
-        Ok(report)
+        Ok(Load::run(&plan.checked()?, progress)?)
     }
 }

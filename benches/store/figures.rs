@@ -23,6 +23,8 @@ pub(super) struct Figures {
     pub(super) sessions_per_second: f64,
     pub(super) parts: Vec<Part>,
     pub(super) latency: Latency,
+    /// Sessions whose calls failed.
+    pub(super) failed: u64,
     pub(super) cpu_us: f64,
     /// Bytes written to the disk, and left on it, for each byte of keys and values.
     pub(super) write_amplification: f64,
@@ -80,9 +82,10 @@ pub(super) fn watch(
     let live = (count * (sessions().client_id(count - 1).len() + VALUE_BYTES) as u64) as f64;
     let disk = size_of(home) as f64;
     Ok(Figures {
-        sessions_per_second: count as f64 / seconds,
+        sessions_per_second: done() as f64 / seconds,
         parts,
         latency,
+        failed: 0,
         cpu_us: cpu_of(process)?.saturating_sub(cpu).as_secs_f64() * 1e6 / count as f64,
         write_amplification: (written_by(process)? - written) as f64 / live,
         space_amplification: disk / live,

@@ -44,6 +44,9 @@ pub(crate) struct Arguments {
         default_value = "batched,single"
     )]
     only: Vec<Shape>,
+    /// The binary to measure
+    #[arg(long, value_name = "FILE", env = "FERRY_BUILD", default_value = THIS_BUILD)]
+    build: PathBuf,
     /// The binary of a release, to compare with
     #[arg(long, value_name = "FILE", env = "FERRY_RELEASED")]
     released: Option<PathBuf>,
@@ -98,7 +101,7 @@ fn sessions() -> Sessions {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let this_build = PathBuf::from(THIS_BUILD);
+    let this_build = fs::canonicalize(&arguments.build)?;
     let released = arguments.released.as_ref().map(fs::canonicalize);
     let released = released.transpose()?;
     let mut all = Vec::new();

@@ -19,7 +19,7 @@ pub(super) struct Compared {
 type Figure = fn(&Figures) -> Option<f64>;
 
 /// The rows: a name, the decimals to show, and the figure.
-pub(super) const ROWS: [(&str, usize, Figure); 12] = [
+pub(super) const ROWS: [(&str, usize, Figure); 13] = [
     ("sessions/s", 0, |of| Some(of.sessions_per_second)),
     ("p50, ms", 1, |of| Some(of.latency.p50)),
     ("p99, ms", 1, |of| Some(of.latency.p99)),
@@ -36,6 +36,7 @@ pub(super) const ROWS: [(&str, usize, Figure); 12] = [
     ("MiB at the end", 0, |of| Some(of.parts.last()?.memory_mib)),
     ("restart, ms", 0, |of| of.restart_ms),
     ("read of one key, µs", 0, |of| of.read_us),
+    ("failed sessions", 0, |of| Some(of.failed as f64)),
 ];
 
 /// The median of a figure over the rounds; `None` if it was not measured.
@@ -80,6 +81,7 @@ impl Compared {
                 .iter()
                 .zip(other)
                 .map(|(own, other)| Some(figure(own)? / figure(other)?));
+            let ratios = ratios.map(|ratio| ratio.filter(|ratio| ratio.is_finite()));
             row.push(shown(ratios.collect::<Option<_>>().map(median), 2));
         }
         row

@@ -1,6 +1,6 @@
 //! One ferry's turn: the load, a restart, and reads.
 
-use std::{net::SocketAddr, path::Path, time::Instant};
+use std::{collections::HashSet, net::SocketAddr, path::Path, time::Instant};
 
 use anyhow::{Result, ensure};
 use ferry::{
@@ -22,10 +22,14 @@ const RESTARTS: u32 = 5;
 pub(super) fn measure(program: &Path, shape: Shape, count: u64, home: &Path) -> Result<Figures> {
     let mut ferry = Served::start(program, "proxy", home)?;
     let (address, progress) = (ferry.address, Progress::default());
+    let mut failed = 0;
     let load = || {
         let report = shape
             .calls()
-            .run(address, PREFIX, Until::Count(count), &progress)?;
+            .attempt(address, PREFIX, Until::Count(count), &progress)?;
+        // A store that stalls for longer than `queue.max_wait` sheds calls.
+        failed = report.failed + report.timeout;
+        ensure!(failed < count / 100, "calls failed: {:?}", report.errors);
         let took = report.latency_ms;
         Ok(Latency {
             p50: took.p50,
@@ -34,6 +38,7 @@ pub(super) fn measure(program: &Path, shape: Shape, count: u64, home: &Path) -> 
         })
     };
     let mut figures = watch(ferry.id(), home, count, || progress.done(), load)?;
+    figures.failed = failed;
     let mut restarts = Vec::new();
     for _ in 0..RESTARTS {
         let start = Instant::now();
@@ -42,16 +47,18 @@ pub(super) fn measure(program: &Path, shape: Shape, count: u64, home: &Path) -> 
         restarts.push(start.elapsed().as_secs_f64() * 1e3);
     }
     figures.restart_ms = Some(median(restarts));
-    figures.read_us = Some(read_back(ferry.address, count)?);
+    figures.read_us = Some(read_back(ferry.address, count, failed)?);
     ferry.stop()?;
     Ok(figures)
 }
 
 /// Reads sessions at random, checks them, and returns the mean time of a read in microseconds.
+/// As many as `failed` may be absent.
 #[tokio::main(flavor = "current_thread")]
-async fn read_back(address: SocketAddr, count: u64) -> Result<f64> {
+async fn read_back(address: SocketAddr, count: u64, failed: u64) -> Result<f64> {
     let mut client = MqttServiceClient::connect(format!("http://{address}")).await?;
     let (sent, mut random) = (sessions(), fastrand::Rng::with_seed(1));
+    let mut absent = HashSet::new();
     let start = Instant::now();
     for _ in 0..READS {
         let number = random.u64(..count);
@@ -60,11 +67,16 @@ async fn read_back(address: SocketAddr, count: u64) -> Result<f64> {
             ..ListSessionRequest::default()
         };
         let mut replies = client.list_session(request).await?.into_inner();
-        let found = replies.message().await?;
-        let is_there = found.is_some_and(|reply| reply.session == sent.value(number));
+        match replies.message().await? {
+            Some(found) => ensure!(
+                found.session == sent.value(number),
+                "session {number} has another value"
+            ),
+            None => _ = absent.insert(number),
+        }
         ensure!(
-            is_there,
-            "session {number} was acknowledged and is not there"
+            absent.len() as u64 <= failed,
+            "acknowledged sessions are among these absent ones: {absent:?}"
         );
         ensure!(
             replies.message().await?.is_none(),
