@@ -1,6 +1,7 @@
 """Installs ferry as users do, outside the checkout, and batches calls to etcd with the result."""
 
 import subprocess
+import tempfile
 
 import grpc
 import harness
@@ -80,5 +81,8 @@ def test_the_deb_installs(batches, tmp_path):
 def test_cargo_installs_from_the_git_url(batches, tmp_path):
     """The last commit, that is. A debug build proves as much, in a third of the time."""
     url, dev = harness.ROOT.as_uri(), harness.ROOT / "scripts/dev"
-    run(dev, "install", "--locked", "--debug", "--git", url, "--root", tmp_path)
+    # In a shared target folder, cargo would reuse the member crates of an earlier commit.
+    with tempfile.TemporaryDirectory() as target:
+        places = ("--root", tmp_path, "--target-dir", target)
+        run(dev, "install", "--locked", "--debug", "--git", url, *places)
     batches(tmp_path / "bin/ferry", harness.shipped("etcd"))
