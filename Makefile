@@ -121,27 +121,31 @@ bench-limiter-docs:
 chaos:
 	scripts/dev test --locked --test main kills_and_cuts -- --ignored --nocapture
 
-##: linearizable  200 histories of a cluster under faults (FERRY_HISTORIES=N, FERRY_HISTORY_SEED=N)
+##: linearizable  200 histories of a cluster under faults and operators' procedures (FERRY_HISTORIES=N, FERRY_HISTORY_SEED=N)
 .PHONY: linearizable
 linearizable:
 	scripts/dev test --locked --test main many_histories -- --ignored --nocapture
 
-##: test-upgrade  builds the last release from git's history, and upgrades its cluster under load
+##: test-upgrade  builds each release from git's history, and upgrades its cluster under load
 RELEASE := 07af60c6
+RELEASES := $(RELEASE) 05fc8066
 .PHONY: test-upgrade
-test-upgrade: setup-build $(CACHE)/ferry-$(RELEASE)-debug
-	FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-debug" \
-	  scripts/dev test --locked --test main a_released_cluster -- --ignored
+test-upgrade: setup-build $(RELEASES:%=$(CACHE)/ferry-%-debug)
+	for release in $(RELEASES); do \
+	  FERRY_RELEASED="$(CACHE)/ferry-$$release-debug" \
+	    scripts/dev test --locked --test main a_released_cluster -- --ignored; \
+	done
 
-# The last release, as a debug or a release build.
-$(CACHE)/ferry-$(RELEASE)-%:
+# A release, as ferry-COMMIT-debug or ferry-COMMIT-release.
+$(CACHE)/ferry-%: PROFILE = $(lastword $(subst -, ,$*))
+$(CACHE)/ferry-%:
 	mkdir -p "$@.source"
-	git archive $(RELEASE) | tar -x -C "$@.source"
+	git archive $(firstword $(subst -, ,$*)) | tar -x -C "$@.source"
 	export ROCKSDB_LIB_DIR=$$(scripts/rocksdb); \
 	  [[ -e "$$ROCKSDB_LIB_DIR/librocksdb.so" ]] || export ROCKSDB_STATIC=1; \
 	  cd "$@.source" && CARGO_TARGET_DIR=target cargo rustc --locked --bin ferry \
-	  $(if $(filter release,$*),--release) -- -C "link-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR"
-	mv "$@.source/target/$*/ferry" "$@"
+	  $(if $(filter release,$(PROFILE)),--release) -- -C "link-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR"
+	mv "$@.source/target/$(PROFILE)/ferry" "$@"
 	rm -rf -- "$@.source"
 
 ##: bench-overload  what an upstream still gets done at three times the load that it can carry

@@ -55,6 +55,7 @@ mod restart;
 mod robustmq;
 mod schema;
 mod setup;
+mod store_upkeep;
 mod support;
 mod tidy;
 mod tls;

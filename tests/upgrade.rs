@@ -187,13 +187,23 @@ async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
     let new = Sidecar::with_policy(&policy).await;
     let loads = [(old.address, "old-"), (new.address, "new-")];
     let loads = loads.map(|(address, prefix)| Loading::start(address, prefix));
+    // Of the releases, only the first has no write ids.
+    loads[0].until_acknowledged(5_000).await;
+    let had_ids = applies_once(&nodes.line(1).await, 0).await;
     nodes.binary = FERRY.into();
-    for node in NODES {
+    // A node of the release adds one of this version, and names no fence.
+    nodes.change(1, "remove", 3).await;
+    nodes.kill(3).await;
+    nodes.wipe(3);
+    nodes.start(3);
+    nodes.change(1, "add", nodes.gate(3)).await;
+    nodes.change(1, "promote", 3).await;
+    for node in [3, 1, 2] {
         for load in &loads {
             load.until_acknowledged(load.acknowledged() + 5_000).await;
         }
         let has_ids = applies_once(&nodes.line(1).await, node).await;
-        assert!(!has_ids, "node {node} would not know such a command");
+        assert!(had_ids || !has_ids, "node 2 would not know such a command");
         nodes.signal(node, "TERM").await;
         assert!(nodes.ended(node).await.success());
         nodes.start(node);
@@ -221,6 +231,7 @@ async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
     for load in &loads {
         load.until_acknowledged(load.acknowledged() + 5_000).await;
     }
+    Nodes::done(&nodes.cluster(1, &["check"]).await);
     for loaded in loads.map(Loading::stop) {
         for node in NODES {
             let missing = loaded.missing(&nodes.line(node).await).await;

@@ -160,6 +160,16 @@ groups:
         annotations:
           summary: "members of group {{ $labels.group }} that do not answer their leader, {{ $labels.instance }}: {{ $value }}"
           cure: "docs/operations.md#ferrynodesilent"
+      # A compaction or a snapshot writes a copy of the live data, which needs room too.
+      - alert: FerryDiskLow
+        expr: >-
+          ferry_disk_free_bytes < ferry_disk_size_bytes / 10
+          or ferry_disk_free_bytes < ferry_disk_used_bytes / 2
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the store's disk on {{ $labels.instance }} has {{ $value | humanize1024 }}B left"
+          cure: "docs/operations.md#ferrydisklow"
       - alert: FerryReloadRefused
         expr: ferry_policy_refused == 1
         labels: {severity: ticket}

@@ -230,6 +230,12 @@ tests:
         values: '1x40'
       - series: 'ferry_raft_apply_lag{instance="a", group="0"}'
         values: '20000x40'
+      - series: 'ferry_disk_free_bytes{instance="a"}'
+        values: '2147483648x40'
+      - series: 'ferry_disk_used_bytes{instance="a"}'
+        values: '8589934592x40'
+      - series: 'ferry_disk_size_bytes{instance="a"}'
+        values: '10737418240x40'
       - series: 'ferry_queue_seconds_bucket{instance="a", le="0.4"}'
         values: '0x40'
       - series: 'ferry_queue_seconds_bucket{instance="a", le="1.6"}'
@@ -354,6 +360,13 @@ tests:
             exp_annotations:
               summary: "members of group 0 that do not answer their leader, a: 1"
               cure: "docs/operations.md#ferrynodesilent"
+      - eval_time: 15m
+        alertname: FerryDiskLow
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: "the store's disk on a has 2GiB left"
+              cure: "docs/operations.md#ferrydisklow"
       - eval_time: 30m
         alertname: FerryReloadRefused
         exp_alerts:

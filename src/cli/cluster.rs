@@ -2,6 +2,8 @@
 //!
 //! Any node may be asked: it passes on to the leader what only the leader can do.
 
+mod check;
+
 use std::{collections::BTreeMap, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
@@ -64,6 +66,12 @@ enum Command {
         #[arg(long)]
         ready: bool,
     },
+    /// Compare the members' data by a hash at one log index, while writes go on
+    Check {
+        /// How to print the result
+        #[arg(long, value_enum, default_value = "table")]
+        output: Output,
+    },
     /// Add a node to the cluster, as a learner
     Add {
         /// The new node's peer address
@@ -112,6 +120,11 @@ impl Cluster {
                 if *ready {
                     takes_writes(&told)?;
                 }
+            }
+            Command::Check { output } => {
+                let status = client.status(StatusRequest {}).await;
+                let status = status.map_err(|status| self.refused(&status, Asked::Look))?;
+                self.check(status.get_ref(), *output).await?;
             }
             Command::Add { address } => {
                 let address = address.clone();
@@ -164,16 +177,22 @@ impl Cluster {
     }
 
     fn client(&self, address: &str) -> Result<ClusterClient<Channel>> {
+        self.channel(address).map(ClusterClient::new)
+    }
+
+    fn channel(&self, address: &str) -> Result<Channel> {
         let scheme = if self.ca.is_some() { "https" } else { "http" };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .with_context(|| format!("address {address}: must be HOST:PORT"))?
             .connect_timeout(CONNECT)
+            // A hash has no deadline, so this is what notices a node that has vanished.
+            .http2_keep_alive_interval(CHANGE)
             .timeout(CHANGE);
         let endpoint = match self.tls()? {
             Some(tls) => endpoint.tls_config(tls).context("TLS")?,
             None => endpoint,
         };
-        Ok(ClusterClient::new(endpoint.connect_lazy()))
+        Ok(endpoint.connect_lazy())
     }
 
     fn tls(&self) -> Result<Option<ClientTlsConfig>> {

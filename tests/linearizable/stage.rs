@@ -1,24 +1,24 @@
 //! Three nodes, two sidecars, and the faults that they suffer.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{env, net::SocketAddr, time::Duration};
 
-use ferry::proto::meta::SetRequest;
 use tokio::time;
 
-use super::callers::Callers;
+use super::{callers::Callers, procedures::Origin};
 use crate::{
     process::Sidecar,
     support::{
-        client::{frame, grpc},
         faults::{Faults, Rule},
         nodes::Nodes,
         until,
     },
 };
 
-const NODES: [u64; 3] = [1, 2, 3];
+pub(super) const NODES: [u64; 3] = [1, 2, 3];
 /// Longer than an election.
-const FAULT_LASTS: Duration = Duration::from_secs(2);
+pub(super) const FAULT_LASTS: Duration = Duration::from_secs(2);
+/// Names another binary for the nodes, such as a release.
+const BINARY: &str = "FERRY_HISTORY_BINARY";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
@@ -28,17 +28,14 @@ pub(super) enum Fault {
     Pause,
     Partition,
     Transfer,
-    /// A node is removed, wiped and added again, so that it installs a snapshot.
-    Replace,
 }
 
-pub(super) const FAULTS: [Fault; 6] = [
+pub(super) const FAULTS: [Fault; 5] = [
     Fault::LoseReplies,
     Fault::Kill,
     Fault::Pause,
     Fault::Partition,
     Fault::Transfer,
-    Fault::Replace,
 ];
 
 pub(super) struct Stage {
@@ -46,14 +43,20 @@ pub(super) struct Stage {
     sidecars: [Sidecar; 2],
     /// The links between the first sidecar, as 0, and the nodes.
     links: Faults,
+    /// Whether the nodes purge their logs early, so that a new node installs a snapshot.
+    pub(super) purges: bool,
 }
 
 impl Stage {
-    pub(super) async fn set() -> Self {
+    pub(super) async fn set(origin: Origin, purges: bool) -> Self {
         let mut nodes = Nodes::new();
         nodes.hasty = true;
-        nodes.settings = "groups: 2\nsnapshot_log_bytes: 1MiB\n".into();
-        nodes.found(&NODES).await;
+        let log = if purges { "1MiB" } else { "1GiB" };
+        nodes.settings = format!("groups: 2\nsnapshot_log_bytes: {log}\n");
+        if let Some(binary) = env::var_os(BINARY) {
+            nodes.binary = binary.into();
+        }
+        origin.form(&mut nodes).await;
         let (links, direct) = (Faults::none(), nodes.policy(NODES));
         let mut gated = direct.clone();
         for node in NODES {
@@ -68,7 +71,22 @@ impl Stage {
             nodes,
             sidecars,
             links,
+            purges,
         }
+    }
+
+    pub(super) async fn assert_replicas_equal(&self) {
+        // A release has no such command.
+        if env::var_os(BINARY).is_some() {
+            return;
+        }
+        until("all replicas are compared", async || {
+            let output = self.nodes.cluster(1, &["check"]).await;
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(!said.contains("differ"), "{said}");
+            output.status.success()
+        })
+        .await;
     }
 
     pub(super) fn callers(&self, seed: u64, stale: bool) -> Callers {
@@ -103,8 +121,7 @@ impl Stage {
                 time::sleep(FAULT_LASTS).await;
                 self.nodes.faults().around(node, &others, Rule::Pass);
             }
-            Fault::Transfer => self.change(others[0], "transfer", &node.to_string()).await,
-            Fault::Replace => self.replace(node, others[0]).await,
+            Fault::Transfer => self.nodes.change(others[0], "transfer", node).await,
         }
         self.nodes.until_ready(node).await;
         callers.until_answered(100).await;
@@ -121,47 +138,5 @@ impl Stage {
             }
             time::sleep(Duration::from_millis(20)).await;
         }
-    }
-
-    async fn replace(&mut self, node: u64, asked: u64) {
-        self.change(asked, "remove", &node.to_string()).await;
-        self.nodes.kill(node).await;
-        self.nodes.wipe(node);
-        self.until_snapshot(asked).await;
-        self.nodes.configure(node, &[], "ferry");
-        self.nodes.start(node);
-        let address = self.nodes.gate(node).to_string();
-        self.change(asked, "add", &address).await;
-        self.change(asked, "promote", &node.to_string()).await;
-    }
-
-    /// Writes ballast until `node` has made two snapshots of the first group, so that the start of
-    /// its log is purged.
-    async fn until_snapshot(&self, node: u64) {
-        let (line, mut snapshots) = (self.nodes.line(node).await, Vec::new());
-        until("the log is purged", async || {
-            for n in 0..16 {
-                let ballast = SetRequest {
-                    key: format!("ballast-{n}"),
-                    value: "x".repeat(64 << 10),
-                    entries: Vec::new(),
-                };
-                let set = grpc("/meta.service.common.MetaServiceService/Set");
-                line.ask(set, frame(&ballast)).await;
-            }
-            snapshots.push(self.nodes.reported(node, node).await["snapshot_index"].clone());
-            snapshots.dedup();
-            snapshots.len() > 2
-        })
-        .await;
-    }
-
-    /// Runs `ferry cluster` until it succeeds.
-    async fn change(&self, asked: u64, command: &str, target: &str) {
-        until(command, async || {
-            let output = self.nodes.cluster(asked, &[command, target]).await;
-            output.status.success()
-        })
-        .await;
     }
 }

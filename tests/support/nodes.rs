@@ -306,6 +306,26 @@ impl Nodes {
             .expect("cargo built the binary")
     }
 
+    /// Runs `ferry cluster COMMAND TARGET` until it succeeds.
+    #[allow(clippy::print_stderr)]
+    pub(crate) async fn change(&self, asked: u64, command: &str, target: impl ToString) {
+        let (target, mut before) = (target.to_string(), String::new());
+        until(command, async || {
+            let output = self.cluster(asked, &[command, &target]).await;
+            let said = String::from_utf8_lossy(&output.stderr).into_owned();
+            // An attempt whose outcome was unknown may have taken effect.
+            let was_done = !before.is_empty()
+                && (command == "remove" && said.contains("is not a member")
+                    || command == "add" && said.contains("is a member"));
+            if said != before {
+                eprint!("{said}");
+                before = said;
+            }
+            output.status.success() || was_done
+        })
+        .await;
+    }
+
     /// Checks that such a command succeeded, and returns what it printed.
     #[track_caller]
     pub(crate) fn done(output: &Output) -> String {

@@ -1,13 +1,31 @@
 //! The metric handles of one Raft group, and of the log that all groups of a
 //! node share. They are registered once and kept.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    path::Path,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use ferry_base::telemetry::names;
 use prometheus::{
-    Histogram, HistogramOpts, IntCounter, IntGauge, Opts, Registry, core::Collector,
+    Histogram, HistogramOpts, IntCounter, IntGauge, Opts, PullingGauge, Registry, core::Collector,
     exponential_buckets,
 };
+
+use crate::disk::{Space, used_bytes};
+
+/// Registers the gauges of a data directory and its disk, which are measured at each scrape.
+pub(crate) fn register_disk(registry: &Registry, data_dir: &Path) -> prometheus::Result<()> {
+    let gauge = |name: &str, measure: fn(&Path) -> Option<u64>| {
+        let path = data_dir.to_owned();
+        let value = move || measure(&path).map_or(f64::NAN, |bytes| bytes as f64);
+        let gauge = PullingGauge::new(name, names::help(name), Box::new(value))?;
+        registry.register(Box::new(gauge))
+    };
+    gauge(names::DISK_USED, |path| Some(used_bytes(path)))?;
+    gauge(names::DISK_FREE, |path| Some(Space::of(path).ok()?.free))?;
+    gauge(names::DISK_SIZE, |path| Some(Space::of(path).ok()?.total))
+}
 
 /// Handles of the metrics that a node's log writer records. One sync serves all
 /// groups, so these have no group.

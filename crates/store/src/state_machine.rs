@@ -39,12 +39,12 @@ const CHUNK_BYTES: usize = 4 << 20;
 /// about the same time, on the same disk.
 static PROMISED: AtomicU64 = AtomicU64::new(0);
 
-/// Room on the disk for one snapshot, until this is dropped.
-struct Room(u64);
+/// Room on the disk for one snapshot or compaction, until this is dropped.
+pub(crate) struct Room(u64);
 
 impl Room {
     /// Promises `bytes` of the `free` ones; `None` if other snapshots leave less.
-    fn promise(bytes: u64, free: u64) -> Option<Self> {
+    pub(crate) fn promise(bytes: u64, free: u64) -> Option<Self> {
         let others = PROMISED.fetch_add(bytes, Ordering::Relaxed);
         let room = Self(bytes);
         (others.saturating_add(bytes) <= free).then_some(room)
@@ -166,7 +166,11 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         let since = self.store.bytes_since_snapshot.load(Ordering::Relaxed);
         let is_long = since >= self.log_bytes_max;
-        if force || is_long && (!self.has_peers || self.is_due(self.store.stored_bytes())) {
+        let is_wanted = self.store.wants_snapshot.swap(false, Ordering::Relaxed);
+        if force
+            || is_wanted && (!self.has_peers || self.has_room(0))
+            || is_long && (!self.has_peers || self.is_due(self.store.stored_bytes()))
+        {
             Some(self.get_snapshot_builder().await)
         } else {
             None

@@ -94,6 +94,9 @@ names! {
         "Reloads of the policy, by whether it took effect.";
     POLICY_REFUSED = "ferry_policy_refused",
         "1 while the policy file is not in force, because it is invalid or needs a restart.";
+    DISK_USED = "ferry_disk_used_bytes", "Bytes that the store's data directory takes.";
+    DISK_FREE = "ferry_disk_free_bytes", "Bytes left on the file system of the data directory.";
+    DISK_SIZE = "ferry_disk_size_bytes", "The size of that file system.";
     RAFT_WRITE_REQUESTS = "ferry_raft_write_requests_total", "Proposals handed to the Raft group.";
     RAFT_WRITE_SUCCESS = "ferry_raft_write_success_total", "Proposals applied.";
     RAFT_WRITE_FAILURES = "ferry_raft_write_failures_total",

@@ -7,8 +7,8 @@
 //!
 //! A second founder, on purpose or by accident, finds a node that already has an id, and goes
 //! no further. A node that lost its directory is stopped in the same way, and waits to be
-//! removed and added again. Only a node whose file names no other node that still belongs to the
-//! cluster might find nobody to stop it, so it warns its operator while there is time.
+//! removed and added again. If its file names no other node that still belongs to the cluster, only
+//! a call from one of them can stop it. None may arrive in time, so it warns its operator earlier.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -30,6 +30,8 @@ use crate::{
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The same when somebody has to mend something first.
 const FAULT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How many heartbeats a founder without other members listens for a cluster that it belonged to.
+const LISTEN_HEARTBEATS: u32 = 20;
 
 /// What the founder of a cluster needs.
 pub(super) struct Founding {
@@ -37,6 +39,7 @@ pub(super) struct Founding {
     pub(super) groups: Groups,
     /// The first members and their peer addresses.
     pub(super) members: BTreeMap<u64, String>,
+    pub(super) heartbeat: Duration,
 }
 
 /// Why there is no cluster yet.
@@ -58,8 +61,18 @@ impl Founding {
         let mut told = String::new();
         // A node that starts again already belongs to its cluster, which is no news.
         let belonged = self.peers.identity().id().is_some();
+        if !belonged && self.members.len() == 1 {
+            tokio::time::sleep(LISTEN_HEARTBEATS * self.heartbeat).await;
+        }
+        // Kept, since the calls end when this node is removed. A listed node is asked instead.
+        let mut claimant = None;
         loop {
-            let found = self.found().await;
+            let unlisted = |node: &u64| !self.members.contains_key(node);
+            claimant = claimant.or(self.peers.identity().claimant().filter(unlisted));
+            let found = match claimant {
+                Some(node) if self.peers.identity().id().is_none() => Err(claimed(own, node)),
+                _ => self.found().await,
+            };
             // Whatever `found` says: a node that was taken into a cluster founds none.
             let taken_in = self.peers.identity().adopted_id();
             if let Some(id) = taken_in.filter(|_| found.is_err() || !belonged) {
@@ -208,7 +221,7 @@ impl Founding {
 
     /// Has a node adopt the cluster's id for good.
     async fn offer_id(&self, node: u64, address: &str, id: &str) -> Result<(), Obstacle> {
-        let taken = join(&self.peers, Some(node), address, id)
+        let taken = join(&self.peers, Some(node), address, id, &[])
             .await
             .map_err(|status| peer_obstacle(node, &status))?;
         match taken == id {
@@ -220,6 +233,14 @@ impl Founding {
             ))),
         }
     }
+}
+
+fn claimed(own: u64, node: u64) -> Obstacle {
+    Obstacle::Refused(format!(
+        "node {node} takes this one for a member of its cluster, so this one has lost its data; \
+         remove `members` from its file, and run `ferry cluster remove {own}`, then `ferry cluster \
+         add`; to found a new cluster instead, stop the old nodes and restart this one"
+    ))
 }
 
 fn peer_obstacle(node: u64, status: &Status) -> Obstacle {

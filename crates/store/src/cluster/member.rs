@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use ferry_base::{
-    proto::cluster::cluster_server::ClusterServer,
+    proto::cluster::{cluster_server::ClusterServer, replicas_server::ReplicasServer},
     store_settings::Timing,
     telemetry::Refusals,
     transport::{ACCEPT_PAUSE, BACKLOG, GracefulClose, PeerTls, TlsError, bind_tcp},
@@ -18,7 +18,8 @@ use tokio::{
 use tonic::transport::{Server, server::TcpIncoming};
 
 use super::{
-    ClusterService, founding::Founding, identity_check::IdentityCheck, server::RaftServer,
+    ClusterService, founding::Founding, identity_check::IdentityCheck, replicas::ReplicasService,
+    server::RaftServer,
 };
 use crate::{
     group::{GroupSettings, Groups, OpenError},
@@ -141,7 +142,11 @@ impl Member {
             peers: peers.clone(),
             groups: groups.clone(),
         });
-        let router = server.add_service(raft).add_service(operators);
+        let replicas = ReplicasServer::new(ReplicasService(groups.clone()));
+        let router = server
+            .add_service(raft)
+            .add_service(operators)
+            .add_service(replicas);
         let ended = answering.streams_ended();
         // A live peer hangs up within a round trip. The wait for a dead one must be
         // shorter than an election timeout: meanwhile this node hears from no leader,
@@ -169,6 +174,7 @@ impl Member {
             peers,
             groups: groups.clone(),
             members,
+            heartbeat: timing.heartbeat,
         };
         Ok(Self {
             groups,

@@ -6,6 +6,7 @@
 mod founding;
 mod identity_check;
 mod member;
+mod replicas;
 mod server;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use crate::{
     group::{Group, Groups},
     leadership::ReadError,
     network::{Peers, greet, join, protocol},
+    types::LogId,
 };
 #[cfg(test)]
 pub(crate) use identity_check::IdentityCheck;
@@ -56,21 +58,26 @@ impl ClusterService {
     }
 
     /// Checks that every group has a leader with a majority behind it, and that
-    /// this node knows of all earlier changes.
-    async fn is_led(&self) -> Result<(), Status> {
-        let asked = join_all(self.groups.all().iter().map(crate::group::Group::linearize)).await;
+    /// this node knows of all earlier changes. Returns a committed entry of each group that none
+    /// of those comes after.
+    async fn is_led(&self) -> Result<Vec<LogId>, Status> {
+        let asked = join_all(self.groups.all().iter().map(Group::committed)).await;
+        let mut committed = Vec::new();
         for (group, asked) in asked.into_iter().enumerate() {
             let why = match asked {
-                Ok(()) => continue,
+                Ok(entry) => {
+                    committed.push(entry);
+                    continue;
+                }
                 Err(ReadError::NoLeader) => "it has no leader known to this node".to_owned(),
                 Err(ReadError::Unconfirmed(why)) => why,
             };
             return Err(Status::unavailable(format!(
                 "nothing was changed: Raft group {group} cannot change its members now: {why}; try \
-                 again once a majority of its voters runs"
+                 again once a majority of its voters runs, or restore a backup if it is lost for good"
             )));
         }
-        Ok(())
+        Ok(committed)
     }
 
     /// Whether a node is a member of any group.
@@ -145,8 +152,8 @@ impl Cluster for ClusterService {
             )));
         }
         let version = protocol::version_at(&self.peers, found.node, &address).await;
-        let is_upgraded = self.groups.all().iter().any(Group::takes_write_ids);
-        if is_upgraded && version < Some(protocol::VERSION) {
+        // An older node ignores its fences, and nobody can tell whether its number is new.
+        if version < Some(protocol::VERSION) {
             return Err(Status::failed_precondition(format!(
                 "node {} at {address} does not speak protocol {}, which this cluster uses; \
                  upgrade it first",
@@ -154,7 +161,7 @@ impl Cluster for ClusterService {
                 protocol::VERSION
             )));
         }
-        self.is_led().await?;
+        let fences = self.is_led().await?;
         // A node that already has the id is no newcomer: it may only complete an
         // addition.
         let is_known = match found.cluster_id.is_empty() {
@@ -168,8 +175,15 @@ impl Cluster for ClusterService {
                 found.node
             )));
         }
+        // A fence must not precede the node's removal.
+        let mut groups = self.groups.all().iter().zip(&fences);
+        if groups.any(|(group, fence)| group.members_changed_after(fence)) {
+            return Err(Status::unavailable(
+                "nothing was changed: another membership change is in progress; try again",
+            ));
+        }
         // This comes last, since a node keeps the id for good.
-        let taken = join(&self.peers, Some(found.node), &address, &own).await?;
+        let taken = join(&self.peers, Some(found.node), &address, &own, &fences).await?;
         if taken != own {
             return Err(Status::failed_precondition(format!(
                 "node {} at {address} belongs to cluster {taken}, and this is {own}",

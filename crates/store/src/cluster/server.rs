@@ -1,7 +1,7 @@
 //! The server that answers the other nodes.
 //!
 //! The [`crate::cluster::IdentityCheck`] has checked who calls before a call gets here. What this
-//! node's own core answers is passed on as it is.
+//! node's own core answers is passed on as it is, but the group's fence comes before the core.
 
 use std::{
     future::Future,
@@ -22,17 +22,22 @@ use ferry_base::proto::raft::{
     propose_reply::Outcome, raft_server, snapshot_piece::Piece,
 };
 use futures_util::{Stream, StreamExt};
-use openraft::{Raft, Snapshot};
+use openraft::{Raft, Snapshot, async_runtime::watch::WatchReceiver as _, raft};
 use rustix::io::Errno;
-use tokio::{fs, io::AsyncWriteExt as _, sync::watch};
+use tokio::{
+    fs,
+    io::AsyncWriteExt as _,
+    sync::{Mutex, watch},
+};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     group::{Group, Groups},
-    network::{PeerIdentity, protocol, wire},
+    leadership::{FenceAt, was_removed},
+    network::{PeerIdentity, fences_of, protocol, wire},
     snapshot::SnapshotFile,
     state_machine::{self, StateMachine},
-    types::{ProposeError, Types, stopped},
+    types::{LogId, ProposeError, Types, stopped},
 };
 
 type Answers = Pin<Box<dyn Stream<Item = Result<AppendReply, Status>> + Send>>;
@@ -48,6 +53,8 @@ pub(crate) struct RaftServer {
     ending: Arc<watch::Sender<bool>>,
     /// Why a snapshot could not be stored; empty until that happens.
     fault: Arc<watch::Sender<String>>,
+    /// Held while the node joins a cluster.
+    joining: Arc<Mutex<()>>,
 }
 
 impl RaftServer {
@@ -59,6 +66,7 @@ impl RaftServer {
             snapshots: Arc::default(),
             ending: Arc::default(),
             fault: Arc::default(),
+            joining: Arc::default(),
         }
     }
 
@@ -106,8 +114,48 @@ impl RaftServer {
         })
     }
 
-    fn raft(&self, group: u32) -> Result<&Raft<Types, StateMachine>, Status> {
-        Ok(self.group(group)?.raft())
+    /// Reads a request for a vote or a pre-vote, unless its candidate is refused.
+    fn ballot(
+        &self,
+        request: VoteRequest,
+    ) -> Result<(&Raft<Types, StateMachine>, raft::VoteRequest<Types>), Status> {
+        let group = self.group(request.group)?;
+        let request = wire::read_vote_request(request)?;
+        let (node, last) = (request.vote.leader_id.node_id, request.last_log_id);
+        group.fence().admit_candidate(&request.vote, last)?;
+        // It would lose anyway, but nothing else tells a removed node why.
+        if was_removed(&group.raft().metrics().borrow_watched(), node, last) {
+            return Err(Status::failed_precondition(format!(
+                "node {node} was removed from this cluster; stop it, or add it again with `ferry \
+                 cluster add`"
+            )));
+        }
+        Ok((group.raft(), request))
+    }
+
+    /// Sets each group's fence for a node that joins. `fences` is `None` from a node of protocol
+    /// 2 or earlier, and empty from a founder.
+    async fn set_fences(&self, fences: Option<&[LogId]>) -> Result<(), Status> {
+        let is_blank = self.identity.id().is_none();
+        for (number, group) in self.groups.all().iter().enumerate() {
+            let sent = fences.and_then(|fences| fences.get(number));
+            if sent.is_some_and(|fence| group.leads_without(fence)) {
+                return Err(Status::failed_precondition(format!(
+                    "node {} leads Raft group {number} apart from this cluster, as after an old \
+                     copy of its data directory was put back; start it with an empty one",
+                    self.identity.node()
+                )));
+            }
+            let shifted = group.fence().shift(|at| match (sent, is_blank) {
+                (Some(fence), true) => FenceAt::Entry(*fence),
+                (Some(fence), false) => at.max(FenceAt::Entry(*fence)),
+                (None, false) => at,
+                (None, true) if fences.is_none() => FenceAt::Unknown,
+                (None, true) => FenceAt::Nowhere,
+            });
+            shifted.await?;
+        }
+        Ok(())
     }
 
     /// Writes the pieces to a file, which is removed when the returned handle is
@@ -166,7 +214,13 @@ impl raft_server::Raft for RaftServer {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
+        let fences = fences_of(&request)?;
         let JoinRequest { cluster_id } = request.into_inner();
+        let _joining = self.joining.lock().await;
+        // Before the id, without which the node takes part in nothing.
+        if self.identity.id().is_none_or(|own| own == cluster_id) {
+            self.set_fences(fences.as_deref()).await?;
+        }
         let identity = Arc::clone(&self.identity);
         let cluster_id = state_machine::blocking(move || identity.adopt(&cluster_id))
             .await
@@ -177,16 +231,14 @@ impl raft_server::Raft for RaftServer {
     }
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
-        let request = request.into_inner();
-        let raft = self.raft(request.group)?;
-        let reply = raft.vote(wire::read_vote_request(request)?).await;
+        let (raft, request) = self.ballot(request.into_inner())?;
+        let reply = raft.vote(request).await;
         Ok(Response::new(wire::vote_reply(&reply.map_err(stopped)?)))
     }
 
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
-        let request = request.into_inner();
-        let raft = self.raft(request.group)?;
-        let reply = raft.pre_vote(wire::read_vote_request(request)?).await;
+        let (raft, request) = self.ballot(request.into_inner())?;
+        let reply = raft.pre_vote(request).await;
         Ok(Response::new(wire::vote_reply(&reply.map_err(stopped)?)))
     }
 
@@ -198,8 +250,11 @@ impl raft_server::Raft for RaftServer {
         let Some(first) = appends.message().await? else {
             return Ok(Response::new(Box::pin(futures_util::stream::empty())));
         };
-        let raft = self.raft(first.group)?.clone();
+        let group = self.group(first.group)?;
+        let (raft, fence) = (group.raft().clone(), group.fence());
         let first = wire::read_append(first)?;
+        // All appends of a stream come from one leader.
+        fence.admit_leader(&first.vote, first.leader_commit).await?;
         // An append that cannot be read ends the stream; the sender begins another.
         let rest = appends.scan((), |_, next| {
             let read = next.and_then(wire::read_append);
@@ -229,8 +284,10 @@ impl raft_server::Raft for RaftServer {
             }
         };
         let group = head.group;
-        let raft = self.raft(group)?.clone();
+        let receiver = self.group(group)?;
+        let (raft, fence) = (receiver.raft(), receiver.fence());
         let (vote, meta) = wire::read_snapshot_head(head)?;
+        fence.admit_leader(&vote, None).await?;
         let incoming = self.receive(&mut pieces).await?;
         let path = incoming.0.clone();
         let opened = state_machine::blocking(move || SnapshotFile::open_received(&path)).await;
@@ -259,9 +316,15 @@ impl raft_server::Raft for RaftServer {
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderReply>, Status> {
         let request = request.into_inner();
-        let raft = self.raft(request.group)?;
+        let group = self.group(request.group)?;
+        // openraft stands for this election even while elections are disabled.
+        if !group.fence().is_passed() {
+            let refused = "it has not caught up since it was added".to_owned();
+            return Ok(Response::new(TransferLeaderReply { refused }));
+        }
         let request = wire::read_transfer(request)?;
-        let answer = raft
+        let answer = group
+            .raft()
             .handle_transfer_leader(request)
             .await
             .map_err(stopped)?;

@@ -9,18 +9,18 @@
 
 use std::{
     fs, io,
-    ops::Deref,
+    ops::{Deref, Range},
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
     time::Duration,
 };
 
 use arc_swap::ArcSwapOption;
-use rocksdb::{DB, DBCompressionType, Options};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, DBCompressionType, Options};
 use tokio::time::Instant;
 
 /// How long [`Database::close`] waits for the operations under way.
@@ -39,6 +39,8 @@ pub(crate) struct OpenDatabase {
     /// Whether another database has taken its place. Its directory is then
     /// removed with it.
     is_replaced: AtomicBool,
+    /// How many calls of [`Database::compact`] are under way.
+    compactions: AtomicUsize,
 }
 
 impl OpenDatabase {
@@ -46,7 +48,15 @@ impl OpenDatabase {
         Arc::new(Self {
             db: Some(db),
             is_replaced: AtomicBool::new(false),
+            compactions: AtomicUsize::new(0),
         })
+    }
+
+    /// Ends the compactions under way, which may take minutes. No flush succeeds after that.
+    fn cancel_compactions(&self) {
+        if self.compactions.load(Ordering::SeqCst) > 0 {
+            self.cancel_all_background_work(false);
+        }
     }
 
     /// Whether another database has taken its place. A long operation checks
@@ -100,13 +110,32 @@ impl Database {
     pub(crate) fn replace(&self, with: DB) {
         if let Some(old) = self.open.swap(Some(OpenDatabase::new(with))) {
             old.is_replaced.store(true, Ordering::Release);
+            old.cancel_compactions();
         }
+    }
+
+    /// Flushes the memtables and rewrites the files that hold `keys`, or all files, without what
+    /// is deleted. Blocks until that is done or the database is closed; writes go on.
+    pub(crate) fn compact(&self, keys: Option<Range<&[u8]>>) -> io::Result<()> {
+        let db = self.get()?;
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        let (start, end) = keys.map(|keys| (keys.start, keys.end)).unzip();
+        db.compactions.fetch_add(1, Ordering::SeqCst);
+        if !self.is_closed() {
+            db.compact_range_opt(start, end, &options);
+        }
+        db.compactions.fetch_sub(1, Ordering::SeqCst);
+        Ok(())
     }
 
     /// Closes the database. Blocks until the operations under way have ended,
     /// and fails if that takes longer than [`CLOSE_TIMEOUT`].
     pub(crate) fn close(&self) -> io::Result<()> {
-        self.open.swap(None).map_or(Ok(()), release)
+        let open = self.open.swap(None);
+        open.inspect(|db| db.cancel_compactions())
+            .map_or(Ok(()), release)
     }
 }
 

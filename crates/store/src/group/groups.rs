@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     log::LogDatabase,
-    metrics::{LogMetrics, RaftMetrics},
+    metrics::{LogMetrics, RaftMetrics, register_disk},
     network::{PeerIdentity, Peers},
     state_machine,
 };
@@ -45,11 +45,18 @@ impl Groups {
     /// One clear line: the directory is in use, unusable or another node's, or its
     /// content is damaged.
     pub async fn open(settings: GroupSettings, registry: &Registry) -> Result<Self, OpenError> {
+        let path = settings.data_dir.clone();
+        let opened = Self::launch(settings, registry).await;
+        opened.map_err(|error| error.or_full_disk(path))
+    }
+
+    async fn launch(settings: GroupSettings, registry: &Registry) -> Result<Self, OpenError> {
         let groups = settings.identity.groups;
         if groups == 0 || groups > GROUPS_MAX {
             return Err(OpenError::Groups { groups });
         }
         let log_metrics = LogMetrics::register(registry)?;
+        register_disk(registry, &settings.data_dir)?;
         let metrics = (0..groups)
             .map(|group| RaftMetrics::register(registry, group))
             .collect::<prometheus::Result<Vec<_>>>()?;

@@ -54,6 +54,11 @@ impl Group {
     }
 
     async fn carry_out(&self, change: Change) -> Result<(), Status> {
+        // openraft lets the steps of concurrent changes interleave. Each would then be checked
+        // against other members than it changes, and might report what another has undone.
+        let within = self.route()?.peers().request_timeout();
+        let turn = tokio::time::timeout(within, self.0.changing.lock()).await;
+        let _turn = turn.map_err(|_| in_progress())?;
         match change {
             Change::Add(learner) => self.add(learner).await,
             Change::Promote(node) => self.promote(node).await,
@@ -325,10 +330,7 @@ impl Group {
             .wait(Some(self.route()?.peers().request_timeout()));
         let settled = wait.metrics(is_committed, "the members are settled");
         if settled.await.is_err() {
-            return Err(Status::failed_precondition(
-                "another membership change is in progress and may still take effect; check `ferry \
-                 cluster status`",
-            ));
+            return Err(in_progress());
         }
         let changed = self.raft().change_membership(change, false).await;
         changed.map_err(write_error).map(|_| ())
@@ -349,6 +351,29 @@ impl Group {
         self.leader_route().ok_or_else(|| {
             Status::failed_precondition("this group has one member, and no network to others")
         })
+    }
+
+    /// Waits until this node has applied all that is committed now, and returns the last of it.
+    pub(crate) async fn committed(&self) -> Result<LogId, ReadError> {
+        let route = self.leader_route().ok_or(ReadError::NoLeader)?;
+        route.linearize().await
+    }
+
+    /// Whether the members that this node knows come from a later log entry than `entry`.
+    pub(crate) fn members_changed_after(&self, entry: &LogId) -> bool {
+        let metrics = self.raft().metrics();
+        metrics.borrow_watched().membership_config.log_id().as_ref() > Some(entry)
+    }
+
+    /// Whether this node leads with a majority, although another leader has committed `entry`
+    /// and this node has not applied it.
+    pub(crate) fn leads_without(&self, entry: &LogId) -> bool {
+        let node = self.identity().node;
+        let leader = self.leader_watch().and_then(|watch| watch.leader().ok());
+        let applied = self.state().position().applied;
+        leader == Some(node)
+            && entry.leader_id.node_id != node
+            && applied.is_none_or(|id| id.index < entry.index || id < *entry)
     }
 
     /// The log entry that a read must see, which only the leader can tell.
@@ -405,6 +430,13 @@ impl Group {
         });
         members.collect()
     }
+}
+
+fn in_progress() -> Status {
+    Status::failed_precondition(
+        "another membership change is in progress and may still take effect; check `ferry cluster \
+         status`",
+    )
 }
 
 fn not_a_member(node: u64) -> Status {

@@ -11,6 +11,7 @@ mod held_writes;
 mod membership;
 mod proposals;
 mod read_consistency;
+mod reclaim;
 mod runtime;
 mod settings;
 
@@ -35,18 +36,19 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{InitializeError, RaftError},
 };
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::JoinHandle};
 use tonic::Status;
 
 use self::{
     directory::group_home,
     groups::SharedStorage,
     proposals::{Proposal, Proposals, wait_for},
+    reclaim::Reclaimer,
     runtime::GroupRuntime,
 };
 pub use crate::types::ProposeError;
 use crate::{
-    leadership::{LeaderRoute, LeaderWatch, NO_LEADER, ReadError, leader_loss},
+    leadership::{Fence, FenceAt, LeaderRoute, LeaderWatch, NO_LEADER, ReadError, leader_loss},
     log::LogStore,
     metrics::RaftMetrics,
     network::{LagLimit, NetworkFactory, Peers},
@@ -85,6 +87,9 @@ struct Shared {
     proposals: Proposals,
     /// The way to a leader on another node; only in a cluster.
     route: Option<LeaderRoute>,
+    fence: Fence,
+    /// Held while this node, as the leader, changes the members.
+    changing: tokio::sync::Mutex<()>,
     state: Arc<StateStore>,
     storage: Arc<SharedStorage>,
     closing: Mutex<Option<Closing>>,
@@ -93,6 +98,7 @@ struct Shared {
 /// What is needed only once, to close the group.
 struct Closing {
     machine_gone: oneshot::Receiver<()>,
+    reclaiming: JoinHandle<()>,
     rt: GroupRuntime,
 }
 
@@ -120,21 +126,30 @@ impl Group {
             raft,
             proposals,
             watch,
+            fence,
             state,
             machine_gone,
+            reclaiming,
         } = launched
             .await
             .map_err(|error| settings.raft_error(&error))??;
         let to_leader = settings.peers.clone().zip(watch);
         Ok(Self(Arc::new(Shared {
-            route: to_leader
-                .map(|(peers, watch)| LeaderRoute::new(peers, raft.clone(), watch, number)),
+            route: to_leader.map(|(peers, watch)| {
+                LeaderRoute::new(peers, raft.clone(), watch, fence.clone(), number)
+            }),
+            fence,
+            changing: tokio::sync::Mutex::default(),
             raft,
             identity: settings.identity.clone(),
             proposals,
             state,
             storage,
-            closing: Mutex::new(Some(Closing { machine_gone, rt })),
+            closing: Mutex::new(Some(Closing {
+                machine_gone,
+                reclaiming,
+                rt,
+            })),
         })))
     }
 
@@ -240,12 +255,16 @@ impl Group {
             // A standalone node leads while it is open, and answers a write after
             // applying it.
             None => Ok(()),
-            Some(route) => route.linearize().await,
+            Some(route) => route.linearize().await.map(drop),
         }
     }
 
     pub(super) fn raft(&self) -> &Raft<Types, StateMachine> {
         &self.0.raft
+    }
+
+    pub(super) fn fence(&self) -> &Fence {
+        &self.0.fence
     }
 
     pub(super) fn leader_route(&self) -> Option<&LeaderRoute> {
@@ -348,9 +367,15 @@ impl Group {
     /// was acknowledged is lost even then, since the log has it.
     pub async fn shutdown(&self) -> io::Result<()> {
         let closing = lock(&self.0.closing).take();
-        let Some(Closing { machine_gone, rt }) = closing else {
+        let Some(Closing {
+            machine_gone,
+            reclaiming,
+            rt,
+        }) = closing
+        else {
             return Ok(());
         };
+        reclaiming.abort();
         if let Some(watch) = self.leader_watch() {
             watch.end().await;
         }
@@ -387,8 +412,10 @@ struct Started {
     raft: Raft<Types, StateMachine>,
     proposals: Proposals,
     watch: Option<LeaderWatch>,
+    fence: Fence,
     state: Arc<StateStore>,
     machine_gone: oneshot::Receiver<()>,
+    reclaiming: JoinHandle<()>,
 }
 
 /// Starts a group on the runtime that it will run on.
@@ -399,7 +426,7 @@ async fn start(
     metrics: RaftMetrics,
 ) -> Result<Started, OpenError> {
     let metrics = Arc::new(metrics);
-    let (log_store, state) = {
+    let (log_store, state, fence) = {
         let (settings, storage) = (Arc::clone(settings), Arc::clone(storage));
         let metrics = Arc::clone(&metrics);
         tokio::task::spawn_blocking(move || open_stores(number, &settings, &storage, metrics))
@@ -417,6 +444,7 @@ async fn start(
         machine.stand_alone();
         config.max_in_snapshot_log_to_keep = 0;
     }
+    config.enable_elect = fence.is_passed_by(log_store.last());
     let config = config.validate();
     let config = Arc::new(config.map_err(|error| settings.raft_error(&error))?);
     let node = settings.identity.node;
@@ -430,8 +458,9 @@ async fn start(
         )
     });
     let factory = NetworkFactory::new(peers, number, LagLimit::new(&state, &config));
-    let raft = Raft::new(node, config, factory, log_store, machine).await;
+    let raft = Raft::new(node, config, factory, log_store.clone(), machine).await;
     let raft = raft.map_err(|error| settings.raft_error(&error))?;
+    let fence = Fence::start(raft.clone(), state.home.clone(), fence);
     let watch = settings.peers.clone().map(|peers| {
         let (raft, metrics) = (raft.clone(), Arc::clone(&metrics));
         LeaderWatch::start(raft, peers, settings.timing, number, metrics)
@@ -446,12 +475,15 @@ async fn start(
         metrics.has_leader.set(1);
     }
     let proposals = Proposals::start(raft.clone(), metrics, settings.pipeline);
+    let reclaimer = Reclaimer::new(raft.clone(), log_store, Arc::clone(&state));
     Ok(Started {
         raft,
         proposals,
         watch,
+        fence,
         state,
         machine_gone,
+        reclaiming: tokio::spawn(reclaimer.run()),
     })
 }
 
@@ -481,7 +513,7 @@ fn open_stores(
     settings: &GroupSettings,
     storage: &SharedStorage,
     metrics: Arc<RaftMetrics>,
-) -> Result<(LogStore, Arc<StateStore>), OpenError> {
+) -> Result<(LogStore, Arc<StateStore>, FenceAt), OpenError> {
     let path = &settings.data_dir;
     let store_error = |source| settings.store_error(source);
     let state = StateStore::open(&group_home(path, number)).map_err(store_error)?;
@@ -500,5 +532,6 @@ fn open_stores(
         });
     }
     state_machine::remove_stale_snapshot(&state, purged, log_store.last()).map_err(store_error)?;
-    Ok((log_store, Arc::new(state)))
+    let fence = FenceAt::read(&state.home).map_err(store_error)?;
+    Ok((log_store, Arc::new(state), fence))
 }

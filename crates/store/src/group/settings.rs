@@ -4,9 +4,14 @@
 use std::{io, path::PathBuf};
 
 use ferry_base::store_settings::{GROUPS_MAX, Pipeline, Runtime, Timing};
+use rustix::io::Errno;
 
 use super::directory::{DirectoryError, Identity};
-use crate::{disk::RESTORE, log::BUFFER_BYTES, network::Peers};
+use crate::{
+    disk::{RESTORE, Space},
+    log::BUFFER_BYTES,
+    network::Peers,
+};
 
 /// The smallest write buffer of the log, in bytes.
 const LOG_BUFFER_LEAST: usize = 1 << 20;
@@ -141,4 +146,27 @@ pub enum OpenError {
         /// What openraft says.
         reason: String,
     },
+}
+
+impl OpenError {
+    /// Says that the disk of the data directory `path` is full, if that is the cause. RocksDB and
+    /// openraft pass the system's error on only as text, and with a remedy that may be wrong.
+    pub(super) fn or_full_disk(self, path: PathBuf) -> Self {
+        let message = self.to_string();
+        let mut causes = [Errno::NOSPC, Errno::DQUOT].into_iter().map(|errno| {
+            let mut cause = io::Error::from(errno).to_string();
+            cause.truncate(cause.find(" (os error").unwrap_or(cause.len()));
+            cause
+        });
+        let Some(cause) = causes.find(|cause| message.contains(cause)) else {
+            return self;
+        };
+        let free = Space::of(&path).map_or(0, |space| space.free);
+        let what = format!(
+            "the disk is full ({cause}; {free} bytes are free); enlarge it or remove other files, \
+             and delete nothing in this directory"
+        );
+        let source = io::Error::new(io::ErrorKind::StorageFull, what);
+        Self::Store { path, source }
+    }
 }

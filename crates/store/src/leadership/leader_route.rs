@@ -28,7 +28,7 @@ use openraft::{
 };
 use tonic::Status;
 
-use super::{leader_watch::LeaderWatch, leadership_check::LeadershipCheck};
+use super::{fence::Fence, leader_watch::LeaderWatch, leadership_check::LeadershipCheck};
 use crate::{
     network::{Agreement, Peers, Traffic, never_sent, transport_error, wire},
     state_machine::StateMachine,
@@ -111,6 +111,7 @@ impl LeaderRoute {
         peers: Peers,
         raft: Raft<Types, StateMachine>,
         leader_watch: LeaderWatch,
+        fence: Fence,
         group: u32,
     ) -> Self {
         let recovered = Arc::new(AtomicBool::new(false));
@@ -119,7 +120,7 @@ impl LeaderRoute {
             has.store(recover(&recovering).await.is_ok(), Ordering::Relaxed);
         });
         Self {
-            agreement: Agreement::seek(peers.clone(), raft.clone()),
+            agreement: Agreement::seek(peers.clone(), raft.clone(), move || fence.is_passed()),
             peers,
             raft,
             leader_watch,
@@ -248,8 +249,8 @@ impl LeaderRoute {
     }
 
     /// Waits until this node has applied every write that any node acknowledged before
-    /// now.
-    pub(crate) async fn linearize(&self) -> Result<(), ReadError> {
+    /// now. Returns a committed log entry that none of them comes after.
+    pub(crate) async fn linearize(&self) -> Result<LogId, ReadError> {
         let timeout = self.peers.request_timeout();
         let at = match self.live_leader() {
             Leader::Unknown => return Err(ReadError::NoLeader),
@@ -259,7 +260,7 @@ impl LeaderRoute {
         let wait = self.raft.wait(Some(timeout));
         let applied = wait.applied_index_at_least(Some(at.index), "a linearizable read");
         match applied.await {
-            Ok(_) => Ok(()),
+            Ok(_) => Ok(at),
             Err(_) => Err(ReadError::Unconfirmed(
                 "this node did not apply those writes in time".into(),
             )),

@@ -51,7 +51,10 @@ const STALLED: u32 = 2;
 pub(crate) enum LeaderError {
     #[error("has stopped: {0}")]
     Stopped(String),
-    #[error("has no members known to this node")]
+    #[error(
+        "has no members known to this node; unless the cluster is being founded, add the node with \
+         `ferry cluster add`, after `ferry cluster remove` if it has lost its data"
+    )]
     NoMembers,
     #[error(
         "does not include this node, which was removed from the cluster or is still being added"

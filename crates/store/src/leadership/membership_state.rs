@@ -135,6 +135,12 @@ pub(crate) fn is_committed(now: &RaftMetrics<Types>) -> bool {
     now.membership_config.log_id() == now.committed_membership_config.log_id()
 }
 
+/// Whether a candidate whose log ends at `last` has missed its own removal.
+pub(crate) fn was_removed(now: &RaftMetrics<Types>, node: u64, last: Option<LogId>) -> bool {
+    let members = &now.membership_config;
+    is_committed(now) && members.membership().get_node(&node).is_none() && last < *members.log_id()
+}
+
 /// Whether a node is this leader, or has answered it within the time `lately`.
 pub(crate) fn is_responsive(now: &RaftMetrics<Types>, node: u64, lately: Duration) -> bool {
     let heard = now.heartbeat.as_ref().and_then(|all| all.get(&node));

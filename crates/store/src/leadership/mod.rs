@@ -1,5 +1,6 @@
 //! Whether a group has a leader, the route to it, and whether the members answer it.
 
+mod fence;
 pub(crate) mod leader_loss;
 mod leader_route;
 mod leader_watch;
@@ -8,10 +9,11 @@ mod membership_state;
 mod silent_members;
 mod stall;
 
+pub(crate) use fence::{Fence, FenceAt};
 pub use leader_route::ReadError;
 pub(crate) use leader_route::{Leader, LeaderRoute, NO_LEADER};
 pub(crate) use leader_watch::LeaderWatch;
 pub(crate) use membership_state::{
     CAUGHT_UP_ENTRIES, MemberRole, MembershipState, end_term, has_caught_up, is_committed,
-    is_responsive, lag, leads, transfer_targets,
+    is_responsive, lag, leads, transfer_targets, was_removed,
 };

@@ -162,6 +162,20 @@ impl LogStore {
             .sum())
     }
 
+    /// Frees the space of the purged entries, in files that a purge could not delete whole and in
+    /// the write-ahead log. Blocks.
+    pub(crate) fn compact_purged(&self) -> io::Result<()> {
+        let database = &self.shared.database;
+        let db = database.get()?;
+        db.flush().map_err(crate::disk::io_error(db.path()))?;
+        drop(db);
+        let Some(purged) = self.purged() else {
+            return Ok(());
+        };
+        let [from, to] = [0, purged.index].map(|index| keys::entry(self.log.group, index));
+        database.compact(Some(&from[..]..&to[..]))
+    }
+
     /// The entry up to which this log was purged.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.log.lock().purged

@@ -1,12 +1,16 @@
 //! The first questions that a node asks another: who it is, and whether it joins a cluster.
 
 use ferry_base::proto::raft::{GreetReply, GreetRequest, JoinRequest};
-use tonic::Status;
+use tonic::{Request, Status};
 
 use super::{
     peers::{Peers, Traffic},
     transport_error::transport_error,
 };
+use crate::types::LogId;
+
+/// The metadata of a join that holds each group's fence, as JSON. A founder sends an empty list.
+const FENCES: &str = "ferry-fences";
 
 /// Asks the node at an address who it is.
 pub(crate) async fn greet(
@@ -19,20 +23,33 @@ pub(crate) async fn greet(
     Ok(in_time(peers, address, greeting).await?.into_inner())
 }
 
-/// Offers a node a cluster id. Returns the id that the node has from now on.
+/// Offers a node a cluster id, with its groups' `fences`. Returns the id that the node has from
+/// now on.
 pub(crate) async fn join(
     peers: &Peers,
     node: Option<u64>,
     address: &str,
     id: &str,
+    fences: &[LogId],
 ) -> Result<String, Status> {
     let mut client = peers.client(address, Traffic::Control)?;
     let request = JoinRequest {
         cluster_id: id.to_owned(),
     };
-    let joining = client.join(peers.identity().attach(request, node));
-    let joined = in_time(peers, address, joining).await?;
+    let mut request = peers.identity().attach(request, node);
+    let fences = serde_json::to_string(fences).expect("log ids are numbers");
+    let fences = fences.parse().expect("their JSON is ASCII");
+    request.metadata_mut().insert(FENCES, fences);
+    let joined = in_time(peers, address, client.join(request)).await?;
     Ok(joined.into_inner().cluster_id)
+}
+
+/// The fences that came with a join; `None` from a node of protocol 2 or earlier.
+pub(crate) fn fences_of(request: &Request<JoinRequest>) -> Result<Option<Vec<LogId>>, Status> {
+    let sent = request.metadata().get(FENCES);
+    let fences = sent.map(|sent| serde_json::from_slice(sent.as_bytes()));
+    let malformed = |error| Status::invalid_argument(format!("metadata {FENCES}: {error}"));
+    fences.transpose().map_err(malformed)
 }
 
 /// Waits for an answer, for as long as `peers` allows. An error names the address it is about.

@@ -26,7 +26,7 @@ mod tls;
 mod transport_error;
 pub(crate) mod wire;
 
-pub(crate) use greeting::{greet, join};
+pub(crate) use greeting::{fences_of, greet, join};
 pub(crate) use lag_limit::LagLimit;
 pub(crate) use peer_identity::{AllowedPeers, PeerIdentity};
 pub(crate) use peers::{CONNECTION_WINDOW, MESSAGE_MAX, Traffic, WINDOW};

@@ -51,6 +51,8 @@ pub(crate) struct PeerIdentity {
     node: u64,
     file: PathBuf,
     cluster_id: Mutex<Option<ClusterId>>,
+    /// The last node that called this one as a member of its cluster while this one was blank.
+    claimant: Mutex<Option<u64>>,
 }
 
 /// A cluster id that a node has for good.
@@ -84,6 +86,7 @@ impl PeerIdentity {
             node,
             file: PathBuf::new(),
             cluster_id: Mutex::default(),
+            claimant: Mutex::default(),
         }
     }
 
@@ -106,6 +109,11 @@ impl PeerIdentity {
         let cluster_id = lock(&self.cluster_id);
         let cluster_id = cluster_id.as_ref().filter(|cluster_id| !cluster_id.founder);
         cluster_id.map(|cluster_id| cluster_id.id.clone())
+    }
+
+    /// The last node that took this one, which was blank, for a member of its cluster.
+    pub(crate) fn claimant(&self) -> Option<u64> {
+        *lock(&self.claimant)
     }
 
     /// The error for a directory that has been in use, but has no id any more.
@@ -202,11 +210,14 @@ impl PeerIdentity {
                  name {cluster:?}: give one of them another",
                 id.unwrap_or("none")
             )),
-            (None, _) => Err(format!(
-                "node {node} here has an empty data directory and belongs to no cluster; if it \
+            (None, id) => {
+                *lock(&self.claimant) = id.and_then(|_| told(FROM)?.parse().ok());
+                Err(format!(
+                    "node {node} here has an empty data directory and belongs to no cluster; if it \
                  lost its data, remove it with `ferry cluster remove {node}` and add it again \
                  with `ferry cluster add`"
-            )),
+                ))
+            }
         }
     }
 }

@@ -16,8 +16,11 @@ use tonic::{Response, metadata::MetadataValue};
 use super::peers::{Peers, Traffic};
 use crate::{state_machine::StateMachine, types::Types};
 
-/// The version that this node speaks. 2 adds commands with a write id.
-pub(crate) const VERSION: u32 = 2;
+/// The version that this node speaks. 3 adds the fences of a node that joins.
+pub(crate) const VERSION: u32 = 3;
+
+/// The version that adds commands with a write id.
+const WRITE_IDS: u32 = 2;
 
 /// The metadata in which a node names its version when it is greeted. Version 1 has none.
 const KEY: &str = "ferry-protocol";
@@ -39,14 +42,19 @@ pub(crate) async fn version_at(peers: &Peers, node: u64, address: &str) -> Optio
     told.map_or(Some(1), |told| told.to_str().ok()?.parse().ok())
 }
 
-/// Whether all members of a group have been seen to speak [`VERSION`]. Clones share the answer.
+/// Whether all members of a group have been seen to speak [`WRITE_IDS`]. Clones share the answer.
 #[derive(Clone, Default)]
 pub(crate) struct Agreement(Arc<AtomicBool>);
 
 impl Agreement {
     /// Asks the members until all of them agree in one round. Answers of earlier rounds do not
-    /// count, since an upgrade may have been rolled back.
-    pub(crate) fn seek(peers: Peers, raft: Raft<Types, StateMachine>) -> Self {
+    /// count, since an upgrade may have been rolled back. Nor does a round count before
+    /// `is_current`: a new node replays old memberships, which lack some members.
+    pub(crate) fn seek(
+        peers: Peers,
+        raft: Raft<Types, StateMachine>,
+        is_current: impl Fn() -> bool + Send + 'static,
+    ) -> Self {
         let agreement = Self::default();
         let is_reached = Arc::clone(&agreement.0);
         tokio::spawn(async move {
@@ -61,12 +69,14 @@ impl Agreement {
                 let others = now.membership_config.nodes().filter(|(id, _)| **id != own);
                 let asked = others.map(|(id, node)| version_at(&peers, *id, &node.addr));
                 let versions = join_all(asked).await;
+                let is_current = is_current();
                 let later = raft.metrics().borrow_watched().clone();
                 if later.running_state.is_err() {
                     return;
                 }
-                if later.membership_config == now.membership_config
-                    && versions.iter().all(|version| *version >= Some(VERSION))
+                if is_current
+                    && later.membership_config == now.membership_config
+                    && versions.iter().all(|version| *version >= Some(WRITE_IDS))
                 {
                     return is_reached.store(true, Ordering::Relaxed);
                 }

@@ -158,6 +158,12 @@ impl<'a> Run<'a> {
             }
         };
         self.position.applied = Some(entry.log_id);
+        if let EntryPayload::Normal(command) = &entry.payload
+            && let Some(awaited) = self.store.take_awaited(command)
+        {
+            self.write_pending()?;
+            awaited.hash(self.store, entry.log_id.index)?;
+        }
         Ok(result)
     }
 

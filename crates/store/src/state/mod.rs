@@ -11,6 +11,7 @@
 //! group-0/CURRENT     names the state directory in use
 //! group-0/state-1     the database
 //! group-0/snapshot    the last snapshot, if one was made
+//! group-0/FENCE       where the log stood when this node was added, if it was
 //! group-0/saving-0    a checkpoint, while a backup is made of it
 //! ```
 //! A snapshot from another node is loaded into a directory of its own, and then
@@ -21,9 +22,11 @@
 
 mod apply;
 mod checkpoint;
+mod hash;
 mod options;
 mod pending_changes;
 mod sessions;
+mod tombstones;
 mod view;
 mod write_sessions;
 
@@ -43,11 +46,13 @@ use tokio::sync::watch;
 
 use self::{checkpoint::StateCheckpoint, options::options, write_sessions::WriteSessions};
 use crate::{
-    disk::{Database, RESTORE, codec, crash_point, database, keys},
+    disk::{Database, RESTORE, Space, codec, crash_point, database, keys},
     types::{LogId, StoredMembership},
 };
 pub(crate) use apply::{ApplyChunk, ApplyThread};
+pub(crate) use hash::{HashEvent, marker};
 pub use sessions::Sessions;
+pub(crate) use tombstones::CompactionBudget;
 pub use view::View;
 #[cfg(test)]
 pub(crate) use write_sessions::SESSIONS_MAX;
@@ -70,6 +75,10 @@ pub(crate) struct StateStore {
     pub(crate) snapshot_ends: watch::Sender<[u64; 2]>,
     /// Whether the group is being closed. Closing does not wait for a snapshot.
     pub(crate) is_closing: AtomicBool,
+    /// Whether the next snapshot that openraft offers is made, however short the log is.
+    pub(crate) wants_snapshot: AtomicBool,
+    /// The markers at which the state is to be hashed.
+    markers: Mutex<Vec<hash::Awaited>>,
     /// Held while the file `snapshot` is replaced.
     snapshot: Mutex<()>,
     /// Held while a new snapshot is written from the state. That takes long: one
@@ -118,6 +127,8 @@ impl StateStore {
             bytes_since_snapshot: AtomicU64::new(0),
             snapshot_ends: watch::Sender::default(),
             is_closing: AtomicBool::new(false),
+            wants_snapshot: AtomicBool::new(false),
+            markers: Mutex::default(),
             snapshot: Mutex::new(()),
             writing: Mutex::new(()),
             checkpoints: AtomicU64::new(0),
@@ -200,8 +211,7 @@ impl StateStore {
 
     /// How many bytes the disk has left for ferry.
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
-        let disk = rustix::fs::statvfs(&self.home)?;
-        Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+        Ok(Space::of(&self.home)?.free)
     }
 
     /// Makes a checkpoint of the state as it is now, beside it. Blocks for a

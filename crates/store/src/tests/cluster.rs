@@ -537,7 +537,9 @@ async fn a_node_that_was_added_to_part_of_the_groups_may_be_added_again() {
     assert_eq!(add().await.unwrap_err().code(), Code::AlreadyExists);
     // What `add` does before it finds a group without a leader.
     let id = route.peers().identity().id().unwrap();
-    join(route.peers(), Some(2), &address, &id).await.unwrap();
+    join(route.peers(), Some(2), &address, &id, &[])
+        .await
+        .unwrap();
     put(&nowhere).await;
     assert_eq!(add().await.unwrap_err().code(), Code::AlreadyExists);
 

@@ -1,0 +1,163 @@
+//! `ferry cluster check`: compares a hash of each member's state at one log index.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
+use ferry_base::proto::cluster::{
+    HashReply, Marker, StatusReply, hash_reply::Event, replicas_client::ReplicasClient,
+};
+use ferry_store::transport_error;
+use futures_util::future::join_all;
+use serde::Serialize;
+use tokio::time::timeout;
+use tonic::{Code, Status, Streaming};
+
+use super::{Cluster, LOOK};
+use crate::cli::{Output, print_json, print_result};
+
+/// How long a member may take to apply the marker after it is committed.
+const REACH: Duration = Duration::from_secs(10);
+
+/// One member's state of one group.
+#[derive(Debug, Serialize)]
+struct Replica {
+    group: u32,
+    node: u64,
+    #[serde(flatten)]
+    state: Option<State>,
+    /// Why there is no state.
+    error: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct State {
+    index: u64,
+    records: u64,
+    hash: String,
+}
+
+#[derive(Debug, Serialize)]
+struct Report<'a> {
+    consistent: bool,
+    replicas: &'a [Replica],
+}
+
+impl Cluster {
+    /// Checks the groups and members of `status`. Fails unless all replicas are found equal.
+    pub(super) async fn check(&self, status: &StatusReply, output: Output) -> Result<()> {
+        if status.members.is_empty() {
+            bail!("this node belongs to no cluster yet; ask one that does, with --node");
+        }
+        let mut replicas = Vec::new();
+        for group in &status.groups {
+            replicas.extend(self.hash_group(status, group.group).await?);
+        }
+        let verdict = verdict(&replicas);
+        match output {
+            Output::Json => print_json(&Report {
+                consistent: verdict.is_ok(),
+                replicas: &replicas,
+            })?,
+            Output::Table => {
+                let equal = verdict.as_ref().map_or("", |()| "all replicas are equal\n");
+                print_result(format!("{}\n{equal}", table(&replicas)).as_bytes())?;
+            }
+        }
+        verdict
+    }
+
+    async fn hash_group(&self, status: &StatusReply, group: u32) -> Result<Vec<Replica>> {
+        let token = fastrand::u128(..).to_be_bytes().to_vec().into();
+        let marker = Marker { group, token };
+        let mut opening = Vec::new();
+        for member in &status.members {
+            let mut client = ReplicasClient::new(self.channel(&member.address)?);
+            let marker = marker.clone();
+            opening.push(async move {
+                let opened = timeout(LOOK, client.hash(marker)).await;
+                let opened = opened.map_err(|_| format!("gave no answer within {LOOK:?}"))?;
+                Ok(opened.map_err(|status| reason(&status))?.into_inner())
+            });
+        }
+        let opened: Vec<Result<_, String>> = join_all(opening).await;
+        let mut asked = ReplicasClient::new(self.channel(&self.node)?);
+        let marked = asked.mark(marker).await;
+        marked.map_err(|status| anyhow!("group {group} at {}: {}", self.node, reason(&status)))?;
+        let states = join_all(opened.into_iter().map(async |replies| read(replies?).await)).await;
+        let replicas = status.members.iter().zip(states);
+        let replicas = replicas.map(|(member, state)| Replica {
+            group,
+            node: member.node,
+            error: state.as_ref().err().cloned(),
+            state: state.ok(),
+        });
+        Ok(replicas.collect())
+    }
+}
+
+/// Hashing has no time limit: it reads the whole state.
+async fn read(mut replies: Streaming<HashReply>) -> Result<State, String> {
+    let mut next = async || match replies.message().await {
+        Ok(reply) => Ok(reply.and_then(|reply| reply.event)),
+        Err(status) => Err(reason(&status)),
+    };
+    let reached = timeout(REACH, next()).await.map_err(|_| {
+        format!("did not apply the entry within {REACH:?}: it is behind, or has another leader")
+    })?;
+    match (reached?, next().await?) {
+        (Some(Event::Index(index)), Some(Event::Hash(hash))) => Ok(State {
+            index,
+            records: hash.records,
+            hash: format!("{:08x}", hash.crc32),
+        }),
+        _ => Err("stopped before it had a hash".to_owned()),
+    }
+}
+
+fn reason(status: &Status) -> String {
+    match status.code() {
+        Code::Unimplemented => "runs an older ferry; upgrade it".to_owned(),
+        _ => transport_error(status, "").unwrap_or_else(|| status.message().to_owned()),
+    }
+}
+
+fn verdict(replicas: &[Replica]) -> Result<()> {
+    for group in replicas.chunk_by(|a, b| a.group == b.group) {
+        let states: Vec<&State> = group.iter().flat_map(|one| &one.state).collect();
+        if states.iter().any(|state| *state != states[0]) {
+            bail!(
+                "the replicas of group {} differ; replace each node whose hash is not the \
+                 majority's (\"Repairing a replica\" in docs/cluster.md)",
+                group[0].group
+            );
+        }
+    }
+    let mut unchecked = replicas
+        .iter()
+        .filter_map(|one| Some((one, one.error.as_ref()?)));
+    unchecked.next().map_or(Ok(()), |(one, why)| {
+        Err(anyhow!("node {} was not compared: it {why}", one.node))
+    })
+}
+
+fn table(replicas: &[Replica]) -> Table {
+    let mut table = Table::new();
+    table.load_style(UTF8_FULL_CONDENSED);
+    table.set_header(["group", "node", "index", "records", "hash"]);
+    for replica in replicas {
+        let mut row = vec![replica.group.to_string(), replica.node.to_string()];
+        row.extend(replica.state.as_ref().map_or_else(
+            || [String::new(), String::new(), "not compared".to_owned()],
+            |state| {
+                [
+                    state.index.to_string(),
+                    state.records.to_string(),
+                    state.hash.clone(),
+                ]
+            },
+        ));
+        table.add_row(row);
+    }
+    table
+}
