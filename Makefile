@@ -131,10 +131,12 @@ RELEASE := 07af60c6
 RELEASES := $(RELEASE) 05fc8066
 .PHONY: test-upgrade
 test-upgrade: setup-build $(RELEASES:%=$(CACHE)/ferry-%-debug)
-	for release in $(RELEASES); do \
-	  FERRY_RELEASED="$(CACHE)/ferry-$$release-debug" \
-	    scripts/dev test --locked --test main a_released_cluster -- --ignored; \
-	done
+	for release in $(RELEASES); do $(MAKE) test-upgrade-from FROM=$$release; done
+
+.PHONY: test-upgrade-from
+test-upgrade-from:
+	FERRY_RELEASED="$(CACHE)/ferry-$(FROM)-debug" \
+	  scripts/dev test --locked --test main a_released_cluster -- --ignored
 
 # A release, as ferry-COMMIT-debug or ferry-COMMIT-release.
 $(CACHE)/ferry-%: PROFILE = $(lastword $(subst -, ,$*))
