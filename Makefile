@@ -13,6 +13,7 @@ SHELL := /bin/bash
 export CACHE ?= $(HOME)/.cache/ferry
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 VENV ?= $(CACHE)/venv
+NODE := $(CACHE)/grpc-js-1.14.7
 
 # Downloads from the registry are repeated when they fail.
 export CARGO_NET_RETRY ?= 10
@@ -40,6 +41,8 @@ BENCH_ARGS ?=
 REAL := $(CACHE)/venv-real
 REAL_SERVERS := buildgrid etcd milvus kserve
 real-test = FERRY="$(CARGO_TARGET_DIR)/debug/ferry" "$(REAL)-$(1)/bin/python" -B -m pytest
+# For servers that listen on every interface: a network that has only a loopback.
+ISOLATED := unshare -rn sh -c 'PATH=$$PATH:/usr/sbin && ip link set lo up && exec env "$$@"' sh
 
 ##: demo         single calls to a Raft group, with and without ferry (DEMO_ARGS='--count N')
 .PHONY: demo
@@ -76,9 +79,12 @@ test-install: setup-bench $(REAL)-etcd/.done $(if $(wildcard dist/SHA256SUMS-*),
 test-etcd: setup-test
 	scripts/dev test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
 
-##: test-real    BuildGrid, etcd, Milvus Lite and MLServer, directly and through ferry; installs 1.4 GB
+##: test-real    BuildGrid, etcd, Milvus, MLServer and gRPC's interop suite, directly and through ferry; installs 2 GB
 .PHONY: test-real
-test-real: test-real-quick $(addprefix $(REAL)-,milvus/.done kserve/.done recipes/.done)
+test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done recipes/.done)
+	$(ISOLATED) $(call real-test,etcd) tests/real/test_interop.py
+	$(ISOLATED) MILVUS_SERVER="$(REAL)-milvus-server/bin/milvus-server" \
+	  $(call real-test,milvus) tests/real/test_milvus_server.py
 	$(call real-test,milvus) tests/real/test_milvus.py
 	$(call real-test,kserve) tests/real/test_kserve.py tests/real/test_otlp.py
 	$(call real-test,recipes) tests/real/test_recipes.py
@@ -187,13 +193,15 @@ bench-metrics bench-batch-layer: SUCCESSOR := bench-proxies
 bench-raft bench-fixed bench-fleet bench-metrics bench-batch-layer:
 	$(error make $(SUCCESSOR) replaces make $@)
 
-##: fuzz         hostile bytes through the wire code, guided by coverage (SECONDS=60)
+##: fuzz         hostile bytes through the wire code and the header filter, guided by coverage (SECONDS=60 each)
 .PHONY: fuzz
 fuzz: setup-build
-	mkdir -p "$(CACHE)/fuzz/corpus"
+	mkdir -p "$(CACHE)/fuzz/corpus" "$(CACHE)/fuzz/headers"
 	CARGO_TARGET_DIR="$(CACHE)/fuzz/target" RUSTFLAGS='$(COVERAGE)' cargo build --release --locked \
 		--manifest-path fuzz/Cargo.toml --examples --target "$(HOST)"
 	cd "$(CACHE)/fuzz" && "target/$(HOST)/release/examples/wire" -max_total_time=$(SECONDS) -max_len=4096 corpus
+	cd "$(CACHE)/fuzz" && "target/$(HOST)/release/examples/headers" -max_total_time=$(SECONDS) -max_len=4096 headers
+
 ##: crash        kill -9 under load, again and again (CYCLES=200; SEED=… repeats a run)
 CYCLES ?= 200
 SEED ?=
@@ -245,8 +253,8 @@ doc: setup-test
 	RUSTDOCFLAGS='-D warnings' scripts/dev doc --locked --workspace --no-deps
 
 .PHONY: test-full
-test-full: setup-test $(VENV)/.test
-	FERRY_PYTHON="$(VENV)/bin/python" scripts/dev test --locked --workspace
+test-full: setup-test $(VENV)/.test $(NODE)/.done
+	FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" scripts/dev test --locked --workspace
 
 .PHONY: test-real-quick
 test-real-quick: debug-binary $(REAL)-buildgrid/.done $(REAL)-etcd/.done
@@ -289,4 +297,9 @@ $(REAL)-%/.done: tests/python/requirements-real-%.txt
 	python3 -m venv "$(@D)"
 	install() { "$(@D)/bin/python" -m pip install --quiet --disable-pip-version-check --retries 10 -r $<; }; \
 	  install || install || install
+	@touch $@
+
+$(NODE)/.done:
+	npm install --silent --no-audit --no-fund --ignore-scripts --fetch-retries 10 --prefix "$(@D)" \
+	  @grpc/grpc-js@$(lastword $(subst -, ,$(@D)))
 	@touch $@

@@ -71,6 +71,7 @@ data:
         - meta.service.nats.NatsService/ListNatsSubscribe
       # Leaves a member whose process stands still (docs/robustmq.md).
       connections: {keep_alive: 3s}
+    metadata: {ignore: [baggage]}
     # Unfinished messages and unread answers must fit into the container's memory.
     guards: {max_unfinished_bytes: 32MiB}
     # RobustMQ's clients try again after UNAVAILABLE and give up on others.

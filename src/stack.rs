@@ -180,7 +180,7 @@ impl Stack {
         let dispatcher = Arc::new(ArcSwap::from_pointee(assembly.dispatcher(policy)?));
         // Weak, since the dispatcher's own health service holds the readiness.
         let looked_at = Arc::downgrade(&dispatcher);
-        readiness.set_upstream_check(move || looked_at.upgrade()?.load().forward.unreachable());
+        readiness.set_upstream(move || looked_at.upgrade()?.load().forward.client());
         let looked_at = Arc::downgrade(&dispatcher);
         let endpoints = metrics.endpoints(move || {
             let dispatcher = looked_at.upgrade();
@@ -192,7 +192,7 @@ impl Stack {
             endpoints.refresh();
         };
         let sockets = Sockets::open(&policy.listen, policy.admin).await?;
-        let guards = open_files::fit_to_limit(policy.listen.len(), &policy.guards);
+        let guards = open_files::fit_to_limit(open_files::per_connection(policy), &policy.guards);
         let guards = Arc::new(ArcSwap::from_pointee(guards));
         let (listeners, arrive) = (sockets.listeners, Arc::clone(&dispatcher));
         let mut stack = Self::serve(listeners, arrive, &guards, readiness, metrics)?;

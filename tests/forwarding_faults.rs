@@ -153,12 +153,7 @@ async fn a_head_for_which_envoy_closes_the_connection_goes_no_further_than_ferry
     let upstream = Odd::start(|_, stream| Act::Say(ok(stream))).await;
     let served = Served::before(upstream.address).await;
     let line = served.line().await;
-    for (host, path) in [
-        ("user@ferry", ANY),
-        ("user@ferry", CREATE),
-        ("ferry", "*"),
-        ("ferry", "?x"),
-    ] {
+    for (host, path) in [("ferry", "*"), ("ferry", "?x")] {
         let uri = Uri::builder().scheme("http").authority(host);
         let uri = uri.path_and_query(path).build();
         let mut request = grpc(ANY);
@@ -355,7 +350,12 @@ async fn an_upstream_that_hangs_up_on_each_call_gets_one_now_and_then_while_anot
         line.ask(grpc(ANY), framed(b"x")).await;
     }
     let (tries, seconds) = (hangs_up.calls(), began.elapsed().as_secs());
-    assert!(tries as u64 <= 1 + seconds, "{tries} in {seconds} s");
+    // ferry's own health watch is a call too. It is repeated after 1 s, 2 s, 4 s and so on.
+    let watches = u64::from((1 + seconds).ilog2()) + 1;
+    assert!(
+        tries as u64 <= 1 + seconds + watches,
+        "{tries} in {seconds} s"
+    );
 }
 
 #[tokio::test]

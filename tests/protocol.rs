@@ -4,14 +4,21 @@
 //! counterpart: bounds, timeouts, outages and HTTP/1.1.
 
 mod cases;
+mod certificates;
 mod clients;
 mod deadlines;
 mod differential;
 mod echo;
+mod egress;
+mod endpoint_health;
+mod hop;
 mod http1;
 mod keep_alive;
+mod odd_headers;
+mod odd_servers;
 mod replay;
 mod replies;
 mod sidecar;
+mod trace_context;
 mod unreadable;
 mod wait_for_ready;

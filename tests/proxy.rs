@@ -188,14 +188,17 @@ async fn an_upstream_is_called_by_its_own_name_where_the_policy_ignores_hosts() 
 }
 
 #[tokio::test]
-async fn metadata_of_every_day_does_not_part_calls_and_is_not_passed_on() {
+async fn metadata_of_every_day_does_not_part_calls() {
     let batches = gathered(&[
         (
             "a",
             &[("user-agent", "grpc-java/1.2"), ("grpc-trace-bin", "AA")],
         ),
         ("b", &[("traceparent", "00-1-2-01"), ("x-request-id", "7")]),
-        ("c", &[("baggage", "k=v"), ("grpc-accept-encoding", "gzip")]),
+        (
+            "c",
+            &[("baggage", "sentry-k=v"), ("grpc-accept-encoding", "gzip")],
+        ),
         ("d", &[("accept-encoding", "identity")]),
     ])
     .await;
@@ -203,6 +206,11 @@ async fn metadata_of_every_day_does_not_part_calls_and_is_not_passed_on() {
         panic!("one batch was to come: {batches:?}");
     };
     assert_eq!(batch.clients, ["a", "b", "c", "d"]);
+    assert_eq!(
+        value(&batch.headers, "grpc-trace-bin"),
+        "AA",
+        "the oldest trace"
+    );
     for name in ["traceparent", "x-request-id", "baggage", "accept-encoding"] {
         assert_eq!(value(&batch.headers, name), "", "{name} is one caller's");
     }

@@ -50,12 +50,20 @@ pub(super) struct Init {
     /// The name in the upstream's certificate, if it is not the URL's host
     #[arg(long, value_name = "NAME")]
     server_name: Option<String>,
+    /// An HTTP CONNECT proxy in front of the upstream: a URL, or `environment` for https_proxy
+    #[arg(long, value_name = "URL")]
+    proxy: Option<String>,
 }
 
 impl Init {
     pub(super) async fn run(self) -> Result<ExitCode> {
         let endpoint = ferry_policy::endpoint(self.upstream.as_deref().unwrap_or(PLACEHOLDER));
         let mut upstream = self.tls()?;
+        upstream.extend(
+            self.proxy
+                .iter()
+                .map(|it| format!("  proxy: {}\n", quoted(it))),
+        );
         let bare = service::policy_for(&endpoint, &upstream)?;
         let reflected = match self.descriptors.is_empty() {
             true => Some(

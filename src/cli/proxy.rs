@@ -78,7 +78,7 @@ impl Proxy {
             super::print_result(told.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
         }
-        open_files::raise_limit(policy.listen.len(), &policy.guards);
+        open_files::raise_limit(open_files::per_connection(&policy), &policy.guards);
         let metrics = Metrics::default();
         let listen = policy.listen.iter().map(|listen| listen.address.clone());
         stack::are_free(listen.chain(policy.admin.map(ListenAddress::Tcp)))?;

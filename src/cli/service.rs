@@ -45,7 +45,8 @@ pub(super) fn client(policy: &Policy) -> Result<RemoteClient> {
     else {
         bail!("the policy has no endpoints; name a server with --upstream");
     };
-    Ok(RemoteClient::new(endpoints, tls, connections)?)
+    let proxy = policy.extensions().proxy.clone();
+    Ok(RemoteClient::through(proxy, endpoints, tls, connections)?)
 }
 
 /// A policy that only names `endpoint` as its upstream, with `more` keys under that.

@@ -221,10 +221,26 @@ impl Assembly {
             observer: self.observer(policy, &observed)?,
             batched,
             forward,
-            health: (policy.health == Health::Own).then(|| {
-                let own = own_health(&self.readiness, &self.services, &policy.methods);
-                Forwarder::new(own, self.forwarded.clone())
-            }),
+            health: self
+                .health(policy)
+                .map(|own| Forwarder::new(own, self.forwarded.clone())),
+        })
+    }
+
+    /// What answers health checks, unless they are forwarded.
+    fn health(&self, policy: &Policy) -> Option<Forward> {
+        if policy.health == Health::Own {
+            return Some(own_health(&self.readiness, &self.services, &policy.methods));
+        }
+        policy.sums_up_health().then(|| {
+            let (own, others) = (Arc::clone(&self.readiness), Arc::clone(&self.readiness));
+            let serve =
+                move |service: &str| others.upstream().is_some_and(|it| it.has_serving(service));
+            let state = Arc::new(move || own.serving_state());
+            Forward::Local(Box::new(health::routes_of_endpoints(
+                state,
+                Arc::new(serve),
+            )))
         })
     }
 

@@ -4,17 +4,23 @@
 //! Systems start a process with a low limit, for the sake of programs that cannot handle
 //! more, and let it raise that limit up to a higher one.
 
-use ferry_policy::Guards;
+use ferry_policy::{Guards, Policy};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Reserved for everything but callers' connections: those to the upstream and to the admin
 /// address, and data files.
 const RESERVED: usize = 1_024;
 
-/// Raises the process's limit as far as `listeners` with these `guards` need. Logs a warning if
-/// that is more than the process may have.
-pub(crate) fn raise_limit(listeners: usize, guards: &Guards) {
-    let needed = guards.most_open().saturating_mul(listeners);
+/// How many files `policy` needs for each of `guards.max_connections`: one on each listener, and one
+/// more for an HTTP/1 connection, whose request has a socket to the upstream for itself.
+pub(crate) fn per_connection(policy: &Policy) -> usize {
+    policy.listen.len() * (1 + usize::from(policy.extensions().http1))
+}
+
+/// Raises the process's limit as far as these `guards` need, at so many `files` per connection.
+/// Logs a warning if that is more than the process may have.
+pub(crate) fn raise_limit(files: usize, guards: &Guards) {
+    let needed = guards.most_open().saturating_mul(files);
     let needed = u64::try_from(needed.saturating_add(RESERVED)).unwrap_or(u64::MAX);
     let limit = getrlimit(Resource::Nofile);
     let Some(more) = needed_limit(limit, needed) else {
@@ -23,7 +29,7 @@ pub(crate) fn raise_limit(listeners: usize, guards: &Guards) {
     let set = setrlimit(Resource::Nofile, more);
     let now = if set.is_ok() { more } else { limit };
     if let Some(now) = now.current.filter(|now| *now < needed) {
-        let most = fit_to(now, listeners, guards).max_connections;
+        let most = fit_to(now, files, guards).max_connections;
         tracing::warn!(
             "this process may open {now} files, but guards.max_connections needs {needed}, \
              everything else included: each listener takes only {most} connections; raise the \
@@ -34,18 +40,18 @@ pub(crate) fn raise_limit(listeners: usize, guards: &Guards) {
 
 /// The `guards` of each listener, with `max_connections` lowered to what the process's limit
 /// leaves. Otherwise a Raft group might fail to open its files, and that stops it for good.
-pub(super) fn fit_to_limit(listeners: usize, guards: &Guards) -> Guards {
+pub(super) fn fit_to_limit(files: usize, guards: &Guards) -> Guards {
     match getrlimit(Resource::Nofile).current {
-        Some(limit) => fit_to(limit, listeners, guards),
+        Some(limit) => fit_to(limit, files, guards),
         None => guards.clone(),
     }
 }
 
 /// The same for a given `limit`. `RESERVED` descriptors are set aside first, but never more than
 /// half of the limit.
-fn fit_to(limit: u64, listeners: usize, guards: &Guards) -> Guards {
+fn fit_to(limit: u64, files: usize, guards: &Guards) -> Guards {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let left = (limit - RESERVED.min(limit / 2)) / listeners.max(1);
+    let left = (limit - RESERVED.min(limit / 2)) / files.max(1);
     Guards {
         max_connections: guards.max_connections.min(Guards::connections_of(left)),
         ..guards.clone()

@@ -6,19 +6,19 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use ferry_proxy::health::ServingState;
+use ferry_proxy::{health::ServingState, upstream::RemoteClient};
 
 use super::embedded::{self, Groups};
 
-type UpstreamCheck = Box<dyn Fn() -> Option<String> + Send + Sync>;
+type UpstreamInForce = Box<dyn Fn() -> Option<RemoteClient> + Send + Sync>;
 
 /// What readiness depends on.
 #[derive(Default)]
 pub(super) struct Readiness {
     draining: AtomicBool,
     groups: Option<Groups>,
-    /// Why no call can be passed on now; set once there is a dispatcher to ask.
-    upstream_check: OnceLock<UpstreamCheck>,
+    /// Set once there is a dispatcher to ask.
+    upstream: OnceLock<UpstreamInForce>,
 }
 
 impl Readiness {
@@ -31,12 +31,17 @@ impl Readiness {
     }
 
     /// Sets what to ask when there are no groups.
-    pub(super) fn set_upstream_check(
+    pub(super) fn set_upstream(
         &self,
-        upstream_check: impl Fn() -> Option<String> + Send + Sync + 'static,
+        upstream: impl Fn() -> Option<RemoteClient> + Send + Sync + 'static,
     ) {
         // A second call changes nothing.
-        let _ = self.upstream_check.set(Box::new(upstream_check));
+        let _ = self.upstream.set(Box::new(upstream));
+    }
+
+    /// The client of the upstream, if that is elsewhere.
+    pub(super) fn upstream(&self) -> Option<RemoteClient> {
+        self.upstream.get()?()
     }
 
     /// The groups that it depends on, if any.
@@ -55,10 +60,7 @@ impl Readiness {
             return Some("draining".to_owned());
         }
         let Some(groups) = &self.groups else {
-            return self
-                .upstream_check
-                .get()
-                .and_then(|upstream_check| upstream_check());
+            return self.upstream()?.unreachable();
         };
         embedded::obstacle(groups)
     }

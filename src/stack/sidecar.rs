@@ -80,9 +80,9 @@ impl Sidecar {
                 .dispatcher(policy)
                 .map_err(|error| error.to_string())?;
             frontend.dispatcher.store(Arc::new(next));
-            let listeners = policy.listen.len();
-            open_files::raise_limit(listeners, &policy.guards);
-            let guards = open_files::fit_to_limit(listeners, &policy.guards);
+            let files = open_files::per_connection(policy);
+            open_files::raise_limit(files, &policy.guards);
+            let guards = open_files::fit_to_limit(files, &policy.guards);
             frontend.guards.store(Arc::new(guards));
             secured.into_iter().for_each(|swap| swap());
             Ok(())

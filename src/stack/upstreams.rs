@@ -59,11 +59,19 @@ pub(super) fn of(
         ) => {
             let old = kept.map(|(client, _)| client);
             let lead_elsewhere = old.is_some_and(|old| !old.has_any(endpoints));
-            let kept = kept.filter(|kept| kept.0.serves(endpoints, tls, *connections));
+            let proxy = policy.extensions().proxy.as_ref();
+            let kept = kept.filter(|(client, _)| {
+                client.serves(endpoints, tls, *connections) && client.proxy() == proxy
+            });
             let (client, tracker) = match kept {
                 Some((client, tracker)) => (client.clone(), tracker.clone()),
                 None => {
-                    let client = RemoteClient::new(endpoints.clone(), tls.clone(), *connections)?;
+                    let client = RemoteClient::through(
+                        proxy.cloned(),
+                        endpoints.clone(),
+                        tls.clone(),
+                        *connections,
+                    )?;
                     (client.after(old), None)
                 }
             };

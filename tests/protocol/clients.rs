@@ -1,7 +1,7 @@
-//! Three clients that make the same call and report what they observe: grpcio, tonic, and bare
+//! Clients that make the same call and report what they observe: grpcio, grpc-js, tonic, and bare
 //! HTTP/2, which shows the bytes and the form of an answer.
 
-use std::{collections::BTreeMap, env, process::Stdio};
+use std::{collections::BTreeMap, env, ffi::OsStr, process::Stdio};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::future::join_all;
@@ -61,8 +61,25 @@ impl Seen {
     }
 }
 
+/// A client in another process, which takes orders on its stdin.
+type Script = Box<(Child, Lines<BufReader<ChildStdout>>)>;
+
+fn script(interpreter: &OsStr, path: &str) -> Script {
+    let mut process = Command::new(interpreter)
+        .arg(root().join(path))
+        .env("GRPC_VERBOSITY", "NONE")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("the interpreter is installed");
+    let lines = BufReader::new(process.stdout.take().unwrap()).lines();
+    Box::new((process, lines))
+}
+
 pub(super) enum Client {
-    Grpcio(Box<(Child, Lines<BufReader<ChildStdout>>)>),
+    Grpcio(Script),
+    Node(Script),
     Tonic,
     Bare,
 }
@@ -70,16 +87,12 @@ pub(super) enum Client {
 impl Client {
     pub(super) fn grpcio() -> Self {
         let python = env::var_os("FERRY_PYTHON").expect("FERRY_PYTHON is not set: run `make test`");
-        let mut process = Command::new(python)
-            .arg(root().join("tests/python/protocol_client.py"))
-            .env("GRPC_VERBOSITY", "NONE")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .expect("FERRY_PYTHON names a Python");
-        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        Self::Grpcio(Box::new((process, lines)))
+        Self::Grpcio(script(&python, "tests/python/protocol_client.py"))
+    }
+
+    pub(super) fn node() -> Self {
+        env::var_os("NODE_PATH").expect("NODE_PATH is not set: run `make test`");
+        Self::Node(script("node".as_ref(), "tests/protocol/client.js"))
     }
 
     /// Makes `call` for so many `callers` at once, on new connections to `target`.
@@ -94,7 +107,7 @@ impl Client {
         let (process, lines) = match self {
             Self::Tonic => return join_all(callers.map(|n| tonic(target, path, call, n))).await,
             Self::Bare => return join_all(callers.map(|n| bare(target, path, call, n))).await,
-            Self::Grpcio(python) => &mut **python,
+            Self::Grpcio(script) | Self::Node(script) => &mut **script,
         };
         let order = json!({
             "target": target,
@@ -107,7 +120,7 @@ impl Client {
         });
         let (stdin, order) = (process.stdin.as_mut().unwrap(), format!("{order}\n"));
         stdin.write_all(order.as_bytes()).await.unwrap();
-        let line = soon("grpcio reports", lines.next_line()).await.unwrap();
+        let line = soon("the client reports", lines.next_line()).await.unwrap();
         let calls: Vec<Vec<(String, String)>> = serde_json::from_str(&line.unwrap()).unwrap();
         let seen = |fields: Vec<(String, String)>| {
             let mut seen = Seen::default();

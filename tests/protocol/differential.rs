@@ -1,7 +1,7 @@
 //! Makes each generated call directly, forwarded, as a batch of one and in a shared batch. What
 //! the client and the upstream observe must be equal, except as `docs/differences.md` lists.
 
-use std::{collections::BTreeSet, env, fs, ops::Range};
+use std::{collections::BTreeSet, env, fs, net::SocketAddr, ops::Range, time::Duration};
 
 use percent_encoding::percent_decode_str;
 use prost::Message;
@@ -11,6 +11,7 @@ use super::{
     cases::{Case, DETAILS, LOST_BY_ENVOY, PUSHBACK, RpcStatus, draw},
     clients::{Client, Seen},
     echo::{Behaviour, CASE, Echo, End, header_map},
+    hop::Hop,
     sidecar::{FORWARDED, Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar},
 };
 use crate::support::root;
@@ -29,6 +30,8 @@ fn listed() -> BTreeSet<String> {
 
 struct Bench {
     echo: Echo,
+    /// Where the upstream is called.
+    server: SocketAddr,
     ferry: Sidecar,
     client: Client,
     runs: usize,
@@ -46,7 +49,7 @@ impl Bench {
         let (name, mut call) = (self.runs.to_string(), case.call.clone());
         call.metadata.push((CASE, name.clone()));
         self.echo.plan(&name, plan.clone());
-        let target = path.map_or(self.echo.address, |_| self.ferry.address());
+        let target = path.map_or(self.server, |_| self.ferry.address());
         let path = path.unwrap_or(FORWARDED);
         let is_batched = path != FORWARDED && call.batches();
         let callers = if is_batched && path == SHARED {
@@ -111,7 +114,7 @@ impl Difference<'_> {
         };
         let (id, holds) = match (key, self.case.upstream.end) {
             ("grpc-timeout", _) if direct.is_none() => ("batch-deadline", is_batched),
-            ("x-request-id", _) if got.is_none() => ("ignored-metadata", is_batched),
+            ("x-request-id", _) if got.is_none() => ("ignored-metadata", is_shared),
             (_, End::LoseConnection | End::BreakOff(None)) => ("lost", is_unknown()),
             (_, End::BreakOff(_)) if is_batched => ("lost", is_unknown()),
             (_, End::TrailersOnly(14)) if is_batched && said.contains(LOST_BY_ENVOY) => {
@@ -169,16 +172,33 @@ fn details(seen: &Seen) -> Option<RpcStatus> {
     RpcStatus::decode(metadata.get_bin(DETAILS)?.to_bytes().ok()?).ok()
 }
 
+/// A path to `server` with a delay, on which the server stands still now and then.
+async fn long_path_with_pauses(server: SocketAddr) -> SocketAddr {
+    let hop = Hop::before(server, Duration::from_millis(5)).await;
+    let address = hop.address;
+    tokio::spawn(async move {
+        for (is_paused, millis) in [(false, 2_000), (true, 600)].into_iter().cycle() {
+            hop.pause(is_paused);
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+        }
+    });
+    address
+}
+
 /// Compares all cases for `client`. Each listed difference must occur, and no other.
-async fn compare(client: Client) {
+async fn compare(client: Client, is_far: bool) {
     let echo = Echo::start().await;
+    let server = match is_far {
+        true => long_path_with_pauses(echo.address).await,
+        false => echo.address,
+    };
     // The batches that are never answered must not take all permits.
     let upstream = &format!(
         "{}, limit: {{algorithm: fixed, max: 1000}}",
         PATIENT.upstream
     );
     let ferry = Sidecar::start(
-        echo.address,
+        server,
         Keys {
             upstream,
             ..PATIENT
@@ -187,6 +207,7 @@ async fn compare(client: Client) {
     .await;
     let mut bench = Bench {
         echo,
+        server,
         ferry,
         client,
         runs: 0,
@@ -246,9 +267,11 @@ async fn compare(client: Client) {
     if chosen.is_some() {
         return;
     }
-    if matches!(bench.client, Client::Grpcio(_)) {
-        // It hides the framing, and resends untaken calls itself.
+    if matches!(bench.client, Client::Grpcio(_) | Client::Node(_)) {
+        // They hide the framing, and resend untaken calls themselves.
         met.extend(["framing", "resent"].map(String::from));
+    }
+    if matches!(bench.client, Client::Grpcio(_)) {
         // Its retry policy tells the two forms of an error apart.
         for (end, attempts) in [(End::TrailersOnly(14), 2), (End::Error(14), 1)] {
             assert!(retried.contains(&(format!("{end:?}"), attempts)), "{end:?}");
@@ -259,15 +282,25 @@ async fn compare(client: Client) {
 
 #[tokio::test]
 async fn grpcio_observes_only_the_listed_differences() {
-    compare(Client::grpcio()).await;
+    compare(Client::grpcio(), false).await;
 }
 
 #[tokio::test]
 async fn tonic_observes_only_the_listed_differences() {
-    compare(Client::Tonic).await;
+    compare(Client::Tonic, false).await;
 }
 
 #[tokio::test]
 async fn a_bare_http2_client_observes_only_the_listed_differences() {
-    compare(Client::Bare).await;
+    compare(Client::Bare, false).await;
+}
+
+#[tokio::test]
+async fn grpc_js_observes_only_the_listed_differences() {
+    compare(Client::node(), false).await;
+}
+
+#[tokio::test]
+async fn a_long_path_and_a_server_that_pauses_add_no_difference() {
+    compare(Client::Bare, true).await;
 }

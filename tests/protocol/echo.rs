@@ -79,6 +79,7 @@ pub(super) enum End {
 #[derive(Clone, Debug)]
 pub(super) struct Taken {
     pub(super) path: String,
+    pub(super) authority: String,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
     /// The items of a batch, or else the message.
@@ -272,6 +273,10 @@ async fn answer(
     };
     let taken = Taken {
         path: head.uri.path().to_owned(),
+        authority: head
+            .uri
+            .authority()
+            .map_or_else(String::new, ToString::to_string),
         headers: head.headers.clone(),
         body,
         items,

@@ -22,7 +22,7 @@ const ENHANCE_YOUR_CALM: u32 = 11;
 /// Answers no call, and ends the connection with `why` at the first keepalive PING. Returns how
 /// long that PING took to come.
 async fn until_pinged(mut socket: TcpStream, why: &str) -> std::io::Result<Duration> {
-    let (began, mut is_open) = (Instant::now(), false);
+    let began = Instant::now();
     socket.read_exact(&mut [0; 24]).await?;
     socket.write_all(&frame(SETTINGS, 0, 0, &[])).await?;
     loop {
@@ -32,10 +32,6 @@ async fn until_pinged(mut socket: TcpStream, why: &str) -> std::io::Result<Durat
         socket.read_exact(&mut payload).await?;
         match (head[3], head[4] & ACK) {
             (SETTINGS, 0) => socket.write_all(&frame(SETTINGS, ACK, 0, &[])).await?,
-            // The first one belongs to ferry's handshake.
-            (PING, 0) if !std::mem::replace(&mut is_open, true) => {
-                socket.write_all(&frame(PING, ACK, 0, &payload)).await?;
-            }
             (PING, 0) => break,
             _ => {}
         }

@@ -57,7 +57,7 @@ const TYPE: [&str; 2] = ["content-type", "application/grpc"];
 const DONE: [&str; 2] = ["grpc-status", "0"];
 
 /// An HPACK field that is written out and not indexed.
-fn literal(header: [&str; 2]) -> Vec<u8> {
+pub(crate) fn literal(header: [&str; 2]) -> Vec<u8> {
     let mut block = vec![0];
     for text in header {
         block.push(u8::try_from(text.len()).expect("below 127"));

@@ -121,6 +121,9 @@ impl Member {
 
 async fn serve(state: &Mutex<State>, request: Request<Incoming>) -> Response<Body> {
     let path = request.uri().path().to_owned();
+    if path.starts_with("/grpc.health.v1.Health/") {
+        return Status::unimplemented("RobustMQ has no health service").into_http();
+    }
     let body = request.into_body().collect().await;
     let body = messages(body.expect("whole calls come").to_bytes());
     let [message] = &body[..] else {

@@ -23,7 +23,12 @@ const PURE: &[&str] = &[
     "crates/proxy/src/clients/cooldown.rs",
     "crates/proxy/src/clients/read_budget.rs",
     "crates/proxy/src/clients/stream_table.rs",
+    "crates/proxy/src/http2/fields.rs",
+    "crates/proxy/src/http2/frames.rs",
+    "crates/proxy/src/http2/hpack.rs",
+    "crates/proxy/src/http2/huffman.rs",
     "crates/proxy/src/upstream/pool/balance.rs",
+    "crates/proxy/src/upstream/pool/liveness.rs",
     "crates/store/src/disk/keys.rs",
 ];
 

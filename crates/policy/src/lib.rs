@@ -36,6 +36,6 @@ pub use {
     describe::warnings,
     infer::{Inferred, has_no_side_effects, infer},
     method::Descriptors,
-    sections::{Layout, Limited},
+    sections::{Layout, Limited, Role, application_baggage},
     yaml::spelling::{address, endpoint, selector},
 };

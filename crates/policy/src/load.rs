@@ -171,6 +171,7 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
     let methods = method::check_all(file.methods, &descriptors, embedded, found);
     metadata.extensions.broadcast = broadcast::check(&broadcast, &methods, &descriptors, found);
     metadata.extensions.limited = limited::check(file.limited, &descriptors, embedded, found);
+    metadata.extensions.lacks_health = file.health.is_none();
     let health = health(file.health, embedded, found);
     let (limit, batch_timeout) = settings?;
     Some(Policy {

@@ -1,9 +1,9 @@
 //! ferry's own `grpc.health.v1`: whether a call made now would be served.
 //!
-//! In front of a remote upstream, health is the upstream's to tell unless the policy says
-//! otherwise. Other proxies do the same: a client that asks through one means the service
-//! behind it. `health: own` is for those that ask about the sidecar itself, a kubelet above
-//! all. A group within this process has nobody else to answer for it.
+//! In front of one endpoint, health is the upstream's to tell unless the policy says otherwise: a
+//! client that asks through a proxy means the service behind it. Several endpoints may differ, so
+//! ferry says whether any of them serves. `health: own` is for those that ask about the sidecar
+//! itself, a kubelet above all. A group within this process has nobody else to answer for it.
 
 use std::{
     collections::HashSet,
@@ -63,11 +63,23 @@ pub type Readiness = Arc<dyn Fn() -> ServingState + Send + Sync>;
 /// The services that the policy knows. A reload changes them, also for those who watch.
 pub type Services = Arc<ArcSwap<HashSet<String>>>;
 
+/// Tells whether any endpoint serves the service with this name.
+pub type Endpoints = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
 /// Serves the health of the process, whose service is called "", and of `services`.
 pub fn routes(readiness: Readiness, services: Services) -> Routes {
-    let service = HealthServer::new(HealthService::new(readiness, services))
-        .max_decoding_message_size(REQUEST);
-    Routes::new(service).prepare()
+    HealthService::new(readiness, Known::Listed(services)).routes()
+}
+
+/// Serves the health of any service, as the process and its `endpoints` have it.
+#[doc(hidden)]
+pub fn routes_of_endpoints(readiness: Readiness, endpoints: Endpoints) -> Routes {
+    HealthService::new(readiness, Known::ToEndpoints(endpoints)).routes()
+}
+
+/// Whether `path` is that of a method which these routes serve.
+pub(crate) fn is_served(path: &str) -> bool {
+    matches!(path.strip_prefix(PREFIX), Some("Check" | "Watch"))
 }
 
 #[derive(Clone)]
@@ -75,8 +87,14 @@ struct HealthService {
     watcher: Arc<StateWatcher>,
 }
 
+/// The services of which something can be said.
+enum Known {
+    Listed(Services),
+    ToEndpoints(Endpoints),
+}
+
 impl HealthService {
-    fn new(readiness: Readiness, services: Services) -> Self {
+    fn new(readiness: Readiness, services: Known) -> Self {
         let watcher = StateWatcher {
             readiness,
             services,
@@ -86,10 +104,22 @@ impl HealthService {
             watcher: Arc::new(watcher),
         }
     }
+
+    fn routes(self) -> Routes {
+        Routes::new(HealthServer::new(self).max_decoding_message_size(REQUEST)).prepare()
+    }
 }
 
-fn is_known(services: &HashSet<String>, service: &str) -> bool {
-    service.is_empty() || services.contains(service)
+impl Known {
+    fn status(&self, service: &str, state: ServingState) -> ServingStatus {
+        match self {
+            Self::Listed(all) if !service.is_empty() && !all.load().contains(service) => {
+                ServingStatus::ServiceUnknown
+            }
+            Self::ToEndpoints(serve) if !serve(service) => ServingStatus::NotServing,
+            _ => state.status(),
+        }
+    }
 }
 
 fn response(status: ServingStatus) -> HealthCheckResponse {
@@ -105,14 +135,16 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = &request.get_ref().service;
-        if !is_known(&self.watcher.services.load(), service) {
+        let state = (self.watcher.readiness)();
+        let status = self.watcher.services.status(service, state);
+        if status == ServingStatus::ServiceUnknown {
             let what = format!(
                 "service {}: the policy lists none of its methods; ask for \"\", ferry as a whole",
                 excerpt(service)
             );
             return Err(Status::not_found(what));
         }
-        Ok(Response::new(response((self.watcher.readiness)().status())))
+        Ok(Response::new(response(status)))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
@@ -127,15 +159,12 @@ impl Health for HealthService {
         let last_sent: Option<Option<ServingStatus>> = Some(None);
         let states = self.watcher.subscribe();
         let changes = stream::unfold(
-            (last_sent, states, service),
+            (last_sent, states, (Arc::clone(&self.watcher), service)),
             |(last_sent, mut states, service)| async move {
                 let last_sent = last_sent?;
                 loop {
-                    let (state, services) = states.borrow_and_update().clone();
-                    let status = match is_known(&services, &service) {
-                        true => state.status(),
-                        false => ServingStatus::ServiceUnknown,
-                    };
+                    let state = *states.borrow_and_update();
+                    let status = service.0.services.status(&service.1, state);
                     let draining = state == ServingState::Draining;
                     if draining || last_sent != Some(status) {
                         let next = (!draining).then_some(Some(status));
@@ -154,24 +183,18 @@ impl Health for HealthService {
 /// Checks whether calls are served: once for all who watch, and only while somebody does.
 struct StateWatcher {
     readiness: Readiness,
-    services: Services,
-    sender: Mutex<Option<watch::Sender<Seen>>>,
+    services: Known,
+    /// Sent after every check, since a service's status may change while the state does not.
+    sender: Mutex<Option<watch::Sender<ServingState>>>,
 }
 
-/// What those who watch are told by: whether calls are served, and of which services.
-type Seen = (ServingState, Arc<HashSet<String>>);
-
 impl StateWatcher {
-    fn look(&self) -> Seen {
-        ((self.readiness)(), self.services.load_full())
-    }
-
-    fn subscribe(self: &Arc<Self>) -> watch::Receiver<Seen> {
+    fn subscribe(self: &Arc<Self>) -> watch::Receiver<ServingState> {
         let mut shared = self.lock();
         if let Some(sender) = &*shared {
             return sender.subscribe();
         }
-        let (sender, states) = watch::channel(self.look());
+        let (sender, states) = watch::channel((self.readiness)());
         *shared = Some(sender);
         tokio::spawn(Arc::clone(self).poll_state());
         states
@@ -182,14 +205,13 @@ impl StateWatcher {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             checks.tick().await;
-            let seen = self.look();
-            let state = seen.0;
+            let state = (self.readiness)();
             let mut shared = self.lock();
             let Some(sender) = shared.as_ref().filter(|sender| !sender.is_closed()) else {
                 *shared = None;
                 return;
             };
-            sender.send_if_modified(|last| std::mem::replace(last, seen.clone()) != seen);
+            sender.send_replace(state);
             if state == ServingState::Draining {
                 *shared = None; // there is nothing to come
                 return;
@@ -197,7 +219,7 @@ impl StateWatcher {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<watch::Sender<Seen>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<watch::Sender<ServingState>>> {
         lock(&self.sender)
     }
 }
@@ -221,7 +243,7 @@ mod tests {
                 counted.fetch_add(1, Ordering::Relaxed);
                 ServingState::Serving
             }),
-            Services::default(),
+            Known::Listed(Services::default()),
         );
         let mut watching = JoinSet::new();
         for _ in 0..100 {

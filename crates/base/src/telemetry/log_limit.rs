@@ -12,6 +12,13 @@ pub struct LogLimit {
 }
 
 impl LogLimit {
+    /// One that has counted nothing.
+    #[doc(hidden)]
+    pub const NEW: Self = Self {
+        at: None,
+        unlogged: 0,
+    };
+
     /// Counts `many` more events. Returns how many to log now, which is at most once in
     /// `every`.
     pub fn count(&mut self, many: u64, now: Instant, every: Duration) -> Option<u64> {

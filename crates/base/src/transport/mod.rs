@@ -1,15 +1,18 @@
 //! What lies below HTTP/2: sockets of all kinds, and how bytes get onto them.
 
 mod certificate;
+mod egress;
 mod endpoint;
 mod graceful_close;
 mod peer_tls;
 mod read_ahead;
 mod socket;
 mod tls;
+mod verifier;
 mod write_buffer;
 
 pub use certificate::common_name;
+pub use egress::{EgressProxy, Tunnel};
 pub use endpoint::Endpoint;
 pub use graceful_close::GracefulClose;
 pub use peer_tls::PeerTls;

@@ -18,12 +18,18 @@ use arc_swap::ArcSwap;
 use ferry_layers::lock::lock;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
+    client::WebPkiServerVerifier,
+    crypto::ring::sign::any_supported_type,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio::time::Instant;
 
-use super::certificate::expiry_of;
+use super::{
+    certificate::{expiry_of, parse},
+    verifier::{NEW_KEY, Verifier},
+};
 use crate::telemetry::CertificateExpiry;
 
 /// The least time between two checks of the files.
@@ -277,14 +283,44 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     })
 }
 
-fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
+/// The authorities in a file, both as rustls takes them and as they are.
+fn authorities(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), TlsError> {
+    let (mut roots, all) = (RootCertStore::empty(), certificates(path)?);
+    for certificate in &all {
         roots
-            .add(certificate)
+            .add(certificate.clone())
             .map_err(|error| file_error(path, "certificates of authorities", error))?;
     }
-    Ok(roots)
+    Ok((roots, all))
+}
+
+/// ferry's own certificate and key, and when it expires. It is for the peer to judge the
+/// certificate; rustls would refuse to show one of X.509 version 1.
+fn identity(
+    cert: &Path,
+    key_file: &Path,
+) -> Result<(Arc<SingleCertAndKey>, Option<CertificateExpiry>), TlsError> {
+    let pair = |error: &str| TlsError::Pair {
+        path: cert.to_owned(),
+        error: error.to_owned(),
+    };
+    let chain = certificates(cert)?;
+    let key = any_supported_type(&key(key_file)?).map_err(|_| {
+        let what = format!(
+            "the key is damaged, or is none of RSA with 2,048 to 4,096 bits, P-256, P-384 and \
+             Ed25519 (`{NEW_KEY}` makes one)"
+        );
+        file_error(key_file, "such a key", what)
+    })?;
+    let leaf = parse(&chain[0]).ok_or_else(|| pair("the first certificate is not valid X.509"))?;
+    if key
+        .public_key()
+        .is_some_and(|own| *own != *leaf.public_key().raw)
+    {
+        return Err(pair("the key does not match the first certificate"));
+    }
+    let expiry = expiry_of(cert, &chain);
+    Ok((Arc::new(CertifiedKey::new(chain, key).into()), expiry))
 }
 
 impl TlsFiles<ServerConfig> for ServerFiles {
@@ -294,22 +330,18 @@ impl TlsFiles<ServerConfig> for ServerFiles {
     }
 
     fn load(&self) -> Result<(ServerConfig, Option<CertificateExpiry>), TlsError> {
-        let pair = |error: &dyn ToString| TlsError::Pair {
-            path: self.cert.clone(),
-            error: error.to_string(),
-        };
         let builder = ServerConfig::builder();
         let builder = match &self.client_ca {
             None => builder.with_no_client_auth(),
             Some(path) => {
-                let verifier = WebPkiClientVerifier::builder(Arc::new(authorities(path)?)).build();
-                builder.with_client_cert_verifier(verifier.map_err(|error| pair(&error))?)
+                let (roots, trusted) = authorities(path)?;
+                let below = WebPkiClientVerifier::builder(Arc::new(roots)).build();
+                let below = below.map_err(|error| file_error(path, "certificates", error))?;
+                builder.with_client_cert_verifier(Arc::new(Verifier { below, trusted }))
             }
         };
-        let chain = certificates(&self.cert)?;
-        let expiry = expiry_of(&self.cert, &chain);
-        let config = builder.with_single_cert(chain, key(&self.key)?);
-        let mut config = config.map_err(|error| pair(&error))?;
+        let (identity, expiry) = identity(&self.cert, &self.key)?;
+        let mut config = builder.with_cert_resolver(identity);
         config.alpn_protocols = vec![ALPN.to_vec()];
         Ok((config, expiry))
     }
@@ -325,22 +357,22 @@ impl TlsFiles<ClientConfig> for ClientFiles {
     }
 
     fn load(&self) -> Result<(ClientConfig, Option<CertificateExpiry>), TlsError> {
-        let roots = match &self.ca {
+        let (roots, trusted) = match &self.ca {
             Some(path) => authorities(path)?,
             None => machine_authorities(),
         };
-        let builder = ClientConfig::builder().with_root_certificates(roots);
-        let mut expiry = None;
-        let mut config = match &self.identity {
-            None => builder.with_no_client_auth(),
-            Some((cert, path)) => {
-                let chain = certificates(cert)?;
-                expiry = expiry_of(cert, &chain);
-                let shown = builder.with_client_auth_cert(chain, key(path)?);
-                shown.map_err(|error| TlsError::Pair {
-                    path: cert.clone(),
-                    error: error.to_string(),
-                })?
+        let builder = match WebPkiServerVerifier::builder(Arc::new(roots)).build() {
+            Ok(below) => ClientConfig::builder()
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(Verifier { below, trusted })),
+            // There is no authority at all.
+            Err(_) => ClientConfig::builder().with_root_certificates(RootCertStore::empty()),
+        };
+        let (mut config, expiry) = match &self.identity {
+            None => (builder.with_no_client_auth(), None),
+            Some((cert, key)) => {
+                let (identity, expiry) = identity(cert, key)?;
+                (builder.with_client_cert_resolver(identity), expiry)
             }
         };
         config.alpn_protocols = vec![ALPN.to_vec()];
@@ -349,9 +381,12 @@ impl TlsFiles<ClientConfig> for ClientFiles {
 }
 
 /// The authorities that the machine trusts, without any that cannot be read.
-fn machine_authorities() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+fn machine_authorities() -> (RootCertStore, Vec<CertificateDer<'static>>) {
+    let (mut roots, all) = (
+        RootCertStore::empty(),
+        rustls_native_certs::load_native_certs().certs,
+    );
+    roots.add_parsable_certificates(all.iter().cloned());
     if roots.is_empty() {
         // Otherwise it would look as if the servers' certificates were wrong.
         tracing::warn!(
@@ -359,7 +394,7 @@ fn machine_authorities() -> RootCertStore {
              ca-certificates, or name a file under tls.ca"
         );
     }
-    roots
+    (roots, all)
 }
 
 /// A client's certificate, kept as its digest, which tells one client from another.

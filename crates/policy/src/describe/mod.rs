@@ -40,6 +40,9 @@ pub fn describe(policy: &Policy) -> String {
     line(&mut text, "guards", &guards::describe(&policy.guards));
     let health = match policy.health {
         Health::Own => "answered by ferry: SERVING while /ready is 200, until ferry drains",
+        Health::Forward if policy.sums_up_health() => {
+            "answered by ferry: SERVING while an endpoint is up and does not say NOT_SERVING"
+        }
         Health::Forward => "answered by the upstream",
     };
     line(&mut text, "health", health);
@@ -160,7 +163,9 @@ fn upstream(policy: &Policy) -> String {
         } => {
             let to: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
             let to = to.join(", ").replace("http://", "");
-            format!("{to}, {connections}; methods not listed are forwarded")
+            let proxy = policy.extensions().proxy.as_ref();
+            let through = proxy.map_or_else(String::new, |it| format!(" through the proxy {it}"));
+            format!("{to}{through}, {connections}; methods not listed are forwarded")
         }
     };
     let leader = policy.leader_hint.as_ref();

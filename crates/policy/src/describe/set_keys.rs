@@ -53,7 +53,9 @@ fn collect(node: &Node, path: &str, all: &mut Vec<SetKey>) {
         }
         value => all.push(SetKey {
             key: path.to_owned(),
-            value: match path.contains("reflection_headers.") {
+            value: match path.contains("reflection_headers.")
+                || path == "upstream.proxy" && shown(value).contains('@')
+            {
                 true => "(not shown)".to_owned(),
                 false => shown(value),
             },

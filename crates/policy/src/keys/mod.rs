@@ -123,7 +123,8 @@ pub(crate) static TOP: Keys = Keys::with(
         key(
             "health",
             OneOf(&["own", "forward"]),
-            "Who answers grpc.health.v1: ferry itself (own), or the upstream (forward).",
+            "Who answers grpc.health.v1: ferry itself (own), or the upstream (forward). Without this \
+             key and with several endpoints, ferry says whether any of them serves.",
         ),
         key(
             "admin",
@@ -285,6 +286,13 @@ pub(crate) static UPSTREAM: Keys = Keys {
              default.",
         ),
         key(
+            "proxy",
+            Text,
+            "An HTTP CONNECT proxy through which the endpoints are reached: \
+             http://[USER:PASSWORD@]HOST:PORT, or the word environment for the variables \
+             https_proxy and no_proxy.",
+        ),
+        key(
             "leader_hint",
             Text,
             "A regular expression for the upstream's error that names its leader; the first group \
@@ -332,9 +340,9 @@ pub(crate) static CONNECTIONS: Keys = Keys::any_of(&[
         "keep_alive",
         Duration,
         "How often ferry sends a PING on a connection that carries calls; it closes the connection \
-         if no answer comes within the same time. Off by default, since servers in Go close a \
+         if no answer comes within the same time, or if TCP stalls for 8s. Servers in Go close a \
          connection that sends more than one PING in 5m, and etcd one that sends more than one in \
-         5s.",
+         5s. Without this key, ferry probes in a way that all servers take, and gives up after 30s.",
     ),
 ]);
 
@@ -416,7 +424,7 @@ pub(crate) static METADATA: Keys = Keys::any_of(&[
     key(
         "ignore",
         Texts,
-        "Keys that do not affect batching and are not sent with a batch. A name may end in *. \
+        "Keys that do not affect batching and are never sent with a batch. A name may end in *. \
          The list may include client_certificate, and :authority, which makes \
          all calls use the endpoint's name.",
     ),

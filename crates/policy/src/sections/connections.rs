@@ -1,7 +1,9 @@
 //! The `connections` section of an upstream: how many connections there may be to one address,
-//! and whether they are pinged.
+//! whether they are pinged, and the proxy that they go through.
 
 use std::{fmt, time::Duration};
+
+use ferry_base::transport::EgressProxy;
 
 use crate::{
     keys::CONNECTIONS,
@@ -23,7 +25,7 @@ pub struct Connections {
     /// does not answer for as long again.
     ///
     /// `None` by default, because a server that did not ask for pings may close a connection
-    /// over them. TCP then detects a machine that is gone.
+    /// over them. A connection in use is then closed after 30 s of silence in spite of probes.
     pub keep_alive: Option<Duration>,
 }
 
@@ -54,4 +56,19 @@ pub(super) fn read(upstream: &Section<'_>, found: &mut Found) -> Connections {
         max: max.map_or(Connections::default().max, |max| max as usize),
         keep_alive: section.duration_in("keep_alive", KEEP_ALIVE_BOUNDS, found),
     }
+}
+
+/// Reads `upstream.proxy`. Its faults do not repeat the value, which may hold a password.
+pub(super) fn proxy(upstream: &Section<'_>, found: &mut Found) -> Option<EgressProxy> {
+    let text = upstream.text("proxy", found)?;
+    let proxy = match &*text.value {
+        _ if upstream.node("embedded").is_some() => {
+            Err("is for endpoints, not for embedded groups; leave it out".to_owned())
+        }
+        "environment" => EgressProxy::of_environment(),
+        url => EgressProxy::at(url)
+            .map(Some)
+            .map_err(|why| format!("{why}, or the word environment")),
+    };
+    proxy.unwrap_or_else(|why| found.add(text.at, format!("upstream.proxy: {why}")))
 }

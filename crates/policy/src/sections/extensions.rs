@@ -3,9 +3,15 @@
 
 use std::path::PathBuf;
 
+use ferry_base::transport::EgressProxy;
+
 use super::{
-    layout::Layout, limited::Limited, metadata::MetadataRules, reflection::Reflection,
-    rules::Policy, upstream::BATCH_TIMEOUT,
+    layout::Layout,
+    limited::Limited,
+    metadata::MetadataRules,
+    reflection::Reflection,
+    rules::{Health, Policy, Upstream},
+    upstream::BATCH_TIMEOUT,
 };
 
 /// They travel in the policy's `metadata`, whose fields are private.
@@ -13,6 +19,8 @@ use super::{
 pub struct Extensions {
     /// The file has `upstream.batch_timeout`.
     pub(super) has_batch_timeout: bool,
+    /// The file has no `health`.
+    pub lacks_health: bool,
     /// `metadata.drop_from_replies`.
     pub dropped: Vec<String>,
     /// `upstream.wait_for_ready`.
@@ -21,6 +29,8 @@ pub struct Extensions {
     pub with_max_wait: Vec<String>,
     /// `upstream.http1`.
     pub http1: bool,
+    /// `upstream.proxy`, unless that is `environment` and the environment names none.
+    pub proxy: Option<EgressProxy>,
     /// The paths of `upstream.broadcast`.
     pub broadcast: Vec<String>,
     /// `upstream.validate`.
@@ -55,6 +65,14 @@ impl Policy {
     pub fn priority(&self, path: &str) -> u8 {
         let mut all = self.extensions().priorities.iter();
         all.find(|(known, _)| known == path).map_or(0, |it| it.1)
+    }
+
+    /// Whether ferry answers health checks from what its several endpoints say.
+    #[doc(hidden)]
+    pub fn sums_up_health(&self) -> bool {
+        let has_several =
+            matches!(&self.upstream, Upstream::Remote { endpoints, .. } if endpoints.len() > 1);
+        has_several && self.health == Health::Forward && self.extensions().lacks_health
     }
 
     /// Whether `batch_timeout` gives way to callers' deadlines, as its default does.

@@ -49,7 +49,7 @@ impl Default for Guards {
     fn default() -> Self {
         Self {
             max_connections: 10_000,
-            // hyper's own default of 200 is too few for a client that
+            // The usual default of 200 is too few for a client that
             // multiplexes thousands of calls.
             max_streams: 10_000,
             max_streams_total: 100_000,

@@ -8,6 +8,7 @@
 use std::cmp::Ordering;
 
 use ferry_base::command::WRITE_ID;
+use http::HeaderValue;
 
 use super::{extensions::Extensions, file::MetadataFile};
 use crate::yaml::{At, Found};
@@ -17,7 +18,7 @@ use crate::yaml::{At, Found};
 pub enum Classify {
     /// Its value must be equal within a batch.
     Identity,
-    /// It is not passed to the upstream, and separates no calls.
+    /// It separates no calls, and a shared batch need not carry it.
     Ignore,
     /// A call that has it goes alone.
     Alone,
@@ -47,44 +48,81 @@ const CERTIFICATE: &str = "client_certificate";
 /// In the policy's lists, this stands for the host that a call is addressed to. A batch passes
 /// it on.
 const AUTHORITY: &str = ":authority";
-/// Ignored unless the policy makes them identity. `content-length` describes the frame that the
-/// call came in, which its entry leaves behind. `accept-encoding` is added to every call by
-/// gRPC's libraries for JavaScript, and by older ones for C++ and Python. The others come from
-/// tracers and meshes.
-const IGNORED: [&str; 25] = [
-    "accept-encoding",
-    "b3",
-    "baggage",
-    "content-length",
-    "content-type",
-    "correlation-context",
-    "elastic-apm-traceparent",
-    "ferry-explain",
-    "grpc-*",
-    "l5d-dst-canonical",
-    "request-id",
-    "sentry-trace",
-    "sw8*",
-    "te",
-    "traceparent",
-    "tracestate",
-    "uber-trace-id",
-    "user-agent",
-    "x-amzn-trace-id",
-    "x-b3-*",
-    "x-cloud-trace-context",
-    "x-datadog-*",
-    "x-envoy-*",
-    "x-forwarded-proto",
-    "x-request-id",
+/// The roles of keys that the policy does not name; a name may end in `*`. Keys that a batch never
+/// carries describe the frames that the call came in, which its entry leaves behind.
+/// `accept-encoding` is added to every call by gRPC's libraries for JavaScript, and by older ones
+/// for C++ and Python.
+const BUILT_IN: [(&str, Role); 31] = [
+    ("accept-encoding", Role::Dropped),
+    ("b3", Role::Trace),
+    ("baggage", Role::Baggage),
+    ("content-length", Role::Dropped),
+    ("content-type", Role::Dropped),
+    ("correlation-context", Role::Tags),
+    ("elastic-apm-traceparent", Role::Trace),
+    ("ferry-explain", Role::Dropped),
+    ("grpc-*", Role::Own),
+    ("grpc-accept-encoding", Role::Dropped),
+    ("grpc-encoding", Role::Dropped),
+    ("grpc-message-type", Role::Dropped),
+    ("grpc-tags-bin", Role::Tags),
+    ("grpc-timeout", Role::Dropped),
+    ("grpc-trace-bin", Role::Trace),
+    ("l5d-dst-canonical", Role::Own),
+    ("request-id", Role::Own),
+    ("sentry-trace", Role::Trace),
+    ("sw8*", Role::Trace),
+    ("te", Role::Dropped),
+    ("traceparent", Role::Trace),
+    ("tracestate", Role::Trace),
+    ("uber-trace-id", Role::Trace),
+    ("user-agent", Role::Own),
+    ("x-amzn-trace-id", Role::Trace),
+    ("x-b3-*", Role::Trace),
+    ("x-cloud-trace-context", Role::Trace),
+    ("x-datadog-*", Role::Trace),
+    ("x-envoy-*", Role::Own),
+    ("x-forwarded-proto", Role::Own),
+    ("x-request-id", Role::Own),
 ];
+
+/// What a batch does with a metadata key. It refines [`Classify`], which cannot grow.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Its value is equal within a batch, which carries it.
+    Identity,
+    /// The same, apart from members that only trace.
+    Baggage,
+    /// A call that has it goes alone.
+    Alone,
+    /// No batch carries it.
+    Dropped,
+    /// A batch of one call carries it.
+    Own,
+    /// A shared batch carries it too, from the caller whose trace it continues.
+    Trace,
+    /// A shared batch carries it too, if it is equal in all calls.
+    Tags,
+}
+
+impl Role {
+    const fn class(self) -> Classify {
+        match self {
+            Self::Identity | Self::Baggage => Classify::Identity,
+            Self::Alone => Classify::Alone,
+            Self::Dropped | Self::Own | Self::Trace | Self::Tags => Classify::Ignore,
+        }
+    }
+}
 
 /// The checked `metadata` section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataRules {
     /// In the order of [`order`].
-    named: Vec<(String, Classify)>,
-    ignore_prefixes: Vec<String>,
+    named: Vec<(String, Role)>,
+    /// The policy's own come first.
+    prefixes: Vec<(String, Role)>,
     other: OtherMetadata,
     certificate: bool,
     authority: bool,
@@ -97,20 +135,21 @@ impl MetadataRules {
     /// A name in `ignore` may end in `*`.
     #[must_use]
     pub fn new<S: AsRef<str>>(identity: &[S], ignore: &[S], other: OtherMetadata) -> Self {
-        let built_in = IGNORED.iter().map(|name| (*name).to_owned());
-        let ignored: Vec<_> = built_in.chain(owned(ignore)).collect();
-        let prefixes = ignored
-            .iter()
-            .filter_map(|name| name.strip_suffix('*').map(str::to_owned));
-        let whole = ignored.iter().filter(|name| !name.ends_with('*')).cloned();
-        let identity = owned(identity).map(|name| (name, Classify::Identity));
-        let whole = whole.map(|name| (name, Classify::Ignore));
-        let mut named: Vec<_> = identity.chain(whole).collect();
+        let is_ignored = |name: &str| ignore.iter().any(|held| matches(held.as_ref(), name));
+        let built_in = BUILT_IN.into_iter().filter(|(name, _)| !is_ignored(name));
+        let all = (owned(identity).map(|name| (name, Role::Identity)))
+            .chain(owned(ignore).map(|name| (name, Role::Dropped)))
+            .chain(built_in.map(|(name, role)| (name.to_owned(), role)));
+        let (mut prefixes, mut named): (Vec<_>, Vec<_>) =
+            all.partition(|(name, role)| name.ends_with('*') && *role != Role::Identity);
+        for (prefix, _) in &mut prefixes {
+            prefix.pop();
+        }
         // The sort is stable: if a name is in both lists, the first is kept, which is identity.
         named.sort_by(|(a, _), (b, _)| order(a, b));
         named.dedup_by(|(later, _), (first, _)| later == first);
         Self {
-            ignore_prefixes: sorted(prefixes),
+            prefixes,
             named,
             other,
             certificate: true,
@@ -125,17 +164,22 @@ impl MetadataRules {
     /// default.
     #[must_use]
     pub fn classify(&self, name: &str) -> Classify {
+        self.role(name).class()
+    }
+
+    /// The same in full.
+    #[doc(hidden)]
+    pub fn role(&self, name: &str) -> Role {
         let found = self.named.binary_search_by(|(held, _)| order(held, name));
         if let Ok(place) = found {
             return self.named[place].1;
         }
-        let mut prefixes = self.ignore_prefixes.iter();
-        if prefixes.any(|prefix| name.starts_with(prefix.as_str())) {
-            return Classify::Ignore;
-        }
-        match self.other {
-            OtherMetadata::Alone => Classify::Alone,
-            OtherMetadata::Identity => Classify::Identity,
+        let mut prefixes = self.prefixes.iter();
+        let found = prefixes.find(|(prefix, _)| name.starts_with(prefix.as_str()));
+        match (found, self.other) {
+            (Some((_, role)), _) => *role,
+            (None, OtherMetadata::Alone) => Role::Alone,
+            (None, OtherMetadata::Identity) => Role::Identity,
         }
     }
 
@@ -156,28 +200,28 @@ impl MetadataRules {
     /// The keys that must be equal within a batch, sorted.
     #[must_use]
     pub fn identity(&self) -> Vec<String> {
-        sorted(self.of_class(Classify::Identity))
+        sorted(self.names(|role| role == Role::Identity))
     }
 
     /// The keys that are ignored, sorted; prefixes end in `*`.
     #[must_use]
     pub fn ignored(&self) -> Vec<String> {
-        let prefixes = self
-            .ignore_prefixes
-            .iter()
-            .map(|prefix| format!("{prefix}*"));
-        sorted(self.of_class(Classify::Ignore).chain(prefixes))
+        let prefixes = self.prefixes.iter().map(|(prefix, _)| format!("{prefix}*"));
+        let is_whole = |name: &String| !self.prefixes.iter().any(|it| name.starts_with(&it.0));
+        let whole = self.names(|role| role.class() == Classify::Ignore);
+        sorted(whole.filter(is_whole).chain(prefixes))
     }
 
-    fn of_class(&self, class: Classify) -> impl Iterator<Item = String> {
-        let named = self.named.iter().filter(move |(_, held)| *held == class);
+    fn names(&self, has: impl Fn(Role) -> bool) -> impl Iterator<Item = String> {
+        let named = self.named.iter().filter(move |(_, role)| has(*role));
         named.map(|(name, _)| name.clone())
     }
 
     /// Whether the policy lists `name` as identity, by default or in writing.
     #[doc(hidden)]
     pub fn lists(&self, name: &str) -> bool {
-        self.of_class(Classify::Identity).any(|held| held == name)
+        self.names(|role| role == Role::Identity)
+            .any(|held| held == name)
     }
 
     /// What happens to a call with any other key.
@@ -187,10 +231,34 @@ impl MetadataRules {
     }
 }
 
+/// Begins the keys of baggage members that only trace.
+const TRACING_MEMBERS: [&[u8]; 1] = [b"sentry-"];
+
+/// The members of these `baggage` values that are the application's, in the order of their keys.
+#[doc(hidden)]
+pub fn application_baggage<'a>(
+    values: impl IntoIterator<Item = &'a HeaderValue>,
+) -> Option<HeaderValue> {
+    let values = values.into_iter().map(HeaderValue::as_bytes);
+    let members = values.flat_map(|value| value.split(|byte| *byte == b','));
+    let traces = |member: &[u8]| TRACING_MEMBERS.iter().any(|it| member.starts_with(it));
+    let members = members.map(<[u8]>::trim_ascii);
+    let mut members: Vec<_> = members.filter(|it| !it.is_empty() && !traces(it)).collect();
+    members.sort_by_key(|member| member.split(|byte| *byte == b'=').next());
+    let value = HeaderValue::from_bytes(&members.join(&b','));
+    value.ok().filter(|value| !value.is_empty())
+}
+
 /// By length first. The keys of each call are looked up here, and few names have the same
 /// length as one of them, so few are compared.
 fn order(a: &str, b: &str) -> Ordering {
     a.len().cmp(&b.len()).then_with(|| a.cmp(b))
+}
+
+/// Whether `name` is `pattern`, or begins with what stands before its `*`.
+fn matches(pattern: &str, name: &str) -> bool {
+    let prefix = pattern.strip_suffix('*');
+    prefix.map_or(name == pattern, |prefix| name.starts_with(prefix))
 }
 
 fn owned<S: AsRef<str>>(names: &[S]) -> impl Iterator<Item = String> {
@@ -243,12 +311,7 @@ pub(crate) fn check(
         None => IDENTITY.map(str::to_owned).to_vec(),
     };
     let ignore = names(&file.ignore, "ignore", true, found);
-    let is_ignored = |name: &str| {
-        ignore.iter().any(|held| match held.strip_suffix('*') {
-            Some(prefix) => name.starts_with(prefix),
-            None => name == held,
-        })
-    };
+    let is_ignored = |name: &str| ignore.iter().any(|held| matches(held, name));
     let vouched = VOUCHED.into_iter().filter(|name| !is_ignored(name));
     identity.extend(vouched.map(str::to_owned));
     for (name, written) in ignore.iter().zip(&file.ignore) {
@@ -274,7 +337,7 @@ pub(crate) fn check(
     rules.authority = by_authority;
     for name in PER_CALL.into_iter().filter(|name| !is_ignored(name)) {
         if let Err(place) = rules.named.binary_search_by(|(held, _)| order(held, name)) {
-            rules.named.insert(place, (name.into(), Classify::Alone));
+            rules.named.insert(place, (name.into(), Role::Alone));
         }
     }
     rules
@@ -299,7 +362,6 @@ mod tests {
             "grpc-trace-bin",
             "traceparent",
             "tracestate",
-            "baggage",
             "x-request-id",
             "x-envoy-attempt-count",
             "x-forwarded-proto",

@@ -33,7 +33,7 @@ pub use idempotent::Idempotent;
 pub use layout::Layout;
 pub use limited::Limited;
 pub use listen::{AddressOverrides, Listen};
-pub use metadata::{Classify, MetadataRules, OtherMetadata};
+pub use metadata::{Classify, MetadataRules, OtherMetadata, Role, application_baggage};
 pub use node::{NodeAdmin, NodeFile};
 pub use on_error::{OnError, Retry};
 pub(crate) use on_error::{codes, name};

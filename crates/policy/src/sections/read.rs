@@ -203,6 +203,7 @@ fn upstream(
     };
     extensions.wait_for_ready = of_remote("wait_for_ready");
     extensions.http1 = of_remote("http1");
+    extensions.proxy = super::connections::proxy(&upstream, found);
     extensions.reflection.headers = reflection::headers(&upstream, found);
     let layout = upstream.choice("validate", &super::layout::Layout::ALL, found);
     extensions.validate = layout.and_then(|layout| layout.value);

@@ -26,6 +26,7 @@ upstream:
   batch_timeout: 10s
   wait_for_ready: true
   http1: true
+  proxy: http://127.0.0.1:3128
   leader_hint: 'leader is (\S+)'
   idempotent: [etcdserverpb.KV/Range, etcdserverpb.Watch/*]
   broadcast: [meta.service.common.MetaServiceService/Heartbeat]

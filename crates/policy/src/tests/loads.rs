@@ -102,7 +102,10 @@ fn the_shipped_policies_say_what_the_defaults_are() {
         assert_eq!(written.batch_timeout, default.batch_timeout);
         assert_eq!(written.shed.pushback, default.shed.pushback);
         assert_eq!(written.metadata.identity(), default.metadata.identity());
-        assert_eq!(written.metadata.ignored(), default.metadata.ignored());
+        let mut ignored = written.metadata.ignored();
+        ignored.retain(|name| name != "baggage");
+        assert_eq!(ignored, default.metadata.ignored());
+        assert_eq!(written.metadata.classify("baggage"), Classify::Ignore);
         let (written, default) = (&written.methods[0], &default.methods[0]);
         assert_eq!(written.window, default.window);
         assert_eq!(written.queue, default.queue);
@@ -151,7 +154,6 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
             "b3",
             "traceparent",
             "tracestate",
-            "baggage",
             "request-id",
             "correlation-context",
             "uber-trace-id",

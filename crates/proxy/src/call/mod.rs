@@ -5,6 +5,7 @@ mod decoders;
 mod grpc_timeout;
 pub mod inflate;
 mod origin;
+pub(crate) mod own_metadata;
 mod reply;
 pub mod status;
 mod submit;

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 /// How long h2 remembers a stream that it has reset, and how many of them for each stream that may
-/// be open. hyper has no way to set either.
+/// be open.
 const REMEMBERED: (Duration, usize) = (Duration::from_secs(5), 2);
 
 /// The estimated size of one connection's table, in streams.

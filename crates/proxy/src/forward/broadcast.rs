@@ -53,7 +53,8 @@ impl Broadcast {
         else {
             return Ok(None);
         };
-        let client = |to| RemoteClient::new(vec![to], tls.clone(), *connections);
+        let proxy = &policy.extensions().proxy;
+        let client = |to| RemoteClient::through(proxy.clone(), vec![to], tls.clone(), *connections);
         let endpoints = Arc::new(Endpoints {
             clients: endpoints
                 .iter()

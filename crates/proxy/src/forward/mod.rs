@@ -264,12 +264,15 @@ pub struct RemoteBody {
     /// The call may be made twice.
     idempotent: bool,
     idle: IdleStream,
-    /// Noted with each part of it: to ask takes the lock of the upstream's connection, which all
-    /// calls share.
     ended: bool,
 }
 
 impl RemoteBody {
+    /// Takes in what the upstream sends while nobody reads it.
+    pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
+        self.body.park(cx);
+    }
+
     /// Passes a reset on as a reset. If the connection to the upstream was lost, the caller's
     /// own connection is still there, so the caller gets a status that says what is known.
     fn broken(&mut self, status: Status) -> Result<Frame<Bytes>, Status> {

@@ -27,8 +27,8 @@ use super::{
     timeout::{BatchTimeout, unanswered},
 };
 use crate::{
-    call::{BatchMethod, BatchReply, Batches, Call, is_from_upstream},
-    telemetry::TRACEPARENT,
+    call::{BatchMethod, BatchReply, Batches, Call, is_from_upstream, own_metadata},
+    telemetry::{OwnMetadata, TRACEPARENT},
     upstream::{
         GRPC_TIMEOUT, LeaderHint, LeaderTracker, MAX_REDIRECTS, RemoteClient, RequestBody,
         lost_leader, no_leader,
@@ -239,7 +239,12 @@ fn request(method: &BatchMethod, batch: &Batch<Call>) -> Request<Full<Bytes>> {
     // A placeholder: the client writes the time that remains each time it sends the
     // call.
     headers.insert(GRPC_TIMEOUT, HeaderValue::from_static("0u"));
-    if let Some(trace) = traceparent(batch) {
+    static NONE: OwnMetadata = OwnMetadata::new();
+    let records = batch.requests.iter().map(|call| call.record.as_ref());
+    own_metadata::carry(records.map(|it| it.map_or(&NONE, |it| &it.own)), headers);
+    if (batch.trace.is_some() || !headers.contains_key(TRACEPARENT))
+        && let Some(trace) = traceparent(batch)
+    {
         headers.insert(TRACEPARENT, trace);
     }
     request

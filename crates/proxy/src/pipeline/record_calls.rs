@@ -149,7 +149,7 @@ pub(super) fn answer_early(batch: &Batch<Call>, parts: &[Result<Bytes, BatchErro
     batch.callers.answer(parts);
 }
 
-/// The `traceparent` that goes upstream with a batch: its span's, if it has one. If its oldest
+/// The `traceparent` that ferry makes for a batch: its span's, if it has one. If its oldest
 /// caller's span is not recorded, it says that nothing is to be recorded. Without it, the
 /// upstream would begin a trace of its own, and by OpenTelemetry's defaults record it.
 pub(super) fn traceparent(batch: &Batch<Call>) -> Option<HeaderValue> {

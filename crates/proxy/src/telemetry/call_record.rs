@@ -1,7 +1,7 @@
 //! Records of what became of single calls, for whoever wants to know. That may be the
 //! caller, with a `ferry-explain` header; the traces; or the access log.
 //!
-//! The record also carries the metadata of the upstream's reply back to the caller. Records that
+//! The record also carries the call's own metadata to its batch, and the reply's back. Records that
 //! somebody asked for are counted, so that batches are searched for them only while there may be
 //! any.
 
@@ -15,13 +15,17 @@ use std::{
 };
 
 use ferry_layers::batch::{ClosedBy, TraceContext};
-use http::{HeaderMap, HeaderValue};
+use ferry_policy::Role;
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 /// The header with which a caller asks what became of its call, and in which it gets the
 /// answer.
 pub const EXPLAIN: &str = "ferry-explain";
 /// The header in which a caller names its span.
 pub const TRACEPARENT: &str = "traceparent";
+
+/// The metadata of a call that keeps it from no batch, and that a batch may carry.
+pub(crate) type OwnMetadata = Vec<(HeaderName, HeaderValue, Role)>;
 
 /// How many records exist, over all dispatchers of a sidecar.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +43,17 @@ impl CallRecords {
         wants_explain: bool,
         trace: Option<TraceContext>,
     ) -> Arc<CallRecord> {
+        self.start_with(arrived, wants_explain, trace, OwnMetadata::new())
+    }
+
+    /// The same for a call with its `own` metadata.
+    pub(crate) fn start_with(
+        &self,
+        arrived: Instant,
+        wants_explain: bool,
+        trace: Option<TraceContext>,
+        own: OwnMetadata,
+    ) -> Arc<CallRecord> {
         // Relaxed is enough: whatever reads the record gets it through a channel, which orders
         // this.
         self.0.fetch_add(1, Ordering::Relaxed);
@@ -51,6 +66,7 @@ impl CallRecords {
                 upstream: OnceLock::new(),
                 all: self.clone(),
             })),
+            own,
             metadata: OnceLock::new(),
         })
     }
@@ -85,6 +101,7 @@ pub struct Sent {
 pub struct CallRecord {
     /// `None` if nobody asked what becomes of the call.
     asked: Option<Box<Asked>>,
+    pub(crate) own: OwnMetadata,
     metadata: OnceLock<Arc<ReplyMetadata>>,
 }
 
@@ -108,9 +125,10 @@ pub(crate) struct ReplyMetadata {
 
 impl CallRecord {
     /// The record of a call that nobody asks about.
-    pub(crate) fn unasked() -> Arc<Self> {
+    pub(crate) fn unasked(own: OwnMetadata) -> Arc<Self> {
         Arc::new(Self {
             asked: None,
+            own,
             metadata: OnceLock::new(),
         })
     }

@@ -15,8 +15,8 @@ mod separating_keys;
 mod traces;
 
 pub use access_log::{AccessLine, AccessLog};
-pub(crate) use call_record::ReplyMetadata;
 pub use call_record::{CallRecord, CallRecords, EXPLAIN, Sent, TRACEPARENT, explained};
+pub(crate) use call_record::{OwnMetadata, ReplyMetadata};
 pub use endpoints::EndpointMetrics;
 pub use limits::LimitMetrics;
 pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};

@@ -12,7 +12,7 @@ use std::{
 
 use ferry_base::command::WRITE_ID;
 use ferry_layers::lock::lock;
-use ferry_policy::{Classify, MetadataRules};
+use ferry_policy::{Classify, MetadataRules, Role, application_baggage};
 use http::HeaderMap;
 use serde::Serialize;
 
@@ -106,7 +106,11 @@ impl SeparatingKeys {
                 continue;
             }
             let seen = keys.entry(name.to_owned()).or_default();
-            seen.add(self.hasher.hash_one(Vec::from_iter(headers.get_all(name))));
+            let values = headers.get_all(name);
+            seen.add(match self.rules.role(name) {
+                Role::Baggage => self.hasher.hash_one(application_baggage(values)),
+                _ => self.hasher.hash_one(Vec::from_iter(values)),
+            });
             if let Some(finding) = self.finding(name, seen).filter(|_| !seen.is_logged) {
                 seen.is_logged = true;
                 tracing::warn!("metadata keeps calls apart: {finding}");

@@ -13,28 +13,24 @@ use std::{
     future::poll_fn,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
 };
 
-use bytes::{Bytes, BytesMut};
-use h2::{Reason, SendStream};
+use bytes::Bytes;
+use h2::{Reason, RecvStream, SendStream};
 use http::StatusCode;
 use http_body::{Body, Frame, SizeHint};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep_until},
-};
+use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::{
-    late_end::{ReplyStream, read_late_end},
+    late_end::read_late_end,
     replay::{Recording, Replayable},
 };
-use crate::upstream::pool::{CallError, Connection, HealthSignal, PickedEndpoint, Target};
-
-/// Frames smaller than `SMALL` are joined with the next, up to about `JOINED` bytes.
-const SMALL: usize = 1 << 10;
-const JOINED: usize = 16 << 10;
+use crate::{
+    http2::Inbox,
+    upstream::pool::{CallError, CallGuard, ConnectionState, HealthSignal, PickedEndpoint},
+};
 
 /// What went wrong with a body that is being passed on.
 pub(super) type BodyError = Box<dyn Error + Send + Sync>;
@@ -148,14 +144,10 @@ where
 {
     /// Writes the body. What is still to come is passed on by a task, which ends when
     /// the returned [`Pump`] is dropped.
-    ///
-    /// `sent` is when the call was made: if its caller leaves soon after that, the
-    /// reset waits for its turn on `connection`.
     pub(super) fn send(
         &mut self,
         mut to: SendStream<Bytes>,
-        sent: Instant,
-        connection: &Arc<Connection>,
+        connection: &Arc<ConnectionState>,
     ) -> Result<Option<Pump>, h2::Error> {
         let early = [self.first.clone(), self.second.clone()];
         if let Some(mut rest) = self.rest.take() {
@@ -167,13 +159,9 @@ where
             tokio::spawn(async move {
                 let body = &mut rest;
                 let pass_on = async move {
-                    let Some((mut to, left)) = pump(early, body, to).await else {
-                        return;
-                    };
-                    if let Some(reset_at) = connection.reset_pacer.reset_at(sent, Instant::now()) {
-                        sleep_until(reset_at).await;
+                    if let Some(left) = pump(early, body, to).await {
+                        connection.resets.reset(left);
                     }
-                    to.send_reset(left);
                 };
                 tokio::select! {
                     () = pass_on => {}
@@ -198,43 +186,37 @@ where
 /// A request's body on its way. Dropping this ends the upstream's stream.
 pub(super) type Pump = oneshot::Sender<()>;
 
-/// Passes the body on. If the caller leaves before its end, returns the stream and the
-/// reason to reset it with.
-async fn pump<B>(
-    early: [Option<Bytes>; 2],
-    body: &mut B,
-    mut to: SendStream<Bytes>,
-) -> Option<(SendStream<Bytes>, Reason)>
+/// An upload whose caller has left. Dropping it resets its stream with the caller's reason.
+struct Left(SendStream<Bytes>, Reason);
+
+impl Drop for Left {
+    fn drop(&mut self) {
+        self.0.send_reset(self.1);
+    }
+}
+
+/// Passes the body on, and ends it as its caller did. Returns the stream if the caller leaves.
+async fn pump<B>(early: [Option<Bytes>; 2], body: &mut B, mut to: SendStream<Bytes>) -> Option<Left>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<BodyError>,
 {
-    for bytes in early.into_iter().flatten() {
-        write(&mut to, bytes).await.ok()?;
-    }
-    let mut ahead = None;
     // An error here means that the upstream has ended the call: nothing more needs to
     // be sent, and the reply tells why.
+    for bytes in early.into_iter().flatten() {
+        write(&mut to, bytes, false).await.ok()?;
+    }
     loop {
-        let frame = match ahead.take() {
-            Some(frame) => frame,
-            None => next(body, &mut to).await.ok()?,
-        };
-        match frame.map(|frame| frame.map(Frame::into_data)) {
-            Some(Ok(Ok(mut bytes))) => {
-                let mut come = |cx: &mut Context<'_>| {
-                    joined(std::mem::take(&mut bytes), || next_bytes(body, cx))
-                };
-                let (bytes, other) = poll_fn(|cx| Poll::Ready(come(cx))).await;
-                ahead = other;
-                write(&mut to, bytes).await.ok()?;
-            }
+        let frame = next(body, &mut to).await.ok()?;
+        let (bytes, is_last) = match frame.map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(bytes))) => (bytes, body.is_end_stream()),
             // The end of the body, or trailers.
-            Some(Ok(Err(_))) | None => {
-                let _ = to.send_data(Bytes::new(), true);
-                return None;
-            }
-            Some(Err(left)) => return Some((to, left)),
+            Some(Ok(Err(_))) | None => (Bytes::new(), true),
+            Some(Err(reason)) => return Some(Left(to, reason)),
+        };
+        write(&mut to, bytes, is_last).await.ok()?;
+        if is_last {
+            return None;
         }
     }
 }
@@ -242,50 +224,6 @@ where
 /// What a body yields next, if it has not ended: a frame, or the reason why its caller
 /// left.
 type Step = Option<Result<Frame<Bytes>, Reason>>;
-
-/// Polls the body once. `Ok` is more bytes; anything else comes back as `Err`.
-fn next_bytes<B>(body: &mut B, cx: &mut Context<'_>) -> Poll<Result<Bytes, Step>>
-where
-    B: Body<Data = Bytes> + Unpin,
-    B::Error: Into<BodyError>,
-{
-    let step = ready!(Pin::new(body).poll_frame(cx));
-    Poll::Ready(match step.map(|frame| frame.map(Frame::into_data)) {
-        Some(Ok(Ok(bytes))) => Ok(bytes),
-        Some(Ok(Err(frame))) => Err(Some(Ok(frame))),
-        Some(Err(error)) => Err(Some(Err(reason_of(&*error.into())))),
-        None => Err(None),
-    })
-}
-
-/// Joins small frames that have already come into one.
-///
-/// Each frame costs its receiver as much as a large one does, and some upstreams close
-/// the connection of a peer that sends very many. `next` yields further bytes, or
-/// something else, which ends the joining and is handed back.
-fn joined<S>(first: Bytes, mut next: impl FnMut() -> Poll<Result<Bytes, S>>) -> (Bytes, Option<S>) {
-    let (mut all, mut last) = (BytesMut::new(), first);
-    while last.len() < SMALL && all.len() + last.len() < JOINED {
-        match next() {
-            Poll::Pending => break,
-            Poll::Ready(Ok(bytes)) => {
-                all.extend_from_slice(&last);
-                last = bytes;
-            }
-            Poll::Ready(Err(other)) => return (behind(all, last), Some(other)),
-        }
-    }
-    (behind(all, last), None)
-}
-
-/// Appends `last` to `all`, without a copy if `all` is empty.
-fn behind(mut all: BytesMut, last: Bytes) -> Bytes {
-    if all.is_empty() {
-        return last;
-    }
-    all.extend_from_slice(&last);
-    all.freeze()
-}
 
 /// The other side has ended the stream.
 struct Ended;
@@ -310,7 +248,10 @@ where
 
 /// Writes only as the upstream's window opens, so that no more is buffered than has
 /// come.
-async fn write(to: &mut SendStream<Bytes>, mut bytes: Bytes) -> Result<(), Ended> {
+async fn write(to: &mut SendStream<Bytes>, mut bytes: Bytes, is_last: bool) -> Result<(), Ended> {
+    if is_last && bytes.is_empty() {
+        return to.send_data(bytes, true).map_err(|_| Ended);
+    }
     while !bytes.is_empty() {
         to.reserve_capacity(bytes.len());
         let room = poll_fn(|cx| to.poll_capacity(cx)).await;
@@ -318,7 +259,8 @@ async fn write(to: &mut SendStream<Bytes>, mut bytes: Bytes) -> Result<(), Ended
             return Err(Ended);
         };
         let part = bytes.split_to(room.min(bytes.len()));
-        to.send_data(part, false).map_err(|_| Ended)?;
+        to.send_data(part, is_last && bytes.is_empty())
+            .map_err(|_| Ended)?;
     }
     Ok(())
 }
@@ -339,39 +281,69 @@ fn reason_of(error: &(dyn Error + 'static)) -> Reason {
 
 /// A reply's body as it comes: small frames joined, trailers last.
 ///
-/// If it is dropped before its end, the upstream's stream is reset soon after.
+/// If it is dropped before its end, the upstream's stream is reset.
 #[derive(Debug)]
 pub struct ReplyBody {
-    stream: ReplyStream,
+    inbox: Inbox,
+    carried: CallGuard,
     picked: PickedEndpoint,
-    /// What was read behind the bytes returned last: an error, or the end of the data.
-    ahead: Option<Option<h2::Error>>,
+    /// Its first data will show that the endpoint serves: it is no page of a proxy.
+    is_news: bool,
     _pump: Option<Pump>,
 }
 
 impl ReplyBody {
-    pub(super) fn new(stream: ReplyStream, picked: PickedEndpoint, pump: Option<Pump>) -> Self {
+    pub(super) fn new(
+        stream: RecvStream,
+        is_answer: bool,
+        (picked, carried): (PickedEndpoint, CallGuard),
+        pump: Option<Pump>,
+    ) -> Self {
+        let mut inbox = Inbox::new(stream);
+        inbox.fill(&mut Context::from_waker(Waker::noop()));
         Self {
-            stream,
+            inbox,
+            carried,
             picked,
-            ahead: None,
+            is_news: is_answer,
             _pump: pump,
         }
     }
-}
 
-/// The status of a reply that broke off. If the upstream reset the stream on purpose,
-/// its error is kept as the status' source, so that a server can pass the same reset
-/// on.
-fn broken(target: &Target, error: h2::Error) -> Status {
-    let mut status = CallError::of(&target.name, &error).status;
-    // Envoy breaks replies off with NO_ERROR, which some clients take for a good end. So
-    // callers get the status instead.
-    let is_error = error.reason() != Some(Reason::NO_ERROR);
-    if error.is_reset() && error.is_remote() && is_error {
-        status.set_source(Arc::new(error));
+    /// Takes in what the upstream sends while nobody reads it.
+    pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
+        self.inbox.park(cx, &self.carried.connection.unread);
     }
-    status
+
+    /// The status of a reply that broke off. If the upstream reset the stream on purpose,
+    /// its error is kept as the status' source, so that a server can pass the same reset
+    /// on.
+    fn broken(&self, error: h2::Error) -> Status {
+        let upstream = &self.picked.pool.target.name;
+        let mut status = CallError::of(upstream, &error, &self.carried.connection).status;
+        // Envoy breaks replies off with NO_ERROR, which some clients take for a good end. So
+        // callers get the status instead.
+        let is_error = error.reason() != Some(Reason::NO_ERROR);
+        if error.is_reset() && error.is_remote() && is_error {
+            status.set_source(Arc::new(error));
+        }
+        status
+    }
+
+    fn checked(&mut self, frame: Frame<Bytes>) -> Result<Frame<Bytes>, Status> {
+        if let Some(trailers) = frame.trailers_ref() {
+            if let Some(error) = CallError::malformed(&self.picked.pool.target.name, trailers) {
+                return Err(error.status);
+            }
+            self.picked.learn_from(StatusCode::OK, trailers);
+        } else if std::mem::take(&mut self.is_news) {
+            // Its trailers say so too, but a stream may go on for days before they come.
+            if frame.data_ref().is_some_and(|part| !part.is_empty()) {
+                self.picked.pool.report(HealthSignal::Serving);
+            }
+        }
+        Ok(frame)
+    }
 }
 
 impl Body for ReplyBody {
@@ -382,93 +354,18 @@ impl Body for ReplyBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let this = &mut *self;
-        if this.stream.has_ended {
-            return Poll::Ready(None);
-        }
-        let broken = |error| Some(Err(broken(&this.picked.pool.target, error)));
-        let data = match this.ahead.take() {
-            Some(other) => other.map(Err),
-            None => ready!(this.stream.poll_data(cx)),
-        };
-        if let Some(first) = data {
-            // Its trailers say so too, but a stream may go on for days before they come.
-            let is_first = this.stream.is_answer && !this.stream.has_begun;
-            if is_first && first.as_ref().is_ok_and(|part| !part.is_empty()) {
-                this.picked.pool.report(HealthSignal::Serving);
-            }
-            this.stream.has_begun = true;
-            let taken = first.and_then(|first| {
-                let (bytes, other) = joined(first, || {
-                    let next = ready!(this.stream.poll_data(cx));
-                    Poll::Ready(next.map_or(Err(None), |bytes| bytes.map_err(Some)))
-                });
-                this.ahead = other;
-                this.stream.flow_control().release_capacity(bytes.len())?;
-                Ok(Ok(Frame::data(bytes)))
-            });
-            return Poll::Ready(taken.map_or_else(broken, Some));
-        }
-        let trailers = ready!(this.stream.poll_trailers(cx));
-        this.stream.has_ended = true;
-        Poll::Ready(match trailers {
-            Ok(trailers) => trailers.map(|trailers| {
-                this.picked.learn_from(StatusCode::OK, &trailers);
-                Ok(Frame::trailers(trailers))
-            }),
-            Err(error) => broken(error),
-        })
+        self.inbox.fill(cx);
+        Poll::Ready(ready!(self.inbox.pop()).map(|frame| match frame {
+            Ok(frame) => self.checked(frame),
+            Err(error) => Err(self.broken(error)),
+        }))
     }
 
     fn is_end_stream(&self) -> bool {
-        let is_broken = matches!(self.ahead, Some(Some(_)));
-        self.stream.has_ended || !is_broken && self.stream.is_end_stream()
+        self.inbox.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
         SizeHint::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Joins frames of these lengths, of which the first has come; behind them comes
-    /// `end`.
-    fn join(lengths: &[usize], end: Poll<&'static str>) -> (Bytes, Option<&'static str>, usize) {
-        let mut rest = lengths.iter().map(|len| Bytes::from(vec![7; *len]));
-        let first = rest.next().expect("something is there");
-        let mut asked = 0;
-        let (bytes, other) = joined(first, || {
-            asked += 1;
-            match rest.next() {
-                Some(bytes) => Poll::Ready(Ok(bytes)),
-                None => end.map(Err),
-            }
-        });
-        (bytes, other, asked)
-    }
-
-    #[test]
-    fn small_frames_that_have_come_are_joined_and_what_follows_them_is_kept() {
-        let (bytes, other, _) = join(&[3, 4, 5], Poll::Pending);
-        assert_eq!((bytes.len(), other), (12, None));
-        let (bytes, other, _) = join(&[3, 0, 5], Poll::Ready("trailers"));
-        assert_eq!((bytes.len(), other), (8, Some("trailers")));
-    }
-
-    #[test]
-    fn a_large_frame_goes_on_at_once_and_what_is_joined_is_bounded() {
-        let (bytes, other, asked) = join(&[SMALL, 1], Poll::Ready("trailers"));
-        assert_eq!((bytes.len(), other, asked), (SMALL, None, 0));
-        let (bytes, ..) = join(&[1, SMALL, 1], Poll::Pending);
-        assert_eq!(bytes.len(), 1 + SMALL);
-        let (bytes, ..) = join(&[SMALL - 1; 100], Poll::Pending);
-        assert!(
-            (JOINED..JOINED + SMALL).contains(&bytes.len()),
-            "{}",
-            bytes.len()
-        );
     }
 }

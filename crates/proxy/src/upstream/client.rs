@@ -6,13 +6,10 @@ use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ferry_base::{
     telemetry::CertificateExpiry,
-    transport::{ClientFiles, Endpoint, ReloadingTls, TlsError},
+    transport::{ClientFiles, EgressProxy, Endpoint, ReloadingTls, TlsError},
 };
 use ferry_policy::Connections;
-use h2::{
-    SendStream,
-    client::{ResponseFuture, SendRequest},
-};
+use h2::{SendStream, client::ResponseFuture};
 use http::{
     HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, request::Parts, uri::PathAndQuery,
 };
@@ -24,7 +21,7 @@ use tonic::Status;
 
 use super::{
     body::{BodyError, ReplyBody, RequestBody},
-    late_end::{ReplyStream, read_late_end},
+    late_end::read_late_end,
 };
 use crate::upstream::pool::{
     CallError, CallGuard, Connection, ConnectionPool, EndpointPicker, HealthSignal, PendingAnswer,
@@ -53,6 +50,7 @@ pub struct RemoteClient {
     /// Made from these files, if an endpoint is of `https`.
     secured: Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
     connections: Connections,
+    proxy: Option<Arc<EgressProxy>>,
     /// The calls that wait for the end of an outage.
     line: Arc<tokio::sync::Mutex<()>>,
 }
@@ -76,7 +74,24 @@ impl RemoteClient {
         tls: ClientFiles,
         connections: Connections,
     ) -> Result<Self, TlsError> {
-        Self::to(EndpointPicker::any, endpoints, tls, connections)
+        Self::through(None, endpoints, tls, connections)
+    }
+
+    /// The same, for endpoints behind a `proxy`.
+    #[doc(hidden)]
+    pub fn through(
+        proxy: Option<EgressProxy>,
+        endpoints: Vec<Endpoint>,
+        tls: ClientFiles,
+        connections: Connections,
+    ) -> Result<Self, TlsError> {
+        Self::to(EndpointPicker::any, endpoints, tls, connections, proxy)
+    }
+
+    /// The proxy that its endpoints are behind.
+    #[doc(hidden)]
+    pub fn proxy(&self) -> Option<&EgressProxy> {
+        self.proxy.as_deref()
     }
 
     /// A client of the same endpoints whose calls all go to one of them.
@@ -87,6 +102,7 @@ impl RemoteClient {
             endpoints,
             self.tls.clone(),
             self.connections,
+            self.proxy().cloned(),
         )
     }
 
@@ -95,13 +111,14 @@ impl RemoteClient {
         endpoints: Vec<Endpoint>,
         tls: ClientFiles,
         connections: Connections,
+        proxy: Option<EgressProxy>,
     ) -> Result<Self, TlsError> {
         assert!(!endpoints.is_empty(), "a remote upstream has an endpoint");
         let mut secured = None;
         if endpoints.iter().any(Endpoint::is_secure) {
             secured = Some(Arc::new(ReloadingTls::new(tls.clone())?));
         }
-        let target = |endpoint| Target::of(endpoint, &tls, secured.as_ref());
+        let target = |endpoint| Target::of(endpoint, &tls, secured.as_ref(), proxy.as_ref());
         let targets = endpoints.iter().map(target).collect();
         Ok(Self {
             picker: Arc::new(picker(targets, connections.into())),
@@ -109,6 +126,7 @@ impl RemoteClient {
             tls,
             secured,
             connections,
+            proxy: proxy.map(Arc::new),
             line: Arc::default(),
         })
     }
@@ -155,6 +173,12 @@ impl RemoteClient {
     #[must_use]
     pub fn unreachable(&self) -> Option<String> {
         self.picker.unreachable()
+    }
+
+    /// Whether an endpoint may serve `service`, whose health is watched from now on.
+    #[doc(hidden)]
+    pub fn has_serving(&self, service: &str) -> bool {
+        self.picker.serves(service)
     }
 
     /// Whether each endpoint can be reached, as far as is known, by its name in the policy.
@@ -330,7 +354,7 @@ impl RemoteClient {
             before_send(waits, body)?;
             let request = addressed(head, pool, deadline)?;
             match calls.send_request(request, body.is_empty()) {
-                Ok(sent) => return Ok((picked, connection, calls, carried, sent)),
+                Ok(sent) => return Ok((picked, connection, carried, sent)),
                 Err(error) => {
                     pool.lose(&connection);
                     closed += 1;
@@ -356,23 +380,24 @@ impl RemoteClient {
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BodyError>,
     {
-        let (picked, connection, calls, carried, (answer, to)) =
+        let (picked, connection, carried, (answer, to)) =
             self.begin(head, body, deadline, before_send).await?;
         // A stream that the upstream has ended takes no more data, which is no error
         // here: the answer says why it was ended.
-        let sent = Instant::now();
-        let pump = body.send(to, sent, &connection).unwrap_or_default();
-        match PendingAnswer::new(answer, (calls, carried), sent, &connection).await {
+        let pump = body.send(to, &connection.state).unwrap_or_default();
+        let upstream = &picked.pool.target.name;
+        match PendingAnswer::new(answer, carried).await {
             Ok((response, carried)) => {
+                if let Some(error) = CallError::malformed(upstream, response.headers()) {
+                    return Err(error);
+                }
                 picked.learn_from(response.status(), response.headers());
                 let is_answer = response.status().is_success();
-                Ok(response.map(|stream| {
-                    let stream = ReplyStream::new(stream, carried, is_answer);
-                    ReplyBody::new(stream, picked, pump)
-                }))
+                Ok(response
+                    .map(|stream| ReplyBody::new(stream, is_answer, (picked, carried), pump)))
             }
             Err(error) => {
-                let call_error = CallError::of(&picked.pool.target.name, &error);
+                let call_error = CallError::of(upstream, &error, &connection.state);
                 match call_error.unprocessed {
                     // Another connection may take it.
                     true if error.is_go_away() => picked.pool.lose(&connection),
@@ -409,7 +434,6 @@ impl<B, F> BeforeSend<B> for F where
 type StartedCall = (
     PickedEndpoint,
     Arc<Connection>,
-    SendRequest<Bytes>,
     CallGuard,
     (ResponseFuture, SendStream<Bytes>),
 );

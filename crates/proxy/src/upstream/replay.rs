@@ -124,6 +124,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Replayable<B> {
         }
         Poll::Ready(frame)
     }
+
+    fn is_end_stream(&self) -> bool {
+        self.again.is_empty() && self.body.as_ref().is_none_or(Body::is_end_stream)
+    }
 }
 
 #[cfg(test)]

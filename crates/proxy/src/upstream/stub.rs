@@ -18,6 +18,8 @@ use http::{HeaderMap, Request, Response};
 use tokio::{net::TcpListener, sync::watch};
 use tonic::Status;
 
+use crate::health;
+
 /// A call that has come, and the means to answer it.
 pub(crate) type Came = (Request<RecvStream>, SendResponse<Bytes>);
 
@@ -87,6 +89,9 @@ impl Stub {
                         tokio::select! {
                             Ok(()) = left.changed() => connection.graceful_shutdown(),
                             came = connection.accept() => match came {
+                                Some(Ok((request, respond))) if request.uri().path().starts_with(health::PREFIX) => {
+                                    fail(respond, &Status::unimplemented("no health service"));
+                                }
                                 Some(Ok(came)) => serve(came),
                                 _ => break,
                             },

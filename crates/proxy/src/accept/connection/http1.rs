@@ -39,9 +39,9 @@ pub(super) async fn serve<IO, F, Fut>(
     Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
 {
     let guards = client.guards();
-    let (requests, max_bytes) = (Requests::of_http1(client), guards.max_header_bytes as usize);
+    let (requests, max_bytes) = (Requests::of(client), guards.max_header_bytes as usize);
     let service = service_fn(|request: Request<Incoming>| {
-        let request = request.map(|body| IncomingBody::new(body, Arc::clone(&requests)));
+        let request = request.map(|body| IncomingBody::of_http1(body, Arc::clone(&requests)));
         let path = request
             .uri()
             .path_and_query()

@@ -35,24 +35,19 @@ const ROUNDS: usize = 32;
 /// woken last where no other thread can take it.
 const STREAMS: usize = 512;
 
-/// The executor that hyper is given. It hands the futures of streams to their connection.
+/// Hands the futures of streams from the HTTP/2 machine to their connection.
 #[derive(Clone, Default)]
 pub(super) struct Streams {
     arrived: Arc<Mutex<Vec<BoxFuture<'static, ()>>>>,
 }
 
-impl<F> hyper::rt::Executor<F> for Streams
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    fn execute(&self, stream: F) {
+impl Streams {
+    pub(super) fn execute(&self, stream: impl Future<Output = ()> + Send + 'static) {
         // Boxed as it is: the future is large, and each layer around it
         // would move it once more.
         self.lock().push(Box::pin(stream));
     }
-}
 
-impl Streams {
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<BoxFuture<'static, ()>>> {
         // Only ever contended if a connection moved threads in mid-poll,
         // which it does not: the lock is there to make the executor `Sync`.
@@ -246,7 +241,6 @@ mod tests {
     use std::{future::poll_fn, pin::pin, sync::atomic::AtomicUsize};
 
     use futures_util::poll;
-    use hyper::rt::Executor;
     use tokio::sync::oneshot;
 
     use super::*;

@@ -6,23 +6,20 @@
 mod http1;
 mod inline;
 mod lifecycle;
+mod machine;
 mod server;
-mod unix_authority;
+mod stream;
 
-use std::{
-    convert::Infallible, error::Error, future::Future, io, pin::pin, sync::Arc, time::Duration,
-};
+use std::{future::Future, io, pin::pin, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use ferry_base::{
     telemetry::Refusal,
     transport::{ClientCertificate, ReadAhead, WriteBuffered},
 };
-use futures_util::{FutureExt, future::poll_fn};
+use futures_util::future::poll_fn;
 use h2::Reason;
 use http::{Request, Response};
-use hyper::{body::Incoming, server::conn::http2, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::watch,
@@ -34,7 +31,7 @@ use self::{
     http1::SpeaksHttp1,
     inline::{Inline, Streams},
     lifecycle::{Closed, Lifecycle},
-    unix_authority::UnixAuthority,
+    machine::{Machine, Surroundings},
 };
 use crate::{
     accept::{
@@ -45,21 +42,12 @@ use crate::{
         },
     },
     clients::{ClientConnection, drain_begins, handshake_grace_ends},
+    http2::{
+        FrameFilter,
+        frames::{GOAWAY, put_frame},
+    },
 };
 pub use server::Server;
-
-/// Receive windows: large enough that a burst of small calls never waits for
-/// a WINDOW_UPDATE, small enough that a connection holds bounded memory. Where there are many
-/// connections, each newcomer's is smaller, but never small: the HTTP/2 machine closes a
-/// connection once the bookkeeping of its unread frames takes half as much.
-const CONNECTION_WINDOW: (u32, u32) = (1 << 20, 8 << 20);
-/// So many uploads have to stand still before the other calls of their connection do.
-const UPLOADS: u32 = 8;
-
-/// How many calls a client may make and reset before ferry has looked at them; past it, the
-/// HTTP/2 machine closes the connection. This is more than can arrive in one turn
-/// (`read_budget.rs`): it is for `abuse.rs`, which judges resets over time, to close it.
-const RESETS_A_TURN: usize = 256;
 
 /// How every HTTP/2 connection begins.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
@@ -67,14 +55,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
 /// How long a client may take to read why its connection ends.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a connection has to know of its listener.
-#[derive(Clone)]
-pub(super) struct Port {
-    pub(super) is_unix: bool,
-    pub(super) speaks_http1: SpeaksHttp1,
-}
-
-/// [`serve_on`] a TCP port without HTTP/1.
+/// [`serve_on`] a port without HTTP/1.
 #[cfg(test)]
 pub(super) async fn serve<IO, F, Fut>(
     socket: IO,
@@ -87,17 +68,14 @@ pub(super) async fn serve<IO, F, Fut>(
     F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
 {
-    let port = Port {
-        is_unix: false,
-        speaks_http1: Arc::new(|| false),
-    };
-    serve_on(&port, socket, certificate, client, drain, answer).await;
+    let speaks_http1: SpeaksHttp1 = Arc::new(|| false);
+    serve_on(&speaks_http1, socket, certificate, client, drain, answer).await;
 }
 
 /// Serves one accepted socket, of whatever kind, until its client leaves or
 /// the drain is over.
 pub(super) async fn serve_on<IO, F, Fut>(
-    port: &Port,
+    speaks_http1: &SpeaksHttp1,
     mut socket: IO,
     certificate: Option<ClientCertificate>,
     client: Arc<ClientConnection>,
@@ -117,7 +95,7 @@ pub(super) async fn serve_on<IO, F, Fut>(
     };
     match detected {
         Ok(Ok(Protocol::Http2)) => {}
-        Ok(Ok(Protocol::Http1)) if (port.speaks_http1)() => {
+        Ok(Ok(Protocol::Http1)) if speaks_http1() => {
             let socket = ReadAhead::with_prefix(first[..].into(), socket);
             // Boxed, so that a connection of HTTP/2 does not pay for its size.
             return Box::pin(http1::serve(socket, &client, &mut drain, answer)).await;
@@ -137,11 +115,13 @@ pub(super) async fn serve_on<IO, F, Fut>(
         Ok(Ok(Protocol::Other) | Err(_)) | Err(_) => return client.refuse(Refusal::Handshake),
     }
     let socket = ReadAhead::with_prefix(first[..].into(), socket);
-    let socket = UnixAuthority::new(socket, port.is_unix);
     let served = serve_http2(socket, certificate, &client, &mut drain, answer).await;
     if let Err(error) = served {
-        if let Some(error) = http2_refusal(&error) {
-            client.refuse_for(Refusal::Http2, error);
+        let is_invalid = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
+        if error.is_library() || error.get_io().is_some_and(is_invalid) {
+            client.refuse_for(Refusal::Http2, &error);
+        }
+        if error.is_library() && error.reason() == Some(Reason::ENHANCE_YOUR_CALM) {
             client.start_cooldown();
         }
         tracing::debug!(%error, "a connection ended with an error");
@@ -154,7 +134,7 @@ async fn serve_http2<IO, F, Fut>(
     client: &Arc<ClientConnection>,
     drain: &mut watch::Receiver<bool>,
     answer: F,
-) -> Result<(), hyper::Error>
+) -> Result<(), h2::Error>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
     F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
@@ -162,32 +142,19 @@ where
 {
     let streams = Streams::default();
     let monitor = FrameMonitor::new(client);
-    let socket = WriteBuffered::new(monitor.wrap(socket));
-    let mut goaway = socket.share();
+    let socket = FrameFilter::of_client(monitor.wrap(socket), client.guards().max_header_bytes);
     let requests = Requests::of(client);
-    let from = Arc::clone(&requests);
-    let service = service_fn(move |request: Request<Incoming>| {
-        let mut request = request.map(|body| IncomingBody::new(body, Arc::clone(&from)));
-        if let Some(certificate) = &certificate {
-            request.extensions_mut().insert(certificate.clone());
-        }
-        answer(request).map(Ok::<_, Infallible>)
-    });
-    let guards = client.guards();
-    let (least, most) = CONNECTION_WINDOW;
-    let share = u32::try_from(client.share_of_bytes()).unwrap_or(most);
-    let window = share.clamp(least, most);
-    let connection = http2::Builder::new(streams.clone())
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(guards.max_streams)
-        .max_header_list_size(guards.max_header_bytes)
-        .max_pending_accept_reset_streams(RESETS_A_TURN)
-        .initial_stream_window_size(window / UPLOADS)
-        .initial_connection_window_size(window)
-        // The reply's headers are the upstream's; ferry adds none of its own.
-        .auto_date_header(false)
-        .serve_connection(TokioIo::new(socket.share()), service);
-    let driven = socket.flush_after_poll(Box::pin(connection));
+    let around = Surroundings {
+        certificate,
+        requests: Arc::clone(&requests),
+        streams: streams.clone(),
+        monitor: monitor.clone(),
+        received: socket.received(),
+    };
+    let socket = WriteBuffered::new(socket);
+    let mut goaway = socket.share();
+    let machine = Machine::new(socket.share(), around, answer);
+    let driven = socket.flush_after_poll(machine);
     let inline = Inline::new(driven, streams, monitor.budget().clone());
     let mut lifecycle = Lifecycle::new(inline, client, &monitor, requests);
     // Unconstrained: tokio's budget assumes that a task has one future. Here a thousand may
@@ -197,7 +164,7 @@ where
         let mut drain = pin!(drain_begins(drain));
         poll_fn(|cx| {
             lifecycle.poll(cx, drain.as_mut(), |connection| {
-                connection.connection().as_mut().graceful_shutdown();
+                connection.connection().leave();
             })
         })
         .await
@@ -228,30 +195,15 @@ where
 /// Its last stream is the highest there can be, since it is no longer known which calls were
 /// taken.
 fn goaway_frame(why: &str) -> Vec<u8> {
-    const GOAWAY: u8 = 7;
     const ANY_STREAM: u32 = u32::MAX >> 1;
     let payload = [
         &ANY_STREAM.to_be_bytes()[..],
         &u32::from(Reason::ENHANCE_YOUR_CALM).to_be_bytes(),
         why.as_bytes(),
     ];
-    let payload = payload.concat();
-    let length = u32::try_from(payload.len()).expect("a few words");
-    let head = [&length.to_be_bytes()[1..], &[GOAWAY, 0, 0, 0, 0, 0]].concat();
-    [head, payload].concat()
-}
-
-/// The HTTP/2 machine's error, if the machine itself had enough of the client.
-fn http2_refusal(error: &hyper::Error) -> Option<&h2::Error> {
-    let mut cause: Option<&(dyn Error + 'static)> = Some(error);
-    while let Some(error) = cause {
-        if let Some(error) = error.downcast_ref::<h2::Error>() {
-            let enough = error.reason() == Some(Reason::ENHANCE_YOUR_CALM);
-            return Some(error).filter(|error| error.is_library() && enough);
-        }
-        cause = error.source();
-    }
-    None
+    let mut frame = Vec::new();
+    put_frame(GOAWAY, 0, 0, &payload.concat(), &mut frame);
+    frame
 }
 
 enum Protocol {
@@ -288,6 +240,8 @@ fn protocol_of(first: &[u8]) -> Protocol {
     }
 }
 
+#[cfg(test)]
+mod path_tests;
 #[cfg(test)]
 mod table_tests;
 #[cfg(test)]

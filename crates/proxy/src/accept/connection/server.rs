@@ -26,7 +26,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use super::{super::connection, Port, http1::SpeaksHttp1};
+use super::{super::connection, http1::SpeaksHttp1};
 use crate::{
     accept::request::{IncomingBody, response::ResponseBody},
     clients::{ClientConnection, Clients, handshake_grace_ends, listener_closes},
@@ -83,13 +83,17 @@ impl Server {
         Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
     {
         let address = listener.address().clone();
-        let port = Port {
-            is_unix: !matches!(address, ListenAddress::Tcp(_)),
-            speaks_http1,
-        };
         let (draining, drain) = watch::channel(false);
         let clients = Clients::new(refusals, drain.clone());
-        let accepting = accept(listener, port, tls.clone(), guards, clients, drain, answer);
+        let accepting = accept(
+            listener,
+            speaks_http1,
+            tls.clone(),
+            guards,
+            clients,
+            drain,
+            answer,
+        );
         Self {
             address,
             tls,
@@ -136,7 +140,7 @@ impl Server {
 
 async fn accept<F, Fut>(
     listener: Listener,
-    port: Port,
+    speaks_http1: SpeaksHttp1,
     tls: Option<ServerTls>,
     guards: Arc<ArcSwap<Guards>>,
     clients: Arc<Clients>,
@@ -158,18 +162,18 @@ where
         let socket = GracefulClose::new(socket, guards.frame_timeout);
         let client = clients.admit(peer, guards);
         let mut tls = tls.as_ref().map(ServerTls::config);
-        if let Some(config) = tls.as_mut().filter(|_| (port.speaks_http1)()) {
+        if let Some(config) = tls.as_mut().filter(|_| speaks_http1()) {
             Arc::make_mut(config)
                 .alpn_protocols
                 .push(b"http/1.1".to_vec());
         }
-        let (mut drain, answer, port) = (drain.clone(), answer.clone(), port.clone());
+        let (mut drain, answer, http1) = (drain.clone(), answer.clone(), Arc::clone(&speaks_http1));
         connections.spawn(async move {
             let secured = secured(Box::new(socket), tls, &client, &mut drain).await;
             let Some((socket, certificate)) = secured else {
                 return;
             };
-            connection::serve_on(&port, socket, certificate, client, drain, answer).await;
+            connection::serve_on(&http1, socket, certificate, client, drain, answer).await;
         });
     };
     let mut closes = pin!(listener_closes(drain.clone(), listener.is_inherited()));

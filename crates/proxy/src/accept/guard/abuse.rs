@@ -15,18 +15,13 @@
 
 use std::time::{Duration, Instant};
 
-use super::http2_frames::{
-    DATA, END_STREAM, FrameHeader, FrameReader, HEADERS, OpenStreams, RST_STREAM,
+use h2::Reason;
+
+use super::http2_frames::{FrameReader, OpenStreams};
+use crate::http2::frames::{
+    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FrameHeader, HEADERS, PREFACE, RST_STREAM,
+    SETTINGS, WINDOW_UPDATE,
 };
-
-/// Bytes that a client sends before its first frame.
-const PREFACE: u32 = 24;
-
-const SETTINGS: u8 = 4;
-const WINDOW_UPDATE: u8 = 8;
-const CONTINUATION: u8 = 9;
-const ACK: u8 = 1;
-const END_HEADERS: u8 = 4;
 
 /// The cost of a PING, and of most other frames that carry nothing. The unit is a quarter of
 /// it.
@@ -210,6 +205,8 @@ pub(super) struct AbuseDetector {
     looked_at: Option<(Instant, Duration)>,
     /// The client's first SETTINGS have come, which every client sends and which cost nothing.
     settings_seen: bool,
+    /// The last stream whose malformed headers have been reported.
+    explained: u32,
     written: u64,
 }
 
@@ -233,6 +230,7 @@ impl AbuseDetector {
             pardoned_at: None,
             looked_at: None,
             settings_seen: false,
+            explained: 0,
             written: 0,
         }
     }
@@ -333,15 +331,52 @@ impl AbuseDetector {
         Ok(frames)
     }
 
+    /// The headers of `stream` are malformed, and that has been reported.
+    pub(super) fn explain(&mut self, stream: u32) {
+        self.explained = self.explained.max(stream);
+    }
+
     /// These bytes went to the client. They pay for resets too: a call that was answered was
     /// meant, however soon its stream is reset afterwards.
-    pub(super) fn wrote(&mut self, bytes: &[u8]) {
-        let frames = self.open.wrote(bytes);
+    ///
+    /// `on_fault` is told the cause of each stream that the HTTP/2 machine has reset. Those that a
+    /// client provokes cost it as much as its own rapid resets.
+    ///
+    /// # Errors
+    /// If the connection must be closed.
+    pub(super) fn wrote(
+        &mut self,
+        bytes: &[u8],
+        mut on_fault: impl FnMut(&str),
+    ) -> Result<(), Abuse> {
+        let mut provoked = 0;
+        let frames = self.open.wrote(bytes, |stream, reason| {
+            let cause = match reason {
+                Reason::PROTOCOL_ERROR if stream <= self.explained => return,
+                Reason::REFUSED_STREAM => {
+                    return on_fault("REFUSED_STREAM: more calls at once than guards.max_streams");
+                }
+                Reason::PROTOCOL_ERROR => {
+                    "PROTOCOL_ERROR: a pseudo-header is missing, repeated or misplaced, a body \
+                     differs from its content-length, or a frame is invalid"
+                }
+                Reason::FLOW_CONTROL_ERROR => "FLOW_CONTROL_ERROR: a window was exceeded",
+                Reason::STREAM_CLOSED => "STREAM_CLOSED: a frame came after the end of its call",
+                _ => return,
+            };
+            provoked += 1;
+            on_fault(cause);
+        });
         self.control.earn(frames * PAID_BY_FRAME);
         self.written += bytes.len() as u64;
         self.control.earn(self.written / PAID_BY);
         self.resets.earn(self.written / PAID_BY);
         self.written %= PAID_BY;
+        // Each has earned one by its call, and nearly one by its reset.
+        match self.resets.spend(provoked * 2 * RAPID_RESET_COST) {
+            true => Ok(()),
+            false => Err(Abuse::Resets),
+        }
     }
 
     /// How many calls are open: their answer has not ended, and neither side has reset them.

@@ -8,23 +8,9 @@
 
 use std::collections::VecDeque;
 
-/// Bytes of a frame's header.
-pub(super) const FRAME_HEADER: usize = 9;
+use h2::Reason;
 
-pub(super) const DATA: u8 = 0;
-pub(super) const HEADERS: u8 = 1;
-pub(super) const RST_STREAM: u8 = 3;
-pub(super) const END_STREAM: u8 = 1;
-
-/// What the header of a frame says.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct FrameHeader {
-    /// Bytes of payload that follow.
-    pub(super) length: u32,
-    pub(super) kind: u8,
-    pub(super) flags: u8,
-    pub(super) stream: u32,
-}
+use crate::http2::frames::{DATA, END_STREAM, FRAME_HEADER, FrameHeader, HEADERS, RST_STREAM};
 
 /// Finds the headers of frames in one direction of a connection.
 #[derive(Debug, Default)]
@@ -72,14 +58,9 @@ impl FrameReader {
                 self.header
             }
         };
-        let [a, b, c, kind, flags, stream @ ..] = header;
-        self.left = u32::from_be_bytes([0, a, b, c]);
-        Some(FrameHeader {
-            length: self.left,
-            kind,
-            flags,
-            stream: u32::from_be_bytes(stream) & (u32::MAX >> 1),
-        })
+        let header = FrameHeader::of(header);
+        self.left = header.length;
+        Some(header)
     }
 
     /// Whether a frame has begun and is not whole yet.
@@ -97,6 +78,8 @@ pub(super) struct OpenStreams {
     written: FrameReader,
     /// How many resets were written, wrapping around.
     resets: usize,
+    /// The stream of the RST_STREAM frame that is being written.
+    resetting: Option<u32>,
 }
 
 impl OpenStreams {
@@ -107,6 +90,7 @@ impl OpenStreams {
             most: most as usize,
             written: FrameReader::default(),
             resets: 0,
+            resetting: None,
         }
     }
 
@@ -134,15 +118,20 @@ impl OpenStreams {
     }
 
     /// These bytes have been written to the client. Returns how many DATA frames that are not
-    /// empty began in them.
-    pub(super) fn wrote(&mut self, mut bytes: &[u8]) -> u64 {
-        let mut frames = 0;
+    /// empty began in them, and tells `on_reset` of each stream that was reset.
+    pub(super) fn wrote(&mut self, mut bytes: &[u8], mut on_reset: impl FnMut(u32, Reason)) -> u64 {
+        let (all, mut frames) = (bytes, 0);
         while !bytes.is_empty() {
             let Some(header) = self.written.next(&mut bytes) else {
+                if let Some(stream) = self.resetting.take_if(|_| !self.written.is_incomplete()) {
+                    // Every code that HTTP/2 defines fits the frame's last byte.
+                    on_reset(stream, u32::from(all[all.len() - bytes.len() - 1]).into());
+                }
                 continue;
             };
             let is_last = matches!(header.kind, DATA | HEADERS) && header.flags & END_STREAM != 0;
             let is_reset = header.kind == RST_STREAM;
+            self.resetting = is_reset.then_some(header.stream);
             if is_last || is_reset {
                 self.end(header.stream);
                 self.resets = self.resets.wrapping_add(is_reset.into());
@@ -175,17 +164,18 @@ mod tests {
             frame(RST_STREAM, 0, 5, 4),
         ];
         for piece in [1, 7, 1_000] {
-            let mut open = OpenStreams::new(10);
+            let (mut open, mut reset) = (OpenStreams::new(10), Vec::new());
             for stream in [1, 3, 5, 7] {
                 open.begin(stream);
             }
             let left = said.each_ref().map(|frame| {
                 for bytes in frame.chunks(piece) {
-                    open.wrote(bytes);
+                    open.wrote(bytes, |stream, _| reset.push(stream));
                 }
                 open.count()
             });
             assert_eq!(left, [4, 4, 3, 2, 2, 1], "{piece}");
+            assert_eq!(reset, [3, 5], "{piece}");
             open.end(3);
             open.end(7);
             assert_eq!(open.count(), 0);

@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use ferry_base::telemetry::Refusal;
 use ferry_layers::{clock::now, lock::lock};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -107,6 +108,11 @@ impl FrameMonitor {
             state.abuse = Some(abuse);
         }
         (state.detector.open(), state.detector.resets_written())
+    }
+
+    /// The headers of `stream` are malformed, and that has been reported.
+    pub(crate) fn explain(&self, stream: u32) {
+        self.lock().detector.explain(stream);
     }
 
     fn throttle(&self) -> Option<Duration> {
@@ -206,7 +212,11 @@ impl<IO: AsyncWrite + Unpin> MonitoredSocket<IO> {
         if let Poll::Ready(Ok(taken)) = written {
             let mut state = self.monitor.lock();
             state.written += taken;
-            state.detector.wrote(&bytes[..taken]);
+            let client = &self.monitor.client;
+            let on_fault = |cause: &str| client.refuse_for(Refusal::Http2, &cause);
+            if let Err(abuse) = state.detector.wrote(&bytes[..taken], on_fault) {
+                state.abuse = Some(abuse);
+            }
             may_read |= self.throttled.is_some() && !state.detector.is_throttled();
         }
         if may_read {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 
 use ferry_base::transport::ClientCertificate;
 use ferry_layers::{batch::TraceContext, clock::now};
-use ferry_policy::{Classify, MetadataRules};
+use ferry_policy::{Classify, MetadataRules, Role, application_baggage};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header,
     request::Parts,
@@ -16,7 +16,8 @@ use tonic::Status;
 use super::response::{self, ResponseBody};
 use crate::{
     call::{Identity, status::excerpt, timeout},
-    telemetry::{self, EXPLAIN, TRACEPARENT},
+    http2::escaped_authority,
+    telemetry::{self, EXPLAIN, OwnMetadata, TRACEPARENT},
 };
 
 /// The content type of every gRPC call. The name of an encoding may follow it.
@@ -68,7 +69,7 @@ pub(super) fn take_host<B>(request: &mut Request<B>) {
     }
     let mut uri = request.uri().clone().into_parts();
     uri.scheme.get_or_insert(Scheme::HTTP);
-    uri.authority = Authority::try_from(host.as_bytes()).ok();
+    uri.authority = escaped_authority(host.as_bytes());
     if let Ok(uri) = Uri::from_parts(uri) {
         *request.uri_mut() = uri;
     }
@@ -91,12 +92,7 @@ pub(super) fn trim<B>(request: &mut Request<B>, rules: &MetadataRules) {
 /// The refusal of a call whose head HTTP/2 forbids (RFC 9113, 8.3.1), although ferry's own HTTP/2
 /// machine takes it. Passed on, it would cost others their calls: Envoy closes the connection.
 pub(super) fn malformed(uri: &Uri) -> Option<Status> {
-    let authority = uri.authority().map_or("", Authority::as_str);
     let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
-    if authority.contains('@') {
-        let why = ":authority: must be a host and its port; remove the userinfo before the @";
-        return Some(Status::invalid_argument(why));
-    }
     (!path.starts_with('/')).then(|| Status::invalid_argument(":path: must begin with /"))
 }
 
@@ -131,30 +127,43 @@ pub(super) struct Caller {
     pub(super) trace: Option<TraceContext>,
     /// It has a span that is not recorded.
     pub(super) is_unrecorded: bool,
+    pub(super) own: OwnMetadata,
 }
 
-/// Reads the metadata in one pass. Nearly all calls have none that counts, and then nothing is
-/// allocated.
+/// Reads the metadata in one pass.
 pub(super) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, AloneKey> {
     let authority = head.uri.authority().filter(|_| rules.by_authority());
-    let mut identity: Option<HeaderMap> = None;
+    let (mut identity, mut own) = (None::<HeaderMap>, OwnMetadata::new());
     let (mut wants_explain, mut trace, mut is_unrecorded) = (false, None, false);
     for (name, value) in &head.headers {
-        match rules.classify(name.as_str()) {
-            Classify::Ignore => match name.as_str() {
-                EXPLAIN => wants_explain = true,
-                TRACEPARENT => {
-                    trace = TraceContext::sampled(value.as_bytes());
-                    is_unrecorded = trace.is_none();
-                }
-                _ => {}
-            },
-            Classify::Alone => return Err(AloneKey(name.clone())),
-            Classify::Identity => {
+        let role = rules.role(name.as_str());
+        match role {
+            Role::Alone => return Err(AloneKey(name.clone())),
+            Role::Identity => {
                 let identity = identity.get_or_insert_default();
                 identity.append(name, value.clone());
+                continue;
+            }
+            Role::Dropped => {}
+            Role::Own | Role::Trace | Role::Tags | Role::Baggage => {
+                // Most calls have one such field, and wait by the thousand.
+                own.reserve_exact(usize::from(own.is_empty()));
+                own.push((name.clone(), value.clone(), role));
             }
         }
+        match name.as_str() {
+            EXPLAIN => wants_explain = true,
+            TRACEPARENT => {
+                trace = TraceContext::sampled(value.as_bytes());
+                is_unrecorded = trace.is_none();
+            }
+            _ => {}
+        }
+    }
+    if let Some((name, ..)) = own.iter().find(|field| field.2 == Role::Baggage)
+        && let Some(baggage) = application_baggage(head.headers.get_all(name))
+    {
+        identity.get_or_insert_default().insert(name, baggage);
     }
     let peer = head.extensions.get::<ClientCertificate>();
     let peer = peer.filter(|_| rules.by_certificate());
@@ -168,13 +177,14 @@ pub(super) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
         wants_explain,
         trace,
         is_unrecorded,
+        own,
     })
 }
 
 /// The flow of a call that is in no batch, by the same identity as a batched call's.
 pub(super) fn flow(rules: &MetadataRules, head: &Parts) -> u8 {
     let headers = head.headers.iter();
-    let own = headers.filter(|(name, _)| rules.classify(name.as_str()) == Classify::Identity);
+    let own = headers.filter(|(name, _)| rules.role(name.as_str()) == Role::Identity);
     let own: HeaderMap = own.map(|(name, it)| (name.clone(), it.clone())).collect();
     let peer = head.extensions.get::<ClientCertificate>();
     match peer.filter(|_| rules.by_certificate()) {

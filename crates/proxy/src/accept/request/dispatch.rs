@@ -41,8 +41,8 @@ use crate::{
     health,
     pipeline::{Pass, UNMERGED},
     telemetry::{
-        AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, MethodMetrics, explained,
-        outcome_name,
+        AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, MethodMetrics, OwnMetadata,
+        explained, outcome_name,
     },
 };
 
@@ -304,7 +304,7 @@ impl<S: Submit> Dispatcher<S> {
                     identity: caller.identity,
                     authority: caller.authority,
                     deadline,
-                    record: self.record(caller.wants_explain, caller.trace, access),
+                    record: self.record(caller.wants_explain, caller.trace, caller.own, access),
                     is_unrecorded: caller.is_unrecorded,
                     barrier_guard: None, // set where its method has a barrier
                 },
@@ -356,20 +356,21 @@ impl<S: Submit> Dispatcher<S> {
     }
 
     /// Starts a record of the call if anything needs one: a caller that asks what became of its
-    /// call, the span of a traced batch, the access log, or the metadata of a remote reply.
+    /// call, the span of a traced batch, the access log, or a remote upstream's metadata.
     fn record(
         &self,
         wants_explain: bool,
         trace: Option<TraceContext>,
+        own: OwnMetadata,
         access: Option<&AccessLine>,
     ) -> Option<Arc<CallRecord>> {
         let wants_explain = wants_explain && self.explain;
         let trace = trace.filter(|_| self.traced);
         if !wants_explain && trace.is_none() && access.is_none() {
-            return self.forward.is_remote().then(CallRecord::unasked);
+            return self.forward.is_remote().then(|| CallRecord::unasked(own));
         }
         let arrived = access.map_or_else(now, AccessLine::started);
-        Some(self.records.start(arrived, wants_explain, trace))
+        Some(self.records.start_with(arrived, wants_explain, trace, own))
     }
 
     pub(super) fn wants_explain(&self, headers: &HeaderMap) -> bool {
@@ -434,7 +435,11 @@ impl<S: Submit> Dispatcher<S> {
             .then(|| caller::explained(&self.metadata, headers, alone));
         let path = request.uri().path();
         let own = self.health.as_ref();
-        let own = own.filter(|_| path.starts_with(health::PREFIX));
+        // Unless the policy gives ferry the whole service, a remote upstream keeps the rest of it.
+        let is_shared = || self.metadata.extensions().lacks_health && self.forward.is_remote();
+        let own = own.filter(|_| {
+            path.starts_with(health::PREFIX) && (health::is_served(path) || !is_shared())
+        });
         let to = own.unwrap_or(&self.forward).clone();
         let forwarded = to.forward(request, deadline, Arc::clone(from));
         forwarded.map(move |mut response| {

@@ -4,73 +4,158 @@ use std::{
     error::Error,
     future::Future,
     pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, ready},
+    sync::{Arc, Mutex, Weak},
+    task::{Context, Poll, Waker},
 };
 
 use bytes::Bytes;
 use ferry_base::telemetry::Refusal;
+use ferry_layers::lock::lock;
 use futures_util::future::BoxFuture;
+use h2::RecvStream;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
 use tonic::{Code, Status};
 
 use super::response::{self, ResponseBody};
-use crate::{call::status, clients::ClientConnection, upstream::read_late_end};
+use crate::{
+    call::status,
+    clients::ClientConnection,
+    http2::{Inbox, Unread},
+    upstream::read_late_end,
+};
 
 /// The body of a call, as it is handed to whatever answers the call.
 #[derive(Debug)]
 pub struct IncomingBody {
-    body: Incoming,
+    /// What is read first: a body that came whole, or what was put back.
+    first: Option<Bytes>,
+    rest: Rest,
     requests: Arc<Requests>,
-    /// What was read of it and put back. Boxed, since few calls have any.
-    put_back: Option<Box<Bytes>>,
+}
+
+#[derive(Debug)]
+enum Rest {
+    Nothing,
+    Http2(Arc<Mutex<Upload>>),
+    Http1(Box<Incoming>),
+}
+
+/// A body that had not all come with its head.
+#[derive(Debug)]
+struct Upload {
+    inbox: Inbox,
+    reader: Option<Waker>,
+    intake: Option<Waker>,
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        self.intake.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Fills the inbox of a body, whether or not anybody reads it. If this is dropped early, the body
+/// is broken.
+#[derive(Debug)]
+pub(crate) struct Intake(Weak<Mutex<Upload>>, Unread);
+
+impl Intake {
+    /// Ready when the body has all come, or has been dropped.
+    pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(upload) = self.0.upgrade() else {
+            return Poll::Ready(());
+        };
+        let mut upload = lock(&upload);
+        if upload.inbox.park(cx, &self.1) {
+            upload.reader.take().into_iter().for_each(Waker::wake);
+        }
+        if upload.inbox.is_complete() {
+            upload.intake = None;
+            return Poll::Ready(());
+        }
+        upload.intake = Some(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Drop for Intake {
+    fn drop(&mut self) {
+        if let Some(upload) = self.0.upgrade() {
+            let mut upload = lock(&upload);
+            upload.inbox.close();
+            upload.reader.take().into_iter().for_each(Waker::wake);
+        }
+    }
 }
 
 /// The requests of one connection. Each body has a reference to it, so they need no other count.
 #[derive(Debug)]
 pub(crate) struct Requests {
     from: Arc<ClientConnection>,
-    is_http1: bool,
+    unread: Unread,
 }
 
 impl Requests {
     pub(crate) fn of(client: &Arc<ClientConnection>) -> Arc<Self> {
-        let from = Arc::clone(client);
         Arc::new(Self {
-            from,
-            is_http1: false,
+            from: Arc::clone(client),
+            unread: Unread::default(),
         })
     }
 
-    pub(crate) fn of_http1(client: &Arc<ClientConnection>) -> Arc<Self> {
-        let from = Arc::clone(client);
-        Arc::new(Self {
-            from,
-            is_http1: true,
-        })
+    pub(crate) fn client(&self) -> &ClientConnection {
+        &self.from
+    }
+
+    pub(crate) const fn unread(&self) -> &Unread {
+        &self.unread
     }
 
     /// How many bodies are still read, also of calls that have their answer.
     pub(crate) fn unfinished(self: &Arc<Self>) -> usize {
-        // Not the references of the connection's service and of its lifecycle.
+        // Not the references of the connection's machine and of its lifecycle.
         Arc::strong_count(self).saturating_sub(2)
     }
 }
 
 impl IncomingBody {
-    pub(crate) fn new(body: Incoming, requests: Arc<Requests>) -> Self {
-        Self {
-            body,
+    /// The body of `stream`, and what takes it in unless it has all come.
+    pub(crate) fn of_http2(stream: RecvStream, requests: Arc<Requests>) -> (Self, Option<Intake>) {
+        let mut inbox = Inbox::new(stream);
+        inbox.fill(&mut Context::from_waker(Waker::noop()));
+        let (mut first, mut rest, mut intake) = (None, Rest::Nothing, None);
+        if !inbox.is_whole() {
+            let upload = Arc::new(Mutex::new(Upload {
+                inbox,
+                reader: None,
+                intake: None,
+            }));
+            intake = Some(Intake(Arc::downgrade(&upload), requests.unread.clone()));
+            rest = Rest::Http2(upload);
+        } else if let Poll::Ready(Some(Ok(frame))) = inbox.pop() {
+            first = frame.into_data().ok();
+        }
+        let body = Self {
+            first,
+            rest,
             requests,
-            put_back: None,
+        };
+        (body, intake)
+    }
+
+    pub(crate) fn of_http1(body: Incoming, requests: Arc<Requests>) -> Self {
+        Self {
+            first: None,
+            rest: Rest::Http1(Box::new(body)),
+            requests,
         }
     }
 
     /// Makes the bytes that were `read` of it come once more.
     pub(super) fn put_back(mut self, read: Bytes) -> Self {
-        self.put_back = (!read.is_empty()).then(|| Box::new(read));
+        self.first = (!read.is_empty()).then_some(read);
         self
     }
 
@@ -139,28 +224,36 @@ impl HttpBody for IncomingBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        if let Some(read) = self.put_back.take() {
-            return Poll::Ready(Some(Ok(Frame::data(*read))));
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(Ok(Frame::data(first))));
         }
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        Poll::Ready(match frame {
-            // hyper takes a reset with NO_ERROR for the end of the body. Envoy passes on every
-            // cancellation in this way, and half an upload must not be taken for all of it.
-            None if !self.body.is_end_stream() && !self.requests.is_http1 => {
-                Some(Err(h2::Error::from(h2::Reason::CANCEL).into()))
+        match &mut self.rest {
+            Rest::Nothing => Poll::Ready(None),
+            Rest::Http1(body) => Pin::new(&mut **body).poll_frame(cx).map_err(Into::into),
+            Rest::Http2(upload) => {
+                let mut upload = lock(upload);
+                let frame = upload.inbox.pop();
+                if frame.is_pending() {
+                    upload.reader = Some(cx.waker().clone());
+                }
+                frame.map_err(Into::into)
             }
-            frame => frame.map(|frame| frame.map_err(Into::into)),
-        })
+        }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.put_back.is_none() && self.body.is_end_stream()
+        self.first.is_none()
+            && match &self.rest {
+                Rest::Nothing => true,
+                Rest::Http1(body) => body.is_end_stream(),
+                Rest::Http2(upload) => lock(upload).inbox.is_end_stream(),
+            }
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self.put_back {
-            Some(_) => SizeHint::default(),
-            None => self.body.size_hint(),
+        match (&self.first, &self.rest) {
+            (None, Rest::Http1(body)) => body.size_hint(),
+            _ => SizeHint::default(),
         }
     }
 }

@@ -17,7 +17,7 @@ mod validate;
 pub use call_future::CallFuture;
 pub use dispatch::{DispatchMethod, Dispatcher};
 pub use incoming_body::IncomingBody;
-pub(crate) use incoming_body::Requests;
+pub(crate) use incoming_body::{Intake, Requests};
 #[cfg(test)]
 pub(crate) use inspect::{Finding, inspect};
 pub use observe::Observer;

@@ -99,7 +99,6 @@ impl BodyReader {
             if have > self.bound {
                 return Poll::Ready(Err(ReadError::TooLarge(have)));
             }
-            // Not asked before the first frame: it takes the lock of the HTTP/2 machine.
             if self.body.is_end_stream() {
                 break;
             }

@@ -159,6 +159,17 @@ impl Logged {
     }
 }
 
+impl ResponseBody {
+    /// Takes in what the upstream sends while the client reads nothing.
+    pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
+        match self {
+            Self::Remote(body) => body.park(cx),
+            Self::Logged(logged) => logged.body.park(cx),
+            Self::Message(_) | Self::Trailers | Self::Nothing | Self::Local(_) => {}
+        }
+    }
+}
+
 impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = Status;
@@ -202,7 +213,7 @@ impl HttpBody for ResponseBody {
             Self::Remote(body) => body.size_hint(),
             Self::Local(body) => body.size_hint(),
             Self::Logged(logged) => logged.body.size_hint(),
-            // hyper would make a `content-length` of it: two allocations for each call, and no
+            // It would become a `content-length`: two allocations for each call, and no
             // gRPC client asks for it.
             Self::Message(_) | Self::Trailers | Self::Nothing => SizeHint::default(),
         }

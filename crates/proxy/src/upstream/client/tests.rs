@@ -50,7 +50,7 @@ fn client_of(stubs: &[&Stub]) -> RemoteClient {
         Endpoint::Url(uri.parse().expect("a URI"))
     };
     let endpoints: Vec<_> = stubs.iter().map(endpoint).collect();
-    let target = |endpoint| Target::of(endpoint, &ClientFiles::default(), None);
+    let target = |endpoint| Target::of(endpoint, &ClientFiles::default(), None, None);
     let targets = endpoints.iter().map(target).collect();
     let connections = ferry_policy::Connections {
         max: 999,
@@ -65,6 +65,7 @@ fn client_of(stubs: &[&Stub]) -> RemoteClient {
         endpoints: endpoints.into(),
         tls: ClientFiles::default(),
         secured: None,
+        proxy: None,
         line: Arc::default(),
         connections,
     }
@@ -395,7 +396,7 @@ async fn uploads_that_their_callers_break_off_are_no_fault_of_the_upstream() {
         answer.expect_err("it is reset");
     }
     let (picked, _) = client.picker.ready("/s.S/Ask").expect("it is connected");
-    assert_eq!(picked.pool.load().ready, Ready::Yes);
+    assert_eq!(picked.pool.load("").ready, Ready::Yes);
 }
 
 /// Fails its first call as UNAVAILABLE. Then it says a word to each, and leaves it open.

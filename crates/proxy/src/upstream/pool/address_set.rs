@@ -27,6 +27,7 @@ use super::{
     connection::Connection,
     connection_pool::{self, ConnectionPool, PoolEvents, PoolSettings},
     dial::{Address, Target},
+    health_watch::watch_health,
     log_on_change::LogOnChange,
 };
 
@@ -69,8 +70,14 @@ impl Drop for MaintainedPool {
 
 impl MaintainedPool {
     fn start(target: Target, settings: PoolSettings, events: PoolEvents) -> Arc<Self> {
+        let services = events.watched.clone();
         let pool = ConnectionPool::new(target, settings, events);
-        let task = tokio::spawn(connection_pool::maintain(Arc::clone(&pool))).abort_handle();
+        let own = Arc::clone(&pool);
+        let task = tokio::spawn(async move {
+            let maintained = connection_pool::maintain(Arc::clone(&own));
+            tokio::join!(maintained, watch_health(&own, services));
+        });
+        let task = task.abort_handle();
         Arc::new(Self { pool, task })
     }
 }
@@ -88,7 +95,9 @@ impl AddressSet {
                 Address::Name(..) => {
                     tokio::spawn(resolve(Arc::downgrade(&set), target, look_up));
                 }
-                Address::Tcp(_) | Address::Unix(_) => set.replace(&target.clone(), [target]),
+                Address::Tcp(_) | Address::Unix(_) | Address::Tunnel(_) => {
+                    set.replace(&target.clone(), [target])
+                }
             }
         }
         set
@@ -117,15 +126,38 @@ impl AddressSet {
                 .collect::<Vec<_>>()
         });
         self.unresolved.send_replace(None);
+        if self.pools.load().len() > 1 {
+            self.watch_health("");
+        }
     }
 
-    /// A pool with a connection for one call, if there is one right now.
-    pub(super) fn ready(&self) -> Option<(Arc<ConnectionPool>, Arc<Connection>)> {
+    /// Watches the health of `service` at every address from now on.
+    pub(super) fn watch_health(&self, service: &str) {
+        self.events.watched.add(service);
+    }
+
+    /// Whether an address that is connected, or may be soon, does not say NOT_SERVING of
+    /// `service`. That may be a method's path too.
+    pub(super) fn serves(&self, service: &str) -> bool {
         let pools = self.pools.load();
-        let chosen = &choose(&pools)?.pool;
+        let mut pools = pools.iter().map(|maintained| &maintained.pool);
+        pools.any(|pool| pool.down().is_none() && !pool.not_serving.covers(service))
+    }
+
+    /// Whether every address says NOT_SERVING of the service of `method`.
+    pub(super) fn refuses(&self, method: &str) -> bool {
+        let pools = self.pools.load();
+        let says = |maintained: &Arc<MaintainedPool>| maintained.pool.not_serving.covers(method);
+        !pools.is_empty() && pools.iter().all(says)
+    }
+
+    /// A pool with a connection for one call of `method`, if there is one right now.
+    pub(super) fn ready(&self, method: &str) -> Option<(Arc<ConnectionPool>, Arc<Connection>)> {
+        let pools = self.pools.load();
+        let chosen = &choose(&pools, method)?.pool;
         // If that one is full, any other with room will do.
         let others = pools.iter().map(|maintained| &maintained.pool);
-        let others = others.filter(|pool| matches!(pool.load().ready, Ready::Yes));
+        let others = others.filter(|pool| matches!(pool.load(method).ready, Ready::Yes));
         let mut pools = std::iter::once(chosen).chain(others);
         pools.find_map(|pool| Some((Arc::clone(pool), pool.connection()?)))
     }
@@ -137,6 +169,7 @@ impl AddressSet {
     /// one.
     pub(super) async fn connected(
         &self,
+        method: &str,
     ) -> Result<(Arc<ConnectionPool>, Arc<Connection>), CallError> {
         let mut unresolved = self.unresolved.subscribe();
         let mut availability = self.events.availability.subscribe();
@@ -144,8 +177,9 @@ impl AddressSet {
         loop {
             availability.mark_unchanged();
             let why = unresolved.borrow_and_update().clone();
-            let chosen =
-                || choose(&self.pools.load()).map(|maintained| Arc::clone(&maintained.pool));
+            let chosen = || {
+                choose(&self.pools.load(), method).map(|maintained| Arc::clone(&maintained.pool))
+            };
             let pool = next.take().or_else(chosen);
             match (pool, why) {
                 (Some(pool), _) => {
@@ -159,7 +193,7 @@ impl AddressSet {
                         // The sender is part of this address set.
                         _ = availability.changed() => continue,
                         // Another pool that was full as well may have room again.
-                        () = sleep(LOOK_AGAIN) => match self.ready() {
+                        () = sleep(LOOK_AGAIN) => match self.ready(method) {
                             Some(ready) => return Ok(ready),
                             None => {
                                 next = Some(pool);
@@ -239,10 +273,10 @@ impl AddressSet {
     }
 }
 
-fn choose(pools: &[Arc<MaintainedPool>]) -> Option<&Arc<MaintainedPool>> {
+fn choose<'a>(pools: &'a [Arc<MaintainedPool>], method: &str) -> Option<&'a Arc<MaintainedPool>> {
     let place = balance::choose(
         pools.len(),
-        |place| pools[place].pool.load(),
+        |place| pools[place].pool.load(method),
         |below| fastrand::usize(..below),
     );
     let chosen = &pools[place?];
@@ -347,6 +381,7 @@ impl AddressSet {
     /// The addresses known so far are kept: a failing name server does not mean a
     /// failing upstream.
     fn cannot_resolve(&self, endpoint: &Target, why: String, log: &mut LogOnChange) -> Duration {
+        let why = endpoint.with_hint(why);
         if log.should_log(&why, Instant::now()) {
             tracing::warn!(upstream = %endpoint, %why, "DNS resolution failed");
         }

@@ -30,6 +30,8 @@ const EJECTION_MAX: Duration = Duration::from_secs(4);
 pub(crate) enum Ready {
     /// It has no connection.
     No,
+    /// It has one, and its health service says NOT_SERVING.
+    NotServing,
     /// It has one, and is ejected: it is left alone for a while.
     Ejected,
     Yes,

@@ -14,7 +14,8 @@ use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode;
 use tonic::{Code, Status, metadata::MetadataMap};
 
-use crate::call::Origin;
+use super::connection::ConnectionState;
+use crate::{call::Origin, http2::MALFORMED};
 
 /// Why a call has no answer, or only part of one.
 #[derive(Clone, Debug)]
@@ -64,13 +65,25 @@ impl CallError {
         }
     }
 
-    /// The call was sent, and failed with `error`.
-    pub(crate) fn of(upstream: &str, error: &h2::Error) -> Self {
+    /// The `headers` or trailers of its reply had an illegal field, if they say so.
+    pub(crate) fn malformed(upstream: &str, headers: &HeaderMap) -> Option<Self> {
+        let why = String::from_utf8_lossy(headers.get(MALFORMED)?.as_bytes());
+        let what = format!("upstream {upstream} sent illegal metadata: {why}");
+        Some(Self {
+            status: Status::internal(what),
+            unprocessed: false,
+        })
+    }
+
+    /// The call was sent on `connection`, and failed with `error`.
+    pub(crate) fn of(upstream: &str, error: &h2::Error, connection: &ConnectionState) -> Self {
+        let cause = connection.end_cause().filter(|_| !error.is_reset());
+        let cause = cause.unwrap_or_else(|| error.to_string());
         if error.is_remote() && error.is_go_away() {
             // Only calls that the upstream did not touch see this error.
             return Self {
                 status: Status::unavailable(format!(
-                    "upstream {upstream} is going away and did not take the call"
+                    "upstream {upstream} is going away and did not take the call: {cause}"
                 )),
                 unprocessed: true,
             };
@@ -85,7 +98,7 @@ impl CallError {
                 "was lost after the call was sent, which may have taken effect",
             ),
         };
-        let mut status = Status::new(code, format!("upstream {upstream} {what}: {error}"));
+        let mut status = Status::new(code, format!("upstream {upstream} {what}: {cause}"));
         if error.reason().is_none() {
             status.set_source(Arc::new(Lost));
         }

@@ -7,41 +7,33 @@
 
 use std::{
     future::poll_fn,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
-        Arc,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::Poll,
 };
 
 use bytes::Bytes;
-use ferry_base::transport::{FlushAfterPoll, ReadAhead, Stream, WriteBuffered};
-use h2::{
-    Ping, PingPong,
-    client::{Builder, Connection as H2Connection, SendRequest},
-};
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep_until, timeout},
-};
+use ferry_base::transport::{ReadAhead, Stream, WriteBuffered};
+use ferry_layers::lock::lock;
+use h2::client::{Builder, SendRequest};
+use tokio::sync::Notify;
 
 use super::{
+    driver::Driver,
     keep_alive::KeepAlive,
     recent_calls::{Began, RecentCalls},
-    reset_pacing::ResetPacer,
+    resets::Resets,
 };
+use crate::http2::{FrameFilter, Received, Unread, Windows};
 
-type Socket = ReadAhead<Box<dyn Stream>>;
-
-/// The most unread bytes of one reply. A burst of small messages never waits for a
-/// WINDOW_UPDATE, and a caller that reads slowly holds no more than this.
+/// The most unread bytes of one reply, unless the path needs more (`http2/windows.rs`). A burst of
+/// small messages never waits for a WINDOW_UPDATE.
 const STREAM_WINDOW: u32 = 256 << 10;
 /// The most unread bytes of all replies together. Each slow reader takes up a stream's window
 /// of it, so it has to be many times that, or a few slow readers would hold up everybody.
-///
-/// The same figure bounds small unread messages, which count with their overhead here. With
-/// less, the connection would be closed over the first messages of ten thousand streams.
 const CONNECTION_WINDOW: u32 = 64 << 20;
 /// With this many calls, another connection is made: even if nobody reads their replies, part
 /// of this connection's window is left to other calls.
@@ -52,21 +44,55 @@ const HEADER_BYTES: u32 = 256 << 10;
 /// them. For any older ones, each such frame is answered with a reset, and HTTP/2 implementations
 /// count those.
 const LEFT_REMEMBERED: usize = 10_000;
-/// In how many parts the answer to a PING is waited for. If this process stands still, one part
-/// is over at once, and in the next one it reads the answer that has come meanwhile.
-const PING_WAITS: u32 = 4;
 /// How many calls may be open at once until the upstream has stated its own limit.
 const FIRST_STREAMS: usize = 100;
+/// ferry's own calls take at most one in so many of the streams that the upstream allows.
+const OWN_SHARE: usize = 10;
 
 /// A connection that takes calls until it is closed.
 #[derive(Debug)]
 pub(crate) struct Connection {
     calls: SendRequest<Bytes>,
-    pub(crate) reset_pacer: ResetPacer,
-    carried: Arc<AtomicUsize>,
+    pub(crate) state: Arc<ConnectionState>,
     /// Whether it has carried a call since this was last checked.
     used: AtomicBool,
-    closed: Arc<AtomicBool>,
+    /// How many of ferry's own calls are open on it.
+    own_calls: AtomicUsize,
+}
+
+/// What a connection shares with its task and its calls.
+#[derive(Debug)]
+pub(crate) struct ConnectionState {
+    pub(crate) resets: Resets,
+    pub(crate) unread: Unread,
+    pub(super) received: Arc<Mutex<Received>>,
+    pub(super) carried: AtomicUsize,
+    /// Whether a call has begun since its task last looked.
+    pub(super) has_new_call: AtomicBool,
+    /// Why ferry has closed it, if it has.
+    pub(super) closed_for: OnceLock<&'static str>,
+    is_closed: AtomicBool,
+    closing: Notify,
+}
+
+impl ConnectionState {
+    /// Takes no more calls. Returns whether that is news.
+    pub(super) fn close(&self) -> bool {
+        let is_news = !self.is_closed.swap(true, Ordering::AcqRel);
+        self.closing.notify_waiters();
+        is_news
+    }
+
+    /// Why the connection ends, if either side has said so.
+    pub(super) fn end_cause(&self) -> Option<String> {
+        let own = self.closed_for.get().map(ToString::to_string);
+        own.or_else(|| {
+            lock(&self.received)
+                .go_away
+                .as_ref()
+                .map(ToString::to_string)
+        })
+    }
 }
 
 /// The calls under way on all connections of a pool.
@@ -81,7 +107,7 @@ pub(crate) struct CallCount {
 /// Represents one call under way, in the counts of its connection and its pool.
 #[derive(Debug)]
 pub(crate) struct CallGuard {
-    connection: Arc<AtomicUsize>,
+    pub(crate) connection: Arc<ConnectionState>,
     pool: Arc<CallCount>,
     /// `None` once its answer has begun, or its caller has waited in vain.
     unanswered: Option<Began>,
@@ -105,77 +131,101 @@ impl CallGuard {
 
 impl Drop for CallGuard {
     fn drop(&mut self) {
-        self.connection.fetch_sub(1, Ordering::Relaxed);
+        self.connection.carried.fetch_sub(1, Ordering::Relaxed);
         self.on_answer();
         self.pool.freed.notify_one();
     }
 }
 
+/// One of ferry's own calls. It takes a stream, but does not count as use of the connection.
+pub(super) struct OwnCall(Arc<Connection>);
+
+impl Drop for OwnCall {
+    fn drop(&mut self) {
+        self.0.own_calls.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Connection {
-    /// Speaks HTTP/2 over `socket`. The connection counts as made once the upstream has
-    /// answered a ping. `ended` is called when it is lost.
+    /// Speaks HTTP/2 over `socket`. The connection counts as made once the upstream's SETTINGS
+    /// have come: a port multiplexer answers nothing else before the first request. `ended` is
+    /// called when it takes no more calls.
     ///
     /// # Errors
     /// Why there is no connection, in words for an operator.
     pub(super) async fn open(
         socket: Box<dyn Stream>,
+        upstream: Arc<str>,
         keep_alive: Option<Arc<KeepAlive>>,
-        ended: impl FnOnce() + Send + 'static,
+        ended: impl Fn() + Send + 'static,
     ) -> Result<Self, String> {
-        let socket = WriteBuffered::new(ReadAhead::new(socket));
+        let socket = FrameFilter::of_server(ReadAhead::new(socket), HEADER_BYTES);
+        let received = socket.received();
+        let socket = WriteBuffered::new(socket);
         let handshake = Builder::new()
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(HEADER_BYTES)
-            .data_frame_budget(CONNECTION_WINDOW as usize)
             .max_concurrent_reset_streams(LEFT_REMEMBERED)
-            // Otherwise frames that came too late, counted over the connection's whole life,
-            // would end it.
+            // These two count frames that came too late over the connection's whole life, and
+            // would end it. `inbox.rs` bounds what small frames take.
+            .data_frame_budget(usize::MAX)
             .max_local_error_reset_streams(None)
             .initial_max_send_streams(FIRST_STREAMS)
             .enable_push(false)
             .handshake(socket.share());
-        let (calls, mut connection) = handshake.await.map_err(no_http2)?;
-        let mut pings = connection.ping_pong().expect("it is taken once");
-        let mut driven = socket.flush_after_poll(connection);
-        {
-            let mut first = std::pin::pin!(pings.ping(Ping::opaque()));
-            poll_fn(|cx| match Pin::new(&mut driven).poll(cx) {
-                Poll::Ready(Err(error)) => Poll::Ready(Err(no_http2(error))),
-                Poll::Ready(Ok(())) => Poll::Ready(Err(CLOSED_AT_ONCE.to_owned())),
-                Poll::Pending => first.as_mut().poll(cx).map_ok(|_| ()).map_err(no_http2),
-            })
-            .await?;
-        }
-        let closed = Arc::<AtomicBool>::default();
-        let (told, carried) = (Arc::clone(&closed), Arc::<AtomicUsize>::default());
-        let carries = Arc::clone(&carried);
-        tokio::spawn(async move {
-            drive(driven, pings, keep_alive, &carries).await;
-            told.store(true, Ordering::Release);
-            ended();
+        let (calls, mut machine) = handshake.await.map_err(no_http2)?;
+        let (resets, barrier) = Resets::new();
+        let state = Arc::new(ConnectionState {
+            resets,
+            unread: Unread::default(),
+            received,
+            carried: AtomicUsize::new(0),
+            has_new_call: AtomicBool::new(false),
+            closed_for: OnceLock::new(),
+            is_closed: AtomicBool::new(false),
+            closing: Notify::new(),
         });
+        let pings = machine.ping_pong().expect("it is taken once");
+        let unread = state.unread.clone();
+        let windows = Windows::new(STREAM_WINDOW, CONNECTION_WINDOW, pings, unread);
+        let own = (Arc::clone(&state), upstream, Box::new(ended) as _);
+        let driver = Driver::new(machine, windows, barrier, keep_alive, own);
+        let mut driven = socket.flush_after_poll(Box::new(driver));
+        poll_fn(|cx| match Pin::new(&mut driven).poll(cx) {
+            Poll::Ready(ended) => Poll::Ready(Err(match (state.end_cause(), ended) {
+                (Some(cause), _) => format!("the peer closed the connection: {cause}"),
+                (None, Err(error)) => no_http2(error),
+                (None, Ok(())) => CLOSED_AT_ONCE.to_owned(),
+            })),
+            Poll::Pending if lock(&state.received).has_settings => Poll::Ready(Ok(())),
+            Poll::Pending => Poll::Pending,
+        })
+        .await?;
+        driven.connection().on_open();
+        tokio::spawn(driven);
         Ok(Self {
             calls,
-            reset_pacer: ResetPacer::default(),
-            carried,
+            state,
             used: AtomicBool::new(true),
-            closed,
+            own_calls: AtomicUsize::new(0),
         })
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::Acquire)
+        self.state.is_closed.load(Ordering::Acquire)
     }
 
-    /// Stops giving it calls, because the upstream has said that it goes away. Returns whether
-    /// that is news.
-    pub(super) fn close(&self) -> bool {
-        !self.closed.swap(true, Ordering::AcqRel)
+    /// Waits until it takes no more calls.
+    pub(super) async fn closed(&self) {
+        let closing = pin!(self.state.closing.notified());
+        if !self.is_closed() {
+            closing.await;
+        }
     }
 
     pub(super) fn carried(&self) -> usize {
-        self.carried.load(Ordering::Relaxed)
+        self.state.carried.load(Ordering::Relaxed)
     }
 
     /// Whether it has carried a call since this was last asked, or was made since then.
@@ -190,14 +240,23 @@ impl Connection {
         self.carried() < ROOM && self.has_stream()
     }
 
-    /// Whether the upstream takes another call before one ends. Its own limit is known by now:
-    /// it came before the answer to the first ping.
+    /// Whether the upstream takes another call before one ends.
     pub(super) fn has_stream(&self) -> bool {
         self.carried() < self.streams()
     }
 
     fn streams(&self) -> usize {
-        self.calls.current_max_send_streams().max(1)
+        let own = self.own_calls.load(Ordering::Relaxed);
+        let all = self.calls.current_max_send_streams();
+        all.saturating_sub(own).max(1)
+    }
+
+    /// The handle for one of ferry's own calls; `None` if the upstream has no stream to spare.
+    pub(super) fn take_own(self: &Arc<Self>) -> Option<(SendRequest<Bytes>, OwnCall)> {
+        let before = self.own_calls.fetch_add(1, Ordering::Relaxed);
+        let call = OwnCall(Arc::clone(self));
+        let most = self.calls.current_max_send_streams() / OWN_SHARE;
+        (before < most).then(|| (self.calls.clone(), call))
     }
 
     /// The handle that writes a call into the connection, and the call's place in the count.
@@ -209,17 +268,12 @@ impl Connection {
         (before < self.streams()).then(|| (self.calls.clone(), carried))
     }
 
-    /// The same, even if there is no place left.
-    #[cfg(test)]
-    pub(super) fn take_anyway(&self, pool: &Arc<CallCount>) -> (SendRequest<Bytes>, CallGuard) {
-        (self.calls.clone(), self.carry(pool).1)
-    }
-
     /// Counts one more call, and returns how many there were before it.
     fn carry(&self, pool: &Arc<CallCount>) -> (usize, CallGuard) {
         self.used.store(true, Ordering::Relaxed);
-        let (connection, pool) = (Arc::clone(&self.carried), Arc::clone(pool));
-        let before = connection.fetch_add(1, Ordering::Relaxed);
+        self.state.has_new_call.store(true, Ordering::Relaxed);
+        let (connection, pool) = (Arc::clone(&self.state), Arc::clone(pool));
+        let before = connection.carried.fetch_add(1, Ordering::Relaxed);
         let guard = CallGuard {
             connection,
             unanswered: Some(pool.unanswered.begin()),
@@ -236,63 +290,4 @@ const CLOSED_AT_ONCE: &str =
 /// The error may be HTTP/2's own, the socket's, or an alert of TLS.
 fn no_http2(error: h2::Error) -> String {
     format!("no HTTP/2: {error}")
-}
-
-/// Moves the connection's bytes until it ends or no longer answers pings. It is pinged only
-/// while it `carries` calls, since a server may treat other pings as abuse.
-async fn drive(
-    mut driven: FlushAfterPoll<H2Connection<WriteBuffered<Socket>, Bytes>, Socket>,
-    mut pings: PingPong,
-    keep_alive: Option<Arc<KeepAlive>>,
-    carries: &AtomicUsize,
-) {
-    let Some(keep_alive) = keep_alive else {
-        ended(&driven.await);
-        return;
-    };
-    // The time after which the last ping was sent.
-    let mut patience = keep_alive.time();
-    let silence = async {
-        let mut next = Instant::now() + patience;
-        loop {
-            sleep_until(next).await;
-            // Another connection may have been closed for its pings meanwhile.
-            let before = std::mem::replace(&mut patience, keep_alive.time());
-            if carries.load(Ordering::Relaxed) == 0 || patience > before {
-                next = Instant::now() + patience;
-                continue;
-            }
-            let mut pong = std::pin::pin!(pings.ping(Ping::opaque()));
-            let mut more_waits = 1..PING_WAITS;
-            let answered = loop {
-                match timeout(patience / PING_WAITS, &mut pong).await {
-                    Err(_) if more_waits.next().is_some() => {}
-                    answered => break answered,
-                }
-            };
-            match answered {
-                Ok(Ok(_)) => next = Instant::now() + patience,
-                Ok(Err(_)) => std::future::pending().await,
-                Err(_) => return,
-            }
-        }
-    };
-    let done = tokio::select! {
-        done = &mut driven => Some(done),
-        () = silence => None,
-    };
-    let Some(done) = done else {
-        let what = "an upstream connection no longer answers PINGs and is closed";
-        return tracing::warn!(?patience, "{what}");
-    };
-    ended(&done);
-    if let Err(error) = done {
-        keep_alive.on_closed(patience, &error);
-    }
-}
-
-fn ended(done: &Result<(), h2::Error>) {
-    if let Err(error) = done {
-        tracing::debug!(%error, "an upstream connection ended with an error");
-    }
 }

@@ -34,6 +34,7 @@ use super::{
     balance::{Ejection, Load, Ready},
     connection::{CallCount, Connection},
     dial::Target,
+    health_watch::{NotServing, WatchedServices},
     http1::Http1Client,
     keep_alive::KeepAlive,
     passive_health::{Failures, HealthSignal},
@@ -61,7 +62,7 @@ pub(crate) struct PoolSettings {
     pub connect_timeout: Duration,
     /// The most connections to one address.
     pub connections: usize,
-    /// How long an upstream may be silent before it is pinged.
+    /// How often a connection in use is pinged, if the policy says so.
     pub keep_alive: Option<Duration>,
 }
 
@@ -106,6 +107,8 @@ pub(super) struct PoolEvents {
     /// A pool has got a connection, or has lost its last: a call that waits may now find a
     /// better pool to wait at.
     pub(super) availability: watch::Sender<()>,
+    /// What the pools are to watch the health of.
+    pub(super) watched: WatchedServices,
 }
 
 /// The connections to one address.
@@ -122,6 +125,7 @@ pub(crate) struct ConnectionPool {
     /// Set while the pool's last answers were that it takes no calls, or fails them.
     ejection: ArcSwapOption<Ejection>,
     failures: Failures,
+    pub(super) not_serving: NotServing,
     events: PoolEvents,
     pub(crate) call_count: Arc<CallCount>,
     keep_alive: Option<Arc<KeepAlive>>,
@@ -140,6 +144,7 @@ impl ConnectionPool {
             wants_more: AtomicBool::new(false),
             ejection: ArcSwapOption::empty(),
             failures: Failures::default(),
+            not_serving: NotServing::default(),
             events,
             call_count: Arc::default(),
             keep_alive: settings.keep_alive.map(KeepAlive::new).map(Arc::new),
@@ -152,11 +157,13 @@ impl ConnectionPool {
         self.http1.get_or_init(|| Http1Client::new(&self.target))
     }
 
-    pub(crate) fn load(&self) -> Load {
+    /// What it is chosen by for a call of `method`.
+    pub(crate) fn load(&self, method: &str) -> Load {
         let ejection = |ejection: &Arc<Ejection>| ejection.is_on(now());
         Load {
             ready: match self.is_open() {
                 false => Ready::No,
+                true if self.not_serving.covers(method) => Ready::NotServing,
                 true if self.ejection.load().as_ref().is_some_and(ejection) => Ready::Ejected,
                 true => Ready::Yes,
             },
@@ -171,6 +178,20 @@ impl ConnectionPool {
             .load()
             .iter()
             .any(|connection| !connection.is_closed())
+    }
+
+    /// Waits until it has a connection that takes calls, without asking for one.
+    pub(super) async fn first_connection(&self) -> Arc<Connection> {
+        let mut availability = self.events.availability.subscribe();
+        loop {
+            let connections = self.connections.load_full();
+            if let Some(open) = connections.iter().find(|one| !one.is_closed()) {
+                return Arc::clone(open);
+            }
+            drop(connections);
+            // The sender is part of this pool.
+            let _ = availability.changed().await;
+        }
     }
 
     /// Records that a call is about to use the pool. If the pool was ejected before, it
@@ -327,7 +348,7 @@ impl ConnectionPool {
     /// Stops using a connection that takes no more calls. The calls that it already carries
     /// are served to their end.
     pub(crate) fn lose(&self, connection: &Connection) {
-        if connection.close() {
+        if connection.state.close() {
             self.lost_one();
         }
     }
@@ -432,6 +453,7 @@ pub(super) async fn maintain(pool: Arc<ConnectionPool>) {
                 (backoff, born) = (BACKOFF_MIN, Some(Instant::now()));
             }
             Err(cause) => {
+                let cause = pool.target.with_hint(cause);
                 if log_limit.count(1, Instant::now(), LOG_EVERY).is_some() {
                     tracing::warn!(upstream = %pool.target, %cause, "no connection to an upstream");
                 }
@@ -449,14 +471,15 @@ pub(super) async fn maintain(pool: Arc<ConnectionPool>) {
 }
 
 async fn connect(pool: &Arc<ConnectionPool>) -> Result<Connection, String> {
-    let socket = pool.target.dial().await?;
+    let socket = pool.target.dial(pool.keep_alive.is_some()).await?;
     let lost: Weak<ConnectionPool> = Arc::downgrade(pool);
     let ended = move || {
         if let Some(pool) = lost.upgrade() {
             pool.lost_one();
         }
     };
-    Connection::open(socket, pool.keep_alive.clone(), ended).await
+    let name = pool.target.to_string().into();
+    Connection::open(socket, name, pool.keep_alive.clone(), ended).await
 }
 
 #[cfg(test)]

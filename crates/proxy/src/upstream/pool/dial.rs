@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_base::transport::{ClientFiles, Endpoint, ReloadingTls, Stream};
+use ferry_base::transport::{ClientFiles, EgressProxy, Endpoint, ReloadingTls, Stream, Tunnel};
 use http::{
     Version,
     uri::{Authority, Scheme},
@@ -24,15 +24,14 @@ use tokio_rustls::TlsConnector;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_PROBES: u32 = 3;
-/// How long sent data may stay unacknowledged by the peer's machine before the
-/// connection is given up.
+/// How long sent data may stay unacknowledged by the peer's machine before the connection is given
+/// up. Linux also takes it for the time that a peer has to answer keep-alive probes, and for the
+/// time that a paused server may leave its buffers full.
 ///
-/// Linux does not count keep-alive probes where this is set, so it is also how long a
-/// silent peer has to answer them. A machine that is gone or cut off acknowledges
-/// nothing; the batches that wait for it must fail while they still have time to be
-/// sent elsewhere. A machine whose server has stalled still acknowledges what fits into
-/// its buffers, and then has as long.
-const USER_TIMEOUT: Duration = Duration::from_secs(8);
+/// The short one is for policies with a `keep_alive`, which ask for a quick failover: their batches
+/// must fail while they still have time to be sent elsewhere.
+const USER_TIMEOUT: Duration = Duration::from_secs(30);
+const SHORT_USER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// One address of an upstream.
 #[derive(Clone, Debug)]
@@ -57,6 +56,7 @@ pub(super) enum Address {
     Unix(Arc<Path>),
     /// Host and port, still to be looked up.
     Name(Arc<str>, u16),
+    Tunnel(Arc<Tunnel>),
 }
 
 impl fmt::Display for Target {
@@ -82,6 +82,7 @@ impl Target {
         endpoint: &Endpoint,
         files: &ClientFiles,
         secured: Option<&Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
+        proxy: Option<&EgressProxy>,
     ) -> Self {
         let name = endpoint.to_string().into();
         let uri = match endpoint {
@@ -99,9 +100,11 @@ impl Target {
         let authority = uri.authority().expect("an endpoint names a host").clone();
         let port = authority.port_u16().unwrap_or(80);
         let host = endpoint.host().expect("an endpoint names a host");
-        let address = match host.parse::<IpAddr>() {
-            Ok(ip) => Address::Tcp(SocketAddr::new(ip, port)),
-            Err(_) => Address::Name(host.into(), port),
+        let tunnel = proxy.and_then(|proxy| proxy.tunnel_to(host, port));
+        let address = match (tunnel, host.parse::<IpAddr>()) {
+            (Some(tunnel), _) => Address::Tunnel(Arc::new(tunnel)),
+            (None, Ok(ip)) => Address::Tcp(SocketAddr::new(ip, port)),
+            (None, Err(_)) => Address::Name(host.into(), port),
         };
         let tls = secured.filter(|_| endpoint.is_secure()).map(|config| {
             let named = files.server_name.clone();
@@ -125,30 +128,49 @@ impl Target {
         }
     }
 
+    /// `cause`, which is why there is no connection, with a hint if other programs would use a
+    /// proxy for it.
+    pub(super) fn with_hint(&self, cause: String) -> String {
+        let host = self.authority.host().trim_matches(['[', ']']);
+        let port = self.authority.port_u16().unwrap_or(80);
+        let proxy = EgressProxy::of_environment().ok().flatten();
+        let is_direct = matches!(self.address, Address::Tcp(_) | Address::Name(..));
+        match proxy.filter(|proxy| is_direct && proxy.tunnel_to(host, port).is_some()) {
+            Some(proxy) => format!(
+                "{cause}; the environment names the proxy {proxy}, which ferry uses only with \
+                 `upstream.proxy: environment`"
+            ),
+            None => cause,
+        }
+    }
+
     /// Whether the server has to prove its name.
     pub(crate) fn is_secure(&self) -> bool {
         self.tls.is_some()
     }
 
-    pub(super) async fn dial(&self) -> Result<Box<dyn Stream>, String> {
-        self.dial_for(Version::HTTP_2).await
+    /// A socket for HTTP/2, which `is_hasty` to give up a silent peer or not.
+    pub(super) async fn dial(&self, is_hasty: bool) -> Result<Box<dyn Stream>, String> {
+        self.dial_for(Version::HTTP_2, is_hasty).await
     }
 
     /// A socket over which this `version` of HTTP is to be spoken.
-    pub(super) async fn dial_for(&self, version: Version) -> Result<Box<dyn Stream>, String> {
+    pub(super) async fn dial_for(
+        &self,
+        version: Version,
+        is_hasty: bool,
+    ) -> Result<Box<dyn Stream>, String> {
         let failed = |error: std::io::Error| error.to_string();
         let socket = match &self.address {
-            Address::Tcp(address) => {
-                let socket = TcpStream::connect(address).await.map_err(failed)?;
-                tune(&socket).map_err(failed)?;
-                socket
-            }
+            Address::Tcp(address) => TcpStream::connect(address).await.map_err(failed)?,
+            Address::Tunnel(tunnel) => tunnel.open().await?,
             Address::Unix(path) => {
                 let socket = UnixStream::connect(path).await.map_err(failed)?;
                 return Ok(Box::new(socket));
             }
             Address::Name(host, _) => return Err(format!("{host} is not resolved")),
         };
+        tune(&socket, is_hasty).map_err(failed)?;
         match &self.tls {
             None => Ok(Box::new(socket)),
             Some((config, name)) => {
@@ -166,7 +188,7 @@ impl Target {
     }
 }
 
-fn tune(socket: &TcpStream) -> std::io::Result<()> {
+fn tune(socket: &TcpStream, is_hasty: bool) -> std::io::Result<()> {
     // Writes are already gathered, so what is written should leave at once.
     socket.set_nodelay(true)?;
     let keep_alive = TcpKeepalive::new()
@@ -176,7 +198,10 @@ fn tune(socket: &TcpStream) -> std::io::Result<()> {
     let socket = SockRef::from(socket);
     socket.set_tcp_keepalive(&keep_alive)?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
+    socket.set_tcp_user_timeout(Some(match is_hasty {
+        true => SHORT_USER_TIMEOUT,
+        false => USER_TIMEOUT,
+    }))?;
     Ok(())
 }
 
@@ -188,12 +213,12 @@ mod tests {
 
     #[test]
     fn a_machine_that_is_gone_is_given_up_while_a_batch_has_time_to_go_elsewhere() {
-        assert!(USER_TIMEOUT < Policy::embedded().batch_timeout);
+        assert!(SHORT_USER_TIMEOUT < Policy::embedded().batch_timeout);
     }
 
     #[test]
     fn a_question_or_two_may_be_lost_on_the_way() {
-        assert!(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES <= USER_TIMEOUT);
+        assert!(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES <= SHORT_USER_TIMEOUT);
     }
 
     #[cfg(target_os = "linux")]
@@ -203,10 +228,10 @@ mod tests {
         let listener = listener.expect("loopback has free ports");
         let address = listener.local_addr().expect("it is bound");
         let socket = TcpStream::connect(address).await.expect("it listens");
-        tune(&socket).expect("a TCP socket");
+        tune(&socket, true).expect("a TCP socket");
         let told = SockRef::from(&socket);
         assert_eq!(told.keepalive().ok(), Some(true));
         assert_eq!(told.tcp_keepalive_time().ok(), Some(KEEPALIVE_IDLE));
-        assert_eq!(told.tcp_user_timeout().ok(), Some(Some(USER_TIMEOUT)));
+        assert_eq!(told.tcp_user_timeout().ok(), Some(Some(SHORT_USER_TIMEOUT)));
     }
 }

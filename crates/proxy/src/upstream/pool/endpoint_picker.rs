@@ -72,6 +72,9 @@ struct EndpointHealth {
     /// Whether it has refused a call as UNAVAILABLE and served none since; also true of
     /// an endpoint that has never served one.
     unavailable: AtomicBool,
+    /// Whether calls have left it because it says NOT_SERVING. They do so once: an answer that
+    /// names it as the leader brings them back.
+    is_left: AtomicBool,
 }
 
 /// What counts as proof that an endpoint is at work.
@@ -89,6 +92,7 @@ impl EndpointHealth {
             served: AtomicU64::new(0),
             took_batch: AtomicU64::new(0),
             unavailable: AtomicBool::new(true),
+            is_left: AtomicBool::new(false),
         }
     }
 }
@@ -109,6 +113,9 @@ impl EndpointPicker {
     }
 
     fn of(address_sets: Vec<Arc<AddressSet>>) -> Self {
+        if address_sets.len() > 1 {
+            address_sets.iter().for_each(|set| set.watch_health(""));
+        }
         Self {
             methods: Mutex::default(),
             began: Instant::now(),
@@ -127,10 +134,31 @@ impl EndpointPicker {
 
     /// The endpoint that calls of `method` go to.
     pub(crate) fn at(&self, method: &str) -> usize {
-        match &*self.address_sets {
-            [_] => 0,
-            _ => self.methods().at(method),
+        if self.address_sets.len() == 1 {
+            return 0;
         }
+        let at = self.methods().at(method);
+        let is_left = &self.health[at].is_left;
+        if !self.address_sets[at].refuses("") {
+            is_left.store(false, Ordering::Relaxed);
+        } else if let Some(next) = self.next_serving(at)
+            && !is_left.swap(true, Ordering::Relaxed)
+        {
+            self.methods().fail_over(at, next);
+            return next;
+        }
+        at
+    }
+
+    fn next_serving(&self, at: usize) -> Option<usize> {
+        self.next(at, |set| set.is_open() && !set.refuses(""))
+    }
+
+    /// Whether an endpoint may serve `service`, whose health is watched from now on.
+    pub(crate) fn serves(&self, service: &str) -> bool {
+        let sets = || self.address_sets.iter();
+        sets().for_each(|set| set.watch_health(service));
+        sets().any(|set| set.serves(service))
     }
 
     /// Sends all calls to `at` at first, and not to the first endpoint.
@@ -164,7 +192,8 @@ impl EndpointPicker {
     /// The next endpoint after `at` that can be reached, or `None` if only `at` can be.
     /// If none can be reached at all, it is the one that follows `at`.
     fn after(&self, at: usize) -> Option<usize> {
-        let next = self.next(at, AddressSet::is_open);
+        let next = self.next_serving(at);
+        let next = next.or_else(|| self.next(at, AddressSet::is_open));
         let any =
             || (!self.address_sets[at].is_open()).then_some((at + 1) % self.address_sets.len());
         next.or_else(any)
@@ -229,7 +258,7 @@ impl EndpointPicker {
         method: &str,
     ) -> Option<(PickedEndpoint, Arc<Connection>)> {
         let at = self.at(method);
-        let ready = self.address_sets[at].ready()?;
+        let ready = self.address_sets[at].ready(method)?;
         Some(self.chosen(at, ready))
     }
 
@@ -252,7 +281,7 @@ impl EndpointPicker {
         method: &str,
     ) -> Result<(PickedEndpoint, Arc<Connection>), CallError> {
         if let [any] = &*self.address_sets {
-            return Ok(self.chosen(0, any.connected().await?));
+            return Ok(self.chosen(0, any.connected(method).await?));
         }
         loop {
             let at = self.at(method);
@@ -283,7 +312,7 @@ impl EndpointPicker {
                 .iter()
                 .for_each(|addresses| addresses.reconnect_soon());
         }
-        let mut connected = pin!(addresses.connected());
+        let mut connected = pin!(addresses.connected(method));
         loop {
             match timeout(FAILOVER_AFTER, &mut connected).await {
                 Ok(connected) => return connected.map(Some),

@@ -114,7 +114,8 @@ impl tower::Service<Uri> for Dialer {
     fn call(&mut self, _: Uri) -> Self::Future {
         let target = Arc::clone(&self.0);
         Box::pin(async move {
-            let dialled = tokio::time::timeout(CONNECT_TIMEOUT, target.dial_for(Version::HTTP_11));
+            let dialled =
+                tokio::time::timeout(CONNECT_TIMEOUT, target.dial_for(Version::HTTP_11, false));
             dialled.await?.map(TokioIo::new).map_err(io::Error::other)
         })
     }

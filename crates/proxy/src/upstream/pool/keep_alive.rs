@@ -6,6 +6,8 @@ use std::{sync::Mutex, time::Duration};
 use ferry_layers::lock::lock;
 use h2::Reason;
 
+use crate::http2::GoAway;
+
 /// The doubling ends here: servers permit a ping in two hours even without calls.
 const LONGEST: Duration = Duration::from_secs(2 * 3_600);
 
@@ -22,12 +24,11 @@ impl KeepAlive {
         *lock(&self.0)
     }
 
-    /// A connection that was pinged every `used` has ended with `error`. Several that are closed
-    /// for the same time double it once.
-    pub(super) fn on_closed(&self, used: Duration, error: &h2::Error) {
-        let is_calmed = error.is_go_away() && error.reason() == Some(Reason::ENHANCE_YOUR_CALM);
-        // h2 shows the frame's debug data only in this text.
-        if !is_calmed || !error.is_remote() || !error.to_string().contains("too_many_pings") {
+    /// A connection that was pinged every `used` got this GOAWAY. Several that are closed for the
+    /// same time double it once.
+    pub(super) fn on_go_away(&self, used: Duration, go_away: &GoAway) {
+        if go_away.reason != Reason::ENHANCE_YOUR_CALM || !go_away.debug.contains("too_many_pings")
+        {
             return;
         }
         let mut time = lock(&self.0);

@@ -6,22 +6,25 @@ mod call_error;
 mod connection;
 mod connection_pool;
 mod dial;
+mod driver;
 mod endpoint_picker;
+mod health_watch;
 mod http1;
 mod keep_alive;
+mod liveness;
 mod log_on_change;
 mod method_endpoints;
 mod passive_health;
 mod recent_calls;
-mod reset_pacing;
+mod resets;
 
 #[cfg(test)]
 pub(crate) use balance::Ready;
 pub(crate) use call_error::{CallError, is_connection_lost, not_grpc, status_in, unless_lost};
-pub(crate) use connection::{CallGuard, Connection};
+pub(crate) use connection::{CallGuard, Connection, ConnectionState};
 pub(crate) use connection_pool::{ConnectionPool, PoolSettings};
 pub(crate) use dial::Target;
 pub(crate) use endpoint_picker::{Activity, EndpointPicker, RECENT};
 pub(crate) use log_on_change::LogOnChange;
 pub(crate) use passive_health::{HealthSignal, PickedEndpoint};
-pub(crate) use reset_pacing::PendingAnswer;
+pub(crate) use resets::PendingAnswer;

@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::{super::http2_frames::FRAME_HEADER, *};
+use super::*;
+use crate::http2::frames::FRAME_HEADER;
 
 const CONTROL: u32 = 100;
 const RESETS: u32 = 10;
@@ -67,7 +68,7 @@ fn the_answer_to_a_ping_does_not_pay_for_it() {
     let mut detector = detector(now);
     let mut pings = 0;
     while detector.read(&ping(), now).is_ok() {
-        detector.wrote(&[0; FRAME_HEADER + 8]);
+        assert_eq!(detector.wrote(&[0; FRAME_HEADER + 8], |_| {}), Ok(()));
         pings += 1;
         assert!(pings <= 2 * PINGS, "they go on for ever");
     }
@@ -80,7 +81,7 @@ fn who_reads_a_stream_may_say_so() {
     for _ in 0..10 * PINGS {
         // A small message, and then updates that open both windows again: the stream's and the
         // connection's.
-        detector.wrote(&[0; FRAME_HEADER + 5 + 20]);
+        assert_eq!(detector.wrote(&[0; FRAME_HEADER + 5 + 20], |_| {}), Ok(()));
         let updates = [frame(WINDOW_UPDATE, 0, 1, 4), frame(WINDOW_UPDATE, 0, 0, 4)];
         detector.read(&updates.concat(), now).expect("it reads");
     }
@@ -91,10 +92,10 @@ fn a_client_that_measures_its_bandwidth_with_each_small_message_of_a_stream_goes
     let now = Instant::now();
     let mut detector = detector(now);
     for _ in 0..10 * PINGS {
-        detector.wrote(&frame(DATA, 0, 1, 6));
+        assert_eq!(detector.wrote(&frame(DATA, 0, 1, 6), |_| {}), Ok(()));
         let measures = [frame(WINDOW_UPDATE, 0, 0, 4), ping()].concat();
         detector.read(&measures, now).expect("it reads");
-        detector.wrote(&ping());
+        assert_eq!(detector.wrote(&ping(), |_| {}), Ok(()));
     }
     assert!(!detector.is_throttled());
 }
@@ -341,7 +342,10 @@ fn a_client_that_leaves_each_stream_as_soon_as_it_is_answered_goes_on() {
     for number in 0..10_000 {
         let stream = 2 * number + 1;
         detector.read(&call(stream), now).expect("a call");
-        detector.wrote(&frame(HEADERS, END_HEADERS, stream, 40));
+        assert_eq!(
+            detector.wrote(&frame(HEADERS, END_HEADERS, stream, 40), |_| {}),
+            Ok(())
+        );
         let reset = frame(RST_STREAM, 0, stream, 4);
         detector.read(&reset, now).expect("it has its answer");
     }

@@ -66,7 +66,7 @@ async fn a_name_that_is_gone_takes_away_the_addresses_without_a_connection() {
         &name,
         addresses.map(|address| target(Address::Tcp(address))),
     );
-    let (live, _) = set.connected().await.expect("one address is there");
+    let (live, _) = set.connected("").await.expect("one address is there");
     // The C library knows without a name server that no name has so long a part.
     let gone = look_up("x".repeat(64).into(), 1228).await;
     let gone = gone.expect_err("there is none").to_string();
@@ -101,7 +101,7 @@ async fn a_call_that_waits_at_a_dead_address_takes_the_first_that_comes_back() {
         }
         set.replace(&other, [other.clone()]);
     };
-    let both = async { tokio::join!(set.connected(), comes) };
+    let both = async { tokio::join!(set.connected(""), comes) };
     let both = timeout(Duration::from_secs(30), both).await;
     let (connected, ()) = both.expect("it does not wait for the other one");
     let (pool, _) = connected.expect("there is a connection");
@@ -117,7 +117,7 @@ async fn an_address_that_refuses_fails_no_call_while_another_is_being_connected(
     let set = AddressSet::start(Vec::new(), PoolSettings::default());
     set.replace(&addresses[0], addresses.clone());
     let mut lost = set.events.lost.subscribe();
-    let calls = join_all((0..20).map(|_| set.connected()));
+    let calls = join_all((0..20).map(|_| set.connected("")));
     let answers = async {
         for _ in 0..2 {
             lost.changed().await.expect("the address set is there");
@@ -164,7 +164,7 @@ async fn a_name_with_an_address_that_is_down_is_looked_up_within_seconds_and_onc
     // Callers that keep asking keep it being tried.
     let asked = async {
         loop {
-            let _ = set.connected().await;
+            let _ = set.connected("").await;
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -204,7 +204,7 @@ async fn a_lookup_that_takes_long_holds_up_no_call_and_counts_all_the_same() {
         Ok(BTreeSet::from([SocketAddr::from(([127, 0, 0, 1], 9))]))
     };
     let resolving = tokio::spawn(resolve(Arc::downgrade(&set), name, slowly));
-    assert!(set.connected().await.is_err(), "it need not wait");
+    assert!(set.connected("").await.is_err(), "it need not wait");
     assert!(pools(&set).is_empty());
     sleep(2 * RESOLVE_WITHIN).await;
     assert_eq!(pools(&set).len(), 1);
@@ -228,12 +228,12 @@ async fn a_call_goes_to_whichever_address_has_a_place_first() {
     set.replace(&targets[0], targets.clone());
     let mut taken = Vec::new();
     while taken.len() < stubs.len() {
-        let (pool, connection) = set.connected().await.expect("both answer");
+        let (pool, connection) = set.connected("").await.expect("both answer");
         let place = connection.take(&pool.call_count);
         taken.extend(place.map(|place| (pool, place)));
     }
     for _ in 0..4 {
-        let mut waits = std::pin::pin!(set.connected());
+        let mut waits = std::pin::pin!(set.connected(""));
         assert!(
             futures_util::poll!(&mut waits).is_pending(),
             "both are full"

@@ -1,0 +1,208 @@
+//! Checks the certificates of peers as rustls does, with two additions.
+//!
+//! A certificate that is itself in the file of authorities is trusted, with its dates and name
+//! still checked. `openssl req -x509` marks what it makes as an authority, and rustls refuses that
+//! in a peer. And where rustls refuses what other libraries take, the error says how to mend it.
+
+use std::{fmt::Debug, sync::Arc};
+
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+    client::{
+        WebPkiServerVerifier,
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_name,
+    },
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    server::{
+        ParsedCertificate,
+        danger::{ClientCertVerified, ClientCertVerifier},
+    },
+};
+use x509_parser::{
+    certificate::X509Certificate,
+    oid_registry::{OID_PKCS1_MD5WITHRSAENC, OID_PKCS1_SHA1WITHRSA},
+    public_key::PublicKey,
+    x509::X509Version,
+};
+
+use super::certificate::parse;
+
+/// Makes a key that rustls takes.
+pub(super) const NEW_KEY: &str = "openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256";
+/// Makes a certificate that rustls takes.
+const NEW_CERTIFICATE: &str = "openssl req -new -x509 -sha256 -days 365 -key KEY -CA CA_CERT -CAkey \
+    CA_KEY -subj /CN=NAME -addext subjectAltName=DNS:NAME -addext basicConstraints=CA:FALSE";
+
+/// rustls' verifier, and the certificates that it was made from.
+#[derive(Debug)]
+pub(super) struct Verifier<V: ?Sized> {
+    pub(super) below: Arc<V>,
+    pub(super) trusted: Vec<CertificateDer<'static>>,
+}
+
+#[derive(thiserror::Error)]
+#[error("the peer's certificate {0}: {1}")]
+struct Advice(&'static str, String);
+
+impl Debug for Advice {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(to, "{self}")
+    }
+}
+
+impl<V: ?Sized> Verifier<V> {
+    /// Takes a second look at a `leaf` that rustls has refused with `error`. A server's must have
+    /// the `name`.
+    fn reconsider(
+        &self,
+        leaf: &CertificateDer<'_>,
+        name: Option<&ServerName<'_>>,
+        now: UnixTime,
+        error: Error,
+    ) -> Result<(), Error> {
+        let Some(fields) = parse(leaf) else {
+            return Err(error);
+        };
+        let is_trusted = self.trusted.iter().any(|trusted| trusted == leaf);
+        let checked = match is_trusted {
+            true => check_trusted(leaf, &fields, name, now),
+            false => Err(error),
+        };
+        checked.map_err(|error| advised(&fields, error, is_trusted))
+    }
+}
+
+fn check_trusted(
+    leaf: &CertificateDer<'_>,
+    fields: &X509Certificate<'_>,
+    name: Option<&ServerName<'_>>,
+    now: UnixTime,
+) -> Result<(), Error> {
+    let parsed = ParsedCertificate::try_from(leaf)?;
+    let (now, validity) = (now.as_secs().cast_signed(), fields.validity());
+    if now < validity.not_before.timestamp() {
+        return Err(CertificateError::NotValidYet.into());
+    }
+    if now > validity.not_after.timestamp() {
+        return Err(CertificateError::Expired.into());
+    }
+    let Some(name) = name else {
+        return Ok(());
+    };
+    // As in gRPC's C core, the Common Name counts where there is no other.
+    let mut common = fields.subject().iter_common_name();
+    let is_common = |it: &str| it.eq_ignore_ascii_case(&name.to_str());
+    match !has_names(fields) && common.any(|it| it.as_str().is_ok_and(is_common)) {
+        true => Ok(()),
+        false => verify_server_name(&parsed, name),
+    }
+}
+
+fn has_names(fields: &X509Certificate<'_>) -> bool {
+    matches!(fields.subject_alternative_name(), Ok(Some(_)))
+}
+
+/// `error`, or its true cause and the remedy if the way that the certificate was made is at fault.
+fn advised(fields: &X509Certificate<'_>, error: Error, is_trusted: bool) -> Error {
+    use CertificateError::{
+        Expired, ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYet,
+        NotValidYetContext, Other,
+    };
+    let Error::InvalidCertificate(cause) = &error else {
+        return error;
+    };
+    let is_weak = [OID_PKCS1_SHA1WITHRSA, OID_PKCS1_MD5WITHRSAENC]
+        .contains(&fields.signature_algorithm.algorithm);
+    let what = match cause {
+        Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => return error,
+        _ if fields.version() == X509Version::V1 => "is of X.509 version 1",
+        NotValidForName | NotValidForNameContext { .. } if !has_names(fields) => {
+            "has no subjectAltName"
+        }
+        _ if is_trusted => return error,
+        Other(_) if fields.is_ca() && fields.issuer() == fields.subject() => {
+            let remedy = "put that very certificate into the file of authorities (ca, client_ca)";
+            return advice("is self-signed, and is not trusted", remedy.to_owned());
+        }
+        Other(_) if fields.is_ca() => "is that of an authority (CA:TRUE)",
+        _ if is_weak => "is signed with SHA-1 or MD5",
+        _ => return error,
+    };
+    advice(what, format!("make a new one with `{NEW_CERTIFICATE}`"))
+}
+
+/// The same for an `error` in the signature that the key of `leaf` has made.
+fn of_signature(leaf: &CertificateDer<'_>, error: Error) -> Error {
+    let is_short = |fields: X509Certificate<'_>| matches!(fields.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.key_size() < 2_048);
+    match parse(leaf).is_some_and(is_short) {
+        true => advice(
+            "has an RSA key of under 2,048 bits",
+            format!("make a key with `{NEW_KEY}`"),
+        ),
+        false => error,
+    }
+}
+
+fn advice(what: &'static str, remedy: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(Advice(what, remedy)))).into()
+}
+
+/// The methods that both traits have, and that rustls' verifier answers.
+macro_rules! signatures {
+    ($($method:ident),+) => {
+        $(fn $method(
+            &self,
+            message: &[u8],
+            leaf: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let verified = self.below.$method(message, leaf, signature);
+            verified.map_err(|error| of_signature(leaf, error))
+        })+
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.below.supported_verify_schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verified = self.below.verify_server_cert(leaf, chain, name, ocsp, now);
+        verified.or_else(|error| {
+            self.reconsider(leaf, Some(name), now, error)?;
+            Ok(ServerCertVerified::assertion())
+        })
+    }
+
+    signatures!(verify_tls12_signature, verify_tls13_signature);
+}
+
+impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.below.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.below.verify_client_cert(leaf, chain, now);
+        verified.or_else(|error| {
+            self.reconsider(leaf, None, now, error)?;
+            Ok(ClientCertVerified::assertion())
+        })
+    }
+
+    signatures!(verify_tls12_signature, verify_tls13_signature);
+}

@@ -1,0 +1,155 @@
+//! The HTTP/2 machine of a client's connection: it hands out the streams that arrive.
+
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use ferry_base::{telemetry::Refusal, transport::ClientCertificate};
+use ferry_layers::lock::lock;
+use h2::{
+    Reason,
+    server::{Builder, Connection, Handshake},
+};
+use http::{Request, Response};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::{inline::Streams, stream::Stream};
+use crate::{
+    accept::{
+        guard::FrameMonitor,
+        request::{IncomingBody, Requests, response::ResponseBody},
+    },
+    http2::{MALFORMED, Received, Windows},
+};
+
+/// The first receive window of a connection: large enough that a burst of small calls never waits
+/// for a WINDOW_UPDATE. Where there are many connections, each newcomer's is smaller.
+const CONNECTION_WINDOW: (u32, u32) = (1 << 20, 8 << 20);
+/// So many uploads have to stand still before the other calls of their connection do.
+const UPLOADS: u32 = 8;
+/// How many calls a client may make and reset before ferry has looked at them; past it, the
+/// HTTP/2 machine closes the connection. This is more than can arrive in one turn
+/// (`read_budget.rs`): it is for `abuse.rs`, which judges resets over time, to close it.
+const RESETS_A_TURN: usize = 256;
+
+/// What the machine needs of its connection.
+pub(super) struct Surroundings {
+    pub(super) certificate: Option<ClientCertificate>,
+    pub(super) requests: Arc<Requests>,
+    pub(super) streams: Streams,
+    pub(super) monitor: FrameMonitor,
+    pub(super) received: Arc<Mutex<Received>>,
+}
+
+/// Serves one connection with `answer`.
+pub(super) struct Machine<IO, F> {
+    state: State<IO>,
+    window: u32,
+    is_leaving: bool,
+    around: Surroundings,
+    answer: F,
+}
+
+enum State<IO> {
+    Greeting(Handshake<IO, Bytes>),
+    Serving(Connection<IO, Bytes>, Windows),
+}
+
+impl<IO, F> Unpin for Machine<IO, F> {}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin, F> Machine<IO, F> {
+    pub(super) fn new(socket: IO, around: Surroundings, answer: F) -> Self {
+        let client = around.requests.client();
+        let (least, most) = CONNECTION_WINDOW;
+        let share = u32::try_from(client.share_of_bytes()).unwrap_or(most);
+        let window = share.clamp(least, most);
+        let handshake = Builder::new()
+            .max_concurrent_streams(client.guards().max_streams)
+            .max_header_list_size(client.guards().max_header_bytes)
+            .max_pending_accept_reset_streams(RESETS_A_TURN)
+            .initial_window_size(window / UPLOADS)
+            .initial_connection_window_size(window)
+            // These two count over a connection's whole life, so they would end honest ones.
+            // `inbox.rs` bounds what small frames take, and `abuse.rs` the rate of errors.
+            .data_frame_budget(usize::MAX)
+            .max_local_error_reset_streams(None)
+            .handshake(socket);
+        Self {
+            state: State::Greeting(handshake),
+            window,
+            is_leaving: false,
+            around,
+            answer,
+        }
+    }
+
+    /// Sends GOAWAY. Calls that were made by then are still answered.
+    pub(super) fn leave(&mut self) {
+        self.is_leaving = true;
+        if let State::Serving(connection, _) = &mut self.state {
+            connection.graceful_shutdown();
+        }
+    }
+}
+
+impl<IO, F, Fut> Future for Machine<IO, F>
+where
+    IO: AsyncRead + AsyncWrite + Unpin,
+    F: Fn(Request<IncomingBody>) -> Fut,
+    Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
+{
+    type Output = Result<(), h2::Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = &mut *self;
+        let around = &this.around;
+        if let State::Greeting(handshake) = &mut this.state {
+            let mut connection = ready!(Pin::new(handshake).poll(cx))?;
+            let pings = connection.ping_pong().expect("it is taken once");
+            let unread = around.requests.unread().clone();
+            let windows = Windows::new(this.window / UPLOADS, this.window, pings, unread);
+            if this.is_leaving {
+                connection.graceful_shutdown();
+            }
+            this.state = State::Serving(connection, windows);
+        }
+        let State::Serving(connection, windows) = &mut this.state else {
+            unreachable!("the handshake is over");
+        };
+        let ended = loop {
+            let (mut request, mut respond) = match connection.poll_accept(cx) {
+                Poll::Ready(Some(Ok(stream))) => stream,
+                Poll::Ready(Some(Err(error))) => break Poll::Ready(Err(error)),
+                Poll::Ready(None) => break Poll::Ready(Ok(())),
+                Poll::Pending => break Poll::Pending,
+            };
+            if request.headers().contains_key(MALFORMED) {
+                respond.send_reset(Reason::PROTOCOL_ERROR);
+                around.streams.execute(async {});
+                continue;
+            }
+            if let Some(certificate) = &around.certificate {
+                request.extensions_mut().insert(certificate.clone());
+            }
+            let mut intake = None;
+            let request = request.map(|stream| {
+                let body;
+                (body, intake) = IncomingBody::of_http2(stream, Arc::clone(&around.requests));
+                body
+            });
+            let answer = (this.answer)(request);
+            around.streams.execute(Stream::new(answer, respond, intake));
+        };
+        let mut received = lock(&around.received);
+        for (stream, why) in received.faults.drain(..) {
+            around.monitor.explain(stream);
+            around.requests.client().refuse_for(Refusal::Http2, &why);
+        }
+        windows.follow(cx, connection, received.data_bytes);
+        ended
+    }
+}

@@ -1,0 +1,87 @@
+//! The metadata of a call that keeps it from no batch, and what of it a batch carries.
+
+use ferry_layers::batch::TraceContext;
+use ferry_policy::Role;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use tonic::metadata::MetadataMap;
+
+use crate::telemetry::{OwnMetadata, TRACEPARENT};
+
+/// Adds to the `headers` of a batch what it carries of its `callers`' own metadata, oldest first.
+pub(crate) fn carry<'a>(
+    callers: impl ExactSizeIterator<Item = &'a OwnMetadata> + Clone,
+    headers: &mut HeaderMap,
+) {
+    let Some(oldest) = callers.clone().next() else {
+        return;
+    };
+    if callers.len() == 1 {
+        return replace(headers, oldest.iter());
+    }
+    let is_common = |(name, value, role): &&(HeaderName, HeaderValue, Role)| {
+        let has = |own: &OwnMetadata| own.iter().any(|it| it.0 == name && it.1 == value);
+        *role == Role::Tags && callers.clone().all(has)
+    };
+    replace(headers, oldest.iter().filter(is_common));
+    // `min_by_key` takes the first of equals.
+    if let Some(continued) = callers.min_by_key(|own| rank(own)) {
+        let fields = continued.iter();
+        replace(
+            headers,
+            fields.filter(|it| matches!(it.2, Role::Trace | Role::Baggage)),
+        );
+    }
+}
+
+fn replace<'a>(
+    headers: &mut HeaderMap,
+    fields: impl Iterator<Item = &'a (HeaderName, HeaderValue, Role)> + Clone,
+) {
+    for (name, ..) in fields.clone().filter(|it| it.2 == Role::Baggage) {
+        headers.remove(name);
+    }
+    for (name, value, _) in fields {
+        headers.append(name, value.clone());
+    }
+}
+
+/// How little a caller's trace deserves to be continued. A sampled `traceparent` is first, since
+/// the batch's own span is a child of that.
+fn rank(own: &OwnMetadata) -> u8 {
+    let fields = own.iter().filter(|it| it.2 == Role::Trace);
+    let ranks = fields.map(|(name, value, _)| match is_sampled(name, value) {
+        true if name == TRACEPARENT => 0,
+        true => 1,
+        false => 2,
+    });
+    ranks.min().unwrap_or(3)
+}
+
+/// Whether this field says that its trace is recorded.
+fn is_sampled(name: &HeaderName, value: &HeaderValue) -> bool {
+    let text = value.to_str().unwrap_or_default();
+    match name.as_str() {
+        TRACEPARENT | "elastic-apm-traceparent" => {
+            TraceContext::sampled(value.as_bytes()).is_some()
+        }
+        "b3" | "sentry-trace" => matches!(text.split('-').nth(2), Some("1" | "d")),
+        "x-b3-sampled" | "x-b3-flags" => matches!(text, "1" | "true"),
+        "x-datadog-sampling-priority" => matches!(text, "1" | "2"),
+        "uber-trace-id" => text.ends_with(['1', '3']),
+        "x-cloud-trace-context" => text.ends_with(";o=1"),
+        "x-amzn-trace-id" => text.contains("Sampled=1"),
+        "sw8" => text.starts_with("1-"),
+        // A version, then the trace, the span and the options, each after its number.
+        "grpc-trace-bin" => {
+            let field = HeaderMap::from_iter([(name.clone(), value.clone())]);
+            let field = MetadataMap::from_headers(field);
+            let bytes = field
+                .get_bin(name.as_str())
+                .and_then(|it| it.to_bytes().ok());
+            bytes.is_some_and(
+                |bytes| matches!(bytes.get(27..29), Some([2, options]) if options & 1 == 1),
+            )
+        }
+        _ => false,
+    }
+}

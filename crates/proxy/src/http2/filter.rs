@@ -1,0 +1,393 @@
+//! Stands between a socket and `h2`, and reads the frames that arrive.
+//!
+//! A header block is held back until it is whole, and decoded. As long as all blocks are plain,
+//! every byte passes unchanged. From the first one that needs a repair, `h2`'s table of fields no
+//! longer matches the peer's, so all further blocks are encoded anew, without a table.
+
+use std::{
+    borrow::Cow,
+    fmt, io,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll, ready},
+};
+
+use ferry_layers::lock::lock;
+use h2::Reason;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::{
+    fields,
+    frames::{
+        ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FRAME_HEADER, FrameHeader, GOAWAY,
+        HEADERS, PADDED, PREFACE, PRIORITY, SETTINGS, put_frame,
+    },
+    hpack::{Decoder, Undecodable},
+};
+
+/// The largest payload that a peer may send. It is HTTP/2's default, which ferry keeps.
+const MAX_FRAME: usize = 16 << 10;
+/// `h2` closes a connection for a block of so many times its bound.
+const TOLERATED: usize = 4;
+/// After so many DATA frames without a pause, their readers get a turn to compact them.
+const FRAMES_A_TURN: u32 = 4_096;
+/// The most bytes of a GOAWAY's debug data that are kept.
+const DEBUG_BYTES: usize = 200;
+
+/// What has arrived on a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Received {
+    /// All bytes, and those in DATA frames.
+    pub(crate) bytes: u64,
+    pub(crate) data_bytes: u64,
+    /// HEADERS and DATA frames.
+    pub(crate) messages: u64,
+    pub(crate) has_settings: bool,
+    pub(crate) settings_acks: u64,
+    pub(crate) go_away: Option<GoAway>,
+    /// The streams whose headers were malformed or too large, and why. The owner takes them.
+    pub(crate) faults: Vec<(u32, String)>,
+}
+
+/// Why the peer closes the connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct GoAway {
+    pub(crate) reason: Reason,
+    pub(crate) debug: String,
+}
+
+impl fmt::Display for GoAway {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(to, "GOAWAY {:?}", self.reason)?;
+        match self.debug.is_empty() {
+            true => Ok(()),
+            false => write!(to, " ({})", self.debug),
+        }
+    }
+}
+
+/// The frames of one direction of a connection.
+#[derive(Debug)]
+struct Frames {
+    decoder: Decoder,
+    max_header_bytes: usize,
+    /// Bytes that pass before the next frame begins.
+    skip: usize,
+    state: State,
+    /// DATA frames since the last pause.
+    turn: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Passing,
+    Encoding,
+    /// A block could not be decoded. `h2` gets it as it came, and closes the connection.
+    GivenUp,
+}
+
+/// What becomes of the first of some bytes.
+enum Step {
+    Pass(usize),
+    Replace(usize, Vec<u8>),
+    /// Not before more has come.
+    Wait,
+}
+
+impl Frames {
+    fn step(&mut self, bytes: &[u8], received: &mut Received) -> io::Result<Step> {
+        if self.state == State::GivenUp {
+            return Ok(Step::Pass(bytes.len()));
+        }
+        if self.skip > 0 {
+            let passed = self.skip.min(bytes.len());
+            self.skip -= passed;
+            return Ok(Step::Pass(passed));
+        }
+        let Some((header, rest)) = bytes.split_first_chunk() else {
+            return Ok(Step::Wait);
+        };
+        let header = FrameHeader::of(*header);
+        let length = header.length as usize;
+        match header.kind {
+            HEADERS => return self.block(bytes, received).or_else(|_| self.give_up()),
+            DATA => {
+                received.data_bytes += u64::from(header.length);
+                received.messages += 1;
+                self.turn += 1;
+            }
+            SETTINGS if header.flags & ACK != 0 => received.settings_acks += 1,
+            SETTINGS | GOAWAY if length <= MAX_FRAME && rest.len() < length => {
+                return Ok(Step::Wait);
+            }
+            SETTINGS => received.has_settings = true,
+            GOAWAY => received.go_away = rest.get(..length).and_then(go_away),
+            _ => {}
+        }
+        let passed = length.min(rest.len());
+        self.skip = length - passed;
+        Ok(Step::Pass(FRAME_HEADER + passed))
+    }
+
+    fn give_up(&mut self) -> io::Result<Step> {
+        if self.state == State::Encoding {
+            let what = "a header block is too large, or cannot be decoded";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+        }
+        self.state = State::GivenUp;
+        Ok(Step::Pass(0))
+    }
+
+    /// Deals with the header block that `bytes` begin with.
+    fn block(&mut self, bytes: &[u8], received: &mut Received) -> Result<Step, Undecodable> {
+        let most = TOLERATED * self.max_header_bytes;
+        let Some((first, block, length)) = whole_block(bytes, most)? else {
+            return Ok(Step::Wait);
+        };
+        received.messages += 1;
+        let size = self.decoder.decode(&block, most)?;
+        let (mut step, mut fault) = (Step::Pass(length), None);
+        if self.state == State::Encoding || !fields::is_plain(&self.decoder) {
+            self.state = State::Encoding;
+            let mut block = Vec::with_capacity(size);
+            fault = fields::repair(&self.decoder, &mut block);
+            step = Step::Replace(length, framed(first, &block));
+        }
+        self.decoder.forget();
+        if size >= self.max_header_bytes {
+            let bound = self.max_header_bytes;
+            fault = Some(format!(
+                "{size} bytes of headers: must be less than {bound}"
+            ));
+        }
+        received.faults.extend(fault.map(|why| (first.stream, why)));
+        Ok(step)
+    }
+
+    /// Returns how many of `bytes` pass as they are, and what follows them, if not their end.
+    fn scan(&mut self, bytes: &[u8], received: &mut Received) -> io::Result<(usize, Step)> {
+        let mut passed = 0;
+        while passed < bytes.len() {
+            match self.step(&bytes[passed..], received)? {
+                Step::Pass(more) => passed += more,
+                other => return Ok((passed, other)),
+            }
+        }
+        Ok((passed, Step::Wait))
+    }
+}
+
+/// A header block: its first frame, its HPACK bytes, and how many bytes its frames take.
+type Block<'a> = (FrameHeader, Cow<'a, [u8]>, usize);
+
+/// The header block that `bytes` begin with, if it has all come and has at most `most` bytes.
+fn whole_block(bytes: &[u8], most: usize) -> Result<Option<Block<'_>>, Undecodable> {
+    let (mut rest, mut first, mut more) = (bytes, None, Vec::new());
+    loop {
+        let Some((header, behind)) = rest.split_first_chunk() else {
+            return Ok(None);
+        };
+        let header = FrameHeader::of(*header);
+        let is_stray = first.is_some_and(|(first, _): (FrameHeader, _)| {
+            (header.kind, header.stream) != (CONTINUATION, first.stream)
+        });
+        let is_endless = bytes.len() - rest.len() > most || more.len() > 8 + most / MAX_FRAME;
+        if is_stray || is_endless || header.length as usize > MAX_FRAME {
+            return Err(Undecodable);
+        }
+        let Some((payload, behind)) = behind.split_at_checked(header.length as usize) else {
+            return Ok(None);
+        };
+        rest = behind;
+        match first {
+            None => first = Some((header, fragment(header, payload).ok_or(Undecodable)?)),
+            Some(_) => more.push(payload),
+        }
+        if let Some((first, block)) = first.filter(|_| header.flags & END_HEADERS != 0) {
+            let block = match more.is_empty() {
+                true => Cow::Borrowed(block),
+                false => Cow::Owned([block, &more.concat()].concat()),
+            };
+            return Ok(Some((first, block, bytes.len() - rest.len())));
+        }
+    }
+}
+
+/// The payload of a HEADERS frame without its padding and priority.
+fn fragment(header: FrameHeader, mut payload: &[u8]) -> Option<&[u8]> {
+    let padding = match header.flags & PADDED {
+        0 => 0,
+        _ => usize::from(*payload.split_off_first()?),
+    };
+    let priority = if header.flags & PRIORITY == 0 { 0 } else { 5 };
+    payload.get(priority..payload.len().checked_sub(padding)?)
+}
+
+/// The frames of `block`, in place of those that began with `first`.
+fn framed(first: FrameHeader, mut block: &[u8]) -> Vec<u8> {
+    let mut frames = Vec::with_capacity(FRAME_HEADER + block.len());
+    let (mut kind, mut flags) = (HEADERS, first.flags & END_STREAM);
+    while block.len() > MAX_FRAME {
+        put_frame(kind, flags, first.stream, &block[..MAX_FRAME], &mut frames);
+        (kind, flags, block) = (CONTINUATION, 0, &block[MAX_FRAME..]);
+    }
+    put_frame(kind, flags | END_HEADERS, first.stream, block, &mut frames);
+    frames
+}
+
+fn go_away(payload: &[u8]) -> Option<GoAway> {
+    let ([_, _, _, _, code @ ..], debug) = payload.split_first_chunk::<8>()?;
+    let debug = &debug[..debug.len().min(DEBUG_BYTES)];
+    Some(GoAway {
+        reason: u32::from_be_bytes(*code).into(),
+        debug: debug.escape_ascii().to_string(),
+    })
+}
+
+/// A socket whose arriving frames are filtered.
+#[derive(Debug)]
+pub(crate) struct FrameFilter<IO> {
+    io: IO,
+    frames: Frames,
+    received: Arc<Mutex<Received>>,
+    /// Bytes from the socket, of which the first `used` have been dealt with.
+    held: Vec<u8>,
+    used: usize,
+    /// Bytes for `h2`, of which it has taken the first `taken`.
+    ready: Vec<u8>,
+    taken: usize,
+}
+
+impl<IO> FrameFilter<IO> {
+    /// Filters what a server sends. `max_header_bytes` is `h2`'s bound on a header block.
+    pub(crate) fn of_server(io: IO, max_header_bytes: u32) -> Self {
+        Self {
+            io,
+            frames: Frames {
+                decoder: Decoder::default(),
+                max_header_bytes: max_header_bytes as usize,
+                skip: 0,
+                state: State::Passing,
+                turn: 0,
+            },
+            received: Arc::default(),
+            held: Vec::new(),
+            used: 0,
+            ready: Vec::new(),
+            taken: 0,
+        }
+    }
+
+    /// Filters what a client sends, from its preface on.
+    pub(crate) fn of_client(io: IO, max_header_bytes: u32) -> Self {
+        let mut filter = Self::of_server(io, max_header_bytes);
+        filter.frames.skip = PREFACE as usize;
+        filter
+    }
+
+    pub(crate) fn received(&self) -> Arc<Mutex<Received>> {
+        Arc::clone(&self.received)
+    }
+
+    /// Moves held bytes to `ready`, but not many more than a frame has: a repaired block may be
+    /// far longer than it came.
+    fn work_off(&mut self) -> io::Result<()> {
+        let mut received = lock(&self.received);
+        while self.used < self.held.len() && self.ready.len() < MAX_FRAME {
+            let held = &self.held[self.used..];
+            let (passed, step) = self.frames.scan(held, &mut received)?;
+            self.ready.extend_from_slice(&held[..passed]);
+            self.used += passed;
+            let Step::Replace(replaced, with) = step else {
+                break;
+            };
+            self.ready.extend_from_slice(&with);
+            self.used += replaced;
+        }
+        if self.used == self.held.len() {
+            (self.held, self.used) = (Vec::new(), 0);
+        }
+        Ok(())
+    }
+
+    /// Takes the bytes that were read into `buffer` from `start` on. Those that pass stay there.
+    fn arrive(&mut self, buffer: &mut ReadBuf<'_>, start: usize) -> io::Result<()> {
+        let bytes = &buffer.filled()[start..];
+        let mut received = lock(&self.received);
+        received.bytes += bytes.len() as u64;
+        let (passed, step) = match self.held.is_empty() {
+            true => self.frames.scan(bytes, &mut received)?,
+            false => (0, Step::Wait),
+        };
+        let mut used = passed;
+        if let Step::Replace(replaced, with) = step {
+            (self.ready, used) = (with, passed + replaced);
+        }
+        self.held.drain(..std::mem::take(&mut self.used));
+        self.held.extend_from_slice(&bytes[used..]);
+        buffer.set_filled(start + passed);
+        Ok(())
+    }
+}
+
+impl<IO: AsyncRead + Unpin> AsyncRead for FrameFilter<IO> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (this, start) = (&mut *self, buffer.filled().len());
+        if this.frames.turn >= FRAMES_A_TURN {
+            this.frames.turn = 0;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        while buffer.filled().len() == start {
+            if this.ready.is_empty() && !this.held.is_empty() {
+                this.work_off()?;
+            }
+            if !this.ready.is_empty() {
+                let ready = &this.ready[this.taken..];
+                let taken = ready.len().min(buffer.remaining());
+                buffer.put_slice(&ready[..taken]);
+                this.taken += taken;
+                if this.taken == this.ready.len() {
+                    (this.ready, this.taken) = (Vec::new(), 0);
+                }
+                break;
+            }
+            let read = Pin::new(&mut this.io).poll_read(cx, buffer);
+            if read.is_pending() {
+                this.frames.turn = 0;
+            }
+            ready!(read)?;
+            if buffer.filled().len() == start {
+                break;
+            }
+            this.arrive(buffer, start)
+                .inspect_err(|_| buffer.set_filled(start))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<IO: AsyncWrite + Unpin> AsyncWrite for FrameFilter<IO> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,187 @@
+//! Sizes a connection's receive windows to its path, as grpc-go does.
+//!
+//! While much data arrives, a PING is sent, and the bytes are counted until its answer. If they
+//! nearly fill a stream's window, that window is what limits the sender, and it grows to twice as
+//! many. The connection's window grows with it, out of one budget for the process.
+//!
+//! Large windows let a few slow readers take the connection's whole window. So while more than one
+//! stream's window is unread, streams get their first size again.
+
+use std::{
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use h2::{Ping, PingPong};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::Instant,
+};
+
+use super::inbox::Unread;
+
+/// The largest window of a stream.
+const MAX_STREAM_WINDOW: u32 = 16 << 20;
+/// What all connections together may add to their windows. Each keeps its part until it closes,
+/// since HTTP/2 cannot take a connection's window back.
+const BUDGET: u32 = 256 << 20;
+/// The connection's window grows by the growth of so many streams.
+const STREAMS: u32 = 2;
+/// No path is taken to carry more bytes in a microsecond. This keeps windows small on a loopback,
+/// where any burst arrives before a PING's answer.
+const FASTEST: u128 = 1_000;
+
+static GRANTED: AtomicU32 = AtomicU32::new(0);
+
+/// Either end of an `h2` connection.
+pub(crate) trait Machine {
+    /// Queues a SETTINGS frame. Returns `false` if the last one has not been acknowledged.
+    fn set_stream_window(&mut self, bytes: u32) -> bool;
+    fn set_connection_window(&mut self, bytes: u32);
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> Machine for h2::client::Connection<IO, Bytes> {
+    fn set_stream_window(&mut self, bytes: u32) -> bool {
+        self.set_initial_window_size(bytes).is_ok()
+    }
+
+    fn set_connection_window(&mut self, bytes: u32) {
+        self.set_target_window_size(bytes);
+    }
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> Machine for h2::server::Connection<IO, Bytes> {
+    fn set_stream_window(&mut self, bytes: u32) -> bool {
+        self.set_initial_window_size(bytes).is_ok()
+    }
+
+    fn set_connection_window(&mut self, bytes: u32) {
+        self.set_target_window_size(bytes);
+    }
+}
+
+/// One connection's windows, and the PING and SETTINGS frames that ferry sends on it.
+#[derive(Debug)]
+pub(crate) struct Windows {
+    /// The first windows of a stream and of the connection.
+    first: (u32, u32),
+    /// The stream window that the path needs, and the one that the peer was told last.
+    path: u32,
+    told: u32,
+    unread: Unread,
+    pings: PingPong,
+    /// When the PING was sent that has no answer yet.
+    pinged: Option<Instant>,
+    least_round_trip: Duration,
+    /// The bytes of DATA that had arrived when the last PING was answered.
+    sampled: u64,
+    settings_sent: u64,
+}
+
+impl Windows {
+    /// For a connection that began with these windows of a `stream` and of the `connection`.
+    pub(crate) fn new(stream: u32, connection: u32, pings: PingPong, unread: Unread) -> Self {
+        Self {
+            first: (stream, connection),
+            path: stream,
+            told: stream,
+            unread,
+            pings,
+            pinged: None,
+            least_round_trip: Duration::MAX,
+            sampled: 0,
+            settings_sent: 1,
+        }
+    }
+
+    /// Acts on the `data_bytes` that have arrived in all. It follows each poll of the `machine`,
+    /// and wakes `cx` if that has something to send.
+    pub(crate) fn follow(
+        &mut self,
+        cx: &mut Context<'_>,
+        machine: &mut impl Machine,
+        data_bytes: u64,
+    ) {
+        let sample = data_bytes - self.sampled;
+        if let Some(sent) = self.pinged {
+            if let Poll::Ready(Ok(_)) = self.pings.poll_pong(cx) {
+                (self.pinged, self.sampled) = (None, data_bytes);
+                self.least_round_trip = self.least_round_trip.min(sent.elapsed());
+                self.grow(sample, machine);
+            }
+        } else if sample >= u64::from(self.path / 4) && self.path < MAX_STREAM_WINDOW {
+            self.ping();
+        }
+        if self.stream_window() != self.told && self.send_settings(machine) {
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    fn grow(&mut self, sample: u64, machine: &mut impl Machine) {
+        if sample < u64::from(self.path) * 2 / 3 {
+            return;
+        }
+        let carried = self.least_round_trip.as_micros() * FASTEST;
+        let wanted = carried
+            .min(u128::from(2 * sample))
+            .min(MAX_STREAM_WINDOW.into()) as u32;
+        let mut more = 0;
+        let _ = GRANTED.fetch_update(Relaxed, Relaxed, |granted| {
+            more = wanted
+                .saturating_sub(self.path)
+                .min((BUDGET - granted) / STREAMS);
+            Some(granted + STREAMS * more)
+        });
+        if more > 0 {
+            self.path += more;
+            machine.set_connection_window(self.first.1 + self.granted());
+        }
+    }
+
+    const fn granted(&self) -> u32 {
+        STREAMS * (self.path - self.first.0)
+    }
+
+    fn stream_window(&self) -> u32 {
+        match self.path > self.first.0 && self.unread.bytes() <= self.path as usize {
+            true => self.path,
+            false => self.first.0,
+        }
+    }
+
+    /// Sends a PING, unless the last one has no answer yet.
+    pub(crate) fn ping(&mut self) {
+        if self.pinged.is_none() && self.pings.send_ping(Ping::opaque()).is_ok() {
+            self.pinged = Some(Instant::now());
+        }
+    }
+
+    pub(crate) const fn is_pinging(&self) -> bool {
+        self.pinged.is_some()
+    }
+
+    /// Queues a SETTINGS frame, which the peer must acknowledge. Returns `false` if the last one
+    /// has not been acknowledged.
+    pub(crate) fn send_settings(&mut self, machine: &mut impl Machine) -> bool {
+        let window = self.stream_window();
+        let is_sent = machine.set_stream_window(window);
+        if is_sent {
+            self.told = window;
+            self.settings_sent += 1;
+        }
+        is_sent
+    }
+
+    /// How many SETTINGS frames have been sent or queued, the connection's first included.
+    pub(crate) const fn settings_sent(&self) -> u64 {
+        self.settings_sent
+    }
+}
+
+impl Drop for Windows {
+    fn drop(&mut self) {
+        GRANTED.fetch_sub(self.granted(), Relaxed);
+    }
+}

@@ -1,0 +1,274 @@
+//! The task of a connection to an upstream. It moves the bytes, sizes the windows, lets resets
+//! go, and notices when the upstream leaves or dies.
+
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ferry_base::telemetry::LogLimit;
+use ferry_layers::lock::lock;
+use h2::Reason;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{Instant, Interval, MissedTickBehavior, interval_at},
+};
+
+use super::{
+    connection::ConnectionState,
+    keep_alive::KeepAlive,
+    liveness::{Liveness, Look, Probe},
+    resets::Barrier,
+};
+use crate::http2::{GoAway, Windows};
+
+const LOG_EVERY: Duration = Duration::from_secs(10);
+const SILENT: &str = "it no longer answers PINGs";
+
+/// The connection's state, the upstream's name, and what to call when it takes no more calls.
+pub(super) type Owner = (Arc<ConnectionState>, Arc<str>, Box<dyn Fn() + Send>);
+
+pub(super) struct Driver<IO> {
+    machine: h2::client::Connection<IO, Bytes>,
+    windows: Windows,
+    barrier: Barrier,
+    liveness: Liveness,
+    /// Time is counted in looks. If this process stands still, only one of them is missed.
+    looks: Interval,
+    keep_alive: Option<Arc<KeepAlive>>,
+    state: Arc<ConnectionState>,
+    upstream: Arc<str>,
+    ended: Box<dyn Fn() + Send>,
+    is_open: bool,
+    go_away: Option<GoAway>,
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
+    pub(super) fn new(
+        machine: h2::client::Connection<IO, Bytes>,
+        windows: Windows,
+        barrier: Barrier,
+        keep_alive: Option<Arc<KeepAlive>>,
+        (state, upstream, ended): Owner,
+    ) -> Self {
+        let liveness = Liveness::new(keep_alive.as_deref().map(KeepAlive::time));
+        let mut looks = interval_at(Instant::now() + liveness.period(), liveness.period());
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            machine,
+            windows,
+            barrier,
+            liveness,
+            looks,
+            keep_alive,
+            state,
+            upstream,
+            ended,
+            is_open: false,
+            go_away: None,
+        }
+    }
+
+    /// The connection goes into use, so its end is reported from now on.
+    pub(super) const fn on_open(&mut self) {
+        self.is_open = true;
+    }
+
+    fn on_go_away(&mut self, go_away: GoAway) {
+        static LOG: Mutex<LogLimit> = Mutex::new(LogLimit::NEW);
+        let upstream = &self.upstream;
+        if go_away.reason == Reason::NO_ERROR {
+            tracing::debug!(%upstream, cause = %go_away, "an upstream closes a connection");
+        } else if let Some(connections) = lock(&LOG).count(1, Instant::now(), LOG_EVERY) {
+            let what = "an upstream closed a connection with an error";
+            tracing::warn!(%upstream, cause = %go_away, connections, "{what}");
+        }
+        if let Some((keep_alive, used)) = self.keep_alive.as_ref().zip(self.liveness.written()) {
+            keep_alive.on_go_away(used, &go_away);
+        }
+        self.go_away = Some(go_away);
+        self.close();
+    }
+
+    /// Returns whether the upstream may still be alive.
+    fn look(&mut self, cx: &Context<'_>, (bytes, messages): (u64, u64)) -> bool {
+        let look = Look {
+            bytes,
+            messages,
+            carries: self.state.carried.load(Relaxed) > 0,
+            has_new_call: self.state.has_new_call.swap(false, Relaxed),
+            is_pinging: self.windows.is_pinging(),
+            written: self.keep_alive.as_deref().map(KeepAlive::time),
+        };
+        match self.liveness.look(look) {
+            None => {}
+            Some(Probe::Settings) => {
+                self.windows.send_settings(&mut self.machine);
+                cx.waker().wake_by_ref();
+            }
+            Some(Probe::Ping) => self.windows.ping(),
+            Some(Probe::Dead) => return false,
+        }
+        true
+    }
+}
+
+impl<IO> Driver<IO> {
+    fn close(&self) {
+        if self.state.close() && self.is_open {
+            (self.ended)();
+        }
+    }
+}
+
+impl<IO> Drop for Driver<IO> {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
+    type Output = Result<(), h2::Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        static LOG: Mutex<LogLimit> = Mutex::new(LogLimit::NEW);
+        let this = &mut *self;
+        let ended = Pin::new(&mut this.machine).poll(cx);
+        let mut received = lock(&this.state.received);
+        let (data_bytes, acks) = (received.data_bytes, received.settings_acks);
+        let heard = (received.bytes, received.messages);
+        let mut faults = std::mem::take(&mut received.faults);
+        let go_away = received.go_away.as_ref();
+        let go_away = go_away
+            .filter(|new| this.go_away.as_ref() != Some(new))
+            .cloned();
+        drop(received);
+        if let Some(go_away) = go_away {
+            this.on_go_away(go_away);
+        }
+        if let Poll::Ready(Err(error)) = &ended {
+            tracing::debug!(%error, "an upstream connection ended with an error");
+            if error.is_library() && this.is_open {
+                faults.push((0, format!("the connection is closed: {error}")));
+            }
+        }
+        if let Some((_, last)) = faults.last()
+            && let Some(faults) = lock(&LOG).count(faults.len() as u64, Instant::now(), LOG_EVERY)
+        {
+            let what = "an upstream violated the HTTP/2 protocol or its limits";
+            tracing::warn!(upstream = %this.upstream, faults, %last, "{what}");
+        }
+        if ended.is_ready() {
+            return ended;
+        }
+        this.windows.follow(cx, &mut this.machine, data_bytes);
+        let (windows, machine) = (&mut this.windows, &mut this.machine);
+        let ask = || {
+            windows
+                .send_settings(machine)
+                .then(|| windows.settings_sent())
+        };
+        this.barrier.poll(cx, &this.state.resets, acks, ask);
+        while this.looks.poll_tick(cx).is_ready() {
+            if !this.look(cx, heard) {
+                let _ = this.state.closed_for.set(SILENT);
+                let what = "an upstream connection no longer answers PINGs and is closed";
+                tracing::warn!(upstream = %this.upstream, "{what}");
+                return Poll::Ready(Ok(()));
+            }
+        }
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use http::{Request, Response};
+    use tokio::{io::duplex, time::sleep};
+
+    use super::{super::connection::Connection, *};
+    use crate::http2::{
+        Inbox,
+        long_path::{ROUND_TRIP, long_path},
+    };
+
+    const REPLY: usize = 3 << 20;
+
+    /// A connection to a server that answers each call with [`REPLY`] bytes.
+    async fn connection(
+        (near, far): (tokio::io::DuplexStream, tokio::io::DuplexStream),
+    ) -> Connection {
+        tokio::spawn(async move {
+            let mut server = h2::server::handshake(far).await.unwrap();
+            while let Some(Ok((_, mut respond))) = server.accept().await {
+                let mut body = respond.send_response(Response::new(()), false).unwrap();
+                body.send_data(vec![7; REPLY].into(), true).unwrap();
+            }
+        });
+        let connection = Connection::open(Box::new(near), "stub".into(), None, || {});
+        connection.await.unwrap()
+    }
+
+    async fn call(connection: &Connection) -> Inbox {
+        let (mut calls, _) = connection.take(&Arc::default()).unwrap();
+        let (answer, _) = calls.send_request(Request::default(), true).unwrap();
+        Inbox::new(answer.await.unwrap().into_body())
+    }
+
+    /// How long a call and its whole reply take.
+    async fn download(connection: &Connection) -> Duration {
+        let (began, mut bytes) = (Instant::now(), 0);
+        let mut inbox = call(connection).await;
+        let mut next = |cx: &mut Context<'_>| {
+            inbox.fill(cx);
+            inbox.pop()
+        };
+        while let Some(frame) = poll_fn(&mut next).await {
+            bytes += frame.unwrap().into_data().unwrap().len();
+        }
+        assert_eq!(bytes, REPLY);
+        began.elapsed()
+    }
+
+    /// A call whose reply nobody reads, and how much of that has come after a second.
+    async fn stalled(connection: &Connection) -> (Inbox, usize) {
+        let (mut inbox, unread) = (call(connection).await, &connection.state.unread);
+        let before = unread.bytes();
+        sleep(Duration::from_secs(1)).await;
+        poll_fn(|cx| Poll::Ready(inbox.park(cx, unread))).await;
+        sleep(Duration::from_secs(1)).await;
+        (inbox, unread.bytes() - before)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn on_a_warm_long_path_a_large_reply_takes_one_round_trip_until_readers_stall() {
+        let connection = connection(long_path()).await;
+        assert!(download(&connection).await > 2 * ROUND_TRIP);
+        download(&connection).await;
+        assert!(download(&connection).await < 2 * ROUND_TRIP);
+        let mut readers = Vec::new();
+        for _ in 0..30 {
+            readers.push(stalled(&connection).await);
+        }
+        let all: usize = readers.iter().map(|(_, bytes)| bytes).sum();
+        assert!(all < 28 << 20 && readers[29].1 <= 256 << 10, "{all}");
+        drop(readers);
+        download(&connection).await;
+        assert!(download(&connection).await < 2 * ROUND_TRIP);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn on_a_short_path_windows_stay_small() {
+        let connection = connection(duplex(1 << 20)).await;
+        for _ in 0..5 {
+            download(&connection).await;
+        }
+        assert!(stalled(&connection).await.1 <= 256 << 10);
+    }
+}

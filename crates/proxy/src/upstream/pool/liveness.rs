@@ -1,0 +1,194 @@
+//! Decides when a silent upstream is probed, and when its connection counts as dead. PURE.
+//!
+//! gRPC servers close a connection after three PINGs between which they sent nothing (gRFC A8).
+//! But they must acknowledge SETTINGS too, and do not count those. So by default a connection in
+//! use is probed with SETTINGS, and with a PING only if that gets no answer. A server may hold the
+//! acknowledgement back until it next writes, so only an unanswered PING closes the connection.
+
+use std::time::Duration;
+
+/// The silence after which SETTINGS are sent, and that after which a PING is.
+const SETTINGS_AFTER: Duration = Duration::from_secs(8);
+const PING_AFTER: Duration = Duration::from_secs(10);
+/// How long that PING's answer is awaited.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// How many PINGs servers take before they send headers or data, and how often they take one
+/// after that: every five minutes, while there are calls.
+const FREE_PINGS: u32 = 2;
+const FURTHER_PINGS: Duration = Duration::from_secs(310);
+
+/// What is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Probe {
+    Settings,
+    Ping,
+    Dead,
+}
+
+/// A connection at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Look {
+    /// How many bytes, and how many HEADERS and DATA frames, have arrived in all.
+    pub(super) bytes: u64,
+    pub(super) messages: u64,
+    pub(super) carries: bool,
+    /// A call has begun since the last look.
+    pub(super) has_new_call: bool,
+    /// A PING has no answer yet.
+    pub(super) is_pinging: bool,
+    /// The policy's `keep_alive`, as far as it has been doubled.
+    pub(super) written: Option<Duration>,
+}
+
+/// Follows one connection.
+#[derive(Debug, Default)]
+pub(super) struct Liveness {
+    period: Duration,
+    last: Look,
+    /// Whether there has been a call since the upstream was last heard.
+    is_in_use: bool,
+    silence: Duration,
+    /// For how long the answer to a PING has been awaited.
+    waited: Option<Duration>,
+    /// PINGs since the last headers or data, and the time since the last of them.
+    pings: u32,
+    since_ping: Duration,
+    /// The `keep_alive` by which the last PING was sent.
+    written: Option<Duration>,
+}
+
+impl Liveness {
+    /// For a policy with this `keep_alive`.
+    pub(super) fn new(written: Option<Duration>) -> Self {
+        Self {
+            period: written.map_or(Duration::from_secs(1), |time| time / 16),
+            ..Self::default()
+        }
+    }
+
+    /// How often [`Self::look`] must be called.
+    pub(super) const fn period(&self) -> Duration {
+        self.period
+    }
+
+    /// The `keep_alive` by which the last PING was sent, if one was.
+    pub(super) const fn written(&self) -> Option<Duration> {
+        self.written
+    }
+
+    pub(super) fn look(&mut self, now: Look) -> Option<Probe> {
+        let last = std::mem::replace(&mut self.last, now);
+        self.since_ping += self.period;
+        if now.messages != last.messages {
+            self.pings = 0;
+        }
+        let is_heard = match now.written {
+            Some(_) => self.waited.is_some() && !now.is_pinging,
+            None => now.bytes != last.bytes,
+        };
+        self.is_in_use = self.is_in_use && !is_heard || now.carries || now.has_new_call;
+        if is_heard {
+            (self.silence, self.waited) = (Duration::ZERO, None);
+            return None;
+        }
+        if let Some(waited) = &mut self.waited {
+            *waited += self.period;
+            return (*waited >= self.written.unwrap_or(PATIENCE)).then_some(Probe::Dead);
+        }
+        if self.is_in_use || now.written.is_some() {
+            self.silence += self.period;
+        }
+        let may_ping = self.pings < FREE_PINGS || now.carries && self.since_ping >= FURTHER_PINGS;
+        let is_due = match now.written {
+            Some(time) => self.silence >= time && now.carries,
+            None if self.silence == SETTINGS_AFTER => return Some(Probe::Settings),
+            None => self.silence >= PING_AFTER && may_ping,
+        };
+        is_due.then(|| {
+            self.pings = self.pings.saturating_add(1);
+            self.since_ping = Duration::ZERO;
+            (self.waited, self.written) = (Some(Duration::ZERO), now.written);
+            Probe::Ping
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The probes of so many `seconds`, and when each was due. `server` may change the connection
+    /// each second, and is told the last probe.
+    fn probes(
+        seconds: u32,
+        mut server: impl FnMut(u32, Option<Probe>, &mut Look),
+    ) -> Vec<(u32, Probe)> {
+        let (mut liveness, mut look) = (Liveness::new(None), Look::default());
+        let (mut all, mut last) = (Vec::new(), None);
+        for second in 1..=seconds {
+            server(second, last, &mut look);
+            last = liveness.look(look);
+            all.extend(last.map(|probe| (second, probe)));
+            if last == Some(Probe::Dead) {
+                break;
+            }
+        }
+        all
+    }
+
+    #[test]
+    fn an_idle_connection_is_left_alone_and_a_dead_one_is_closed_30_s_after_its_next_call() {
+        let one_short_call = |second, _, look: &mut Look| look.has_new_call = second == 101;
+        assert_eq!(
+            probes(1_000, one_short_call),
+            [
+                (108, Probe::Settings),
+                (110, Probe::Ping),
+                (130, Probe::Dead)
+            ]
+        );
+    }
+
+    #[test]
+    fn a_silent_stream_gets_no_ping_while_its_server_lives_and_ends_soon_after_it_dies() {
+        let all = probes(4_000, |second, probe, look| {
+            look.carries = true;
+            look.bytes += u64::from(probe.is_some() && second < 3_600);
+        });
+        let [alive @ .., (_, Probe::Ping), (closed, Probe::Dead)] = &all[..] else {
+            panic!("{all:?}");
+        };
+        assert!(alive.iter().all(|(_, probe)| *probe == Probe::Settings));
+        assert!((3_620..3_635).contains(closed), "{closed}");
+    }
+
+    #[test]
+    fn a_server_that_answers_only_pings_gets_two_and_then_one_in_five_minutes() {
+        let all = probes(1_000, |second, probe, look| {
+            look.carries = true;
+            look.messages += u64::from(second == 700);
+            look.bytes += u64::from(probe == Some(Probe::Ping) || second == 700);
+        });
+        let pings = all.iter().filter(|(_, probe)| *probe != Probe::Settings);
+        let pings: Vec<_> = pings.map(|(second, _)| *second).collect();
+        assert_eq!(pings, [10, 21, 331, 641, 710, 721]);
+    }
+
+    #[test]
+    fn a_written_time_is_both_the_pause_between_pings_and_the_wait_for_an_answer() {
+        let written = Some(Duration::from_secs(16));
+        let mut liveness = Liveness::new(written);
+        let look = |second| Look {
+            carries: true,
+            is_pinging: second > 30,
+            written,
+            ..Look::default()
+        };
+        let all = (1..50).filter_map(|second| Some((second, liveness.look(look(second))?)));
+        let all: Vec<_> = all.collect();
+        assert_eq!(
+            all,
+            [(16, Probe::Ping), (33, Probe::Ping), (49, Probe::Dead)]
+        );
+    }
+}

@@ -1,0 +1,164 @@
+//! Certificates as `openssl` makes them by its common recipes.
+
+use std::{fs, path::Path, process::Command};
+
+use tonic::Code;
+
+use super::{
+    echo::Echo,
+    sidecar::{FORWARDED, Keys, PATIENT, Sidecar, assert_echo, assert_error, item, send},
+};
+use crate::support::{client::Answer, served::ANY};
+
+const NAMED: &str = "-addext subjectAltName=DNS:localhost";
+
+fn openssl(home: &Path, words: &str) {
+    let mut command = Command::new("openssl");
+    let done = command
+        .args(words.split_whitespace())
+        .current_dir(home)
+        .output()
+        .unwrap();
+    assert!(done.status.success(), "{}", done.stderr.escape_ascii());
+}
+
+/// Writes `NAME.pem` and `NAME.key` by `openssl req -x509`, with `more` flags.
+fn self_signed(home: &Path, name: &str, more: &str) {
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    openssl(
+        home,
+        &format!("req -x509 {key} -keyout {name}.key -out {name}.pem -subj /CN={name} {more}"),
+    );
+}
+
+/// One call through a ferry whose `tls` keys are `client`, to a ferry that listens with `server`.
+async fn call(home: &Path, server: &str, client: &str) -> Answer {
+    let [server, client] =
+        [server, client].map(|keys| keys.replace("./", &format!("{}/", home.display())));
+    let echo = Echo::start().await;
+    let listen = &format!("{{address: '127.0.0.1:0', tls: {{{server}}}}}");
+    let far = Sidecar::start(echo.address, Keys { listen, ..PATIENT }).await;
+    let endpoints = &format!("'https://{}'", far.address());
+    let upstream = &format!("tls: {{{client}}}");
+    let near = Sidecar::start(
+        ANY,
+        Keys {
+            endpoints,
+            upstream,
+            ..PATIENT
+        },
+    )
+    .await;
+    let line = near.line().await;
+    send(&line, FORWARDED, "a", None)
+        .await
+        .answer()
+        .await
+        .unwrap()
+}
+
+fn shown(name: &str) -> String {
+    format!("cert: ./{name}.pem, key: ./{name}.key")
+}
+
+fn trusting(name: &str) -> String {
+    format!("ca: ./{name}.pem, server_name: localhost")
+}
+
+#[tokio::test]
+async fn a_self_signed_certificate_that_is_named_as_the_ca_is_trusted_by_its_name_and_dates() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    for (name, more) in [
+        ("own", NAMED),
+        ("other", NAMED),
+        ("localhost", ""),
+        ("client", ""),
+    ] {
+        self_signed(home, name, more);
+    }
+    self_signed(
+        home,
+        "elsewhere",
+        "-addext subjectAltName=DNS:elsewhere.example",
+    );
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let key = rcgen::KeyPair::generate().unwrap();
+    fs::write(
+        home.join("old.pem"),
+        params.self_signed(&key).unwrap().pem(),
+    )
+    .unwrap();
+    fs::write(home.join("old.key"), key.serialize_pem()).unwrap();
+
+    for name in ["own", "localhost"] {
+        assert_echo(
+            &call(home, &shown(name), &trusting(name)).await,
+            &item("a", 8),
+        );
+    }
+    for (server, trusted, cause) in [
+        ("own", "other", "is self-signed, and is not trusted"),
+        ("elsewhere", "elsewhere", "not valid for name"),
+        ("client", "client", "has no subjectAltName"),
+        ("old", "old", "xpired"),
+    ] {
+        let answer = call(home, &shown(server), &trusting(trusted)).await;
+        assert_error(&answer, Code::Unavailable, cause);
+    }
+    let mutual = format!("{}, client_ca: ./client.pem", shown("own"));
+    for (client, code) in [("client", Code::Ok), ("other", Code::Unavailable)] {
+        let answer = call(
+            home,
+            &mutual,
+            &format!("{}, {}", trusting("own"), shown(client)),
+        )
+        .await;
+        assert_eq!(
+            answer.status().code(),
+            code,
+            "{client}: {}",
+            answer.status()
+        );
+    }
+}
+
+#[tokio::test]
+async fn ferry_shows_a_certificate_of_version_1_and_says_how_to_replace_a_peers() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    self_signed(home, "ca", "");
+    openssl(
+        home,
+        "req -newkey rsa:2048 -nodes -keyout plain.key -out plain.csr -subj /CN=localhost",
+    );
+    openssl(
+        home,
+        "x509 -req -in plain.csr -CA ca.pem -CAkey ca.key -out plain.pem",
+    );
+    // From OpenSSL 3.2 on, that recipe makes version 3 without a name.
+    let refused = call(home, &shown("plain"), &trusting("ca")).await.status();
+    let causes = ["is of X.509 version 1", "has no subjectAltName"];
+    assert!(
+        causes.iter().any(|it| refused.message().contains(it)),
+        "{refused}"
+    );
+
+    let remedy = refused.message().split('`').nth(1).unwrap();
+    let remedy = remedy
+        .replace("CA_CERT", "ca.pem")
+        .replace("CA_KEY", "ca.key");
+    let remedy = remedy
+        .replace("KEY", "plain.key")
+        .replace("NAME", "localhost");
+    openssl(
+        home,
+        &format!("{} -out plain.pem", remedy.strip_prefix("openssl").unwrap()),
+    );
+    assert_echo(
+        &call(home, &shown("plain"), &trusting("ca")).await,
+        &item("a", 8),
+    );
+}
