@@ -21,11 +21,12 @@ const SEEDS: Range<u64> = 0..120;
 /// What gRPC clients accept of trailers by default.
 const TRAILER_BYTES: usize = 8 << 10;
 
-/// The ids in the first column of the manual's table.
+/// The ids in the first column of the manual's first table.
 fn listed() -> BTreeSet<String> {
     let page = fs::read_to_string(root().join("docs/differences.md")).unwrap();
     let id = |row: &str| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned());
-    page.lines().filter_map(id).collect()
+    let first_table = page.lines().take_while(|line| !line.starts_with("## "));
+    first_table.filter_map(id).collect()
 }
 
 struct Bench {
@@ -50,7 +51,7 @@ impl Bench {
         call.metadata.push((CASE, name.clone()));
         self.echo.plan(&name, plan.clone());
         let target = path.map_or(self.server, |_| self.ferry.address());
-        let path = path.unwrap_or(FORWARDED);
+        let (is_direct, path) = (path.is_none(), path.unwrap_or(FORWARDED));
         let is_batched = path != FORWARDED && call.batches();
         let callers = if is_batched && path == SHARED {
             SHARERS
@@ -67,7 +68,8 @@ impl Bench {
             }
             return vec![Seen::default()];
         }
-        assert_eq!(self.echo.refusals_left(&name), 0);
+        // grpc-js itself resends only once.
+        assert!(self.echo.refusals_left(&name) == 0 || is_direct);
         for taken in self.echo.taken(&name) {
             assert_eq!(taken.path, if is_batched { MANY } else { path });
             assert_eq!(taken.items.len(), callers, "the callers share one batch");

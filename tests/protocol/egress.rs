@@ -7,17 +7,16 @@ use tokio::{
     net::{TcpListener, TcpStream},
     process::Command,
 };
-use tonic::Code;
+use tonic::{
+    Code,
+    transport::{Server, server::TcpIncoming},
+};
 
 use super::{
     echo::Echo,
     sidecar::{FORWARDED, Keys, LONE, PATIENT, Sidecar, assert_echo, assert_error, item, send},
 };
-use crate::support::{
-    authority::Authority,
-    ports::Kept,
-    served::{ANY, Served},
-};
+use crate::support::{authority::Authority, ports::Kept, served::ANY};
 
 /// `me:p@ss`.
 const USER: &str = "me:p%40ss";
@@ -103,10 +102,17 @@ async fn calls_go_through_a_proxy_with_credentials_and_inside_tls() {
 
 #[tokio::test]
 async fn the_environments_proxy_is_used_only_when_asked_for_and_the_error_says_so() {
-    let (store, home) = (Served::embedded().await, tempfile::tempdir().unwrap());
+    let (listener, home) = (
+        TcpListener::bind(ANY).await.unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let server = listener.local_addr().unwrap();
+    let reflection = tonic_reflection::server::Builder::configure().build_v1();
+    let serving = Server::builder().add_service(reflection.unwrap());
+    tokio::spawn(serving.serve_with_incoming(TcpIncoming::from(listener)));
     let reserved = Kept::port();
     let target = reserved.address.to_string();
-    let proxy = proxy(target.clone(), store.address()).await;
+    let proxy = proxy(target.clone(), server).await;
     let ferry = async |words: &[&str], exceptions: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ferry"));
         command.env("grpc_proxy", format!("http://{USER}@{proxy}"));

@@ -89,6 +89,7 @@ async fn an_endpoint_that_is_not_serving_gets_calls_only_if_no_other_serves() {
         service: service.into(),
     };
     for service in ["", "echo.Echo"] {
+        until_reached(&ferry, &["a", "b"]).await;
         let mut told = health.watch(request(service)).await.unwrap().into_inner();
         let mut next = async || {
             soon("a status", told.message())
@@ -98,7 +99,6 @@ async fn an_endpoint_that_is_not_serving_gets_calls_only_if_no_other_serves() {
                 .status()
         };
         assert_eq!(next().await, ServingStatus::Serving);
-        until_reached(&ferry, &["a", "b"]).await;
         a.health.set_service_status(service, NotServing).await;
         b.health.set_service_status(service, Serving).await;
         until_reached(&ferry, &["b"]).await;

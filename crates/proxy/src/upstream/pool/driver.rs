@@ -74,8 +74,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
     }
 
     /// The connection goes into use, so its end is reported from now on.
-    pub(super) const fn on_open(&mut self) {
+    pub(super) fn on_open(&mut self) {
         self.is_open = true;
+        self.looks.reset();
     }
 
     fn on_go_away(&mut self, go_away: GoAway) {
@@ -173,7 +174,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
                 .then(|| windows.settings_sent())
         };
         this.barrier.poll(cx, &this.state.resets, acks, ask);
-        while this.looks.poll_tick(cx).is_ready() {
+        while this.is_open && this.looks.poll_tick(cx).is_ready() {
             if !this.look(cx, heard) {
                 let _ = this.state.closed_for.set(SILENT);
                 let what = "an upstream connection no longer answers PINGs and is closed";
