@@ -26,6 +26,8 @@ macro_rules! methods {
     )*};
 }
 
+mod signatures;
+
 items! {
     ferry::accept {BarrierWait CallFuture CallRules Direct DispatchMethod Dispatcher GroupKey Guards
         IncomingBody MethodRules Observer Partition ResponseBody Server Sharded Submit timeout}
