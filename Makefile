@@ -14,6 +14,7 @@ export CACHE ?= $(HOME)/.cache/ferry
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 VENV ?= $(CACHE)/venv
 NODE := $(CACHE)/grpc-js-1.14.7
+ESLINT := $(CACHE)/eslint-9.39.1
 
 # Downloads from the registry are repeated when they fail.
 export CARGO_NET_RETRY ?= 10
@@ -273,8 +274,8 @@ test-core:
 test-readme: demo
 
 .PHONY: lint-files
-lint-files: setup-lint $(VENV)/.lint
-	scripts/lint "$(VENV)/bin"
+lint-files: setup-lint $(VENV)/.lint $(ESLINT)/.done
+	NODE_PATH="$(ESLINT)/node_modules" scripts/lint "$(VENV)/bin"
 
 # ---- set-up
 
@@ -299,7 +300,9 @@ $(REAL)-%/.done: tests/python/requirements-real-%.txt
 	  install || install || install
 	@touch $@
 
-$(NODE)/.done:
+$(NODE)/.done: PACKAGE := @grpc/grpc-js
+$(ESLINT)/.done: PACKAGE := eslint
+$(NODE)/.done $(ESLINT)/.done:
 	npm install --silent --no-audit --no-fund --ignore-scripts --fetch-retries 10 --prefix "$(@D)" \
-	  @grpc/grpc-js@$(lastword $(subst -, ,$(@D)))
+	  $(PACKAGE)@$(lastword $(subst -, ,$(@D)))
 	@touch $@

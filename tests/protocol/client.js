@@ -18,6 +18,8 @@ function fields(place, metadata) {
 function observe(client, order, request) {
   const metadata = new grpc.Metadata();
   for (const [key, value] of order.metadata) {
+    // Node refuses to send this header twice.
+    if (key === "authorization") metadata.remove(key);
     metadata.add(key, key.endsWith("-bin") ? Buffer.from(value, "base64") : value);
   }
   const options = order.timeout ? { deadline: Date.now() + order.timeout * 1000 } : {};

@@ -16,7 +16,7 @@ use super::{
     echo::Echo,
     sidecar::{FORWARDED, Keys, LONE, PATIENT, Sidecar, assert_echo, assert_error, item, send},
 };
-use crate::support::{authority::Authority, ports::Kept, served::ANY};
+use crate::support::{authority::Authority, described::compiled, ports::Kept, root, served::ANY};
 
 /// `me:p@ss`.
 const USER: &str = "me:p%40ss";
@@ -107,7 +107,10 @@ async fn the_environments_proxy_is_used_only_when_asked_for_and_the_error_says_s
         tempfile::tempdir().unwrap(),
     );
     let server = listener.local_addr().unwrap();
-    let reflection = tonic_reflection::server::Builder::configure().build_v1();
+    let described = compiled(&root().join("tests/protocol/echo.proto")).encode_to_vec();
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(&described)
+        .build_v1();
     let serving = Server::builder().add_service(reflection.unwrap());
     tokio::spawn(serving.serve_with_incoming(TcpIncoming::from(listener)));
     let reserved = Kept::port();
