@@ -18,11 +18,11 @@ pub mod accept {
             request::{
                 CallFuture, DispatchMethod, Dispatcher, IncomingBody, Observer,
                 response::{self, ResponseBody},
-                route,
             },
         },
         call::{Submit, inflate, status, timeout},
         pipeline::{BarrierWait, CallRules, Direct, GroupKey, MethodRules, Partition, Sharded},
+        route::router as route,
     };
 }
 

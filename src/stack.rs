@@ -226,7 +226,7 @@ impl Stack {
         let refusals = Arc::new(metrics.refusals()?);
         for (listener, tls) in listeners {
             let (dispatcher, in_force) = (Arc::clone(&dispatcher), Arc::clone(&dispatcher));
-            let http1 = Arc::new(move || in_force.load().metadata.extensions().http1);
+            let http1 = Arc::new(move || in_force.load().router.speaks_http1());
             // Loaded once per call: whatever is swapped later, the call stays with this
             // dispatcher.
             let answer = move |request| dispatcher.load_full().answer(request);

@@ -125,7 +125,8 @@ fn a_policy_needs_no_methods_and_refuses_what_cannot_wait() {
     };
     let (remote, one) = ("endpoints: [http://127.0.0.1:1]", "{selector: a.B/C}");
     let described = ferry::policy::describe(&load(remote, one).unwrap());
-    assert!(described.contains("a.B/C\n  limited"), "{described}");
+    let route = described.split("a.B/C\n").nth(1).unwrap().lines().next();
+    assert!(route.unwrap().contains("wait for the limit"), "{described}");
     for (upstream, limited, why) in [
         (remote, "{selector: a.B/*}", "package.Service/Method"),
         (

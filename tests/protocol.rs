@@ -18,6 +18,7 @@ mod odd_headers;
 mod odd_servers;
 mod replay;
 mod replies;
+mod routes;
 mod sidecar;
 mod trace_context;
 mod unreadable;

@@ -83,8 +83,16 @@ impl MethodPlan {
 }
 
 #[derive(Serialize)]
+struct Route {
+    methods: Vec<String>,
+    route: String,
+}
+
+#[derive(Serialize)]
 struct Plans {
     methods: Vec<MethodPlan>,
+    /// The routes of all other methods.
+    routes: Vec<Route>,
     /// Methods that are forwarded until the upstream's descriptors have been read.
     pending: Vec<String>,
     separating_keys: Vec<SeparatingKey>,
@@ -95,6 +103,8 @@ impl Plans {
         let mut parts: Vec<_> = self.methods.iter().map(MethodPlan::text).collect();
         let pending = "pending    forwarded until the upstream's descriptors have been read";
         parts.extend(self.pending.iter().map(|it| format!("{it}\n  {pending}\n")));
+        let route = |it: &Route| format!("{}\n  route      {}\n", it.methods.join("\n"), it.route);
+        parts.extend(self.routes.iter().map(route));
         if !self.separating_keys.is_empty() {
             let keys = self.separating_keys.iter().map(|it| format!("  {it}\n"));
             parts.push(format!(
@@ -114,8 +124,12 @@ fn plans(controls: &Controls) -> Plans {
         plan: policy::plan(&policy, method),
         counts: (controls.counts)(&method.path),
     });
+    let routes = policy::other_routes(&policy).into_iter();
     Plans {
         methods: methods.collect(),
+        routes: routes
+            .map(|(methods, route)| Route { methods, route })
+            .collect(),
         pending: policy.extensions().reflection.pending.clone(),
         separating_keys: (controls.separating)(),
     }

@@ -17,16 +17,17 @@ use ferry_layers::{
     lock::lock,
     wire::KeyUse,
 };
-use ferry_policy::{CollectorSettings, Health, Method, Mode, Policy};
+use ferry_policy::{CollectorSettings, Health, Method, Mode, Policy, Routes, Upstream};
 use ferry_proxy::{
-    accept::request::{DispatchMethod, Dispatcher, Observer, Validator, route::Router},
+    accept::request::{DispatchMethod, Dispatcher, Observer},
     call::{BarrierRule, Barriers, ByStatus},
     forward::{Broadcast, Forward, Forwarder},
     health,
     pipeline::{
-        BarrierWait, BatchTimeout, CallRules, LimitedCalls, MethodRules, RecordCallsLayer,
-        RetryLayer, Sharded, UnmergedCalls, WaitForReady, Waiting,
+        BarrierWait, BatchTimeout, CallRules, MethodRules, RecordCallsLayer, RetryLayer, Sharded,
+        WaitForReady, Waiting,
     },
+    route::{Admission, router::Router},
     telemetry::{
         AccessLog, CallRecords, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
         ObservedMetrics, Recent, SeparatingKey, SeparatingKeys, Traces,
@@ -143,7 +144,7 @@ impl Assembly {
         let traces = exporter.map(|(_, traces)| traces);
         let traced = traces.is_some();
         let paths: Arc<[String]> = methods.iter().map(|method| method.path.clone()).collect();
-        let mut unmerged = None;
+        let (routes, mut admission) = (Routes::of(policy), None);
         let batched = self.lanes.iter().zip(services).map(|(lane, upstream)| {
             if lanes.lead_elsewhere {
                 // What hangs at the upstream of before takes no place at this one.
@@ -179,7 +180,11 @@ impl Assembly {
                 .service(upstream);
             lane.limit.retune(policy.limit);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
-            unmerged = UnmergedCalls::new(policy, &methods, &lane.limit, batched.queue());
+            // Only endpoints admit single calls, and they have one lane.
+            if matches!(policy.upstream, Upstream::Remote { .. }) {
+                let (lane, timeout) = ((&lane.limit, batched.queue()), policy.batch_timeout);
+                admission = Some(Admission::new(&routes, lane, timeout, &self.limited_calls));
+            }
             batched
         });
         self.recent.slower_than(policy.telemetry.slow_batch);
@@ -190,27 +195,18 @@ impl Assembly {
         let rules = barrier_rules(&methods);
         let batched = BarrierWait::new(batched, rules, Arc::clone(&self.barriers));
         // In front of all: holds calls through an outage, where the policy says so.
-        let forward = Forwarder::new(forward, self.forwarded.clone())
-            .idempotent(&policy.idempotent)
-            .broadcasting(broadcast);
-        let (forward, upstream) = forward.waiting_for_ready(policy.extensions().wait_for_ready);
+        let forward = Forwarder::new(forward, self.forwarded.clone()).broadcasting(broadcast);
+        let upstream = forward
+            .client()
+            .filter(|_| policy.extensions().wait_for_ready);
         let batched = WaitForReady {
             below: batched,
             waiting: upstream.map(|upstream| Arc::new(Waiting::new(upstream, policy, &methods))),
         };
-        // Only endpoints have limited methods, and they have one lane.
-        let limited = self.lanes.first().and_then(|lane| {
-            let queue = lock(&lane.queue).clone()?;
-            LimitedCalls::new(policy, &lane.limit, &queue, &self.limited_calls)
-        });
-        let looked_at = observed.iter().map(|method| &*method.path);
         Ok(Dispatcher {
-            router: router(&methods)
-                .observing(looked_at)
-                .limiting(limited)
-                .passing(unmerged)
-                .watching(self.separating(policy))
-                .validating(Validator::all(policy, &self.validation_failures)),
+            router: Router::of(routes, &self.validation_failures)
+                .limiting(admission)
+                .watching(self.separating(policy)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),
             shed: policy.shed,

@@ -5,7 +5,7 @@ use std::{
     future::pending,
     io::{self, Read},
     net::SocketAddr,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -84,6 +84,8 @@ pub(super) struct Taken {
     pub(super) body: Bytes,
     /// The items of a batch, or else the message.
     pub(super) items: Vec<Bytes>,
+    /// Lives until the call has been answered or cancelled.
+    pub(super) work: Weak<()>,
 }
 
 #[derive(Message)]
@@ -271,6 +273,7 @@ async fn answer(
         MANY => Items::decode(message.clone()).unwrap().items,
         _ => vec![message.clone()],
     };
+    let work = Arc::new(());
     let taken = Taken {
         path: head.uri.path().to_owned(),
         authority: head
@@ -280,6 +283,7 @@ async fn answer(
         headers: head.headers.clone(),
         body,
         items,
+        work: Arc::downgrade(&work),
     };
     cases.lock().unwrap().get_mut(case).unwrap().1.push(taken);
     if !plan.delay.is_zero() {

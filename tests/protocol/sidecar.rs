@@ -40,6 +40,8 @@ pub(super) struct Keys<'a> {
     pub(super) reply: &'a str,
     /// Not for [`SHARED`].
     pub(super) queue: &'a str,
+    /// Whole sections, as lines.
+    pub(super) more: &'a str,
 }
 
 /// A stalled machine must not cause shedding or a timeout.
@@ -51,6 +53,7 @@ pub(super) const PATIENT: Keys = Keys {
     method: "",
     reply: "",
     queue: "max_wait: 50s",
+    more: "",
 };
 
 impl Keys<'_> {
@@ -61,6 +64,7 @@ impl Keys<'_> {
             guards,
             method,
             reply,
+            more,
             ..
         } = self;
         let endpoints = match self.endpoints {
@@ -92,6 +96,7 @@ metadata:
   other: alone
   drop_from_replies: [x-cost-*, x-row]
 descriptors: [echo.proto]
+{more}
 methods:\n{}",
             methods.concat()
         )

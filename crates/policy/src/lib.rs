@@ -18,7 +18,9 @@ mod keys;
 mod load;
 mod method;
 mod reload;
+mod routes;
 mod sections;
+mod services;
 #[cfg(test)]
 mod tests;
 mod yaml;
@@ -33,9 +35,11 @@ pub use sections::{
 pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
-    describe::warnings,
+    describe::{other_routes, warnings},
     infer::{Inferred, has_no_side_effects, infer},
     method::Descriptors,
-    sections::{Layout, Limited, Role, application_baggage},
+    routes::{Fallback, Merge, RouteSpec, Routes, Target},
+    sections::{Limited, Role, application_baggage},
+    services::{Check, Layout, OnFailure},
     yaml::spelling::{address, endpoint, selector},
 };

@@ -48,9 +48,8 @@ impl Policy {
         let folder = origin.parent().unwrap_or(Path::new(""));
         let file = File::read(&root, folder, &mut found);
         let policy = file.and_then(|file| check(file, source, folder, &mut found));
-        let mut policy = found.finish(&origin.display().to_string(), policy)?;
-        policy.text = yaml.into();
-        Ok(policy)
+        let policy = found.finish(&origin.display().to_string(), policy)?;
+        Ok(policy.made_of(yaml))
     }
 
     /// Reads and checks the policy file at `path`.

@@ -77,11 +77,6 @@ pub fn routes_of_endpoints(readiness: Readiness, endpoints: Endpoints) -> Routes
     HealthService::new(readiness, Known::ToEndpoints(endpoints)).routes()
 }
 
-/// Whether `path` is that of a method which these routes serve.
-pub(crate) fn is_served(path: &str) -> bool {
-    matches!(path.strip_prefix(PREFIX), Some("Check" | "Watch"))
-}
-
 #[derive(Clone)]
 struct HealthService {
     watcher: Arc<StateWatcher>,

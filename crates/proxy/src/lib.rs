@@ -1,7 +1,7 @@
 //! ferry's proxy. Its modules follow a call, and imports run one way:
 //!
 //! ```text
-//! accept ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► telemetry
+//! accept ─► route ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► telemetry
 //! ```
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
@@ -15,5 +15,6 @@ pub mod forward;
 pub mod health;
 mod http2;
 pub mod pipeline;
+pub mod route;
 pub mod telemetry;
 pub mod upstream;

@@ -36,6 +36,11 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         )
     });
     text.push(("mode", format!("{mode}{unlifted}")));
+    let routes = crate::routes::Routes::of(policy);
+    text.push((
+        "route",
+        super::describe_route::route(policy, routes.get(&method.path)),
+    ));
     if method.target != method.path {
         text.push(("calls", format!("{} with each batch", &method.target[1..])));
     }

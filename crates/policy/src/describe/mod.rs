@@ -3,6 +3,7 @@
 mod describe_method;
 mod describe_node;
 mod describe_reply;
+mod describe_route;
 mod node_schema;
 mod schema;
 mod set_keys;
@@ -20,6 +21,7 @@ use crate::{
 };
 pub use describe_method::plan;
 pub use describe_node::describe_node;
+pub use describe_route::other_routes;
 pub use schema::schema;
 pub use set_keys::{SetKey, set_keys};
 pub use warnings::warnings;
@@ -111,15 +113,9 @@ fn methods(policy: &Policy) -> String {
         line(&mut text, "  pending ", what);
         text.push('\n');
     }
-    for method in &extensions.limited {
-        text += &format!("{}\n", &method.path[1..]);
-        let what = format!(
-            "forwarded calls wait for the limit: {} at most, up to {} in all; priority {}",
-            show_duration(method.queue.max_wait),
-            show_size(method.queue.max_bytes as u64),
-            method.priority
-        );
-        line(&mut text, "  limited ", &what);
+    for (selectors, route) in other_routes(policy) {
+        text += &format!("{}\n", selectors.join("\n"));
+        line(&mut text, "  route ", &route);
         text.push('\n');
     }
     text

@@ -1,26 +1,27 @@
 //! Settings of a whole policy that have no field in [`Policy`]. All of its fields are public, so
 //! another one would break programs that construct it or match on it.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 use ferry_base::transport::EgressProxy;
 
 use super::{
-    layout::Layout,
     limited::Limited,
     metadata::MetadataRules,
     reflection::Reflection,
     rules::{Health, Policy, Upstream},
     upstream::BATCH_TIMEOUT,
 };
+use crate::services::Layout;
 
-/// They travel in the policy's `metadata`, whose fields are private.
+/// They travel in the policy's `idempotent` and `metadata`, whose fields are private. A program may
+/// replace either, so each has a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extensions {
     /// The file has `upstream.batch_timeout`.
     pub(super) has_batch_timeout: bool,
     /// The file has no `health`.
-    pub lacks_health: bool,
+    pub(crate) lacks_health: bool,
     /// `metadata.drop_from_replies`.
     pub dropped: Vec<String>,
     /// `upstream.wait_for_ready`.
@@ -56,8 +57,19 @@ impl MetadataRules {
 
 impl Policy {
     #[doc(hidden)]
-    pub const fn extensions(&self) -> &Extensions {
-        &self.metadata.extensions
+    pub fn extensions(&self) -> &Extensions {
+        match &self.idempotent.extensions {
+            Some((text, own)) if Arc::ptr_eq(text, &self.text) => own,
+            _ => &self.metadata.extensions,
+        }
+    }
+
+    /// Notes the `text` that it was made of, by which it tells its own extensions from others'.
+    pub(crate) fn made_of(mut self, text: &str) -> Self {
+        self.text = text.into();
+        let own = Arc::new(self.metadata.extensions.clone());
+        self.idempotent.extensions = Some((Arc::clone(&self.text), own));
+        self
     }
 
     /// The priority of the batches of the method with this `path`.

@@ -5,8 +5,9 @@
 //! They are reads, writes that do no harm when they are made twice, and streams that listen, such
 //! as etcd's watches, which would end for good on any other status.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
+use super::Extensions;
 use crate::yaml::{At, Found};
 
 /// Services that every gRPC client knows and that change nothing.
@@ -17,23 +18,45 @@ const READS: [&str; 3] = [
 ];
 
 /// The paths of methods, and of whole services, which end in `/`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Idempotent(Arc<[String]>);
+#[derive(Clone, Default, Eq)]
+pub struct Idempotent {
+    paths: Arc<[String]>,
+    /// The text of the policy that it was read from, and that policy's extensions.
+    pub(super) extensions: Option<(Arc<str>, Arc<Extensions>)>,
+}
+
+impl PartialEq for Idempotent {
+    fn eq(&self, other: &Self) -> bool {
+        self.paths == other.paths
+    }
+}
+
+/// Leaves the text out, which may have secrets.
+impl fmt::Debug for Idempotent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Idempotent").field(&self.paths).finish()
+    }
+}
 
 impl Idempotent {
     /// Whether calls of this path may be made twice.
     #[must_use]
     pub fn has(&self, path: &str) -> bool {
-        let mut all = READS.into_iter().chain(self.0.iter().map(String::as_str));
-        all.any(|known| match known.ends_with('/') {
+        self.all().any(|known| match known.ends_with('/') {
             true => path.starts_with(known),
             false => path == known,
         })
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = &str> {
+        READS
+            .into_iter()
+            .chain(self.paths.iter().map(String::as_str))
+    }
+
     /// The methods and services that the policy names, as it writes them.
     pub(crate) fn named(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(|path| match path.ends_with('/') {
+        self.paths.iter().map(|path| match path.ends_with('/') {
             true => format!("{}*", &path[1..]),
             false => path[1..].to_owned(),
         })
@@ -54,7 +77,10 @@ pub(crate) fn check(named: &[At<String>], found: &mut Found) -> Idempotent {
             }
         }
     });
-    Idempotent(paths.collect())
+    Idempotent {
+        paths: paths.collect(),
+        extensions: None,
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod inferred;
 mod loads;
 mod other_forms;
 mod poison;
+mod routes;
 mod rows;
 mod services;
 mod shapes;

@@ -24,8 +24,8 @@ const MESSAGE_BYTES: usize = 4 << 20;
 /// The methods that go to every endpoint, and the service that sends them there.
 #[derive(Clone, Debug)]
 pub struct Broadcast {
-    paths: Vec<String>,
-    to: Forward,
+    pub(super) paths: Vec<String>,
+    pub(super) to: Forward,
 }
 
 struct Endpoints {
@@ -72,12 +72,6 @@ impl Broadcast {
         let routes = Routes::from(axum::Router::new().fallback_service(service));
         let to = Forward::Local(Box::new(routes));
         Ok(Some(Self { paths, to }))
-    }
-
-    /// Where a call of `path` goes, if it is broadcast.
-    pub(super) fn to(&self, path: &str) -> Option<&Forward> {
-        let is_named = self.paths.iter().any(|named| named == path);
-        is_named.then_some(&self.to)
     }
 }
 

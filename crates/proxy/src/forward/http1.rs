@@ -13,7 +13,7 @@ impl Forwarder {
         request: Request<Body>,
     ) -> Result<Response<Body>, (StatusCode, String)> {
         let (arrived, mut count) = (now(), Count::of(self.counts));
-        let answer = match (&self.to.0, request.method()) {
+        let answer = match (&self.to, request.method()) {
             (Forward::Local(_), _) | (_, &Method::CONNECT) => Err((
                 StatusCode::NOT_IMPLEMENTED,
                 "ferry does not pass this request on".into(),

@@ -17,18 +17,24 @@ mod local;
 use std::{
     collections::BTreeMap,
     error::Error,
-    pin::Pin,
+    future::poll_fn,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll, ready},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use ferry_base::telemetry::CertificateExpiry;
 use ferry_layers::clock::now;
 use ferry_policy::Idempotent;
+use futures_util::{
+    FutureExt as _,
+    future::{Either, select},
+};
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use tokio::time::{Sleep, sleep};
 use tonic::{Code, Status, body::Body, service::Routes};
 
 pub use self::broadcast::Broadcast;
@@ -74,12 +80,23 @@ pub(crate) enum ForwardedBody {
 /// Forwards calls and counts them.
 #[derive(Clone, Debug)]
 pub struct Forwarder {
-    /// And which calls may be made twice or go to every endpoint. Shared, since each call has a clone, and in one
-    /// piece, since all threads count the clones.
-    to: Arc<(Forward, Idempotent, Option<Broadcast>)>,
+    to: Forward,
     counts: Arc<Counts>,
-    /// Calls wait for a connection until their deadline.
+    /// What a program has set, for a dispatcher that has no routes of a policy.
+    idempotent: Idempotent,
+    broadcast: Option<Broadcast>,
     waits_for_ready: bool,
+}
+
+/// How one call is sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sending {
+    /// When its caller gives up. The upstream is told how much time remains.
+    pub(crate) deadline: Option<Instant>,
+    /// After this time ferry ends it.
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) idempotent: bool,
+    pub(crate) waits_for_ready: bool,
 }
 
 impl Forwarder {
@@ -88,8 +105,10 @@ impl Forwarder {
     pub fn new(to: Forward, forwarded: ForwardedMetrics) -> Self {
         let counts = Arc::new(Counts::new(forwarded));
         Self {
-            to: Arc::new((to, Idempotent::default(), None)),
+            to,
             counts,
+            idempotent: Idempotent::default(),
+            broadcast: None,
             waits_for_ready: false,
         }
     }
@@ -97,10 +116,7 @@ impl Forwarder {
     /// Makes calls wait through an outage if `waits`. Returns the upstream to wait for, too.
     pub fn waiting_for_ready(mut self, waits: bool) -> (Self, Option<RemoteClient>) {
         self.waits_for_ready = waits;
-        let upstream = match &self.to.0 {
-            Forward::Remote(client, _) if waits => Some(client.clone()),
-            _ => None,
-        };
+        let upstream = self.client().filter(|_| waits);
         (self, upstream)
     }
 
@@ -108,92 +124,110 @@ impl Forwarder {
     /// callers get UNAVAILABLE, on which clients call again.
     #[must_use]
     pub fn idempotent(mut self, idempotent: &Idempotent) -> Self {
-        Arc::make_mut(&mut self.to).1 = idempotent.clone();
+        self.idempotent = idempotent.clone();
         self
     }
 
     /// Sends the methods of `broadcast` to every endpoint.
     pub fn broadcasting(mut self, broadcast: Option<Broadcast>) -> Self {
-        Arc::make_mut(&mut self.to).2 = broadcast;
+        self.broadcast = broadcast;
         self
+    }
+
+    pub(crate) fn add_settings_to(&self, routes: &mut ferry_policy::Routes) {
+        routes.set_waits_for_ready(self.waits_for_ready);
+        routes.set_idempotent(&self.idempotent);
+        routes.set_broadcast(self.broadcast.as_ref().map_or(&[], |it| &it.paths));
+    }
+
+    /// The forwarder of the methods that go to every endpoint.
+    pub(crate) fn to_all(&self) -> Self {
+        let to = self
+            .broadcast
+            .as_ref()
+            .map_or(&self.to, |it| &it.to)
+            .clone();
+        Self { to, ..self.clone() }
     }
 
     /// The client of the upstream, if that is remote.
     #[doc(hidden)]
     pub fn client(&self) -> Option<RemoteClient> {
-        match &self.to.0 {
-            Forward::Remote(client, _) => Some(client.clone()),
-            Forward::Local(_) => None,
-        }
+        self.remote().cloned()
     }
 
-    /// Whether calls leave this process.
-    pub(crate) fn is_remote(&self) -> bool {
-        matches!(self.to.0, Forward::Remote(..))
+    pub(crate) const fn remote(&self) -> Option<&RemoteClient> {
+        match &self.to {
+            Forward::Remote(client, _) => Some(client),
+            Forward::Local(_) => None,
+        }
     }
 
     /// Why no call can be passed on now. `None` if one can, or if a lost connection is being
     /// made again.
     #[must_use]
     pub fn unreachable(&self) -> Option<String> {
-        match &self.to.0 {
-            Forward::Remote(client, _) => client.unreachable(),
-            Forward::Local(_) => None,
-        }
+        self.remote()?.unreachable()
     }
 
     /// Whether each endpoint of the upstream can be reached, as far as is known.
     #[must_use]
     pub fn endpoints_up(&self) -> BTreeMap<String, bool> {
-        match &self.to.0 {
-            Forward::Remote(client, _) => client.endpoints_up(),
-            Forward::Local(_) => BTreeMap::new(),
-        }
+        self.remote()
+            .map(RemoteClient::endpoints_up)
+            .unwrap_or_default()
     }
 
     /// When the certificate that the upstream is shown expires, if it is shown one.
     pub fn certificate_expiry(&self) -> Option<CertificateExpiry> {
-        match &self.to.0 {
-            Forward::Remote(client, _) => client.certificate_expiry(),
-            Forward::Local(_) => None,
-        }
+        self.remote()?.certificate_expiry()
     }
 
-    /// Passes on one call that comes `from` this client, and its answer back as it comes. The
-    /// upstream is told how much time remains until `deadline`.
+    /// Passes on one call that comes `from` this client, and its answer back as it comes.
     pub(crate) async fn forward<B>(
-        self,
+        &self,
         request: Request<B>,
-        deadline: Option<Instant>,
+        sending: Sending,
         from: Arc<ClientConnection>,
     ) -> Response<ForwardedBody>
     where
         B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let arrived = now();
-        let mut count = Count::of(self.counts);
-        let (to, idempotent, broadcast) = &*self.to;
-        let broadcast = broadcast.as_ref().and_then(|b| b.to(request.uri().path()));
-        match broadcast.unwrap_or(to) {
+        let (
+            arrived,
+            Sending {
+                deadline,
+                idempotent,
+                ..
+            },
+        ) = (now(), sending);
+        let mut count = Count::of(Arc::clone(&self.counts));
+        match &self.to {
             Forward::Remote(client, tracker) => {
                 let deadline = deadline.map(Into::into);
-                let idempotent = idempotent.has(request.uri().path());
                 let tracker = tracker.as_ref();
                 let leader_call = tracker.map(|tracker| tracker.pick(request.uri().path()));
                 let unanswered = Unanswered::default();
                 let mut request = request.map(|body| unanswered.count(body));
-                if self.waits_for_ready && !is_health_check(request.uri().path()) {
+                if sending.waits_for_ready {
                     request.extensions_mut().insert(WaitsForReady);
                 }
+                let mut timeout = sending.timeout.map(|time| Box::pin(sleep(time)));
                 let answer = match &leader_call {
-                    Some(leader_call) => leader_call.forward(request, deadline).await,
-                    None => client.send(request, deadline).await,
+                    Some(leader_call) => leader_call.forward(request, deadline).left_future(),
+                    None => client.send(request, deadline).right_future(),
                 };
+                let answer =
+                    match select(pin!(answer), poll_fn(|cx| expiry(&mut timeout, cx))).await {
+                        Either::Left((answer, _)) => answer,
+                        Either::Right((status, _)) => Err(status),
+                    };
                 match answer {
                     Ok(response) => {
                         count.on_head(now() - arrived);
-                        remote_reply(response, leader_call, count, (unanswered, idempotent), from)
+                        let call = (unanswered, idempotent, timeout);
+                        remote_reply(response, leader_call, count, call, from)
                     }
                     Err(status) => {
                         let status = with_retry_hint(status, idempotent);
@@ -218,9 +252,19 @@ impl Forwarder {
     }
 }
 
-/// A health check asks how things are now, and must not wait until they are better.
-fn is_health_check(path: &str) -> bool {
-    path.starts_with("/grpc.health.v1.Health/")
+type Timeout = Option<Pin<Box<Sleep>>>;
+
+/// Ready when `timeout` is over, with the status that a batch would end with.
+fn expiry(timeout: &mut Timeout, cx: &mut Context<'_>) -> Poll<Status> {
+    let over = timeout
+        .as_mut()
+        .map_or(Poll::Pending, |it| it.as_mut().poll(cx));
+    over.map(|()| {
+        Status::deadline_exceeded(
+            "the call was sent but not answered within upstream.batch_timeout: whether it took \
+             effect is unknown",
+        )
+    })
 }
 
 /// Passes a reply on, which is counted once its status has come.
@@ -228,7 +272,7 @@ fn remote_reply(
     mut response: Response<ReplyBody>,
     leader_call: Option<LeaderCall>,
     mut count: Count,
-    (unanswered, idempotent): (Unanswered, bool),
+    (unanswered, idempotent, timeout): (Unanswered, bool, Timeout),
     from: Arc<ClientConnection>,
 ) -> Response<ForwardedBody> {
     if response.status() != StatusCode::OK {
@@ -247,6 +291,7 @@ fn remote_reply(
             messages: MessageCounter::default(),
             unanswered,
             idempotent,
+            timeout,
             idle: IdleStream::Active(from),
             ended,
         })
@@ -263,6 +308,7 @@ pub struct RemoteBody {
     unanswered: Unanswered,
     /// The call may be made twice.
     idempotent: bool,
+    timeout: Timeout,
     idle: IdleStream,
     ended: bool,
 }
@@ -301,6 +347,10 @@ impl HttpBody for RemoteBody {
             return Poll::Ready(None);
         }
         let Poll::Ready(mut frame) = Pin::new(&mut self.body).poll_frame(cx) else {
+            if let Poll::Ready(status) = expiry(&mut self.timeout, cx) {
+                self.count.on(status.code() as usize);
+                return Poll::Ready(Some(self.broken(status)));
+            }
             // The upstream may be at work on an answer.
             if self.unanswered.is_pending(&self.messages) {
                 return Poll::Pending;
@@ -382,7 +432,7 @@ mod tests {
 
     use ferry_base::transport::{ClientFiles, Endpoint};
     use ferry_policy::{Connections, Guards};
-    use futures_util::{FutureExt, stream};
+    use futures_util::stream;
     use http_body_util::{BodyExt, StreamBody};
     use regex::Regex;
 
@@ -415,9 +465,9 @@ mod tests {
         let call = |path: &'static str| {
             let mut request = Request::new(Body::empty());
             *request.uri_mut() = http::Uri::from_static(path);
-            forwarder.clone().forward(
+            forwarder.forward(
                 request,
-                None,
+                Sending::default(),
                 ClientConnection::of_a_test(Guards::default()),
             )
         };

@@ -18,7 +18,7 @@ use crate::{
         inflate::{Encoding, InflateError},
     },
     telemetry::ReplyMetadata,
-    upstream::pool::{not_grpc, status_in, unless_lost},
+    upstream::pool::{is_connection_lost, not_grpc, status_in, unless_lost},
 };
 
 /// The most compressed bytes that are decoded while the thread's other tasks wait.
@@ -104,11 +104,10 @@ where
     let (mut first, mut all) = (Bytes::new(), BytesMut::new());
     let mut trailers = HeaderMap::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| {
-            let error = error.into();
-            Status::unknown(format!(
-                "the upstream's reply broke off: {error}; the batch may have taken effect"
-            ))
+        let frame = frame.map_err(|error| match error.into().downcast() {
+            Ok(lost) if is_connection_lost(&lost) => *lost,
+            Ok(status) => broken_off(&status),
+            Err(error) => broken_off(&error),
         })?;
         match frame.into_data() {
             Ok(bytes) if first.is_empty() && all.is_empty() => first = bytes,
@@ -125,6 +124,12 @@ where
         }
     }
     Ok((if all.is_empty() { first } else { all.freeze() }, trailers))
+}
+
+fn broken_off(why: &dyn std::fmt::Display) -> Status {
+    Status::unknown(format!(
+        "the upstream's reply broke off: {why}; the batch may have taken effect"
+    ))
 }
 
 /// The length that the first frame of `body` declares, with its header.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_policy::{Guards, Policy};
+use ferry_policy::{Guards, Policy, Routes};
 use flate2::{Compression, write::GzEncoder};
 use futures_util::{future::join_all, poll};
 use http::StatusCode;
@@ -18,9 +18,9 @@ use tokio::io::duplex;
 
 use super::*;
 use crate::{
-    accept::request::{BodyReader, Finding, inspect, response},
-    call::inflate::Encoding,
+    accept::request::{BodyReader, response},
     clients::Clients,
+    route::{decide::Finding, inspect::inspect},
 };
 
 /// What each message decodes to: more than may be decoded in one turn.
@@ -148,21 +148,25 @@ async fn who_takes_no_answers_is_read_again_once_others_have_ended_their_calls()
 #[tokio::test(start_paused = true)]
 async fn of_many_small_messages_that_stand_for_large_ones_a_turn_decodes_one() {
     const CALLS: usize = 20;
-    let plan = Arc::clone(&Policy::embedded().methods[0].plan);
+    let policy = Arc::new(Policy::embedded());
     let (turns, decoded) = (
         Arc::<AtomicUsize>::default(),
         Arc::<Mutex<Vec<usize>>>::default(),
     );
     let (now, seen) = (Arc::clone(&turns), Arc::clone(&decoded));
     let answer = move |request: Request<IncomingBody>| {
-        let (plan, now, seen) = (Arc::clone(&plan), Arc::clone(&now), Arc::clone(&seen));
-        let (head, body) = request.into_parts();
+        let (policy, now, seen) = (Arc::clone(&policy), Arc::clone(&now), Arc::clone(&seen));
+        let (mut head, body) = request.into_parts();
+        head.headers
+            .insert("grpc-encoding", "gzip".parse().expect("a value"));
         let mut reading = BodyReader::new(body, LARGE, None);
         async move {
             let whole = poll_fn(|cx| reading.poll_whole(cx, &head.headers)).await;
             let whole = whole.expect("it comes whole");
-            let found = inspect(&plan, LARGE, || Encoding::Gzip, reading.budget(), &whole);
-            assert!(matches!(found, Finding::Refused(_)), "zeros are no message");
+            let (routes, method) = (Routes::of(&policy), &policy.methods[0]);
+            let route = (routes.get(&method.path), &*method.plan);
+            let (found, _) = inspect(route, &policy.metadata, (&head, &whole), reading.budget());
+            assert_eq!(found, Finding::Unreadable, "zeros are no message");
             let mut seen = seen.lock().expect("no holder panics");
             seen.push(now.load(Ordering::SeqCst));
             Response::new(ResponseBody::Nothing)

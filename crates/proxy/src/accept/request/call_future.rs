@@ -9,33 +9,42 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
-    time::Instant,
+    time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use http::{Request, Response, request::Parts};
-use http_body_util::Full;
+use http::{Response, request::Parts};
 use pin_project_lite::pin_project;
+use tokio::time::{Sleep, sleep};
 
 use super::{
-    dispatch::{Dispatcher, Verdict, origin_of},
-    inspect,
-    limited::Held,
-    read_body::{BodyReader, ReadError},
+    dispatch::{Dispatcher, origin_of},
+    read_body::BodyReader,
     response::{self, ResponseBody},
 };
 use crate::{
     call::{Origin, Submit},
     clients::ClientConnection,
+    route::{
+        decide::{Finding, Reason},
+        table::MethodRoute,
+    },
     telemetry::{AccessLine, CallRecord},
 };
 
-/// A call as it came, and its deadline.
-type Kept = (Request<Full<Bytes>>, Option<Instant>);
+/// A request that has not ended after this time may be a stream, whose client waits for a reply
+/// before it goes on. It is sent as it is, unless its route needs its message.
+const UNARY_WITHIN: Duration = Duration::from_millis(100);
 
-/// Why a call is forwarded after its batch: the reply did not answer it.
-const UNANSWERED: &str = "unanswered";
+/// A call about which nothing is decided yet.
+pub(super) struct Arrived {
+    pub(super) route: Arc<MethodRoute>,
+    pub(super) head: Parts,
+    pub(super) body: BodyReader,
+    /// What it is, unless that depends on its message.
+    pub(super) finding: Option<Finding>,
+}
 
 pin_project! {
     /// One call on its way. Dropping it means that its caller has left.
@@ -52,27 +61,36 @@ pin_project! {
 pin_project! {
     #[project = StepProjection]
     pub(super) enum Step<A> {
-        Validating {
-            validator: usize,
-            deadline: Option<Instant>,
-            call: Option<(Parts, BodyReader)>,
-        },
         Reading {
-            method: usize,
-            deadline: Option<Instant>,
-            call: Option<(Parts, BodyReader)>,
+            call: Option<Arrived>,
+            needs_message: bool,
+            patience: Option<Pin<Box<Sleep>>>,
         },
         Waiting {
             method: usize,
             entries: u32,
             record: Option<Arc<CallRecord>>,
-            kept: Option<Box<Kept>>,
+            kept: Option<Box<(Arrived, Bytes)>>,
             #[pin]
             answer: A,
         },
-        Holding { call: Option<Box<Held>> },
         Forwarding { response: BoxFuture<'static, Response<ResponseBody>> },
         Refused { response: Option<Response<ResponseBody>> },
+    }
+}
+
+impl<A> Step<A> {
+    pub(super) const fn reading(call: Arrived, needs_message: bool) -> Self {
+        Self::Reading {
+            call: Some(call),
+            needs_message,
+            patience: None,
+        }
+    }
+
+    pub(super) const fn refused(response: Response<ResponseBody>) -> Self {
+        let response = Some(response);
+        Self::Refused { response }
     }
 }
 
@@ -112,76 +130,34 @@ impl<S: Submit> Future for CallFuture<S> {
                     let origin = outcome.as_ref().err().and_then(origin_of);
                     if let Some(kept) = kept.take_if(|_| matches!(origin, Some(Origin::SendAlone)))
                     {
-                        let metrics = &dispatcher.methods[*method].metrics;
-                        metrics.on_alone(UNANSWERED, *entries);
-                        let (request, deadline) = *kept;
-                        let next = dispatcher.forward_whole(
-                            request,
-                            deadline,
-                            Some(UNANSWERED),
-                            this.from,
-                        );
-                        this.step.set(next);
+                        let ((call, body), reason) = (*kept, Reason::Unanswered);
+                        dispatcher.methods[*method]
+                            .metrics
+                            .on_alone(reason.label(), *entries);
+                        this.step
+                            .set(dispatcher.single(call, Some(body), Some(reason), None));
                         continue;
                     }
                     dispatcher.reply(*method, *entries, record.as_deref(), outcome, this.from)
                 }
                 StepProjection::Reading {
-                    method,
-                    deadline,
                     call,
+                    needs_message,
+                    patience,
                 } => {
-                    let (head, reading) = call.as_mut().expect("a body is read to its end once");
-                    let whole = ready!(reading.poll_whole(cx, &head.headers));
-                    let (parts, reading) = call.take().expect("it was there just now");
-                    let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
-                    let rules = &dispatcher.methods[*method];
-                    if matches!(whole, Err(ReadError::TooLarge(_)))
-                        && rules.plan.rules().forwards_oversized
-                    {
-                        rules.metrics.on_alone(inspect::TOO_LARGE, 1);
-                        let request = Request::from_parts(parts, reading.into_body());
-                        let reason = Some(inspect::TOO_LARGE);
-                        let next = dispatcher.forward(request, *deadline, reason, this.from);
-                        this.step.set(next);
-                        continue;
-                    }
-                    let access = this.access.as_deref();
-                    let budget = reading.budget();
-                    let verdict =
-                        dispatcher.inspect(*method, &parts, *deadline, access, budget, whole);
-                    if let (Some(line), Verdict::Batch(call, _)) = (&mut *this.access, &verdict)
-                        && let Some(record) = &call.record
-                    {
-                        line.on_batch(Arc::clone(record));
-                    }
-                    let next = dispatcher.next(*method, parts, *deadline, verdict, this.from);
-                    this.step.set(next);
-                    continue;
-                }
-                StepProjection::Validating {
-                    validator,
-                    deadline,
-                    call,
-                } => {
-                    let (head, reading) = call.as_mut().expect("a body is read to its end once");
-                    let whole = ready!(reading.poll_whole(cx, &head.headers));
+                    let Arrived { head, body, .. } = call.as_mut().expect("a body is read once");
+                    let read = match body.poll_whole(cx, &head.headers) {
+                        Poll::Ready(read) => Some(read),
+                        Poll::Pending if *needs_message => return Poll::Pending,
+                        Poll::Pending => {
+                            let patience =
+                                patience.get_or_insert_with(|| Box::pin(sleep(UNARY_WITHIN)));
+                            ready!(patience.poll_unpin(cx).map(|()| None))
+                        }
+                    };
                     let call = call.take().expect("it was there just now");
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
-                    let next = dispatcher.validate(*validator, call, *deadline, whole);
-                    this.step.set(next);
-                    continue;
-                }
-                StepProjection::Holding { call } => {
-                    let held = call.as_mut().expect("a body is read to its end once");
-                    let whole = match held.reading.poll_whole(cx, &held.head.headers) {
-                        Poll::Ready(whole) => Some(whole),
-                        Poll::Pending => ready!(held.patience.poll_unpin(cx).map(|()| None)),
-                    };
-                    let held = call.take().expect("it was there just now");
-                    let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
-                    let next = dispatcher.release(*held, whole, this.from);
-                    this.step.set(next);
+                    this.step.set(dispatcher.next(call, read, this.access));
                     continue;
                 }
                 StepProjection::Forwarding { response } => {

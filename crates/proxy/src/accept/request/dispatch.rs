@@ -3,48 +3,53 @@
 //! Whatever is wrong with a call is found here and reported to its caller alone, before the
 //! call joins any window.
 
-use std::{future::Future, sync::Arc, time::Instant};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ferry_layers::{
     batch::{BatchError, TraceContext},
     clock::now,
-    wire::{Form, Plan, frame::HEADER},
+    wire::{
+        Plan,
+        frame::{self, HEADER},
+    },
 };
-use ferry_policy::MetadataRules;
+use ferry_policy::{Fallback, Merge, MetadataRules};
 use futures_util::FutureExt;
-use http::{HeaderMap, Request, Response, StatusCode, Version, request::Parts};
-use http_body_util::Full;
+use http::{HeaderMap, Request, Response, StatusCode, Version};
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    call_future::{CallFuture, Step},
-    caller::{self, AloneKey, METADATA},
+    call_future::{Arrived, CallFuture, Step},
     incoming_body::{IncomingBody, yield_if_suspect},
-    inspect::{self, Finding},
-    limited::Held,
-    observe::Observer,
+    observe::{ObservedBody, Observer},
     read_body::{BodyReader, ReadError},
     relayed,
     response::{self, HTTP_1, ResponseBody},
-    route::{Route, Router},
 };
 use crate::{
     call::{
-        Call, Origin, Submit,
-        inflate::Encoding,
-        origin,
+        Call, Origin, Submit, origin,
         status::{self, ShedAnswer},
     },
-    clients::{ClientConnection, ReadBudget},
-    forward::Forwarder,
-    health,
-    pipeline::{Pass, UNMERGED},
+    clients::{ClientConnection, header_bytes},
+    forward::{ForwardedBody, Forwarder},
+    route::{
+        caller,
+        decide::{Decision, Finding, Reason, Windows, decide},
+        inspect::{self, Inspected},
+        router::Router,
+        single::Admit,
+        table::{self, MethodRoute, Table},
+    },
     telemetry::{
         AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, MethodMetrics, OwnMetadata,
         explained, outcome_name,
     },
 };
+
+/// A larger call of a limited method takes no permit: it is more than gRPC servers accept by default.
+const LIMITED_BYTES: usize = 4 << 20;
 
 /// What has to be known of a method whose calls are batched, or observed.
 #[derive(Debug)]
@@ -86,17 +91,6 @@ pub struct Dispatcher<S> {
     pub health: Option<Forwarder>,
 }
 
-/// What the dispatcher decides from a call's body and metadata.
-pub(super) enum Verdict {
-    /// With its body, if it may have to be forwarded after all.
-    Batch(Call, Option<Bytes>),
-    /// Cannot share a batch, for this reason, and is forwarded.
-    Alone(Bytes, &'static str),
-    /// Would find no company in a window, and is forwarded under this permit.
-    Unmerged(Bytes, Pass),
-    Refused(Status),
-}
-
 impl<S: Submit> Dispatcher<S> {
     /// Answers one call.
     pub fn answer(self: Arc<Self>, mut request: Request<IncomingBody>) -> CallFuture<S> {
@@ -105,121 +99,296 @@ impl<S: Submit> Dispatcher<S> {
             caller::take_host(&mut request);
         }
         let path = request.uri().path();
+        let route = self.table().get(path);
         let access = self.access.as_ref();
-        let access = access.and_then(|log| log.begin(path, |of| fastrand::u32(..of)));
+        let mut access = access.and_then(|log| log.begin(path, |of| fastrand::u32(..of)));
         let from = Arc::clone(request.body().from());
         let refused = request.body().refused(request.headers());
-        let refused = refused.or_else(|| caller::malformed(request.uri()));
-        let deadline = caller::deadline(request.headers());
-        let step = match (refused, self.router.validator(path)) {
-            (refused, _) if is_http1 => self.pass_http1(request, refused),
-            (Some(status), _) => Step::Refused {
-                response: Some(request.into_body().refuse(status)),
-            },
-            (None, Some(validator)) => {
-                let bound = self.router.validators[validator].max_message_bytes;
-                Step::Validating {
-                    validator,
-                    deadline,
-                    call: Some(reading(request, bound, deadline)),
-                }
-            }
-            (None, None) => self.route(request, deadline),
+        let step = match refused.or_else(|| caller::malformed(request.uri())) {
+            refused if is_http1 => self.pass_http1(route, request, refused),
+            Some(status) => Step::refused(request.into_body().refuse(status)),
+            None => self.begin(route, request, &mut access),
         };
         CallFuture::new(self, from, access, step)
     }
 
+    fn table(&self) -> &Table {
+        self.router.table.get_or_init(|| {
+            let plan_of = |merge| match merge {
+                Merge::No => None,
+                Merge::Observe(at) => self.observer.as_ref()?.plan(at),
+                Merge::Batch(at) => self
+                    .methods
+                    .get(at)
+                    .map(|it| (&*it.plan, it.max_message_bytes)),
+            };
+            let parts = table::Parts {
+                forward: &self.forward,
+                health: self.health.as_ref(),
+                metadata: &self.metadata,
+                shed: self.shed,
+                plan_of: &plan_of,
+            };
+            Table::of(&self.router, &parts)
+        })
+    }
+
+    /// The first step of a call: its body is read only if its route needs that.
     #[inline]
-    fn route(&self, request: Request<IncomingBody>, deadline: Option<Instant>) -> Step<S::Answer> {
-        let method = match self.router.route(request.uri().path()) {
-            Route::Forward => return self.pass(request, deadline, None),
-            Route::Observe(method) => return self.observe(method, request, deadline),
-            Route::Batch(method) => method,
-        };
-        self.router.watch(request.headers());
-        let rules = &self.methods[method];
-        match caller::not_grpc(&request) {
-            Some(refusal) if !rules.plan.rules().forwards_unreadable => Step::Refused {
-                response: Some(refusal),
-            },
-            None if caller::is_protobuf(request.headers()) => Step::Reading {
-                method,
-                deadline,
-                call: Some(reading(request, rules.max_message_bytes, deadline)),
-            },
-            _ => {
-                rules.metrics.on_alone(caller::ENCODING, 1);
-                self.pass(request, deadline, Some(caller::ENCODING))
-            }
-        }
-    }
-
-    /// Routes a call whose body has been read, unless its validator refuses it.
-    pub(super) fn validate(
+    fn begin(
         &self,
-        validator: usize,
-        (parts, reading): (Parts, BodyReader),
-        deadline: Option<Instant>,
-        whole: Result<Bytes, ReadError>,
+        route: &Arc<MethodRoute>,
+        request: Request<IncomingBody>,
+        access: &mut Option<Box<AccessLine>>,
     ) -> Step<S::Answer> {
-        let validator = &self.router.validators[validator];
-        let body = match whole {
-            Ok(whole) => validator
-                .check(&parts.headers, &whole, reading.budget())
-                .map(|()| reading.into_body().put_back(whole)),
-            Err(ReadError::TooLarge(_)) if !validator.refuses => Ok(reading.into_body()),
-            Err(error) => Err(error.status(validator.max_message_bytes)),
+        let ((head, body), spec) = (request.into_parts(), &route.spec);
+        if let Some(separating) = self
+            .router
+            .separating
+            .as_ref()
+            .filter(|_| spec.merge != Merge::No)
+        {
+            separating.on_call(&head.headers);
+        }
+        let finding = match spec.merge {
+            Merge::Batch(_) => inspect::of_head(&head),
+            Merge::No | Merge::Observe(_) => Some(Finding::Unscanned),
         };
-        match body {
-            Ok(body) => self.route(Request::from_parts(parts, body), deadline),
-            Err(status) => {
-                if let Route::Batch(method) = self.router.route(parts.uri.path()) {
-                    self.methods[method].metrics.on_refused(status.code());
-                }
-                self.refuse(&parts, status)
+        let needs_message = finding.is_none() || inspect::validation(spec).is_some();
+        let deadline = caller::deadline(&head.headers);
+        let bound = if needs_message {
+            spec.max_message_bytes
+        } else {
+            LIMITED_BYTES
+        };
+        let body = BodyReader::new(body, HEADER + bound, deadline);
+        let route = Arc::clone(route);
+        let call = Arrived {
+            route,
+            head,
+            body,
+            finding,
+        };
+        match needs_message || spec.admit.is_some() {
+            true => Step::reading(call, needs_message),
+            false => self.next(call, None, access),
+        }
+    }
+
+    /// What a call is, now that `read` is known of its body: nothing if it is still coming.
+    #[inline]
+    fn inspect(
+        &self,
+        call: &Arrived,
+        read: Option<Result<&Bytes, &ReadError>>,
+    ) -> (Finding, Inspected) {
+        let (route, budget) = (&call.route, call.body.budget());
+        let is_checked = || inspect::validation(&route.spec).is_some_and(|(_, refuses)| refuses);
+        let refusal = match read {
+            Some(Ok(whole)) => route.validate(&call.head.headers, whole, budget),
+            Some(Err(ReadError::TooLarge(_))) if !is_checked() => None,
+            Some(Err(error)) => Some(error.status(route.spec.max_message_bytes)),
+            None => None,
+        };
+        match (call.finding, read, route.spec.merge) {
+            _ if refusal.is_some() => Inspected::only(Finding::Invalid, refusal),
+            (None, Some(Ok(whole)), Merge::Batch(method)) => {
+                let method = (&route.spec, &*self.methods[method].plan);
+                inspect::inspect(method, &self.metadata, (&call.head, whole), budget)
+            }
+            (None, Some(Err(error)), _) => Inspected::only(
+                Finding::Oversized,
+                Some(error.status(route.spec.max_message_bytes)),
+            ),
+            (finding, ..) => Inspected::only(finding.unwrap_or(Finding::Unscanned), None),
+        }
+    }
+
+    /// Decides about a call, and begins what becomes of it.
+    #[inline]
+    pub(super) fn next(
+        &self,
+        call: Arrived,
+        read: Option<Result<Bytes, ReadError>>,
+        access: &mut Option<Box<AccessLine>>,
+    ) -> Step<S::Answer> {
+        let (finding, inspected) = self.inspect(&call, read.as_ref().map(Result::as_ref));
+        let (route, deadline, whole) = (&call.route, call.body.deadline, read.and_then(Result::ok));
+        let idle = route.admission.as_ref().filter(|it| it.are_windows_idle());
+        let idle = idle.filter(|_| !route.is_in_outage());
+        let windows = idle.map_or(Windows::InUse, |_| Windows::Idle);
+        let (mut decision, mut turn) = (decide(&route.spec, finding, windows), None);
+        if decision == Decision::Single(Some(Reason::Unmerged)) {
+            turn = idle.and_then(|admission| admission.take(inspected.entries, deadline));
+            if turn.is_none() {
+                decision = decide(&route.spec, finding, Windows::InUse);
             }
         }
+        let method = match route.spec.merge {
+            Merge::Batch(method) => Some((method, &self.methods[method])),
+            Merge::No | Merge::Observe(_) => None,
+        };
+        let lifted = || inspected.lifted(&method?.1.plan);
+        match (decision, method) {
+            (Decision::Batch, Some((method, rules))) => {
+                let rules = rules.plan.rules();
+                let may_be_resent = rules.read || !rules.unbatch_on.is_empty();
+                let body = may_be_resent.then(|| lifted().or(whole)).flatten();
+                self.submit(method, call, inspected, body, access)
+            }
+            (Decision::Single(reason), _) => {
+                if let Some((reason, (_, rules))) = reason.zip(method) {
+                    rules.metrics.on_alone(reason.label(), inspected.entries);
+                    inspected
+                        .key
+                        .iter()
+                        .for_each(|key| rules.metrics.on_alone_key(key.as_str()));
+                }
+                self.single(call, lifted().or(whole), reason, turn.map(Admit::Unmerged))
+            }
+            _ => Step::refused(match inspected.refusal {
+                None => response::not_grpc(&call.head),
+                Some(status) => {
+                    method.inspect(|(_, rules)| rules.metrics.on_refused(status.code()));
+                    let mut response = response::status(*status);
+                    if self.wants_explain(&call.head.headers) {
+                        response
+                            .headers_mut()
+                            .append(EXPLAIN, explained("invalid", None));
+                    }
+                    response
+                }
+            }),
+        }
     }
 
-    pub(super) fn refuse(&self, parts: &Parts, status: Status) -> Step<S::Answer> {
-        let mut response = response::status(status);
-        if self.wants_explain(&parts.headers) {
-            let explanation = explained("invalid", None);
-            response.headers_mut().append(EXPLAIN, explanation);
+    /// Submits a mergeable call. With a `body`, it is kept to be sent singly if its batch fails it.
+    #[inline]
+    fn submit(
+        &self,
+        method: usize,
+        call: Arrived,
+        inspected: Inspected,
+        body: Option<Bytes>,
+        access: &mut Option<Box<AccessLine>>,
+    ) -> Step<S::Answer> {
+        let (piece, caller) = inspected.call.expect("a mergeable call has been scanned");
+        let record = self.record(
+            caller.wants_explain,
+            caller.trace,
+            caller.own,
+            access.as_deref(),
+        );
+        if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {
+            line.on_batch(Arc::clone(record));
         }
-        Step::Refused {
-            response: Some(response),
+        let answer = self.batched.submit(Call {
+            method,
+            group: 0, // set when the call's group is found (`shard.rs`)
+            piece,
+            identity: caller.identity,
+            authority: caller.authority,
+            deadline: call.body.deadline,
+            record: record.clone(),
+            is_unrecorded: caller.is_unrecorded,
+            barrier_guard: None, // set where its method has a barrier
+        });
+        Step::Waiting {
+            method,
+            entries: inspected.entries,
+            record,
+            kept: body.map(|body| Box::new((call, body))),
+            answer,
         }
     }
 
-    /// Whether the policy refuses calls of `path` that fail its checks.
-    fn is_checked(&self, path: &str) -> bool {
-        let validator = self.router.validator(path);
-        validator.is_some_and(|validator| self.router.validators[validator].refuses)
-            || matches!(self.router.route(path),
-                Route::Batch(method) if !self.methods[method].plan.rules().forwards_unreadable)
+    /// Sends a call outside any batch, with its `whole` body if that has been read. `reason` says
+    /// why, if its method batches. The future is boxed, since it is large.
+    pub(super) fn single(
+        &self,
+        call: Arrived,
+        whole: Option<Bytes>,
+        reason: Option<Reason>,
+        admit: Option<Admit>,
+    ) -> Step<S::Answer> {
+        let Arrived {
+            route,
+            mut head,
+            body,
+            ..
+        } = call;
+        let deadline = body.deadline;
+        let admit = admit.unwrap_or_else(|| {
+            let unary = whole
+                .as_ref()
+                .filter(|it| route.spec.admit.is_some() && frame::unary(it).is_ok());
+            let (head, rules) = (&head, &self.metadata);
+            let size = |it: &Bytes| {
+                (
+                    caller::flow(rules, head),
+                    it.len() + header_bytes(&head.headers),
+                )
+            };
+            route.admit(deadline, unary.map(|it| move || size(it)))
+        });
+        let body = body.into_body(whole);
+        let from = Arc::clone(body.from());
+        let observer = match route.spec.merge {
+            Merge::Observe(method) => self.observer.as_ref().map(|it| (Arc::clone(it), method)),
+            Merge::No | Merge::Batch(_) => None,
+        };
+        let body = ObservedBody::new(body, observer.as_ref(), &route, (&head, deadline));
+        let observed = observer.map(|observer| (observer, now()));
+        caller::trim(&mut head, &self.metadata);
+        let explanation = self.wants_explain(&head.headers);
+        let explanation =
+            explanation.then(|| caller::explained(&self.metadata, &head.headers, reason));
+        let is_suspect = from.is_suspect();
+        let is_queued = matches!(admit, Admit::Queued(_));
+        let shed = is_queued.then(|| Box::new((self.table().shed.clone(), Arc::clone(&from))));
+        let sent = route.send(Request::from_parts(head, body), deadline, admit, from);
+        let response = sent.map(move |sent| {
+            let (mut response, explanation) = match (sent, shed) {
+                (Err(error), Some(shed)) => {
+                    let why = explanation
+                        .map(|_| explained(outcome_name(&error, false), shed_reason(&error)));
+                    (relayed::failure(error, &shed.0, None, &shed.1), why)
+                }
+                (sent, _) => {
+                    observed.inspect(|((it, method), at)| it.answered(*method, now() - *at));
+                    let response: Response<ForwardedBody> = sent.expect("it did not queue");
+                    (response.map(Into::into), explanation)
+                }
+            };
+            // Appended, since another ferry upstream may have added its own.
+            explanation.map(|explanation| response.headers_mut().append(EXPLAIN, explanation));
+            response
+        });
+        Step::Forwarding {
+            response: yield_if_suspect(is_suspect, response),
+        }
     }
 
     /// Passes on a request of HTTP/1, unless a guard has `refused` it.
     fn pass_http1(
         &self,
+        route: &MethodRoute,
         request: Request<IncomingBody>,
         refused: Option<Status>,
     ) -> Step<S::Answer> {
+        let spec = &route.spec;
+        let is_checked = inspect::validation(spec).is_some_and(|(_, refuses)| refuses)
+            || matches!(spec.merge, Merge::Batch(_)) && spec.unreadable == Fallback::Refuse;
         let (code, why) = match refused {
             // The policy has been reloaded since the connection began.
-            _ if !self.metadata.extensions().http1 => {
-                (StatusCode::HTTP_VERSION_NOT_SUPPORTED, HTTP_1.to_owned())
-            }
-            Some(status) => match status.code() {
-                Code::ResourceExhausted => (
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    format!("{}\n", status.message()),
-                ),
-                _ => (StatusCode::BAD_REQUEST, format!("{}\n", status.message())),
-            },
+            _ if !self.table().http1 => (StatusCode::HTTP_VERSION_NOT_SUPPORTED, HTTP_1.to_owned()),
+            Some(status) if status.code() == Code::ResourceExhausted => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("{}\n", status.message()),
+            ),
+            Some(status) => (StatusCode::BAD_REQUEST, format!("{}\n", status.message())),
             // gRPC-Web would carry a call past the checks that the policy declares.
-            None if self.is_checked(request.uri().path()) => {
+            None if is_checked => {
                 let why = "the policy checks the calls of this method; use gRPC over HTTP/2\n";
                 (StatusCode::UNSUPPORTED_MEDIA_TYPE, why.to_owned())
             }
@@ -234,125 +403,7 @@ impl<S: Submit> Dispatcher<S> {
                 };
             }
         };
-        let response = Some(response::http(code, why));
-        Step::Refused { response }
-    }
-
-    /// Passes a call on as it came.
-    fn pass(
-        &self,
-        request: Request<IncomingBody>,
-        deadline: Option<Instant>,
-        alone: Option<&'static str>,
-    ) -> Step<S::Answer> {
-        if self.router.limited(request.uri().path()).is_some() {
-            let call = Some(Box::new(Held::new(request, deadline, alone)));
-            return Step::Holding { call };
-        }
-        let from = Arc::clone(request.body().from());
-        self.forward(request, deadline, alone, &from)
-    }
-
-    pub(super) fn inspect(
-        &self,
-        method: usize,
-        parts: &Parts,
-        deadline: Option<Instant>,
-        access: Option<&AccessLine>,
-        budget: &ReadBudget,
-        whole: Result<Bytes, ReadError>,
-    ) -> Verdict {
-        let rules = &self.methods[method];
-        let (plan, bound, metrics) = (&rules.plan, rules.max_message_bytes, &rules.metrics);
-        let whole = match whole {
-            Ok(whole) => whole,
-            Err(error) => return Verdict::Refused(error.status(bound)),
-        };
-        let encoding = || Encoding::of(&parts.headers);
-        let piece = match inspect::inspect(plan, bound, encoding, budget, &whole) {
-            Finding::Merge(piece) => piece,
-            Finding::Alone(reason, single) => {
-                // Its entries were not read, so it counts as one.
-                metrics.on_alone(reason, 1);
-                let lifted = single.map(|message| inspect::lifted(plan, &message));
-                return Verdict::Alone(lifted.unwrap_or(whole), reason);
-            }
-            Finding::Refused(status) => return Verdict::Refused(status),
-        };
-        // A call of the single form is forwarded in the batch form, the only one that newer
-        // services know.
-        let forwardable = |whole| match piece.form() {
-            Form::Single => inspect::lifted(plan, piece.message()),
-            _ => whole,
-        };
-        let unmerged = self.router.unmerged.as_ref();
-        if let Some(pass) = unmerged.and_then(|it| it.pass(method, piece.entries(), deadline)) {
-            metrics.on_alone(UNMERGED, piece.entries());
-            return Verdict::Unmerged(forwardable(whole), pass);
-        }
-        let caller = caller::caller(&self.metadata, parts);
-        if let Err(AloneKey(key)) = &caller {
-            metrics.on_alone(METADATA, piece.entries());
-            metrics.on_alone_key(key.as_str());
-        }
-        match caller {
-            Ok(caller) => Verdict::Batch(
-                Call {
-                    method,
-                    group: 0, // set when the call's group is found (`shard.rs`)
-                    piece,
-                    identity: caller.identity,
-                    authority: caller.authority,
-                    deadline,
-                    record: self.record(caller.wants_explain, caller.trace, caller.own, access),
-                    is_unrecorded: caller.is_unrecorded,
-                    barrier_guard: None, // set where its method has a barrier
-                },
-                (plan.rules().read || !plan.rules().unbatch_on.is_empty()).then_some(whole),
-            ),
-            Err(_) => Verdict::Alone(forwardable(whole), METADATA),
-        }
-    }
-
-    pub(super) fn next(
-        &self,
-        method: usize,
-        parts: Parts,
-        deadline: Option<Instant>,
-        verdict: Verdict,
-        from: &Arc<ClientConnection>,
-    ) -> Step<S::Answer> {
-        match verdict {
-            Verdict::Batch(call, whole) => Step::Waiting {
-                kept: whole.map(|whole| {
-                    let plan = &self.methods[method].plan;
-                    let whole = match call.piece.form() {
-                        Form::Single => inspect::lifted(plan, call.piece.message()),
-                        _ => whole,
-                    };
-                    Box::new((Request::from_parts(parts, Full::new(whole)), deadline))
-                }),
-                method,
-                entries: call.piece.entries(),
-                record: call.record.clone(),
-                answer: self.batched.submit(call),
-            },
-            Verdict::Alone(whole, reason) => {
-                let request = Request::from_parts(parts, Full::new(whole));
-                self.forward_whole(request, deadline, Some(reason), from)
-            }
-            Verdict::Unmerged(whole, pass) => {
-                let request = Request::from_parts(parts, Full::new(whole));
-                let forwarded = self.forwarded(request, deadline, Some(UNMERGED), from);
-                Step::Forwarding {
-                    response: yield_if_suspect(from.is_suspect(), pass.during(forwarded)),
-                }
-            }
-            Verdict::Refused(status) => {
-                self.methods[method].metrics.on_refused(status.code());
-                self.refuse(&parts, status)
-            }
-        }
+        Step::refused(response::http(code, why))
     }
 
     /// Starts a record of the call if anything needs one: a caller that asks what became of its
@@ -367,88 +418,15 @@ impl<S: Submit> Dispatcher<S> {
         let wants_explain = wants_explain && self.explain;
         let trace = trace.filter(|_| self.traced);
         if !wants_explain && trace.is_none() && access.is_none() {
-            return self.forward.is_remote().then(|| CallRecord::unasked(own));
+            return self.forward.remote().map(|_| CallRecord::unasked(own));
         }
         let arrived = access.map_or_else(now, AccessLine::started);
         Some(self.records.start_with(arrived, wants_explain, trace, own))
     }
 
-    pub(super) fn wants_explain(&self, headers: &HeaderMap) -> bool {
+    fn wants_explain(&self, headers: &HeaderMap) -> bool {
         // Compared with the few headers there are, since a look-up would parse and hash it.
         self.explain && headers.keys().any(|name| name.as_str() == EXPLAIN)
-    }
-
-    /// Passes a call on as it came, and observes it.
-    fn observe(
-        &self,
-        method: usize,
-        request: Request<IncomingBody>,
-        deadline: Option<Instant>,
-    ) -> Step<S::Answer> {
-        let Some(observer) = self.observer.clone() else {
-            return self.pass(request, deadline, None);
-        };
-        let from = Arc::clone(request.body().from());
-        self.router.watch(request.headers());
-        let started = tokio::time::Instant::now();
-        let forwarded = self.forwarded(observer.observe(method, request), deadline, None, &from);
-        let forwarded = forwarded.inspect(move |_| observer.answered(method, started.elapsed()));
-        Step::Forwarding {
-            response: yield_if_suspect(from.is_suspect(), forwarded),
-        }
-    }
-
-    /// Forwards a call; `alone` says why, if its method batches. The future is boxed, since it
-    /// is large, and rarer than those of calls that batch.
-    pub(super) fn forward<B>(
-        &self,
-        request: Request<B>,
-        deadline: Option<Instant>,
-        alone: Option<&'static str>,
-        from: &Arc<ClientConnection>,
-    ) -> Step<S::Answer>
-    where
-        B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
-        let forwarded = self.forwarded(request, deadline, alone, from);
-        Step::Forwarding {
-            response: yield_if_suspect(from.is_suspect(), forwarded),
-        }
-    }
-
-    pub(super) fn forwarded<B>(
-        &self,
-        mut request: Request<B>,
-        deadline: Option<Instant>,
-        alone: Option<&'static str>,
-        from: &Arc<ClientConnection>,
-    ) -> impl Future<Output = Response<ResponseBody>> + Send + use<B, S>
-    where
-        B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
-        caller::trim(&mut request, &self.metadata);
-        let headers = request.headers();
-        let explanation = self
-            .wants_explain(headers)
-            .then(|| caller::explained(&self.metadata, headers, alone));
-        let path = request.uri().path();
-        let own = self.health.as_ref();
-        // Unless the policy gives ferry the whole service, a remote upstream keeps the rest of it.
-        let is_shared = || self.metadata.extensions().lacks_health && self.forward.is_remote();
-        let own = own.filter(|_| {
-            path.starts_with(health::PREFIX) && (health::is_served(path) || !is_shared())
-        });
-        let to = own.unwrap_or(&self.forward).clone();
-        let forwarded = to.forward(request, deadline, Arc::clone(from));
-        forwarded.map(move |mut response| {
-            if let Some(explanation) = explanation {
-                // Appended, since another ferry upstream may have added its own.
-                response.headers_mut().append(EXPLAIN, explanation);
-            }
-            response.map(Into::into)
-        })
     }
 
     pub(super) fn reply(
@@ -471,14 +449,7 @@ impl<S: Submit> Dispatcher<S> {
                     metrics.on_unmatched(entries);
                 }
                 let outcome = outcome_name(&error, refused);
-                let reason = match &error {
-                    BatchError::Shed { reason, .. } => Some(reason.name()),
-                    _ => None,
-                };
-                let shed = (
-                    self.shed,
-                    self.metadata.extensions().shed_message.as_deref(),
-                );
+                let (reason, shed) = (shed_reason(&error), &self.table().shed);
                 (relayed::failure(error, shed, metadata, to), outcome, reason)
             }
         };
@@ -490,15 +461,11 @@ impl<S: Submit> Dispatcher<S> {
     }
 }
 
-/// Begins to read a body whose message may have `bound` bytes.
-#[inline]
-fn reading(
-    request: Request<IncomingBody>,
-    bound: usize,
-    deadline: Option<Instant>,
-) -> (Parts, BodyReader) {
-    let (parts, body) = request.into_parts();
-    (parts, BodyReader::new(body, HEADER + bound, deadline))
+fn shed_reason(error: &BatchError<Status>) -> Option<&'static str> {
+    match error {
+        BatchError::Shed { reason, .. } => Some(reason.name()),
+        _ => None,
+    }
 }
 
 pub(super) fn origin_of(error: &BatchError<Status>) -> Option<&Origin> {

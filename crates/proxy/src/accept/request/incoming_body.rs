@@ -42,6 +42,16 @@ enum Rest {
     Http1(Box<Incoming>),
 }
 
+impl Rest {
+    fn is_over(&self) -> bool {
+        match self {
+            Self::Nothing => true,
+            Self::Http1(body) => body.is_end_stream(),
+            Self::Http2(upload) => lock(upload).inbox.is_end_stream(),
+        }
+    }
+}
+
 /// A body that had not all come with its head.
 #[derive(Debug)]
 struct Upload {
@@ -155,8 +165,15 @@ impl IncomingBody {
 
     /// Makes the bytes that were `read` of it come once more.
     pub(super) fn put_back(mut self, read: Bytes) -> Self {
-        self.first = (!read.is_empty()).then_some(read);
+        if !read.is_empty() {
+            self.first = Some(read);
+        }
         self
+    }
+
+    /// All of it, if it is here in one piece.
+    pub(super) fn whole(&self) -> Option<&Bytes> {
+        self.first.as_ref().filter(|_| self.rest.is_over())
     }
 
     pub(super) fn from(&self) -> &Arc<ClientConnection> {
@@ -242,12 +259,7 @@ impl HttpBody for IncomingBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.first.is_none()
-            && match &self.rest {
-                Rest::Nothing => true,
-                Rest::Http1(body) => body.is_end_stream(),
-                Rest::Http2(upload) => lock(upload).inbox.is_end_stream(),
-            }
+        self.first.is_none() && self.rest.is_over()
     }
 
     fn size_hint(&self) -> SizeHint {

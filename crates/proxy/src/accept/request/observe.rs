@@ -25,26 +25,24 @@ use ferry_layers::{
     batch::{Coalesce as _, Shadow, ShadowBatch, ShadowCall, ShadowRules, Weight},
     clock::now,
     wire::{
-        KeyUse,
+        KeyUse, Plan,
         frame::{self, HEADER},
     },
 };
 use ferry_policy::MetadataRules;
-use http::Request;
+use http::request::Parts;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
-use super::{
-    caller::{self, AloneKey, Caller},
-    dispatch::DispatchMethod,
-    incoming_body::IncomingBody,
-    inspect::{self, Finding},
-    read_body::BodyBuffer,
-};
+use super::{dispatch::DispatchMethod, incoming_body::IncomingBody, read_body::BodyBuffer};
 use crate::{
-    call::inflate::Encoding,
     clients::ReadBudget,
     pipeline::{CallRules, Partition},
+    route::{
+        decide::{Decision, Windows, decide},
+        inspect::{self, Inspected},
+        table::MethodRoute,
+    },
     telemetry::ObservedMetrics,
 };
 
@@ -116,27 +114,10 @@ impl Observer {
         })
     }
 
-    /// Returns the call as it came, with a body that is observed.
-    pub(super) fn observe(
-        self: &Arc<Self>,
-        method: usize,
-        request: Request<IncomingBody>,
-    ) -> Request<ObservedBody> {
-        let grpc = caller::not_grpc(&request).is_none();
-        let (head, body) = request.into_parts();
-        let observed = ObservedCall {
-            observer: Arc::clone(self),
-            method,
-            grpc,
-            protobuf: caller::is_protobuf(&head.headers),
-            caller: caller::caller(&self.metadata, &head),
-            deadline: caller::deadline(&head.headers),
-            encoding: Encoding::of(&head.headers),
-            kept: BodyBuffer::default(),
-            counted: 0,
-        };
-        let observed = Some(observed);
-        Request::from_parts(head, ObservedBody { body, observed })
+    /// The plan and the largest message of a method.
+    pub(super) fn plan(&self, method: usize) -> Option<(&Plan, usize)> {
+        let method = self.methods.get(method)?;
+        Some((&method.plan, method.max_message_bytes))
     }
 
     /// A call of this method was answered `latency` after it was passed on.
@@ -144,18 +125,77 @@ impl Observer {
         // If the queue is full, this sample is lost; the next one will do.
         let _ = self.shadow.try_send(ShadowEvent::Answer(method, latency));
     }
+
+    /// The `whole` body of a call has come, during this turn of its client.
+    fn judge(
+        &self,
+        (route, method): (&MethodRoute, usize),
+        (head, deadline): (&Parts, Option<Instant>),
+        whole: &Bytes,
+        budget: &ReadBudget,
+    ) {
+        let DispatchMethod { plan, metrics, .. } = &self.methods[method];
+        let (finding, inspected) = match inspect::of_head(head) {
+            Some(finding) => Inspected::only(finding, None),
+            None if frame::is_compressed(whole) && !budget.may_decode() => {
+                return metrics.on_unseen();
+            }
+            None => inspect::inspect((&route.spec, plan), &self.metadata, (head, whole), budget),
+        };
+        let (piece, caller) = match (decide(&route.spec, finding, Windows::InUse), inspected.call) {
+            (Decision::Batch, Some(call)) => call,
+            (Decision::Single(Some(reason)), _) => {
+                inspected
+                    .key
+                    .inspect(|key| metrics.on_alone_key(key.as_str()));
+                return metrics.on_alone(reason.label(), inspected.entries);
+            }
+            _ => {
+                let why = inspected.refusal.as_ref().map(|status| status.message());
+                return metrics.on_refused(why.unwrap_or("not a gRPC call"));
+            }
+        };
+        let keys = match (piece.match_keys(), plan.keys()) {
+            (Some(keys), _) => keys.into(),
+            (None, KeyUse::Distinct) => piece.key_hashes().into(),
+            (None, KeyUse::Ignore | KeyUse::Note) => Box::default(),
+        };
+        let weight = Weight {
+            entries: piece.entries(),
+            overhead: 0,
+            bytes: piece.merged_len(),
+        };
+        // A copy, which does not keep the message in memory.
+        let other = Bytes::copy_from_slice(piece.partition());
+        let partition = Partition::of(
+            method,
+            0,
+            caller.identity.as_deref(),
+            caller.authority,
+            other,
+        );
+        let call = ShadowCall {
+            weight,
+            deadline,
+            keys,
+        };
+        if self
+            .shadow
+            .try_send(ShadowEvent::Call(now(), partition, call))
+            .is_err()
+        {
+            metrics.on_unseen();
+        }
+    }
 }
 
-/// What is known of a call on its way.
+/// What is known of a call whose body is still coming.
 struct ObservedCall {
     observer: Arc<Observer>,
+    route: Arc<MethodRoute>,
     method: usize,
-    grpc: bool,
-    protobuf: bool,
-    /// Who the caller is, or the metadata that would have kept its call alone.
-    caller: Result<Caller, AloneKey>,
+    head: Parts,
     deadline: Option<Instant>,
-    encoding: Encoding,
     /// The bytes of its body; nothing is added once it is too large.
     kept: BodyBuffer,
     /// How many of those bytes count in the sum of all that is kept.
@@ -167,13 +207,8 @@ impl ObservedCall {
         &self.observer.methods[self.method]
     }
 
-    /// Whether more has come than the method takes.
-    fn is_too_large(&self) -> bool {
-        self.kept.bytes().len() > HEADER + self.rules().max_message_bytes
-    }
-
     fn on_data(&mut self, bytes: &Bytes) {
-        if !self.is_too_large() {
+        if self.kept.bytes().len() <= HEADER + self.rules().max_message_bytes {
             self.kept.add(bytes.clone());
         }
     }
@@ -184,64 +219,6 @@ impl ObservedCall {
         self.counted += more;
         self.observer.kept.fetch_add(more, Relaxed) + more <= KEPT_MAX
     }
-
-    /// The whole body has come, during this turn of its client.
-    fn ended(mut self, budget: &ReadBudget) {
-        let whole = mem::take(&mut self.kept).whole();
-        let (rules, bytes) = (self.rules(), whole.len());
-        let bound = rules.max_message_bytes;
-        let plan = rules.plan.rules();
-        if !self.grpc && !plan.forwards_unreadable {
-            return rules.metrics.on_refused("not a gRPC call");
-        }
-        if !self.grpc || !self.protobuf {
-            return rules.metrics.on_alone(caller::ENCODING, 1);
-        }
-        if bytes > HEADER + bound && plan.forwards_oversized {
-            return rules.metrics.on_alone(inspect::TOO_LARGE, 1);
-        }
-        if bytes > HEADER + bound {
-            let status = crate::call::status::too_large(bytes - HEADER, bound);
-            return rules.metrics.on_refused(status.message());
-        }
-        if frame::is_compressed(&whole) && !budget.may_decode() {
-            return rules.metrics.on_unseen();
-        }
-        let piece = match inspect::inspect(&rules.plan, bound, || self.encoding, budget, &whole) {
-            Finding::Merge(piece) => piece,
-            Finding::Alone(reason, _) => return rules.metrics.on_alone(reason, 1),
-            Finding::Refused(status) => return rules.metrics.on_refused(status.message()),
-        };
-        let caller = match &self.caller {
-            Ok(caller) => caller,
-            Err(AloneKey(key)) => {
-                rules.metrics.on_alone_key(key.as_str());
-                return rules.metrics.on_alone(caller::METADATA, piece.entries());
-            }
-        };
-        let keys = match (piece.match_keys(), rules.plan.keys()) {
-            (Some(keys), _) => keys.into(),
-            (None, KeyUse::Distinct) => piece.key_hashes().into(),
-            (None, KeyUse::Ignore | KeyUse::Note) => Box::default(),
-        };
-        let call = ShadowCall {
-            weight: Weight {
-                entries: piece.entries(),
-                overhead: 0,
-                bytes: piece.merged_len(),
-            },
-            deadline: self.deadline,
-            keys,
-        };
-        // A copy, which does not keep the message in memory.
-        let other = Bytes::copy_from_slice(piece.partition());
-        let (identity, host) = (caller.identity.as_deref(), caller.authority.clone());
-        let partition = Partition::of(self.method, 0, identity, host, other);
-        let event = ShadowEvent::Call(now(), partition, call);
-        if self.observer.shadow.try_send(event).is_err() {
-            rules.metrics.on_unseen();
-        }
-    }
 }
 
 impl Drop for ObservedCall {
@@ -250,16 +227,49 @@ impl Drop for ObservedCall {
     }
 }
 
-/// A body that is observed on its way through.
+/// The body of a single call. If its method is observed, it is tapped on its way through.
 pub(super) struct ObservedBody {
     body: IncomingBody,
-    observed: Option<ObservedCall>,
+    observed: Option<Box<ObservedCall>>,
 }
 
 impl ObservedBody {
+    /// `observer` is given with the index of the call's method, if that is observed.
+    #[inline]
+    pub(super) fn new(
+        body: IncomingBody,
+        observer: Option<&(Arc<Observer>, usize)>,
+        route: &Arc<MethodRoute>,
+        (head, deadline): (&Parts, Option<Instant>),
+    ) -> Self {
+        let observed = observer.and_then(|(observer, method)| {
+            if let Some(whole) = body.whole() {
+                observer.judge(
+                    (route, *method),
+                    (head, deadline),
+                    whole,
+                    body.from().budget(),
+                );
+                return None;
+            }
+            Some(Box::new(ObservedCall {
+                observer: Arc::clone(observer),
+                route: Arc::clone(route),
+                method: *method,
+                head: head.clone(),
+                deadline,
+                kept: BodyBuffer::default(),
+                counted: 0,
+            }))
+        });
+        Self { body, observed }
+    }
+
     fn on_end(&mut self) {
-        if let Some(observed) = self.observed.take() {
-            observed.ended(self.body.from().budget());
+        if let Some(mut call) = self.observed.take() {
+            let (whole, budget) = (mem::take(&mut call.kept).whole(), self.body.from().budget());
+            let (route, head) = ((&*call.route, call.method), (&call.head, call.deadline));
+            call.observer.judge(route, head, &whole, budget);
         }
     }
 
@@ -273,7 +283,7 @@ impl ObservedBody {
 impl Drop for ObservedBody {
     fn drop(&mut self) {
         // Whoever passes the body on need not poll it again after its last frame.
-        if self.body.is_end_stream() {
+        if self.observed.is_some() && self.body.is_end_stream() {
             self.on_end();
         } else if let Some(observed) = &self.observed {
             observed.rules().metrics.on_unseen();
@@ -291,6 +301,7 @@ impl Body for ObservedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         match &polled {
+            _ if self.observed.is_none() => {}
             Poll::Ready(Some(Ok(frame))) => {
                 if let (Some(bytes), Some(observed)) = (frame.data_ref(), &mut self.observed) {
                     observed.on_data(bytes);

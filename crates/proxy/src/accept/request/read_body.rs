@@ -33,16 +33,16 @@ pub(crate) enum ReadError {
     /// The caller broke off.
     Broken,
     /// The rest is no longer waited for.
-    Refused(Status),
+    Refused(Box<Status>),
 }
 
 impl ReadError {
     /// The status that the caller gets; `bound` is the most bytes that a message may have.
-    pub(super) fn status(self, bound: usize) -> Status {
+    pub(super) fn status(&self, bound: usize) -> Status {
         match self {
             Self::TooLarge(bytes) => status::too_large(bytes - HEADER, bound),
             Self::Broken => Status::new(Code::Cancelled, "the call was aborted"),
-            Self::Refused(status) => status,
+            Self::Refused(status) => Status::clone(status),
         }
     }
 }
@@ -53,7 +53,7 @@ pub(crate) struct BodyReader {
     body: IncomingBody,
     bound: usize,
     /// When the caller gives up.
-    deadline: Option<Instant>,
+    pub(super) deadline: Option<Instant>,
     /// Boxed, because nearly all calls come whole, and each of them pays for the size of this
     /// field.
     incomplete: Option<Box<IncompleteMessage>>,
@@ -110,9 +110,11 @@ impl BodyReader {
         Poll::Ready(Ok(std::mem::take(&mut self.here).kept()))
     }
 
-    /// The body again, from its first byte, for a call that is forwarded after all.
-    pub(super) fn into_body(self) -> IncomingBody {
-        self.body.put_back(self.here.whole())
+    /// The body again, from its first byte, for a call that is sent singly. If it has all been read,
+    /// it becomes `whole`.
+    pub(super) fn into_body(self, whole: Option<Bytes>) -> IncomingBody {
+        self.body
+            .put_back(whole.unwrap_or_else(|| self.here.whole()))
     }
 
     /// The body cannot be handed on yet: counts what is here, and times the wait.
@@ -136,7 +138,7 @@ impl BodyReader {
         let here = self.here.joined.capacity() + self.here.first.len();
         incomplete
             .poll(cx, here)
-            .map(|status| Err(ReadError::Refused(status)))
+            .map(|status| Err(ReadError::Refused(Box::new(status))))
     }
 }
 

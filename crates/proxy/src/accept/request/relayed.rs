@@ -51,12 +51,14 @@ pub(super) fn success(
 /// time, so that callers do not all come at once.
 pub(super) fn failure(
     error: BatchError<Status>,
-    (shed, shed_message): (ShedAnswer, Option<&str>),
+    (shed, shed_message): &(ShedAnswer, Option<Arc<str>>),
     of_reply: Option<&ReplyMetadata>,
     to: &Arc<ClientConnection>,
 ) -> Response<ResponseBody> {
-    let message = shed_message.filter(|_| matches!(error, BatchError::Shed { .. }));
-    let mut status = status::of_batch(error, shed, fastrand::f64());
+    let message = shed_message
+        .as_deref()
+        .filter(|_| matches!(error, BatchError::Shed { .. }));
+    let mut status = status::of_batch(error, *shed, fastrand::f64());
     if let Some(message) = message {
         status = Status::with_metadata(status.code(), message, status.metadata().clone());
     }
@@ -142,7 +144,7 @@ mod tests {
                 code: Code::ResourceExhausted,
                 pushback: true,
             };
-            failure(shed, (answer, None), None, &to).headers()[status::PUSHBACK].clone()
+            failure(shed, &(answer, None), None, &to).headers()[status::PUSHBACK].clone()
         };
         let times: HashSet<HeaderValue> = (0..100).map(told).collect();
         assert!(times.len() > 1, "{times:?}");

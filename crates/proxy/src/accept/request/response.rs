@@ -8,11 +8,12 @@ use std::{
 
 use bytes::Bytes;
 use ferry_layers::wire::frame;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::{Status, body::Body};
 
 use crate::{
+    call::status::excerpt,
     clients::{ClientConnection, SMALL},
     forward::{ForwardedBody, LocalReply, RemoteBody},
     telemetry::AccessLine,
@@ -84,6 +85,29 @@ pub(crate) fn http(code: StatusCode, line: String) -> Response<ResponseBody> {
     *response.status_mut() = code;
     response.headers_mut().insert(header::CONTENT_TYPE, TEXT);
     response
+}
+
+/// The refusal of a request with this `head`, which is not a gRPC call, in HTTP's own terms.
+pub(super) fn not_grpc(head: &Parts) -> Response<ResponseBody> {
+    if head.method != Method::POST {
+        let why = format!(
+            "method {}: must be POST, as gRPC is\n",
+            excerpt(head.method.as_str())
+        );
+        let mut response = http(StatusCode::METHOD_NOT_ALLOWED, why);
+        let post = HeaderValue::from_static("POST");
+        response.headers_mut().insert(header::ALLOW, post);
+        return response;
+    }
+    let content_type = head.headers.get(header::CONTENT_TYPE);
+    let content_type = content_type
+        .map_or(&b""[..], HeaderValue::as_bytes)
+        .escape_ascii();
+    let why = format!(
+        "content-type \"{}\": must be application/grpc; use a gRPC client\n",
+        excerpt(&content_type.to_string())
+    );
+    http(StatusCode::UNSUPPORTED_MEDIA_TYPE, why)
 }
 
 /// Counts the large parts of an answer until `to` has taken them. No upstream's flow control

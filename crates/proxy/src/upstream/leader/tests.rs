@@ -33,7 +33,7 @@ use crate::{
     accept::request::response::ResponseBody,
     call::{BatchMethod, Batches},
     clients::ClientConnection,
-    forward::{Forward, Forwarder},
+    forward::{Forward, Forwarder, Sending},
     pipeline::{remote_upstream, retry::tests::batch},
     telemetry::Metrics,
     upstream::pool::HealthSignal,
@@ -320,7 +320,8 @@ fn forward(
     let mut request = Request::new(Empty::new());
     *request.uri_mut() = http::Uri::from_static(path);
     let from = ClientConnection::of_a_test(Guards::default());
-    let forwarded = forwarder.clone().forward(request, None, from);
+    let forwarder = forwarder.clone();
+    let forwarded = async move { forwarder.forward(request, Sending::default(), from).await };
     forwarded.map(|response| response.map(Into::into))
 }
 

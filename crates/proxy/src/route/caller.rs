@@ -7,15 +7,15 @@ use ferry_base::transport::ClientCertificate;
 use ferry_layers::{batch::TraceContext, clock::now};
 use ferry_policy::{Classify, MetadataRules, Role, application_baggage};
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header,
+    HeaderMap, HeaderName, HeaderValue, Request, Uri, header,
     request::Parts,
     uri::{Authority, PathAndQuery, Scheme},
 };
 use tonic::Status;
 
-use super::response::{self, ResponseBody};
+use super::decide::Reason;
 use crate::{
-    call::{Identity, status::excerpt, timeout},
+    call::{Identity, timeout},
     http2::escaped_authority,
     telemetry::{self, EXPLAIN, OwnMetadata, TRACEPARENT},
 };
@@ -25,34 +25,17 @@ const GRPC: &[u8] = b"application/grpc";
 
 /// When the caller stops waiting. Its time runs from the arrival of the call's head, not from
 /// that of the last byte.
-pub(super) fn deadline(headers: &HeaderMap) -> Option<Instant> {
+pub(crate) fn deadline(headers: &HeaderMap) -> Option<Instant> {
     let timeout = timeout(headers)?;
     now().checked_add(timeout)
 }
 
-/// The refusal of a request that is not a gRPC call, in HTTP's own terms. gRPC over HTTP/2 is
-/// a POST of `application/grpc`, which the name of an encoding may follow (`+proto`).
-pub(super) fn not_grpc<B>(request: &Request<B>) -> Option<Response<ResponseBody>> {
-    let content_type = request.headers().get(header::CONTENT_TYPE);
-    let content_type = content_type.map_or(&b""[..], |value| value.as_bytes());
-    let encoding = content_type.strip_prefix(GRPC);
-    if request.method() != http::Method::POST {
-        let method = excerpt(request.method().as_str());
-        let why = format!("method {method}: must be POST, as gRPC is\n");
-        let mut response = response::http(StatusCode::METHOD_NOT_ALLOWED, why);
-        let post = HeaderValue::from_static("POST");
-        response.headers_mut().insert(header::ALLOW, post);
-        Some(response)
-    } else if !matches!(encoding, Some([] | [b'+' | b';', ..])) {
-        let content_type = content_type.escape_ascii().to_string();
-        let why = format!(
-            "content-type \"{}\": must be application/grpc; use a gRPC client\n",
-            excerpt(&content_type)
-        );
-        Some(response::http(StatusCode::UNSUPPORTED_MEDIA_TYPE, why))
-    } else {
-        None
-    }
+/// What follows `application/grpc` in the content type of a gRPC call, such as `+proto`. `None` if
+/// the request is no gRPC call, which is a POST of that type.
+pub(crate) fn encoding(head: &Parts) -> Option<&[u8]> {
+    let content_type = head.headers.get(header::CONTENT_TYPE)?;
+    let rest = content_type.as_bytes().strip_prefix(GRPC)?;
+    (head.method == http::Method::POST && matches!(rest, [] | [b'+' | b';', ..])).then_some(rest)
 }
 
 /// Moves what `host` says to `:authority`, unless that is there, and removes `host`.
@@ -60,7 +43,7 @@ pub(super) fn not_grpc<B>(request: &Request<B>) -> Option<Response<ResponseBody>
 /// A proxy that was called over HTTP/1 may pass on `host` in place of `:authority`, or beside
 /// it (RFC 9113, 8.3.1). Servers that get both may refuse the call, and a batch would take
 /// `host` for metadata.
-pub(super) fn take_host<B>(request: &mut Request<B>) {
+pub(crate) fn take_host<B>(request: &mut Request<B>) {
     let Some(host) = request.headers_mut().remove(header::HOST) else {
         return;
     };
@@ -80,58 +63,42 @@ pub(super) fn take_host<B>(request: &mut Request<B>) {
 /// HTTP/2 can do without `content-length`. A lifted body differs in length from the one that came,
 /// and Envoy closes the connection if that header is empty or there twice. Where the policy ignores
 /// hosts, the upstream is called by its own name, as it is with a batch.
-pub(super) fn trim<B>(request: &mut Request<B>, rules: &MetadataRules) {
-    request.headers_mut().remove(header::CONTENT_LENGTH);
+pub(crate) fn trim(head: &mut Parts, rules: &MetadataRules) {
+    head.headers.remove(header::CONTENT_LENGTH);
     if !rules.by_authority()
-        && let Some(path) = request.uri().path_and_query().cloned()
+        && let Some(path) = head.uri.path_and_query().cloned()
     {
-        *request.uri_mut() = path.into();
+        head.uri = path.into();
     }
 }
 
 /// The refusal of a call whose head HTTP/2 forbids (RFC 9113, 8.3.1), although ferry's own HTTP/2
 /// machine takes it. Passed on, it would cost others their calls: Envoy closes the connection.
-pub(super) fn malformed(uri: &Uri) -> Option<Status> {
+pub(crate) fn malformed(uri: &Uri) -> Option<Status> {
     let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
     (!path.starts_with('/')).then(|| Status::invalid_argument(":path: must begin with /"))
 }
 
-/// Why a call goes alone if its message is not protobuf.
-pub(super) const ENCODING: &str = "encoding";
-
-/// Whether the message of a gRPC call is protobuf. A message in another encoding (`+json`) can
-/// be read only by the server that it is meant for.
-pub(super) fn is_protobuf(headers: &HeaderMap) -> bool {
-    let content_type = headers.get(header::CONTENT_TYPE);
-    let content_type = content_type.map_or(&b""[..], |value| value.as_bytes());
-    let encoding = content_type.strip_prefix(GRPC);
-    let encoding = encoding.map(|rest| rest.strip_prefix(b"+proto").unwrap_or(rest));
-    matches!(encoding, Some([] | [b';', ..]))
-}
-
-/// Why a call goes alone if it has metadata that no batch can carry.
-pub(super) const METADATA: &str = "metadata";
-
 /// The call has metadata that no batch can carry, under this key.
-pub(super) struct AloneKey(pub(super) HeaderName);
+pub(crate) struct AloneKey(pub(crate) HeaderName);
 
 /// What a batch has to know of a caller.
-pub(super) struct Caller {
+pub(crate) struct Caller {
     /// The metadata that identifies it.
-    pub(super) identity: Option<Arc<Identity>>,
+    pub(crate) identity: Option<Arc<Identity>>,
     /// The authority that its call is addressed to, where that counts.
-    pub(super) authority: Option<Authority>,
+    pub(crate) authority: Option<Authority>,
     /// It asks what becomes of its call.
-    pub(super) wants_explain: bool,
+    pub(crate) wants_explain: bool,
     /// Its span, if it has one that is recorded.
-    pub(super) trace: Option<TraceContext>,
+    pub(crate) trace: Option<TraceContext>,
     /// It has a span that is not recorded.
-    pub(super) is_unrecorded: bool,
-    pub(super) own: OwnMetadata,
+    pub(crate) is_unrecorded: bool,
+    pub(crate) own: OwnMetadata,
 }
 
 /// Reads the metadata in one pass.
-pub(super) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, AloneKey> {
+pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, AloneKey> {
     let authority = head.uri.authority().filter(|_| rules.by_authority());
     let (mut identity, mut own) = (None::<HeaderMap>, OwnMetadata::new());
     let (mut wants_explain, mut trace, mut is_unrecorded) = (false, None, false);
@@ -182,7 +149,7 @@ pub(super) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
 }
 
 /// The flow of a call that is in no batch, by the same identity as a batched call's.
-pub(super) fn flow(rules: &MetadataRules, head: &Parts) -> u8 {
+pub(crate) fn flow(rules: &MetadataRules, head: &Parts) -> u8 {
     let headers = head.headers.iter();
     let own = headers.filter(|(name, _)| rules.role(name.as_str()) == Role::Identity);
     let own: HeaderMap = own.map(|(name, it)| (name.clone(), it.clone())).collect();
@@ -195,18 +162,22 @@ pub(super) fn flow(rules: &MetadataRules, head: &Parts) -> u8 {
 
 /// What a caller that asks is told of a call that was in no batch: that it was forwarded, or
 /// why it went `alone` and because of which metadata.
-pub(super) fn explained(
+pub(crate) fn explained(
     rules: &MetadataRules,
     headers: &HeaderMap,
-    alone: Option<&str>,
+    alone: Option<Reason>,
 ) -> HeaderValue {
     let Some(reason) = alone else {
         return telemetry::explained("forwarded", None);
     };
     let keeps = |name: &&HeaderName| rules.classify(name.as_str()) == Classify::Alone;
-    match headers.keys().find(keeps).filter(|_| reason == METADATA) {
-        Some(key) => telemetry::explained("alone", Some(&format!("{reason}, key={key}"))),
-        None => telemetry::explained("alone", Some(reason)),
+    match headers
+        .keys()
+        .find(keeps)
+        .filter(|_| reason == Reason::Metadata)
+    {
+        Some(key) => telemetry::explained("alone", Some(&format!("{}, key={key}", reason.label()))),
+        None => telemetry::explained("alone", Some(reason.label())),
     }
 }
 

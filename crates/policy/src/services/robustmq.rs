@@ -5,16 +5,61 @@
 //! the last field are ignored.
 
 use ferry_layers::wire::{WireType, records};
-use ferry_policy::Layout;
 
-/// Returns why RobustMQ cannot decode what a request holds.
-pub(super) type Check = fn(&[u8], Layout) -> Result<(), String>;
+/// How a range of RobustMQ's versions encodes sessions and subscriptions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// Since v0.3.4.
+    WithTenant,
+    /// Before v0.3.4.
+    WithoutTenant,
+}
+
+impl Layout {
+    /// The values, by their names in a policy.
+    pub(crate) const ALL: [(&'static str, Option<Self>); 3] = [
+        ("robustmq-v0.3.4", Some(Self::WithTenant)),
+        ("robustmq-v0.2.14", Some(Self::WithoutTenant)),
+        ("off", None),
+    ];
+
+    /// The versions that are known to have it.
+    pub const fn versions(self) -> &'static str {
+        match self {
+            Self::WithTenant => "RobustMQ v0.3.4 to v0.4.11",
+            Self::WithoutTenant => "RobustMQ v0.2.14 to v0.3.3",
+        }
+    }
+}
+
+/// What a request holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Values {
+    Sessions,
+    Subscription,
+}
 
 /// The methods whose requests hold such values.
-pub(super) const METHODS: [(&str, Check); 2] = [
-    ("/meta.service.mqtt.MqttService/CreateSession", sessions),
-    ("/meta.service.mqtt.MqttService/SetSubscribe", subscription),
+pub(super) const METHODS: [(&str, Values); 2] = [
+    (
+        "/meta.service.mqtt.MqttService/CreateSession",
+        Values::Sessions,
+    ),
+    (
+        "/meta.service.mqtt.MqttService/SetSubscribe",
+        Values::Subscription,
+    ),
 ];
+
+impl Values {
+    /// Returns why RobustMQ cannot decode those of `request`.
+    pub(super) fn check(self, request: &[u8], layout: Layout) -> Result<(), String> {
+        match self {
+            Self::Sessions => sessions(request, layout),
+            Self::Subscription => subscription(request, layout),
+        }
+    }
+}
 
 enum Type {
     /// So many bytes, all values of which are valid.

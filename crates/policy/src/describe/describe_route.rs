@@ -1,0 +1,91 @@
+//! A method's route in words.
+
+use crate::{
+    routes::{Fallback, Merge, RouteSpec, Routes, Target},
+    sections::{Policy, Upstream},
+    yaml::{show_duration, show_size},
+};
+
+/// All that is done with the calls of a method whose route is `spec`, under `policy`.
+pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
+    let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
+    let target = match spec.target {
+        Target::OwnHealth => return "answered by ferry".to_owned(),
+        Target::Any if !is_remote => "the store",
+        Target::Any => "any endpoint",
+        Target::Leader => "the leader",
+        Target::All => "every endpoint",
+    };
+    let mut steps = Vec::from_iter(spec.check.map(|check| check.describe()));
+    steps.push(match spec.merge {
+        Merge::No => format!("sent singly to {target}"),
+        Merge::Observe(_) => format!("observed, and sent singly to {target}"),
+        Merge::Batch(_) => format!("batched, or else sent singly, to {target}"),
+    });
+    let mut step = |holds: bool, text: &str| steps.extend(holds.then(|| text.to_owned()));
+    if matches!(spec.merge, Merge::Batch(_)) {
+        step(
+            spec.unreadable == Fallback::Refuse,
+            "unreadable calls are refused",
+        );
+        step(
+            spec.oversized == Fallback::Refuse,
+            "oversized calls are refused",
+        );
+    }
+    let bound = spec
+        .timeout
+        .map(|time| format!(", and end after {}", show_duration(time)));
+    let skipping = format!(
+        "calls that find no company skip the window{}",
+        bound.unwrap_or_default()
+    );
+    step(spec.may_skip_window, &skipping);
+    if let Some(limited) = &spec.admit {
+        let (wait, bytes) = (
+            show_duration(limited.queue.max_wait),
+            show_size(limited.queue.max_bytes as u64),
+        );
+        let priority = limited.priority;
+        step(
+            true,
+            &format!(
+                "single calls wait for the limit: {wait} at most, up to {bytes} in all; priority {priority}"
+            ),
+        );
+    }
+    step(is_remote && spec.waits_for_ready, "an outage is waited out");
+    step(
+        is_remote && !spec.waits_for_ready,
+        "an outage gives UNAVAILABLE",
+    );
+    let lost = if spec.idempotent {
+        "UNAVAILABLE"
+    } else {
+        "UNKNOWN"
+    };
+    step(is_remote, &format!("a lost connection gives {lost}"));
+    steps.join("; ")
+}
+
+/// The routes of all methods that are not under `methods`, each with the selectors that have it.
+/// `*` stands for the rest.
+pub fn other_routes(policy: &Policy) -> Vec<(Vec<String>, String)> {
+    let routes = Routes::of(policy);
+    let is_listed = |key: &str| policy.methods.iter().any(|method| method.path == key);
+    let mut all: Vec<(Vec<String>, String)> = Vec::new();
+    for (key, spec) in routes.iter().filter(|(key, _)| !is_listed(key)) {
+        let is_general = key.is_empty() || key.ends_with('/');
+        let selector = format!(
+            "{}{}",
+            key.trim_start_matches('/'),
+            if is_general { "*" } else { "" }
+        );
+        let words = route(policy, spec);
+        match all.iter_mut().find(|(_, known)| *known == words) {
+            Some((selectors, _)) => selectors.push(selector),
+            None => all.push((vec![selector], words)),
+        }
+    }
+    all
+}

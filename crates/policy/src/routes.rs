@@ -1,0 +1,250 @@
+//! Resolves a policy to one route for each method: all that ferry does with its calls. PURE.
+
+use std::{sync::Arc, time::Duration};
+
+use ferry_layers::wire::Plan;
+
+use crate::{
+    sections::{Health, Idempotent, Limited, MetadataRules, Method, Mode, Policy, Upstream},
+    services::Check,
+};
+
+const HEALTH: &str = "/grpc.health.v1.Health/";
+/// The most bytes that are read of a message whose method is not listed. It is gRPC's default.
+const MESSAGE_BYTES: usize = 4 << 20;
+
+/// What is done with the calls of one method.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RouteSpec {
+    /// Whether its calls share batches.
+    pub merge: Merge,
+    /// Where a call outside a batch goes.
+    pub target: Target,
+    /// What a particular service needs checked.
+    pub check: Option<Check>,
+    /// The queue in which unary calls outside a batch wait for the limit, if they do.
+    pub admit: Option<Limited>,
+    /// The most bytes of a message that are read.
+    pub max_message_bytes: usize,
+    /// For a call that is to be merged and cannot be read.
+    pub unreadable: Fallback,
+    /// For one whose message is larger.
+    pub oversized: Fallback,
+    /// Sending a call singly does all that a batch of one would.
+    pub may_skip_window: bool,
+    /// A lost connection gives UNAVAILABLE, on which clients call again.
+    pub idempotent: bool,
+    /// Calls wait through an outage.
+    pub waits_for_ready: bool,
+    /// A written `batch_timeout`, which also ends a call that has skipped its window.
+    pub timeout: Option<Duration>,
+}
+
+/// Whether the calls of a method share batches. The index counts the methods in that mode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Merge {
+    /// They do not.
+    #[default]
+    No,
+    /// ferry counts the batches that they would have made.
+    Observe(usize),
+    /// They do.
+    Batch(usize),
+}
+
+/// Who answers a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Target {
+    /// Any endpoint, or the embedded store.
+    #[default]
+    Any,
+    /// The endpoint that leads.
+    Leader,
+    /// Every endpoint.
+    All,
+    /// ferry's health service.
+    OwnHealth,
+}
+
+/// What becomes of a call that cannot be merged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fallback {
+    /// The upstream decides.
+    #[default]
+    Forward,
+    /// It would bypass a check of the policy.
+    Refuse,
+}
+
+/// The routes of all methods. A key is a method's path, a service's with a final `/`, or empty for
+/// all other methods.
+#[derive(Clone, Debug)]
+pub struct Routes {
+    /// More specific keys come first.
+    all: Vec<(String, RouteSpec)>,
+    /// Whether a whole policy is in them, and not only what a program has listed.
+    pub is_complete: bool,
+    /// `upstream.http1`.
+    pub http1: bool,
+    /// `shed.message`.
+    pub shed_message: Option<Arc<str>>,
+}
+
+impl Default for Routes {
+    fn default() -> Self {
+        let spec = RouteSpec {
+            max_message_bytes: MESSAGE_BYTES,
+            ..RouteSpec::default()
+        };
+        Self {
+            all: vec![(String::new(), spec)],
+            is_complete: false,
+            http1: false,
+            shed_message: None,
+        }
+    }
+}
+
+fn covers(key: &str, path: &str) -> bool {
+    key == path || (key.is_empty() || key.ends_with('/')) && path.starts_with(key)
+}
+
+impl Routes {
+    /// The routes of `policy` as it is now. A program may have changed its fields.
+    pub fn of(policy: &Policy) -> Self {
+        let (mut routes, extensions) = (Self::default(), policy.extensions());
+        if policy.leader_hint.is_some() {
+            routes.edit("", |spec| spec.target = Target::Leader);
+        }
+        routes.set_waits_for_ready(extensions.wait_for_ready);
+        routes.set_idempotent(&policy.idempotent);
+        routes.set_broadcast(&extensions.broadcast);
+        if policy.health == Health::Own {
+            routes.set_own_health();
+        }
+        for method in ["Check", "Watch"]
+            .iter()
+            .filter(|_| policy.sums_up_health())
+        {
+            routes.edit(&format!("{HEALTH}{method}"), |spec| {
+                spec.target = Target::OwnHealth
+            });
+        }
+        for (place, method) in policy.methods.iter().enumerate() {
+            let before = policy.methods[..place].iter();
+            let index = before.filter(|other| other.mode == method.mode).count();
+            let merge = match method.mode {
+                Mode::Enforce => Merge::Batch(index),
+                Mode::Observe => Merge::Observe(index),
+                Mode::Off => Merge::No,
+            };
+            routes.edit(&method.path, |spec| {
+                spec.merge = merge;
+                spec.set_plan(&method.plan, method.max_message_bytes);
+                spec.may_skip_window = may_skip_window(policy, method);
+                let is_bound = spec.may_skip_window && !policy.keeps_deadlines();
+                spec.timeout = is_bound.then_some(policy.batch_timeout);
+            });
+        }
+        for (path, check) in Check::of_policy(policy) {
+            routes.edit(path, |spec| spec.check = Some(check));
+        }
+        for limited in &extensions.limited {
+            routes.edit(&limited.path, |spec| spec.admit = Some(limited.clone()));
+        }
+        Self {
+            is_complete: true,
+            http1: extensions.http1,
+            shed_message: extensions.shed_message.as_deref().map(Into::into),
+            ..routes
+        }
+    }
+
+    /// The route of the method with this path.
+    pub fn get(&self, path: &str) -> &RouteSpec {
+        let found = self.all.iter().find(|(key, _)| covers(key, path));
+        &found.expect("the last key covers all").1
+    }
+
+    /// All keys and their routes, the more specific ones first.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &RouteSpec)> {
+        self.all.iter().map(|(key, spec)| (&**key, spec))
+    }
+
+    /// Changes the routes of all methods that `key` covers.
+    pub fn edit(&mut self, key: &str, change: impl Fn(&mut RouteSpec)) {
+        if self.all.iter().all(|(known, _)| known != key) {
+            let general = self.all.iter().position(|(known, _)| covers(known, key));
+            let place = general.expect("the last key covers all");
+            self.all
+                .insert(place, (key.to_owned(), self.all[place].1.clone()));
+        }
+        let covered = self.all.iter_mut().filter(|(known, _)| covers(key, known));
+        covered.for_each(|(_, spec)| change(spec));
+    }
+
+    /// Sets `upstream.wait_for_ready`. A health check asks how things are now, so it never waits.
+    pub fn set_waits_for_ready(&mut self, waits: bool) {
+        self.edit("", |spec| spec.waits_for_ready = waits);
+        self.edit(HEALTH, |spec| spec.waits_for_ready = false);
+    }
+
+    /// Sets `upstream.idempotent`.
+    pub fn set_idempotent(&mut self, idempotent: &Idempotent) {
+        for key in idempotent.all() {
+            self.edit(key, |spec| spec.idempotent = true);
+        }
+    }
+
+    /// Sets `upstream.broadcast`. Such a call fails if no endpoint can be reached.
+    pub fn set_broadcast(&mut self, paths: &[String]) {
+        for path in paths {
+            self.edit(path, |spec| {
+                (spec.target, spec.waits_for_ready) = (Target::All, false)
+            });
+        }
+    }
+
+    /// Sets `health: own`.
+    pub fn set_own_health(&mut self) {
+        self.edit(HEALTH, |spec| spec.target = Target::OwnHealth);
+    }
+
+    /// Takes the settings of the policy that `metadata` was read from.
+    pub fn set_extensions_of(&mut self, metadata: &MetadataRules) {
+        self.http1 = metadata.extensions().http1;
+        self.shed_message = metadata
+            .extensions()
+            .shed_message
+            .as_deref()
+            .map(Into::into);
+    }
+}
+
+impl RouteSpec {
+    /// Sets what follows from the method's `plan`, once `merge` is set.
+    pub fn set_plan(&mut self, plan: &Plan, max_message_bytes: usize) {
+        let rules = plan.rules();
+        let fallback = |forwards| match forwards {
+            true => Fallback::Forward,
+            false => Fallback::Refuse,
+        };
+        self.idempotent |= rules.read;
+        self.max_message_bytes = max_message_bytes;
+        if self.merge != Merge::No {
+            self.unreadable = fallback(rules.forwards_unreadable);
+            self.oversized = fallback(rules.forwards_oversized);
+            self.check = Check::of_plan(plan);
+        }
+    }
+}
+
+fn may_skip_window(policy: &Policy, method: &Method) -> bool {
+    let mut batched = policy.methods.iter().filter(|it| it.mode == Mode::Enforce);
+    method.mode == Mode::Enforce
+        && matches!(policy.upstream, Upstream::Remote { .. })
+        && (method.path == method.target || method.plan.rules().lone_path.is_some())
+        && method.on_error.retry.is_none()
+        && method.barrier.is_empty()
+        && !batched.any(|other| other.barrier.contains(&method.path))
+}

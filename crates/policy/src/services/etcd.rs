@@ -1,0 +1,21 @@
+//! What a policy for etcd should be warned of.
+
+use ferry_base::transport::common_name;
+
+use crate::sections::{Policy, Upstream};
+
+/// With `--client-cert-auth`, etcd takes the user of a call without a token from the certificate.
+pub(super) fn user(policy: &Policy) -> Option<String> {
+    let Upstream::Remote { tls, .. } = &policy.upstream else {
+        return None;
+    };
+    let methods = policy.methods.iter().map(|m| m.path[1..].to_owned());
+    let mut named = methods.chain(policy.idempotent.named());
+    named.find(|name| name.starts_with("etcdserverpb."))?;
+    let name = common_name(&tls.identity.as_ref()?.0)?;
+    Some(format!(
+        "upstream.tls.cert: has the Common Name {name:?}, so etcd treats every caller without a \
+         token as that user; issue ferry a certificate without a Common Name, and have clients log \
+         in with a password"
+    ))
+}

@@ -1,0 +1,101 @@
+//! All that ferry knows of particular services. The proxy sees it only as a route's [`Check`].
+
+mod etcd;
+mod robustmq;
+
+use ferry_base::command::{Expansion, Kind};
+use ferry_layers::wire::Plan;
+
+pub use self::robustmq::Layout;
+use self::robustmq::{METHODS, Values};
+use crate::sections::{Mode, Policy};
+
+/// What the messages of a method are checked for, beyond what its descriptors say.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Check {
+    subject: Subject,
+    /// What becomes of a call that fails it.
+    pub on_failure: OnFailure,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Subject {
+    /// RobustMQ must be able to decode them.
+    Values(Values, Layout),
+    /// The store must not refuse them, since that would fail a whole batch.
+    Offsets,
+}
+
+/// What becomes of a call that fails its check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnFailure {
+    /// It is refused, and so is a call that cannot be read.
+    Refuse,
+    /// It is only counted.
+    Count,
+    /// It joins no batch.
+    KeepApart,
+}
+
+impl Check {
+    /// The checks of `upstream.validate`, each with the path of its method.
+    pub(crate) fn of_policy(policy: &Policy) -> impl Iterator<Item = (&'static str, Self)> {
+        let has = |mode| policy.methods.iter().any(|method| method.mode == mode);
+        let only_observes = has(Mode::Observe) && !has(Mode::Enforce);
+        METHODS.into_iter().filter_map(move |(path, values)| {
+            let mut listed = policy.methods.iter().filter(|method| method.path == path);
+            let on_failure = match only_observes || listed.any(|it| it.mode == Mode::Observe) {
+                true => OnFailure::Count,
+                false => OnFailure::Refuse,
+            };
+            let subject = Subject::Values(values, policy.extensions().validate?);
+            Some((
+                path,
+                Self {
+                    subject,
+                    on_failure,
+                },
+            ))
+        })
+    }
+
+    /// The check that the batches of a method with this `plan` need.
+    pub(crate) fn of_plan(plan: &Plan) -> Option<Self> {
+        plan.rules().saves_offsets.then_some(Self {
+            subject: Subject::Offsets,
+            on_failure: OnFailure::KeepApart,
+        })
+    }
+
+    /// Checks one `message`.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn examine(self, message: &[u8]) -> Result<(), String> {
+        match self.subject {
+            Subject::Values(values, layout) => values.check(message, layout),
+            Subject::Offsets => match Expansion::of(Kind::SaveOffsetData, message).oversized {
+                Some(_) => Err("its offsets expand too much".to_owned()),
+                None => Ok(()),
+            },
+        }
+    }
+
+    pub(crate) fn describe(self) -> String {
+        let what = match self.subject {
+            Subject::Values(_, layout) => format!("what {} cannot decode", layout.versions()),
+            Subject::Offsets => "what expands more than a hundredfold".to_owned(),
+        };
+        let fate = match self.on_failure {
+            OnFailure::Refuse => "refused",
+            OnFailure::Count => "counted",
+            OnFailure::KeepApart => "sent singly",
+        };
+        format!("{what} is {fate}")
+    }
+}
+
+/// What the service that `policy` is for makes of it, if that may surprise.
+pub(crate) fn warning(policy: &Policy) -> Option<String> {
+    etcd::user(policy)
+}

@@ -1,0 +1,350 @@
+//! The limit for calls outside a batch.
+//!
+//! A call takes a free permit at once if nobody waits. Otherwise a call of a limited method queues
+//! a ticket, which waits in its place as a batch of one, and a call of a batched method goes to its
+//! window. That keeps the fair shares, and lets the worker notice when calls merge again.
+
+use std::{
+    num::NonZeroU32,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use ferry_layers::{
+    batch::{
+        Answer, Batch, BatchError, BatchLayer, Batcher, Coalesce, Queue, QueueSettings, Weight,
+        WindowSettings,
+    },
+    clock::now,
+    limit::{Classify as _, LimitLayer, Load, Patience, Permit},
+    lock::lock,
+};
+use ferry_policy::{Limited, Routes};
+use http::Response;
+use prometheus::{IntCounter, IntCounterVec};
+use tokio::{
+    sync::oneshot,
+    time::{timeout, timeout_at},
+};
+use tonic::{Code, Status};
+use tower::ServiceBuilder;
+
+use crate::call::ByStatus;
+
+/// The limit and the queue of one upstream.
+#[derive(Clone, Debug)]
+pub struct Admission {
+    limit: LimitLayer<ByStatus>,
+    /// That of the batched calls, whose counts the tickets share.
+    queue: Arc<Queue>,
+    methods: Arc<Methods>,
+    tickets: Batcher<Ticket, Methods, (), Status>,
+    /// How long a call may hold its permit.
+    timeout: Duration,
+}
+
+#[derive(Debug)]
+struct Methods(Vec<(Limited, Counts)>);
+
+#[derive(Debug)]
+struct Counts {
+    sent: IntCounter,
+    shed: IntCounter,
+    expired: IntCounter,
+    left: IntCounter,
+    passed: IntCounter,
+}
+
+/// Stands in the queue for a call of a limited method.
+#[derive(Debug)]
+pub(crate) struct Ticket {
+    method: usize,
+    flow: u8,
+    /// What the call holds in memory.
+    bytes: usize,
+    deadline: Option<Instant>,
+    /// Gives the caller its turn, and with it the way to report the upstream's status.
+    turn: Mutex<Option<oneshot::Sender<oneshot::Sender<Code>>>>,
+}
+
+impl Ticket {
+    pub(super) fn new(
+        method: usize,
+        (flow, bytes): (u8, usize),
+        deadline: Option<Instant>,
+    ) -> Self {
+        Self {
+            method,
+            flow,
+            bytes,
+            deadline,
+            turn: Mutex::default(),
+        }
+    }
+}
+
+/// A call's permit. If it is dropped, the call counts as cancelled, or as timed out if it is late.
+pub(crate) struct Turn {
+    holder: Option<Holder>,
+    deadline: Option<Instant>,
+    timeout: Duration,
+}
+
+enum Holder {
+    Own(Permit),
+    /// The ticket's batch holds it until it is told the call's status.
+    Ticket(oneshot::Sender<Code>, Box<Answer<(), Status>>),
+}
+
+/// A call as the limit sees it: its entries and its deadline.
+struct Lone(u32, Option<Instant>);
+
+impl Admission {
+    /// Puts single calls behind `limit`, in the same `queue` as batched ones. `counter` counts those
+    /// of the limited methods among `routes`.
+    pub fn new(
+        routes: &Routes,
+        (limit, queue): (&LimitLayer<ByStatus>, &Arc<Queue>),
+        timeout: Duration,
+        counter: &IntCounterVec,
+    ) -> Self {
+        let limited = routes.iter().filter_map(|(_, spec)| spec.admit.clone());
+        let counted = limited.map(|method| {
+            let of = |outcome| counter.with_label_values(&[&method.path[1..], outcome]);
+            let counts = Counts {
+                sent: of("sent"),
+                shed: of("shed"),
+                expired: of("expired"),
+                left: of("left"),
+                passed: of("passed"),
+            };
+            (method, counts)
+        });
+        let methods = Arc::new(Methods(counted.collect()));
+        let priorities = methods.0.iter().map(|(method, _)| method.priority);
+        let batch = BatchLayer::new(Arc::clone(&methods)).beside(queue);
+        let tickets = ServiceBuilder::new()
+            .layer(batch.with_priorities(priorities.collect()))
+            .layer(limit.clone())
+            .service_fn(|batch| hold_permit(&batch));
+        Self {
+            limit: limit.clone(),
+            queue: Arc::clone(queue),
+            methods,
+            tickets,
+            timeout,
+        }
+    }
+
+    /// The place of the method with this path among the limited ones.
+    pub(super) fn place_of(&self, path: &str) -> Option<usize> {
+        self.methods
+            .0
+            .iter()
+            .position(|(method, _)| method.path == path)
+    }
+
+    /// Whether calls find no company in the windows, and nobody waits.
+    pub(crate) fn are_windows_idle(&self) -> bool {
+        self.queue.may_be_skipped()
+    }
+
+    /// Counts a call of a limited method that takes no permit.
+    pub(super) fn on_passed(&self, method: usize) {
+        self.methods.0[method].1.passed.inc();
+    }
+
+    /// A permit for a call with so many `entries`, if one is free and nobody waits.
+    pub(crate) fn take(&self, entries: u32, deadline: Option<Instant>) -> Option<Turn> {
+        (self.queue.entries() == 0).then_some(())?;
+        let permit = self.limit.try_unmerged(&Lone(entries, deadline))?;
+        Some(self.turn(Holder::Own(permit), deadline))
+    }
+
+    /// The same for a call of a limited method.
+    pub(super) fn take_for(&self, method: usize, deadline: Option<Instant>) -> Option<Turn> {
+        self.take(1, deadline)
+            .inspect(|_| self.methods.0[method].1.sent.inc())
+    }
+
+    const fn turn(&self, holder: Holder, deadline: Option<Instant>) -> Turn {
+        Turn {
+            holder: Some(holder),
+            deadline,
+            timeout: self.timeout,
+        }
+    }
+
+    /// Queues `ticket` until its call may be sent. While the upstream `is_in_outage`, the call keeps
+    /// only its place in the queue's bytes, until it is `connected`.
+    pub(super) async fn wait<C: Future<Output = ()>>(
+        &self,
+        ticket: Ticket,
+        is_in_outage: impl Fn() -> bool,
+        connected: impl Fn() -> C,
+    ) -> Result<Turn, BatchError<Status>> {
+        let counts = &self.methods.0[ticket.method].1;
+        let mut count = CountOnDrop(&counts.left);
+        let attempts = async {
+            loop {
+                if is_in_outage() {
+                    let _place = self.tickets.reserve(&ticket)?;
+                    match ticket.deadline {
+                        Some(at) => timeout_at(at.into(), connected())
+                            .await
+                            .map_err(|_| BatchError::DeadlineExceeded)?,
+                        None => connected().await,
+                    }
+                }
+                match self.submit(&ticket).await {
+                    Ok(_) | Err(BatchError::Shed { .. }) if is_in_outage() => {}
+                    turn => return turn,
+                }
+            }
+        };
+        let turn = attempts.await;
+        count.0 = match &turn {
+            Ok(_) => &counts.sent,
+            Err(BatchError::DeadlineExceeded) => &counts.expired,
+            Err(_) => &counts.shed,
+        };
+        turn
+    }
+
+    async fn submit(&self, ticket: &Ticket) -> Result<Turn, BatchError<Status>> {
+        let (turn, granted) = oneshot::channel();
+        let turn = Mutex::new(Some(turn));
+        let mut waits = Box::new(self.tickets.submit(Ticket { turn, ..*ticket }));
+        tokio::select! {
+            biased;
+            ended = &mut waits => Err(ended.err().unwrap_or(BatchError::Unanswered)),
+            Ok(status) = granted => Ok(self.turn(Holder::Ticket(status, waits), ticket.deadline)),
+        }
+    }
+}
+
+struct CountOnDrop<'a>(&'a IntCounter);
+
+impl Drop for CountOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.inc();
+    }
+}
+
+/// Gives the ticket's caller its turn, and ends when that is over.
+fn hold_permit(batch: &Batch<Ticket>) -> impl Future<Output = Result<Vec<()>, Status>> + use<> {
+    let (status, answered) = oneshot::channel();
+    if let Some(turn) = lock(&batch.requests[0].turn).take() {
+        _ = turn.send(status);
+    }
+    async move { result_of(answered.await.unwrap_or(Code::Cancelled)).map(|()| vec![()]) }
+}
+
+/// What the limit learns from a call's status. NOT_FOUND and its like measure the work as OK does.
+fn result_of(code: Code) -> Result<(), Status> {
+    match code {
+        Code::Cancelled | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Unavailable => {
+            Err(Status::new(code, ""))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Turn {
+    /// Holds the permit until the `response` begins, or for the timeout. The call then goes on
+    /// without one.
+    pub(super) async fn during<B>(
+        mut self,
+        mut response: Pin<&mut impl Future<Output = Response<B>>>,
+    ) -> Response<B> {
+        let Ok(response) = timeout(self.timeout, &mut response).await else {
+            self.end(Code::DeadlineExceeded);
+            return response.await;
+        };
+        let code = response.headers().get(Status::GRPC_STATUS);
+        self.end(code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes())));
+        response
+    }
+
+    fn end(&mut self, code: Code) {
+        match self.holder.take() {
+            Some(Holder::Own(permit)) => {
+                permit.answered(now(), ByStatus.classify(&result_of(code)))
+            }
+            Some(Holder::Ticket(status, _waits)) => _ = status.send(code),
+            None => {}
+        }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        if self.holder.is_some() {
+            let is_late = self.deadline.is_some_and(|at| at <= now());
+            self.end(if is_late {
+                Code::DeadlineExceeded
+            } else {
+                Code::Cancelled
+            });
+        }
+    }
+}
+
+impl Load for Lone {
+    fn entries(&self) -> u32 {
+        self.0
+    }
+
+    fn patience(&self) -> Option<Patience> {
+        self.1.map(|until| Patience {
+            since: now(),
+            until,
+        })
+    }
+}
+
+impl Coalesce<Ticket> for Methods {
+    /// The method and the flow.
+    type Partition = (usize, u8);
+
+    fn partition(&self, ticket: &Ticket) -> (usize, u8) {
+        (ticket.method, ticket.flow)
+    }
+
+    fn kinds(&self) -> Vec<String> {
+        let name = |(method, _): &(Limited, _)| format!("{} unbatched", method.path);
+        self.0.iter().map(name).collect()
+    }
+
+    fn kind(&self, &(method, _): &(usize, u8)) -> usize {
+        method
+    }
+
+    fn flow(&self, &(_, flow): &(usize, u8)) -> u8 {
+        flow
+    }
+
+    fn weight(&self, ticket: &Ticket) -> Weight {
+        Weight {
+            entries: 1,
+            overhead: 0,
+            bytes: ticket.bytes,
+        }
+    }
+
+    fn deadline(&self, ticket: &Ticket) -> Option<Instant> {
+        ticket.deadline
+    }
+
+    fn window(&self, _: &(usize, u8)) -> WindowSettings {
+        WindowSettings {
+            max_entries: NonZeroU32::MIN,
+            ..WindowSettings::default()
+        }
+    }
+
+    fn queue(&self, &(method, _): &(usize, u8)) -> QueueSettings {
+        self.0[method].0.queue
+    }
+}

@@ -1,0 +1,145 @@
+//! The routes of a dispatcher, and the parts that they need beside the dispatcher's own.
+
+use std::sync::{Arc, OnceLock};
+
+use ferry_policy::{Merge, Routes};
+use prometheus::{IntCounter, IntCounterVec};
+
+use super::{Admission, table::Table};
+use crate::telemetry::SeparatingKeys;
+
+/// Where a call goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// Into the windows of the policy's method with this index.
+    Batch(usize),
+    /// To the upstream as it came, and observed as the method with this index.
+    Observe(usize),
+    /// To the upstream as it came.
+    Forward,
+}
+
+/// The paths that batch or are observed. Calls to any other path are forwarded.
+#[derive(Debug, Default)]
+pub struct Router {
+    pub(super) routes: Routes,
+    pub(super) validators: Vec<Validator>,
+    pub(super) admission: Option<Admission>,
+    pub(crate) separating: Option<Arc<SeparatingKeys>>,
+    /// Made for the first call, when the dispatcher is complete.
+    pub(crate) table: OnceLock<Table>,
+}
+
+/// Counts the calls that fail a check which `refuses` them, or one which does not.
+#[derive(Clone, Debug)]
+pub struct Validator {
+    pub(super) refuses: bool,
+    pub(super) failures: IntCounter,
+}
+
+/// The clone may go into another dispatcher, so it makes its own table.
+impl Clone for Router {
+    fn clone(&self) -> Self {
+        Self {
+            routes: self.routes.clone(),
+            validators: self.validators.clone(),
+            admission: self.admission.clone(),
+            separating: self.separating.clone(),
+            table: OnceLock::new(),
+        }
+    }
+}
+
+impl Router {
+    /// A router for these paths (`/package.Service/Method`), each with the
+    /// index of its method.
+    pub fn new<'a>(batched: impl IntoIterator<Item = (&'a str, usize)>) -> Self {
+        let batched = batched.into_iter();
+        Self::default().with(batched.map(|(path, method)| (path, Merge::Batch(method))))
+    }
+
+    /// A router for the `routes` of a policy. Calls that fail a check count in `failures`.
+    #[doc(hidden)]
+    pub fn of(routes: Routes, failures: &IntCounterVec) -> Self {
+        let checks = routes
+            .iter()
+            .filter_map(|(_, spec)| super::inspect::validation(spec));
+        let validators = checks.map(|(_, refuses)| Validator {
+            refuses,
+            failures: failures.with_label_values(&[if refuses { "refused" } else { "forwarded" }]),
+        });
+        let validators = validators.collect();
+        Self {
+            routes,
+            ..Self::default()
+        }
+        .validating(validators)
+    }
+
+    /// Observes calls to these paths as well, and forwards them.
+    #[must_use]
+    pub fn observing<'a>(self, observed: impl IntoIterator<Item = &'a str>) -> Self {
+        let observed = observed.into_iter().enumerate();
+        self.with(observed.map(|(method, path)| (path, Merge::Observe(method))))
+    }
+
+    /// Counts the calls that fail a check.
+    pub fn validating(self, validators: Vec<Validator>) -> Self {
+        Self { validators, ..self }
+    }
+
+    /// Has single calls take their permits from `admission`, if there is one.
+    pub fn limiting(self, admission: Option<Admission>) -> Self {
+        let admission = admission.or(self.admission);
+        Self { admission, ..self }
+    }
+
+    /// The same: calls that skip the windows take their permits there too.
+    pub fn passing(self, admission: Option<Admission>) -> Self {
+        self.limiting(admission)
+    }
+
+    /// Shows `separating` the metadata of the calls that are batched or observed.
+    pub fn watching(self, separating: Arc<SeparatingKeys>) -> Self {
+        let separating = Some(separating);
+        Self { separating, ..self }
+    }
+
+    /// Whether HTTP/1 is passed on.
+    #[doc(hidden)]
+    pub const fn speaks_http1(&self) -> bool {
+        self.routes.http1
+    }
+
+    fn with<'a>(mut self, routes: impl Iterator<Item = (&'a str, Merge)>) -> Self {
+        routes.for_each(|(path, merge)| self.routes.edit(path, |spec| spec.merge = merge));
+        self
+    }
+
+    /// The route of a path.
+    #[must_use]
+    pub fn route(&self, path: &str) -> Route {
+        match self.routes.get(path).merge {
+            Merge::No => Route::Forward,
+            Merge::Observe(method) => Route::Observe(method),
+            Merge::Batch(method) => Route::Batch(method),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_methods_of_the_policy_batch() {
+        let batched = [("/s.S/Create", 3), ("/s.S/Set", 5), ("/s.S/Delete", 4)];
+        let router = Router::new(batched).observing(["/s.S/Look"]);
+        assert_eq!(router.route("/s.S/Look"), Route::Observe(0));
+        for (path, method) in batched {
+            assert_eq!(router.route(path), Route::Batch(method));
+        }
+        assert_eq!(router.route("/s.S/create"), Route::Forward);
+        assert_eq!(router.route("/s.S/Create/"), Route::Forward);
+    }
+}

@@ -1,0 +1,113 @@
+//! The only way out for a gRPC call outside a batch: it waits for a connection, is admitted, and is
+//! sent. Its answer is then classified for the limit, and counted.
+
+use std::{error::Error, sync::Arc, time::Instant};
+
+use bytes::Bytes;
+use ferry_layers::{batch::BatchError, clock::now};
+use http::{Request, Response};
+use http_body::Body;
+use tonic::Status;
+
+use super::{
+    admission::{Ticket, Turn},
+    table::MethodRoute,
+};
+use crate::{
+    clients::ClientConnection,
+    forward::{ForwardedBody, Sending},
+};
+
+/// How a call gets past the limit.
+pub(crate) enum Admit {
+    Free,
+    /// Its method is limited, and a permit was free.
+    Limited(Turn),
+    /// It has skipped its window, and stands for a batch of one.
+    Unmerged(Turn),
+    Queued(Box<Ticket>),
+}
+
+impl MethodRoute {
+    /// Whether a call that comes now would wait for a connection.
+    pub(crate) fn is_in_outage(&self) -> bool {
+        let waits = self.spec.waits_for_ready;
+        waits
+            && self
+                .to
+                .remote()
+                .is_some_and(|client| !client.is_connected())
+    }
+
+    /// How a call of this method is admitted, unless it skips its window. `size` gives the flow and
+    /// the bytes of a whole unary call; any other call takes no permit.
+    pub(crate) fn admit(
+        &self,
+        deadline: Option<Instant>,
+        size: Option<impl FnOnce() -> (u8, usize)>,
+    ) -> Admit {
+        let Some((admission, method)) = self.admission.as_ref().zip(self.limited) else {
+            return Admit::Free;
+        };
+        let Some(size) = size else {
+            admission.on_passed(method);
+            return Admit::Free;
+        };
+        let is_due = deadline.is_none_or(|at| now() < at) && !self.is_in_outage();
+        match is_due
+            .then(|| admission.take_for(method, deadline))
+            .flatten()
+        {
+            Some(turn) => Admit::Limited(turn),
+            None => Admit::Queued(Box::new(Ticket::new(method, size(), deadline))),
+        }
+    }
+
+    /// Waits for a permit. No call holds one through an outage, and none is shed for an outage.
+    async fn queue(&self, ticket: Ticket) -> Result<Turn, BatchError<Status>> {
+        let admission = self.admission.as_ref().expect("it gave the ticket");
+        let connected = || async {
+            if let Some(client) = self.to.remote() {
+                client.until_connected(false).await;
+            }
+        };
+        admission
+            .wait(ticket, || self.is_in_outage(), connected)
+            .await
+    }
+
+    /// Sends one call that comes `from` this client.
+    ///
+    /// # Errors
+    /// If it is not admitted.
+    pub(crate) async fn send<B>(
+        self: Arc<Self>,
+        request: Request<B>,
+        deadline: Option<Instant>,
+        admit: Admit,
+        from: Arc<ClientConnection>,
+    ) -> Result<Response<ForwardedBody>, BatchError<Status>>
+    where
+        B: Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let (turn, timeout) = match admit {
+            Admit::Free => (None, None),
+            Admit::Limited(turn) => (Some(turn), None),
+            Admit::Unmerged(turn) => (Some(turn), self.spec.timeout),
+            // Boxed: few calls wait, and every call pays for the size of its future.
+            Admit::Queued(ticket) => (Some(Box::pin(self.queue(*ticket)).await?), None),
+        };
+        let sending = Sending {
+            deadline,
+            timeout,
+            idempotent: self.spec.idempotent,
+            waits_for_ready: self.spec.waits_for_ready,
+        };
+        let response = std::pin::pin!(self.to.forward(request, sending, from));
+        Ok(match turn {
+            Some(turn) => turn.during(response).await,
+            None => response.await,
+        })
+    }
+}

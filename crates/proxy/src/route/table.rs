@@ -1,0 +1,108 @@
+//! Each method's route, with all that its calls need. A call looks its path up here, once.
+
+use std::sync::Arc;
+
+use ferry_layers::wire::Plan;
+use ferry_policy::{Merge, MetadataRules, RouteSpec, Target};
+use prometheus::IntCounter;
+
+use super::{Admission, inspect, router::Router};
+use crate::{call::status::ShedAnswer, forward::Forwarder};
+
+/// One method's route.
+#[derive(Debug)]
+pub(crate) struct MethodRoute {
+    pub(crate) spec: RouteSpec,
+    /// Who takes its single calls.
+    pub(crate) to: Forwarder,
+    /// Where they take permits, and its place among the limited methods.
+    pub(crate) admission: Option<Admission>,
+    pub(super) limited: Option<usize>,
+    /// Counts the calls that fail its check.
+    pub(super) failures: Option<IntCounter>,
+}
+
+/// The routes of one dispatcher.
+#[derive(Debug)]
+pub(crate) struct Table {
+    /// By length first. Few paths have the length of the one that is looked up, so it is compared
+    /// with few, which costs less than a hash of it.
+    methods: Vec<(Box<str>, Arc<MethodRoute>)>,
+    /// Whole services, and last the empty prefix.
+    prefixes: Vec<(Box<str>, Arc<MethodRoute>)>,
+    pub(crate) http1: bool,
+    /// How a shed call is answered, and with which message.
+    pub(crate) shed: (ShedAnswer, Option<Arc<str>>),
+}
+
+/// A dispatcher's public parts. Where a program has put one together, they hold its settings.
+pub(crate) struct Parts<'a> {
+    pub(crate) forward: &'a Forwarder,
+    pub(crate) health: Option<&'a Forwarder>,
+    pub(crate) metadata: &'a MetadataRules,
+    pub(crate) shed: ShedAnswer,
+    /// The plan and the largest message of a method.
+    pub(crate) plan_of: &'a dyn Fn(Merge) -> Option<(&'a Plan, usize)>,
+}
+
+impl Table {
+    pub(crate) fn of(router: &Router, parts: &Parts<'_>) -> Self {
+        let mut routes = router.routes.clone();
+        if !routes.is_complete {
+            parts.forward.add_settings_to(&mut routes);
+            routes.set_extensions_of(parts.metadata);
+            parts.health.inspect(|_| routes.set_own_health());
+            routes.edit("", |spec| match (parts.plan_of)(spec.merge) {
+                Some((plan, max_message_bytes)) => spec.set_plan(plan, max_message_bytes),
+                None => spec.merge = Merge::No,
+            });
+        }
+        let all = routes.iter().map(|(key, spec)| {
+            let to = match (spec.target, parts.health) {
+                (Target::OwnHealth, Some(health)) => health.clone(),
+                (Target::All, _) => parts.forward.to_all(),
+                _ => parts.forward.clone(),
+            };
+            let refuses = inspect::validation(spec).map(|(_, refuses)| refuses);
+            let validator = router
+                .validators
+                .iter()
+                .find(|it| Some(it.refuses) == refuses);
+            let route = MethodRoute {
+                spec: spec.clone(),
+                to,
+                admission: router.admission.clone(),
+                limited: router.admission.as_ref().and_then(|it| it.place_of(key)),
+                failures: validator.map(|it| it.failures.clone()),
+            };
+            (Box::<str>::from(key), Arc::new(route))
+        });
+        let (prefixes, mut methods): (Vec<_>, Vec<_>) =
+            all.partition(|(key, _)| key.is_empty() || key.ends_with('/'));
+        methods.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
+        Self {
+            methods,
+            prefixes,
+            http1: routes.http1,
+            shed: (parts.shed, routes.shed_message),
+        }
+    }
+
+    pub(crate) fn get(&self, path: &str) -> &Arc<MethodRoute> {
+        let order = |(known, _): &(Box<str>, _)| (known.len(), &**known).cmp(&(path.len(), path));
+        let exact = self
+            .methods
+            .binary_search_by(order)
+            .map(|at| &self.methods[at]);
+        let general = || {
+            self.prefixes
+                .iter()
+                .find(|(key, _)| path.starts_with(&**key))
+        };
+        &exact
+            .ok()
+            .or_else(general)
+            .expect("the last key is empty")
+            .1
+    }
+}
