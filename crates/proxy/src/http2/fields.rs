@@ -10,7 +10,7 @@ use http::{
     uri::{Authority, PathAndQuery, Scheme},
 };
 
-use super::hpack::{Decoder, put_field};
+use super::hpack::{Decoded, Decoder, put_field};
 
 /// Takes the place of a block's illegal fields, and says what was wrong. Whoever finds it in a
 /// message ends that stream.
@@ -100,25 +100,48 @@ fn escaped(value: &[u8]) -> String {
     text
 }
 
-/// Whether the decoder's last block can go to `h2` as it came, given that all before it could.
-pub(super) fn is_plain(block: &Decoder) -> bool {
-    let mut fields = block.new_fields();
-    fields.all(|(name, value)| treatment(name, value) == Treatment::Keep)
+/// What a block needs before it can go to `h2`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Need {
+    Nothing,
+    /// Some fields are replaced, and the tables stay equal.
+    Splice,
+    /// A field that enters the peer's table must not enter `h2`'s.
+    Encode,
 }
 
-/// Encodes the decoder's last block for `h2`. Returns what is wrong with it, if it is malformed.
-/// That never repeats a value, which may be a credential.
-pub(super) fn repair(block: &Decoder, to: &mut Vec<u8>) -> Option<String> {
+/// What the decoder's last block needs, given that `h2`'s table has matched the peer's so far.
+pub(super) fn need(block: &Decoder) -> Need {
+    let odd = block
+        .new_fields()
+        .filter(|it| treatment(it.name, it.value) != Treatment::Keep);
+    let needs = odd.map(|field| match field.changes_table {
+        true => Need::Encode,
+        false => Need::Splice,
+    });
+    needs.max().unwrap_or(Need::Nothing)
+}
+
+/// Encodes the decoder's last block for `h2`. With its `coded` bytes, plain fields keep their code.
+/// Returns what is wrong with it, if it is malformed. That never repeats a value, which may be a
+/// credential.
+pub(super) fn repair(block: &Decoder, coded: Option<&[u8]>, to: &mut Vec<u8>) -> Option<String> {
     let is_grpc = block
         .fields()
-        .any(|(name, value)| name == b"content-type" && value.starts_with(b"application/grpc"));
+        .any(|it| it.name == b"content-type" && it.value.starts_with(b"application/grpc"));
     let mut fault = None;
-    for (name, value) in block.fields() {
+    for Decoded {
+        name, value, at, ..
+    } in block.fields()
+    {
         let shown = || name[..name.len().min(EXCERPT)].escape_ascii();
         match treatment(name, value) {
             Treatment::Drop => {}
             Treatment::DropFromGrpc if is_grpc => {}
-            Treatment::Keep | Treatment::DropFromGrpc => put_field(name, value, to),
+            Treatment::Keep | Treatment::DropFromGrpc => match coded {
+                Some(coded) => to.extend_from_slice(&coded[at]),
+                None => put_field(name, value, to),
+            },
             Treatment::Escape => put_field(name, escaped(value).as_bytes(), to),
             Treatment::IllegalName => {
                 let why = "must have only lower-case letters, digits and - _ .";

@@ -1,8 +1,8 @@
 //! Stands between a socket and `h2`, and reads the frames that arrive.
 //!
-//! A header block is held back until it is whole, and decoded. As long as all blocks are plain,
-//! every byte passes unchanged. From the first one that needs a repair, `h2`'s table of fields no
-//! longer matches the peer's, so all further blocks are encoded anew, without a table.
+//! A header block is held back until it is whole, and decoded. A plain one passes unchanged, and an
+//! odd field is replaced. If the peer has put that field into its table, `h2`'s table no longer
+//! matches, so all further blocks are encoded anew, without a table.
 
 use std::{
     borrow::Cow,
@@ -17,7 +17,7 @@ use h2::Reason;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
-    fields,
+    fields::{self, Need},
     frames::{
         ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FRAME_HEADER, FrameHeader, GOAWAY,
         HEADERS, PADDED, PREFACE, PRIORITY, SETTINGS, put_frame,
@@ -31,6 +31,8 @@ const MAX_FRAME: usize = 16 << 10;
 const TOLERATED: usize = 4;
 /// After so many DATA frames without a pause, their readers get a turn to compact them.
 const FRAMES_A_TURN: u32 = 4_096;
+/// The most bytes that are kept of a block in case it is repeated.
+const REPEATED_BYTES: usize = 1 << 10;
 /// The most bytes of a GOAWAY's debug data that are kept.
 const DEBUG_BYTES: usize = 200;
 
@@ -76,6 +78,16 @@ struct Frames {
     state: State,
     /// DATA frames since the last pause.
     turn: u32,
+    /// The last sound block that did not end its stream, and the last one that did.
+    last: [Option<Known>; 2],
+}
+
+/// A block that need not be decoded again while the table is unchanged. Most calls repeat one.
+#[derive(Debug)]
+struct Known {
+    changes: u64,
+    block: Vec<u8>,
+    repaired: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,20 +157,48 @@ impl Frames {
             return Ok(Step::Wait);
         };
         received.messages += 1;
-        let size = self.decoder.decode(&block, most)?;
-        let (mut step, mut fault) = (Step::Pass(length), None);
-        if self.state == State::Encoding || !fields::is_plain(&self.decoder) {
-            self.state = State::Encoding;
-            let mut block = Vec::with_capacity(size);
-            fault = fields::repair(&self.decoder, &mut block);
-            step = Step::Replace(length, framed(first, &block));
+        let step = |repaired: &Option<Vec<u8>>| match repaired {
+            Some(block) => Step::Replace(length, framed(first, block)),
+            None => Step::Pass(length),
+        };
+        let last = &mut self.last[usize::from(first.flags & END_STREAM)];
+        let changes = self.decoder.changes;
+        if let Some(last) = last
+            .as_ref()
+            .filter(|it| it.changes == changes && it.block == *block)
+        {
+            return Ok(step(&last.repaired));
         }
+        let size = self.decoder.decode(&block, most)?;
+        let need = match self.state {
+            State::Encoding => Need::Encode,
+            _ => fields::need(&self.decoder),
+        };
+        if need == Need::Encode {
+            self.state = State::Encoding;
+        }
+        let mut repaired = (need != Need::Nothing).then(|| Vec::with_capacity(block.len()));
+        let coded = (need == Need::Splice).then_some(&*block);
+        let mut fault = repaired
+            .as_mut()
+            .and_then(|to| fields::repair(&self.decoder, coded, to));
         self.decoder.forget();
         if size >= self.max_header_bytes {
             let bound = self.max_header_bytes;
             fault = Some(format!(
                 "{size} bytes of headers: must be less than {bound}"
             ));
+        }
+        let step = step(&repaired);
+        let is_small = block.len() + repaired.as_ref().map_or(0, Vec::capacity) <= REPEATED_BYTES;
+        if fault.is_none() && is_small && self.decoder.changes == changes {
+            let mut kept = last.take().map(|it| it.block).unwrap_or_default();
+            block[..].clone_into(&mut kept);
+            *last = Some(Known {
+                changes,
+                block: kept,
+                repaired,
+            });
         }
         received.faults.extend(fault.map(|why| (first.stream, why)));
         Ok(step)
@@ -269,6 +309,7 @@ impl<IO> FrameFilter<IO> {
                 skip: 0,
                 state: State::Passing,
                 turn: 0,
+                last: [None, None],
             },
             received: Arc::default(),
             held: Vec::new(),

@@ -1,7 +1,7 @@
 //! Decodes header blocks (RFC 7541) without judging their fields, which `h2`'s decoder cannot do.
 //! PURE.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, mem::replace, ops::Range};
 
 use super::huffman;
 
@@ -88,6 +88,27 @@ struct Field {
     value: Text,
 }
 
+/// A field of the last block.
+#[derive(Debug)]
+struct Coded {
+    field: Field,
+    /// Where its code stands in the block.
+    at: Range<usize>,
+    /// It is not known from the dynamic table, nor one of the static table's with a value.
+    is_new: bool,
+    changes_table: bool,
+}
+
+/// One field as [`Decoder::fields`] gives it.
+pub(super) struct Decoded<'a> {
+    pub(super) name: &'a [u8],
+    pub(super) value: &'a [u8],
+    /// Where its code stands in the block.
+    pub(super) at: Range<usize>,
+    /// Its code adds to the dynamic table, or resizes it.
+    pub(super) changes_table: bool,
+}
+
 /// Why a header block cannot be decoded. Neither can any later one of its connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Undecodable;
@@ -101,8 +122,9 @@ pub(super) struct Decoder {
     table: VecDeque<Field>,
     table_bytes: usize,
     max_table_bytes: usize,
-    /// Each field, and whether it is anything but a repetition of one from the dynamic table.
-    block: Vec<(Field, bool)>,
+    block: Vec<Coded>,
+    /// How often the table has changed.
+    pub(super) changes: u64,
 }
 
 impl Default for Decoder {
@@ -113,6 +135,7 @@ impl Default for Decoder {
             table_bytes: 0,
             max_table_bytes: TABLE_BYTES,
             block: Vec::new(),
+            changes: 0,
         }
     }
 }
@@ -125,12 +148,12 @@ impl Decoder {
         max_bytes: usize,
     ) -> Result<usize, Undecodable> {
         self.forget();
-        let mut bytes = 0;
+        let (mut bytes, length, mut start, mut changes) = (0, block.len(), 0, self.changes);
         while let Some(&first) = block.first() {
-            let field = match first {
+            let (field, is_new) = match first {
                 0x80.. => {
-                    let index = integer(&mut block, 0x7f)?;
-                    (self.at(index)?, index <= STATIC.len())
+                    let field = self.at(integer(&mut block, 0x7f)?)?;
+                    (field, matches!(field.value, Text::Static("")))
                 }
                 0x40.. => {
                     let field = self.literal(&mut block, 0x3f)?;
@@ -149,24 +172,30 @@ impl Decoder {
                 }
                 _ => (self.literal(&mut block, 0x0f)?, true),
             };
-            bytes += field.0.bytes();
+            bytes += field.bytes();
             if bytes > max_bytes {
                 return Err(Undecodable);
             }
-            self.block.push(field);
+            let end = length - block.len();
+            self.block.push(Coded {
+                field,
+                at: replace(&mut start, end)..end,
+                is_new,
+                changes_table: replace(&mut changes, self.changes) != self.changes,
+            });
         }
         Ok(bytes)
     }
 
-    /// The names and values of the last block.
-    pub(super) fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.block.iter().map(|(field, _)| self.texts_of(*field))
+    /// The fields of the last block.
+    pub(super) fn fields(&self) -> impl Iterator<Item = Decoded<'_>> {
+        self.block.iter().map(|coded| self.decoded(coded))
     }
 
-    /// Those of them that no earlier block can have had in the dynamic table.
-    pub(super) fn new_fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let new = self.block.iter().filter(|(_, is_new)| *is_new);
-        new.map(|(field, _)| self.texts_of(*field))
+    /// Those of them that may be odd, if no earlier block has put an odd one into the table.
+    pub(super) fn new_fields(&self) -> impl Iterator<Item = Decoded<'_>> {
+        let new = self.block.iter().filter(|coded| coded.is_new);
+        new.map(|coded| self.decoded(coded))
     }
 
     /// Drops the last block, and now and then the texts that the table does not need.
@@ -189,12 +218,17 @@ impl Decoder {
         }
     }
 
-    fn texts_of(&self, field: Field) -> (&[u8], &[u8]) {
+    fn decoded(&self, coded: &Coded) -> Decoded<'_> {
         let text = |text| match text {
             Text::Static(text) => text.as_bytes(),
             Text::Own(from, to) => &self.texts[from as usize..to as usize],
         };
-        (text(field.name), text(field.value))
+        Decoded {
+            name: text(coded.field.name),
+            value: text(coded.field.value),
+            at: coded.at.clone(),
+            changes_table: coded.changes_table,
+        }
     }
 
     fn at(&self, index: usize) -> Result<Field, Undecodable> {
@@ -233,7 +267,9 @@ impl Decoder {
         Ok(Text::Own(start, self.texts.len() as u32))
     }
 
+    /// Follows each change of the table.
     fn evict(&mut self) {
+        self.changes += 1;
         while self.table_bytes > self.max_table_bytes
             && let Some(oldest) = self.table.pop_back()
         {

@@ -229,3 +229,23 @@ fn a_content_length_outside_grpc_is_kept() {
     let passed = filtered(&sent, 100).0.unwrap();
     assert_eq!(heads(&passed, 1)[0].headers["content-length"], "0");
 }
+
+#[test]
+fn a_repeated_block_follows_the_table() {
+    // `:method: GET`, `:path: /`, `:scheme: http`, the table's newest field, and an odd one.
+    let mut repeated = vec![0x82, 0x84, 0x86, 0xbe];
+    crate::http2::hpack::put_field(b"connection", b"close", &mut repeated);
+    let adding = |value: u8| [0x82, 0x84, 0x86, 0x40, 1, b'x', 1, value];
+    let (first, second) = (adding(b'1'), adding(b'2'));
+    // This one enters the table, after which all blocks are encoded anew.
+    let odd = b"\x82\x84\x86\x40\x02te\x01?\x40\x01x\x013";
+    let mut sent = OPENING.to_vec();
+    let blocks = [&first[..], &second, odd, &first].map(|new| [new, &repeated, &repeated]);
+    for (stream, block) in (1..).step_by(2).zip(blocks.concat()) {
+        put_frame(HEADERS, END_HEADERS | END_STREAM, stream, block, &mut sent);
+    }
+    let heads = heads(&filtered(&sent, 100).0.unwrap(), 12);
+    let values = heads.iter().flat_map(|head| head.headers.values());
+    let values: String = values.map(|it| it.to_str().unwrap()).collect();
+    assert_eq!(values, "111222333111");
+}
