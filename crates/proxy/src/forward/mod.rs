@@ -28,10 +28,7 @@ use bytes::Bytes;
 use ferry_base::telemetry::CertificateExpiry;
 use ferry_layers::clock::now;
 use ferry_policy::Idempotent;
-use futures_util::{
-    FutureExt as _,
-    future::{Either, select},
-};
+use futures_util::future::Either;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
@@ -194,14 +191,7 @@ impl Forwarder {
         B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let (
-            arrived,
-            Sending {
-                deadline,
-                idempotent,
-                ..
-            },
-        ) = (now(), sending);
+        let (arrived, deadline, idempotent) = (now(), sending.deadline, sending.idempotent);
         let mut count = Count::of(Arc::clone(&self.counts));
         match &self.to {
             Forward::Remote(client, tracker) => {
@@ -214,15 +204,17 @@ impl Forwarder {
                     request.extensions_mut().insert(WaitsForReady);
                 }
                 let mut timeout = sending.timeout.map(|time| Box::pin(sleep(time)));
-                let answer = match &leader_call {
-                    Some(leader_call) => leader_call.forward(request, deadline).left_future(),
-                    None => client.send(request, deadline).right_future(),
+                let answer = {
+                    let mut answer = pin!(match &leader_call {
+                        Some(call) => Either::Left(call.forward(request, deadline)),
+                        None => Either::Right(client.send(request, deadline)),
+                    });
+                    poll_fn(|cx| match answer.as_mut().poll(cx) {
+                        Poll::Pending => expiry(&mut timeout, cx).map(Err),
+                        answer => answer,
+                    })
+                    .await
                 };
-                let answer =
-                    match select(pin!(answer), poll_fn(|cx| expiry(&mut timeout, cx))).await {
-                        Either::Left((answer, _)) => answer,
-                        Either::Right((status, _)) => Err(status),
-                    };
                 match answer {
                     Ok(response) => {
                         count.on_head(now() - arrived);
@@ -428,6 +420,7 @@ fn hide_leader(status: &mut HeaderMap, leader_call: Option<&LeaderCall>, spoke: 
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use std::{convert::Infallible, future::pending};
 
     use ferry_base::transport::{ClientFiles, Endpoint};

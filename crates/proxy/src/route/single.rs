@@ -81,7 +81,7 @@ impl MethodRoute {
     /// # Errors
     /// If it is not admitted.
     pub(crate) async fn send<B>(
-        self: Arc<Self>,
+        &self,
         request: Request<B>,
         deadline: Option<Instant>,
         admit: Admit,

@@ -21,7 +21,7 @@ use tonic::{Code, Status, body::Body};
 
 use super::{
     call_future::{Arrived, CallFuture, Step},
-    incoming_body::{IncomingBody, yield_if_suspect},
+    incoming_body::IncomingBody,
     observe::{ObservedBody, Observer},
     read_body::{BodyReader, ReadError},
     relayed,
@@ -33,7 +33,7 @@ use crate::{
         status::{self, ShedAnswer},
     },
     clients::{ClientConnection, header_bytes},
-    forward::{ForwardedBody, Forwarder},
+    forward::Forwarder,
     route::{
         caller,
         decide::{Decision, Finding, Reason, Windows, decide},
@@ -343,30 +343,32 @@ impl<S: Submit> Dispatcher<S> {
         let explanation = self.wants_explain(&head.headers);
         let explanation =
             explanation.then(|| caller::explained(&self.metadata, &head.headers, reason));
-        let is_suspect = from.is_suspect();
         let is_queued = matches!(admit, Admit::Queued(_));
         let shed = is_queued.then(|| Box::new((self.table().shed.clone(), Arc::clone(&from))));
-        let sent = route.send(Request::from_parts(head, body), deadline, admit, from);
-        let response = sent.map(move |sent| {
-            let (mut response, explanation) = match (sent, shed) {
-                (Err(error), Some(shed)) => {
+        let response = Box::pin(async move {
+            // Lets the connection notice that the call has been reset. Sent and reset at once, it
+            // is work for the upstream, which may then close a connection that others share.
+            if from.is_suspect() {
+                tokio::task::yield_now().await;
+            }
+            let sent = route.send(Request::from_parts(head, body), deadline, admit, from);
+            let (mut response, explanation) = match sent.await {
+                Ok(response) => {
+                    observed.inspect(|((it, method), at)| it.answered(*method, now() - *at));
+                    (response.map(Into::into), explanation)
+                }
+                Err(error) => {
+                    let (shed, to) = *shed.expect("only a call that has queued is not admitted");
                     let why = explanation
                         .map(|_| explained(outcome_name(&error, false), shed_reason(&error)));
-                    (relayed::failure(error, &shed.0, None, &shed.1), why)
-                }
-                (sent, _) => {
-                    observed.inspect(|((it, method), at)| it.answered(*method, now() - *at));
-                    let response: Response<ForwardedBody> = sent.expect("it did not queue");
-                    (response.map(Into::into), explanation)
+                    (relayed::failure(error, &shed, None, &to), why)
                 }
             };
             // Appended, since another ferry upstream may have added its own.
             explanation.map(|explanation| response.headers_mut().append(EXPLAIN, explanation));
             response
         });
-        Step::Forwarding {
-            response: yield_if_suspect(is_suspect, response),
-        }
+        Step::Forwarding { response }
     }
 
     /// Passes on a request of HTTP/1, unless a guard has `refused` it.

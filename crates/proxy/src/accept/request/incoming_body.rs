@@ -2,7 +2,6 @@
 
 use std::{
     error::Error,
-    future::Future,
     pin::Pin,
     sync::{Arc, Mutex, Weak},
     task::{Context, Poll, Waker},
@@ -11,7 +10,6 @@ use std::{
 use bytes::Bytes;
 use ferry_base::telemetry::Refusal;
 use ferry_layers::lock::lock;
-use futures_util::future::BoxFuture;
 use h2::RecvStream;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -214,23 +212,6 @@ impl IncomingBody {
         }
         response::status(status)
     }
-}
-
-/// Gives the connection a chance to notice that the call has already been reset.
-///
-/// A call that is passed on and reset at once is work for the upstream, which may close a
-/// connection that others share because of it. Only calls of a `suspect` client pay for this.
-pub(super) fn yield_if_suspect<T>(
-    suspect: bool,
-    call: impl Future<Output = T> + Send + 'static,
-) -> BoxFuture<'static, T> {
-    if !suspect {
-        return Box::pin(call);
-    }
-    Box::pin(async {
-        tokio::task::yield_now().await;
-        call.await
-    })
 }
 
 impl HttpBody for IncomingBody {
