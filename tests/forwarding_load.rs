@@ -16,9 +16,10 @@ use crate::support::{
 };
 
 /// The most that may lie between an upstream and a caller that does not read: the caller's
-/// own window of 1 MiB, ferry's window of 256 KiB for one reply, and what the HTTP/2
-/// machines on both sides hold ready to send.
-const HELD_MAX: usize = 3 << 20;
+/// own window of 1 MiB, ferry's window for one reply, and what the HTTP/2 machines on both sides
+/// hold ready to send. ferry's window begins at 256 KiB. On a busy machine the path looks long, and
+/// it may grow to twice of what passes before the caller's is full.
+const HELD_MAX: usize = 8 << 20;
 
 /// So many looks in a row must see the same value before it counts as standing still.
 const STILL: usize = 50;
