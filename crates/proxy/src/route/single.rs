@@ -81,7 +81,7 @@ impl MethodRoute {
     /// # Errors
     /// If it is not admitted.
     pub(crate) async fn send<B>(
-        &self,
+        self: Arc<Self>,
         request: Request<B>,
         deadline: Option<Instant>,
         admit: Admit,
@@ -104,7 +104,10 @@ impl MethodRoute {
             idempotent: self.spec.idempotent,
             waits_for_ready: self.spec.waits_for_ready,
         };
-        let response = std::pin::pin!(self.to.forward(request, sending, from));
+        // A stream may be silent for long, and must not keep the queue of an old policy alive.
+        let to = Arc::clone(&self.to);
+        drop(self);
+        let response = std::pin::pin!(to.forward(request, sending, from));
         Ok(match turn {
             Some(turn) => turn.during(response).await,
             None => response.await,

@@ -14,7 +14,7 @@ use crate::{call::status::ShedAnswer, forward::Forwarder};
 pub(crate) struct MethodRoute {
     pub(crate) spec: RouteSpec,
     /// Who takes its single calls.
-    pub(crate) to: Forwarder,
+    pub(crate) to: Arc<Forwarder>,
     /// Where they take permits, and its place among the limited methods.
     pub(crate) admission: Option<Admission>,
     pub(super) limited: Option<usize>,
@@ -70,7 +70,7 @@ impl Table {
                 .find(|it| Some(it.refuses) == refuses);
             let route = MethodRoute {
                 spec: spec.clone(),
-                to,
+                to: Arc::new(to),
                 admission: router.admission.clone(),
                 limited: router.admission.as_ref().and_then(|it| it.place_of(key)),
                 failures: validator.map(|it| it.failures.clone()),
