@@ -455,11 +455,6 @@ fn barrier_rules(methods: &[&Method]) -> Vec<Option<BarrierRule>> {
     methods.iter().map(rule).collect()
 }
 
-pub(super) fn router(methods: &[&Method]) -> Router {
-    let methods = methods.iter().enumerate();
-    Router::new(methods.map(|(index, method)| (&*method.path, index)))
-}
-
 pub(super) fn call_rules(
     policy: &Policy,
     methods: &[&Method],

@@ -9,6 +9,7 @@ use ferry_proxy::{
     accept::request::Dispatcher,
     forward::Forwarder,
     pipeline::{Direct, Sharded},
+    route::router::Router,
     telemetry::{CallRecords, Metrics},
 };
 use ferry_store::{Groups, meta::MetaService};
@@ -48,7 +49,7 @@ impl Stack {
             metrics: Arc::clone(&counters),
         });
         let dispatcher = Dispatcher {
-            router: assembly::router(&methods),
+            router: Router::new(methods.iter().map(|method| &*method.path).zip(0..)),
             methods: assembly::dispatch_methods(&methods, &counters),
             // No two calls share a proposal here, so metadata need not keep them apart.
             metadata: MetadataRules::new(&[WRITE_ID], &["*"], OtherMetadata::Alone),
