@@ -27,9 +27,9 @@ CASES = [
     "custom_metadata",
     "unimplemented_method",
     "unimplemented_service",
-    "client_compressed_unary",
-    "client_compressed_streaming",
 ]
+# Ruby's server cannot tell whether a request was compressed, so these fail directly too.
+UNSUPPORTED = ["client_compressed_unary", "client_compressed_streaming"]
 # A name in the certificate of gRPC's tests. It is never resolved.
 NAME = "foo.test.google.fr"
 PUTS = 64
@@ -86,15 +86,17 @@ def ends(gem, tls, tmp_path_factory):
         yield direct, ferry
 
 
-@pytest.mark.parametrize("case", CASES)
+@pytest.mark.parametrize("case", CASES + UNSUPPORTED)
 def test_an_interop_case_ends_as_it_does_directly(gem, tls, ends, case):
     flags = [f"--server_host={harness.HOST}", f"--test_case={case}", f"--use_tls={tls}"]
     if tls == "true":
         flags += ["--use_test_ca=true", f"--server_host_override={NAME}"]
     client = ["ruby", gem / "pb/test/client.rb", *flags]
     direct, through = (run(*client, f"--server_port={end.port}") for end in ends)
-    assert direct.returncode == 0, direct.stderr
-    assert through.returncode == 0, through.stderr
+    assert direct.returncode == int(case in UNSUPPORTED), direct.stderr
+    assert through.returncode == direct.returncode, through.stderr
+    if case in UNSUPPORTED:
+        assert through.stderr == direct.stderr
 
 
 @pytest.fixture(scope="module")
