@@ -17,45 +17,75 @@
 //! The module is pure: no clock, no IO, no lock, no descriptor library. Whoever has the
 //! descriptors (the policy loader, or a library's user by hand) fills a [`Shape`], and nothing
 //! here depends on where it came from.
+//!
+//! # Example
+//!
+//! Two callers each ask `message Request { repeated string words = 1; }`, and the upstream
+//! answers `message Reply { repeated string translations = 1; }`.
+//!
+//! ```
+//! use bytes::{Bytes, BytesMut};
+//! # use ferry_layers as ferry;
+//! use ferry::wire::*;
+//!
+//! // `plan/` checks the description of the method once.
+//! let words = Field {
+//!     number: 1,
+//!     name: "words".into(),
+//!     kind: Kind::Text,
+//!     repeated: true,
+//!     require: Require::Nothing,
+//!     choice: None,
+//!     max_len: None,
+//!     non_portable: NonPortable::Nothing,
+//!     map: false,
+//! };
+//! let translations = SplitShape { subresponse: 1, ..SplitShape::default() };
+//! let plan = Plan::new(Shape {
+//!     messages: vec![Message { name: "Request".into(), fields: vec![words] }],
+//!     batched_field: 1,
+//!     reply: ReplyShape { split: Some(translations), ..ReplyShape::default() },
+//!     ..Shape::default()
+//! })?;
+//!
+//! // `request/` scans each call into a piece. A record is a tag (0x0a), a length and a value.
+//! let Scan::Merge(one) = plan.scan(&Bytes::from("\x0a\x03one"))? else { panic!() };
+//! let Scan::Merge(two) = plan.scan(&Bytes::from("\x0a\x03two"))? else { panic!() };
+//!
+//! // Pieces of one partition merge into one request.
+//! assert_eq!(one.partition(), two.partition());
+//! let mut request = BytesMut::new();
+//! plan.merge([&one, &two], &mut request);
+//! assert_eq!(request, "\x0a\x03one\x0a\x03two");
+//!
+//! // `reply/` gives each caller the reply that its own call would have had.
+//! let parts = plan.split(&Bytes::from("\x0a\x02un\x0a\x04deux"), [&one, &two])?;
+//! assert_eq!(parts, Parts::Each(vec![Ok("\x0a\x02un".into()), Ok("\x0a\x04deux".into())]));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
-mod entries;
-mod error;
-pub mod frame;
-mod key;
-mod learned_size;
-mod maps;
-mod marks;
-mod merge;
-mod message_type;
-mod opened;
-mod pairing;
-mod part;
-mod partition;
-mod piece;
+mod encoding;
 mod plan;
-mod record;
-mod rows;
-#[doc(hidden)]
-pub mod rules;
-mod scan;
-mod shape;
-mod shard;
-mod split;
-mod status;
-mod value;
+mod reply;
+mod request;
 
-pub use error::{PlanError, ScanError, SplitError};
-pub use key::key_hash;
-pub use piece::{Form, Piece, Reason, Scan};
-pub use plan::Plan;
-pub use record::{Malformed, Record, Records, WireType, records};
-pub use shape::{
-    Condition, Expected, Field, FieldState, Fill, KeyUse, Kind, Lift, LiftedField, Made, Message,
-    NonPortable, ReplyCheck, ReplyShape, Require, Shape, SharedField, SplitShape, StatusShape,
-    Wrap,
+pub use encoding::{Kind, Malformed, Record, Records, WireType, frame, key_hash, records};
+pub use plan::{
+    Condition, Expected, Field, FieldState, Fill, KeyUse, Lift, LiftedField, Made, Message,
+    NonPortable, Plan, PlanError, ReplyCheck, ReplyShape, Require, ScanError, Shape, SharedField,
+    SplitError, SplitShape, StatusShape, Wrap,
 };
-pub use shard::{Placement, group_of};
-pub use split::{EntryStatus, Parts};
+pub use reply::{EntryStatus, Parts};
+pub use request::{Form, Piece, Placement, Reason, Scan, group_of};
+
+#[doc(hidden)]
+pub mod rules {
+    pub use super::{
+        encoding::{Path, Step, ValueType},
+        plan::{LearnedSize, rules::*, table::*},
+        reply::{Divided, Failure},
+    };
+}
 
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 //! The number is the same in every process and every version of ferry, since it may decide to
 //! which group an entry is sent.
 
-use super::{marks::KeyPart, record, shape::Kind};
+use super::record::{self, Kind};
 
 /// Odd, and with half of its bits set, so that a product spreads every bit.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -39,9 +39,16 @@ fn fold(a: u64, b: u64) -> u64 {
     (wide as u64) ^ ((wide >> 64) as u64)
 }
 
+/// One value of an entry's key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyPart {
+    pub(crate) slot: u8,
+    pub(crate) kind: Kind,
+}
+
 /// The hash of the key whose values are at `slots` of `buf`.
 #[inline]
-pub(super) fn of_entry(parts: &[KeyPart], slots: &[(u32, u32)], buf: &[u8]) -> u64 {
+pub(crate) fn of_entry(parts: &[KeyPart], slots: &[(u32, u32)], buf: &[u8]) -> u64 {
     let mut number = [0; 8];
     match parts {
         // The usual key is a single field of text or bytes.
@@ -73,7 +80,7 @@ fn canonical<'a>(kind: Kind, buf: &[u8], at: usize, out: &'a mut [u8; 8]) -> &'a
 /// The number at `at..` as every decoder reads it, however it was encoded: without padding, and
 /// without the bits beyond its width.
 #[inline]
-pub(super) fn number(kind: Kind, buf: &[u8], at: usize) -> u64 {
+pub(crate) fn number(kind: Kind, buf: &[u8], at: usize) -> u64 {
     let varint = || record::varint(buf, at, at).map_or(0, |(value, _)| value);
     match kind {
         Kind::Varint32 => u64::from(varint() as u32),
@@ -88,7 +95,7 @@ pub(super) fn number(kind: Kind, buf: &[u8], at: usize) -> u64 {
 
 /// The hashes of a request's keys.
 #[derive(Clone, Debug, Default)]
-pub(super) enum Keys {
+pub(crate) enum Keys {
     /// The plan notes none.
     #[default]
     None,
@@ -100,7 +107,7 @@ pub(super) enum Keys {
 
 impl Keys {
     #[inline]
-    pub(super) fn push(&mut self, key: u64) {
+    pub(crate) fn push(&mut self, key: u64) {
         match self {
             Self::None => *self = Self::One(key),
             Self::One(first) => *self = Self::Many(vec![*first, key]),
@@ -108,7 +115,7 @@ impl Keys {
         }
     }
 
-    pub(super) fn as_slice(&self) -> &[u64] {
+    pub(crate) fn as_slice(&self) -> &[u64] {
         match self {
             Self::None => &[],
             Self::One(key) => std::slice::from_ref(key),
@@ -117,7 +124,7 @@ impl Keys {
     }
 
     /// Whether two of them are equal.
-    pub(super) fn repeat(&self) -> bool {
+    pub(crate) fn repeat(&self) -> bool {
         let Self::Many(keys) = self else {
             return false;
         };

@@ -1,14 +1,16 @@
-//! Reads one protobuf record (tag and value) at a time.
+//! Reads and writes one protobuf record (tag and value) at a time.
 //!
 //! This file owns the bounds of the encoding: what it reads lies inside the buffer and has a
 //! legal tag, and a group that opens also closes. It knows nothing of field names or meanings;
-//! [`super::scan`] adds those. It answers with offsets, not slices, so that a merge can copy a
+//! the scan adds those. It answers with offsets, not slices, so that a merge can copy a
 //! record whole.
 
 use std::fmt;
 
+use bytes::BufMut;
+
 /// How deep messages and groups may nest. Decoders have the same bound.
-pub(super) const MAX_DEPTH: u32 = 100;
+pub(crate) const MAX_DEPTH: u32 = 100;
 /// Most bytes of a tag or a length. Some decoders take no more, even if the bytes past what
 /// the number needs are only padding.
 const MAX_PREFIX: usize = 5;
@@ -33,7 +35,7 @@ pub enum WireType {
 impl WireType {
     /// The wire type as a tag's low three bits.
     #[inline]
-    pub(super) fn bits(self) -> u8 {
+    pub(crate) fn bits(self) -> u8 {
         match self {
             Self::Varint => 0,
             Self::Fixed64 => 1,
@@ -128,7 +130,7 @@ impl Record {
     }
 
     /// Whether the value is its type's default: zero, or no bytes.
-    pub(super) fn is_default(&self, message: &[u8]) -> bool {
+    pub(crate) fn is_default(&self, message: &[u8]) -> bool {
         let payload = self.payload(message);
         match self.wire {
             WireType::Varint => payload.iter().all(|byte| byte & 0x7f == 0),
@@ -169,7 +171,7 @@ impl Iterator for Records<'_> {
 // Always inlined: handed back through memory, the record costs more to store
 // and load again than to read.
 #[inline(always)]
-pub(super) fn read(buf: &[u8], at: usize) -> Result<Record, Malformed> {
+pub(crate) fn read(buf: &[u8], at: usize) -> Result<Record, Malformed> {
     let (number, kind, value) = tag(buf, at)?;
     let (wire, payload, end) = match kind {
         0 => (WireType::Varint, value, varint(buf, value, at)?.1),
@@ -195,7 +197,7 @@ pub(super) fn read(buf: &[u8], at: usize) -> Result<Record, Malformed> {
 
 /// The varint at `at`, and the offset after it. An error names `start` as its place.
 #[inline(always)]
-pub(super) fn varint(buf: &[u8], at: usize, start: usize) -> Result<(u64, usize), Malformed> {
+pub(crate) fn varint(buf: &[u8], at: usize, start: usize) -> Result<(u64, usize), Malformed> {
     bounded::<MAX_VALUE>(buf, at, start)
 }
 
@@ -240,7 +242,7 @@ fn long_varint<const MOST: usize>(
 
 /// Field number, wire type bits, and the offset after the tag.
 #[inline(always)]
-pub(super) fn tag(buf: &[u8], at: usize) -> Result<(u32, u8, usize), Malformed> {
+pub(crate) fn tag(buf: &[u8], at: usize) -> Result<(u32, u8, usize), Malformed> {
     let (key, value) = bounded::<MAX_PREFIX>(buf, at, at)?;
     let number = u32::try_from(key >> 3).map_err(|_| Malformed::Tag { at })?;
     if number == 0 || key > u64::from(u32::MAX) {
@@ -286,7 +288,60 @@ fn group_end(buf: &[u8], mut at: usize, number: u32, start: usize) -> Result<usi
 
 /// How many bytes `value` takes as a varint.
 #[inline]
-pub(super) fn varint_len(value: u64) -> usize {
+pub(crate) fn varint_len(value: u64) -> usize {
     // 9/64 rounds bits / 7 up for every width from 1 to 64.
     ((63 - (value | 1).leading_zeros() as usize) * 9 + 73) / 64
+}
+
+/// Appends the varints of a packed list to `elements`.
+pub(crate) fn unpack<'a>(packed: &'a [u8], elements: &mut Vec<&'a [u8]>) -> Result<(), Malformed> {
+    let mut at = 0;
+    while at < packed.len() {
+        let (_, end) = varint(packed, at, at)?;
+        elements.push(&packed[at..end]);
+        at = end;
+    }
+    Ok(())
+}
+
+#[inline]
+pub(crate) fn put_tag(out: &mut impl BufMut, number: u32, wire: WireType) {
+    put_varint(out, u64::from(number) << 3 | u64::from(wire.bits()));
+}
+
+#[inline]
+pub(crate) fn put_len(out: &mut impl BufMut, len: usize) {
+    put_varint(out, len as u64);
+}
+
+#[inline]
+fn put_varint(out: &mut impl BufMut, mut value: u64) {
+    while value >= 0x80 {
+        out.put_u8(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.put_u8(value as u8);
+}
+
+/// What a field holds, as far as it shows on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// An integer of variable length, with 64 bits.
+    Varint,
+    /// The same with 32 bits, or an enumeration. Decoders cut off any further bits.
+    Varint32,
+    /// A boolean: any number but 0 is true.
+    Flag,
+    /// Four bytes.
+    Fixed32,
+    /// Eight bytes.
+    Fixed64,
+    /// Any bytes.
+    Bytes,
+    /// A string, which must be UTF-8.
+    Text,
+    /// A message, as an index into `Shape::messages`.
+    Message(usize),
+    /// A proto2 group, which is never merged.
+    Group,
 }

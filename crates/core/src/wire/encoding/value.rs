@@ -5,9 +5,7 @@ use std::borrow::Cow;
 
 use super::{
     key,
-    record::{Malformed, WireType, records},
-    shape::Kind,
-    split::put_len,
+    record::{Kind, Malformed, WireType, put_len, records},
 };
 
 /// The way from a message to one of its values. Without steps, it is the message itself.
@@ -69,7 +67,7 @@ impl Path {
     }
 
     /// The encoded value, without tag and length; `None` if it is absent.
-    pub(super) fn find<'a>(&self, message: &'a [u8]) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
+    pub(crate) fn find<'a>(&self, message: &'a [u8]) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
         let mut within = Cow::Borrowed(message);
         for (depth, step) in self.steps.iter().enumerate() {
             let value = match depth + 1 == self.steps.len() {
@@ -89,7 +87,7 @@ impl Path {
     }
 
     /// The value as a signed number; 0 if it is absent or no number.
-    pub(super) fn number(&self, message: &[u8]) -> Result<i64, Malformed> {
+    pub(crate) fn number(&self, message: &[u8]) -> Result<i64, Malformed> {
         Ok(match (self.find(message)?, &self.value) {
             (Some(value), ValueType::Number(kind @ (Kind::Varint32 | Kind::Fixed32))) => {
                 i64::from(key::number(*kind, &value, 0) as i32)
@@ -101,7 +99,7 @@ impl Path {
 
     /// The value in a form that is equal exactly if decoders read equal values. It is empty if
     /// the value is absent or the default.
-    pub(super) fn key<'a>(&self, message: &'a [u8]) -> Result<Cow<'a, [u8]>, Malformed> {
+    pub(crate) fn key<'a>(&self, message: &'a [u8]) -> Result<Cow<'a, [u8]>, Malformed> {
         let Some(value) = self.find(message)? else {
             return Ok(Cow::Borrowed(&[]));
         };
@@ -117,7 +115,7 @@ impl Path {
 }
 
 /// The key that consists of several `fields` of `message`.
-pub(super) fn composite<'a>(
+pub(crate) fn composite<'a>(
     fields: impl Iterator<Item = &'a Path>,
     message: &[u8],
 ) -> Result<Vec<u8>, Malformed> {
@@ -136,7 +134,7 @@ pub(super) fn composite<'a>(
 }
 
 impl Step {
-    pub(super) fn find<'a>(
+    pub(crate) fn find<'a>(
         &self,
         message: &'a [u8],
         value: &ValueType,

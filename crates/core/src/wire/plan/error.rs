@@ -5,13 +5,11 @@
 
 use std::str::Utf8Error;
 
-use super::{
-    record::{Malformed, WireType},
-    shape::{Field, Require},
-};
+use super::shape::{Field, Require};
+use crate::wire::encoding::{Malformed, WireType};
 
 /// Boxed, so that the result of every check fits in registers.
-pub(super) type Refusal = Box<ScanError>;
+pub(crate) type Refusal = Box<ScanError>;
 
 /// Why a request is refused before it can join a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -100,7 +98,7 @@ pub enum ScanError {
 impl ScanError {
     /// The same error, with its path seen from the message that holds `parent`.
     #[cold]
-    pub(super) fn under(mut self, parent: &str, index: Option<u32>) -> Self {
+    pub(crate) fn under(mut self, parent: &str, index: Option<u32>) -> Self {
         if let Self::WireType { field, .. }
         | Self::NotUtf8 { field, .. }
         | Self::Empty { field, .. }
@@ -119,7 +117,7 @@ impl ScanError {
 }
 
 #[cold]
-pub(super) fn wire_type(field: &str, found: WireType, expected: WireType) -> Refusal {
+pub(crate) fn wire_type(field: &str, found: WireType, expected: WireType) -> Refusal {
     Box::new(ScanError::WireType {
         field: field.to_owned(),
         found,
@@ -128,7 +126,7 @@ pub(super) fn wire_type(field: &str, found: WireType, expected: WireType) -> Ref
 }
 
 #[cold]
-pub(super) fn too_long(field: &str, len: usize, max: usize) -> Refusal {
+pub(crate) fn too_long(field: &str, len: usize, max: usize) -> Refusal {
     Box::new(ScanError::TooLong {
         field: field.to_owned(),
         len,
@@ -137,7 +135,7 @@ pub(super) fn too_long(field: &str, len: usize, max: usize) -> Refusal {
 }
 
 #[cold]
-pub(super) fn not_utf8(field: &str, error: Utf8Error) -> Refusal {
+pub(crate) fn not_utf8(field: &str, error: Utf8Error) -> Refusal {
     Box::new(ScanError::NotUtf8 {
         field: field.to_owned(),
         valid: error.valid_up_to(),
@@ -146,7 +144,7 @@ pub(super) fn not_utf8(field: &str, error: Utf8Error) -> Refusal {
 
 /// The error for a field that is `lacking`, and that its caller knows as `field`.
 #[cold]
-pub(super) fn missing(lacking: &Field, field: &str) -> Refusal {
+pub(crate) fn missing(lacking: &Field, field: &str) -> Refusal {
     let field = field.to_owned();
     Box::new(match lacking.require {
         Require::Present => ScanError::Missing { field },

@@ -1,16 +1,47 @@
-//! Learns how large a method's batches may be: small enough for their replies to be read, and for
-//! the upstream to take their requests.
+//! What ferry learns about a method while it runs. All else in a plan is fixed once it is checked.
 
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 
-use super::rules::Bound;
+use super::rules::{Bound, Clue, Matching};
+use crate::wire::encoding::ValueType;
 
 /// A reply is meant to fill one part in this many of its bound, since parts vary.
 const HEADROOM: usize = 2;
 /// After a smaller reply the bound on entries grows by one part in this many, and by at least one.
 const GROWTH: u32 = 16;
 
-/// How many entries and bytes a batch may have.
+/// What the upstream's replies have shown of a method.
+#[derive(Debug, Default)]
+pub(crate) struct Learned {
+    pub(crate) size: LearnedSize,
+    /// Whether parts may come in another order than their entries.
+    pub(crate) reorders: AtomicBool,
+    /// For each clue, for how many more replies it is ignored.
+    pub(crate) doubts: Vec<AtomicU32>,
+}
+
+impl Learned {
+    pub(super) fn new(matching: &Matching) -> Self {
+        let Matching::Position(clues) = matching else {
+            return Self::default();
+        };
+        // A key that is a message, such as a digest, exists so that order need not be kept.
+        let is_message = |clue: &Clue| matches!(clue.key.entry.value, ValueType::Message(_));
+        let reorders = clues.iter().any(|clue| clue.identifies && is_message(clue));
+        Self {
+            size: LearnedSize::default(),
+            reorders: reorders.into(),
+            doubts: clues.iter().map(|_| AtomicU32::default()).collect(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn reorders(&self) -> bool {
+        self.reorders.load(Relaxed)
+    }
+}
+
+/// How large a batch may be for its reply to be read, and for the upstream to take its request.
 #[derive(Debug)]
 pub struct LearnedSize {
     /// The most entries whose reply is likely to fit.

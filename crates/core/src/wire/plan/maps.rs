@@ -11,12 +11,8 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{
-    key,
-    message_type::{KnownField, MessageType},
-    record::{Record, records},
-    shape::Kind,
-};
+use super::message_type::{KnownField, MessageType};
+use crate::wire::encoding::{Kind, Record, key, records};
 
 /// Most entries that are sorted in one call. More stay as they came, so that no call keeps
 /// others waiting.
@@ -28,7 +24,7 @@ const KEY: u32 = 1;
 
 /// Where maps are in the fields that all calls of a batch share.
 #[derive(Debug)]
-pub(super) struct Maps {
+pub(crate) struct Maps {
     request: usize,
     /// For each message type, its fields that are maps or hold one.
     types: Vec<Vec<Holder>>,
@@ -57,7 +53,7 @@ struct Entry {
 impl Maps {
     /// The maps in the fields of `request`, except for the one that holds entries. `None` if
     /// there are none.
-    pub(super) fn of(
+    pub(crate) fn of(
         messages: &[MessageType],
         request: usize,
         batched: Option<u32>,
@@ -83,7 +79,7 @@ impl Maps {
 
     /// `shared` with the entries of every map in the order of their keys. They are top-level
     /// fields of a request that has been scanned.
-    pub(super) fn sorted(&self, shared: Bytes) -> Bytes {
+    pub(crate) fn sorted(&self, shared: Bytes) -> Bytes {
         match self.entries(self.request, &shared) {
             2..=MAX_ENTRIES if shared.len() <= MAX_BYTES => {
                 let mut bytes = BytesMut::from(&shared[..]);

@@ -8,41 +8,36 @@
 use std::collections::BTreeSet;
 
 use super::{
+    Level,
     error::PlanError,
     message_type::Mark,
-    plan::Level,
-    scan::MAX_LEVELS,
-    shape::{FieldState, KeyUse, Kind, LiftedField, Made, Message, Shape, Wrap},
+    shape::{FieldState, KeyUse, LiftedField, Made, Message, Shape, Wrap},
 };
+use crate::wire::encoding::{KeyPart, Kind};
 
 /// How many values of an entry a scan can remember.
-pub(super) const SLOTS: usize = 8;
-
-/// One value of an entry's key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct KeyPart {
-    pub(super) slot: u8,
-    pub(super) kind: Kind,
-}
+pub(crate) const SLOTS: usize = 8;
+/// Most messages around a list of entries, the request included.
+const MAX_LEVELS: usize = 8;
 
 /// Message types with marks on their fields.
 #[derive(Debug)]
-pub(super) struct Marked {
-    pub(super) messages: Vec<Message>,
+pub(crate) struct Marked {
+    pub(crate) messages: Vec<Message>,
     /// For each type, one mark for each field.
-    pub(super) marks: Vec<Vec<Mark>>,
-    pub(super) request: usize,
-    pub(super) entry: usize,
-    pub(super) levels: Vec<Level>,
-    pub(super) key_parts: Vec<KeyPart>,
-    pub(super) key_names: Vec<String>,
-    pub(super) discriminators: Vec<u8>,
-    pub(super) discriminator_names: Vec<String>,
-    pub(super) alone_if: Vec<(String, FieldState)>,
+    pub(crate) marks: Vec<Vec<Mark>>,
+    pub(crate) request: usize,
+    pub(crate) entry: usize,
+    pub(crate) levels: Vec<Level>,
+    pub(crate) key_parts: Vec<KeyPart>,
+    pub(crate) key_names: Vec<String>,
+    pub(crate) discriminators: Vec<u8>,
+    pub(crate) discriminator_names: Vec<String>,
+    pub(crate) alone_if: Vec<(String, FieldState)>,
 }
 
 impl Marked {
-    pub(super) fn of(shape: &Shape) -> Result<Self, PlanError> {
+    pub(crate) fn of(shape: &Shape) -> Result<Self, PlanError> {
         let mut builder = MarkBuilder::of(shape)?;
         let entry = builder.entry;
         let (mut key_parts, mut key_names) = (Vec::new(), Vec::new());

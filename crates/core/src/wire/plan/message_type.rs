@@ -3,46 +3,47 @@
 
 use super::{
     error::PlanError,
-    shape::{Field, Kind, Message, Require},
+    shape::{Field, Message, Require},
 };
+use crate::wire::encoding::Kind;
 
 /// What a scan notes of a field's values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(crate) struct Mark {
     /// A request that has this field goes alone.
-    pub(super) alone: bool,
+    pub(crate) alone: bool,
     /// A request in which this field is empty goes alone.
-    pub(super) expected: bool,
+    pub(crate) expected: bool,
     /// The slot in which the value's place is remembered, plus one; 0 if it is not remembered.
-    pub(super) slot: u8,
+    pub(crate) slot: u8,
 }
 
 /// A field, and what a scan does with it.
 #[derive(Debug)]
-pub(super) struct KnownField {
-    pub(super) field: Field,
+pub(crate) struct KnownField {
+    pub(crate) field: Field,
     /// The bits that are set once the field is present.
-    pub(super) there: u64,
+    pub(crate) there: u64,
     /// The bits that are set as long as its value is not the default.
-    pub(super) filled: u64,
-    pub(super) mark: Mark,
+    pub(crate) filled: u64,
+    pub(crate) mark: Mark,
 }
 
 /// A message type with its look-up and its required fields as a bit set.
 #[derive(Debug)]
-pub(super) struct MessageType {
-    pub(super) name: String,
-    pub(super) fields: Vec<KnownField>,
+pub(crate) struct MessageType {
+    pub(crate) name: String,
+    pub(crate) fields: Vec<KnownField>,
     /// From a field's number to its index in `fields`.
-    pub(super) by_number: Table<usize>,
-    pub(super) required: u64,
+    pub(crate) by_number: Table<usize>,
+    pub(crate) required: u64,
     /// The bits of fields that keep a request out of batches if they are empty.
-    pub(super) expected: u64,
+    pub(crate) expected: u64,
 }
 
 impl MessageType {
     /// Fails if a number occurs twice, or if more is required than there are bits.
-    pub(super) fn new(message: Message, marks: Vec<Mark>) -> Result<Self, PlanError> {
+    pub(crate) fn new(message: Message, marks: Vec<Mark>) -> Result<Self, PlanError> {
         let Message { name, fields } = message;
         let asked = |(field, mark): (&Field, &Mark)| {
             usize::from(field.require != Require::Nothing) + usize::from(mark.expected)
@@ -102,7 +103,7 @@ impl MessageType {
     }
 
     /// The index of the field that has `number`.
-    pub(super) fn field(&self, number: u32) -> Result<usize, PlanError> {
+    pub(crate) fn field(&self, number: u32) -> Result<usize, PlanError> {
         let index = self.by_number.at(number).copied();
         index.ok_or_else(|| PlanError::NoField {
             message: self.name.clone(),
@@ -112,7 +113,7 @@ impl MessageType {
 
     /// The first required field that is not among `held`.
     #[inline]
-    pub(super) fn missing(&self, held: u64) -> Option<&Field> {
+    pub(crate) fn missing(&self, held: u64) -> Option<&Field> {
         if held & self.required == self.required {
             return None;
         }
@@ -128,7 +129,7 @@ const ABSENT: u8 = u8::MAX;
 /// Rows by field number. Nearly all numbers are below 32 and are found by index; only the
 /// others need a search.
 #[derive(Debug)]
-pub(super) struct Table<T> {
+pub(crate) struct Table<T> {
     low: [u8; 32],
     rows: Vec<(u32, T)>,
 }
@@ -144,7 +145,7 @@ impl<T> Default for Table<T> {
 
 impl<T> Table<T> {
     /// Fails with the number that occurs twice.
-    pub(super) fn new(mut rows: Vec<(u32, T)>) -> Result<Self, u32> {
+    pub(crate) fn new(mut rows: Vec<(u32, T)>) -> Result<Self, u32> {
         rows.sort_by_key(|&(number, _)| number);
         if let Some(pair) = rows.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(pair[0].0);
@@ -157,7 +158,7 @@ impl<T> Table<T> {
     }
 
     #[inline]
-    pub(super) fn at(&self, number: u32) -> Option<&T> {
+    pub(crate) fn at(&self, number: u32) -> Option<&T> {
         let index = match self.low.get(number as usize) {
             Some(&ABSENT) => return None,
             Some(&index) => usize::from(index),

@@ -4,18 +4,25 @@
 //! neither scan, merge nor split can meet a shape that contradicts itself. Names are kept for
 //! error messages and descriptions.
 
+mod error;
+mod learned;
+mod maps;
+mod marks;
+mod message_type;
+pub(super) mod rules;
+mod shape;
+pub(super) mod table;
+
 use std::sync::Arc;
 
-use super::{
-    error::PlanError,
+pub use self::{error::*, learned::*, rules::*, shape::*};
+use self::{
     maps::Maps,
-    marks::{KeyPart, Marked},
+    marks::Marked,
     message_type::{MessageType, Table},
-    pairing::Observed,
-    record::varint_len,
-    rules::{LearnedSize, Rules},
-    shape::{Field, FieldState, KeyUse, Kind, Lift, ReplyShape, Shape, Wrap},
 };
+pub(super) use self::{marks::SLOTS, message_type::KnownField};
+use super::encoding::{KeyPart, Kind, varint_len};
 
 /// A checked [`Shape`], which [`Plan::scan`], [`Plan::merge`] and [`Plan::split`] go by.
 #[derive(Debug)]
@@ -44,9 +51,9 @@ pub struct Plan {
     pub(super) maps: Option<Maps>,
     pub(super) reply: ReplyShape,
     pub(super) rules: Rules,
-    pub(super) observed: Observed,
-    /// How large the parts of replies are, if there are parts.
-    pub(super) learned_size: Option<Arc<LearnedSize>>,
+    pub(super) learned: Arc<Learned>,
+    /// Whether replies have parts, or refusals lower the size of batches.
+    pub(super) learns_size: bool,
     lift: Option<Lift>,
     key_names: Vec<String>,
     discriminator_names: Vec<String>,
@@ -196,8 +203,8 @@ impl Plan {
             remembers,
             maps,
             reply: shape.reply,
-            observed: Observed::new(&rules.matching),
-            learned_size: (has_parts || !rules.unbatch_on.is_empty()).then(Arc::default),
+            learned: Arc::new(Learned::new(&rules.matching)),
+            learns_size: has_parts || !rules.unbatch_on.is_empty(),
             rules,
             lift: shape.lift,
             key_names,

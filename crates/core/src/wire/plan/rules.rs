@@ -4,16 +4,8 @@
 
 use bytes::BytesMut;
 
-use super::{
-    WireType,
-    split::{put_len, put_tag},
-};
-pub use super::{
-    learned_size::LearnedSize,
-    rows::{Element, Layout, Role, Table},
-    split::{Divided, Failure},
-    value::{Path, Step, ValueType},
-};
+use super::{shape::StatusShape, table::Table};
+use crate::wire::encoding::{Kind, Path, ValueType, WireType, put_len, put_tag};
 
 /// What [`Plan::with_rules`](super::Plan::with_rules) adds to a plan.
 #[derive(Clone, Debug, Default)]
@@ -170,6 +162,19 @@ pub struct StatusRule {
     pub mapped: Vec<(i64, i32)>,
     /// The gRPC code for any other; `None` to keep the number.
     pub otherwise: Option<i32>,
+}
+
+impl From<StatusShape> for StatusRule {
+    fn from(shape: StatusShape) -> Self {
+        Self {
+            at: Path::field(shape.field, ValueType::Message(Vec::new())),
+            codes: vec![Path::field(shape.code, ValueType::Number(Kind::Varint32))],
+            message: Some(Path::field(shape.message, ValueType::Text)),
+            details: shape.details,
+            ok: vec![0],
+            ..Self::default()
+        }
+    }
 }
 
 /// What shows that a status is a failure, if none of its codes does.

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use crate::wire::encoding::Kind;
+
 /// A method's requests and replies as the policy describes them.
 #[derive(Clone, Debug, Default)]
 pub struct Shape {
@@ -181,29 +183,6 @@ pub enum Require {
     Present,
     /// A message or a list is present; a scalar does not have its default value.
     Filled,
-}
-
-/// What a field holds, as far as it shows on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// An integer of variable length, with 64 bits.
-    Varint,
-    /// The same with 32 bits, or an enumeration. Decoders cut off any further bits.
-    Varint32,
-    /// A boolean: any number but 0 is true.
-    Flag,
-    /// Four bytes.
-    Fixed32,
-    /// Eight bytes.
-    Fixed64,
-    /// Any bytes.
-    Bytes,
-    /// A string, which must be UTF-8.
-    Text,
-    /// A message, as an index into [`Shape::messages`].
-    Message(usize),
-    /// A proto2 group, which is never merged.
-    Group,
 }
 
 /// The single form: a request that is one entry, whose fields are at its top level.

@@ -5,15 +5,13 @@ use std::{borrow::Cow, cell::OnceCell, ops::Range};
 use bytes::BytesMut;
 
 use super::{
-    entries::Entries,
-    error::SplitError,
     pairing::{Owned, by_clues, by_index, by_key},
-    piece::Piece,
-    plan::Plan,
-    record::{Malformed, Record, WireType, records, varint},
-    rules::{Matching, StatusList},
-    shape::SplitShape,
-    split::{EntryStatus, Failure, put_len, put_tag, unclear},
+    split::{EntryStatus, Failure, unclear},
+};
+use crate::wire::{
+    encoding::{Malformed, Record, WireType, put_len, put_tag, records, unpack},
+    plan::{Matching, Plan, SplitError, SplitShape, StatusList},
+    request::{Entries, Piece},
 };
 
 /// A reply, and who owns what in it.
@@ -84,7 +82,7 @@ impl<'a> Opened<'a> {
                         survivors.iter().map(|entry| all[*entry]).collect()
                     }
                 };
-                let owned = by_clues(clues, &plan.observed, answered, parts).map_err(malformed)?;
+                let owned = by_clues(clues, &plan.learned, answered, parts).map_err(malformed)?;
                 match (survivors, owned) {
                     (None, None) if parts.len() != sent => {
                         return Err(SplitError::Count {
@@ -342,15 +340,4 @@ fn reindexed(element: &[u8], number: u32, index: usize) -> Vec<u8> {
         out.extend_from_slice(&element[record.start..record.end]);
     }
     out
-}
-
-/// Appends the varints of a packed list to `elements`.
-pub(super) fn unpack<'a>(packed: &'a [u8], elements: &mut Vec<&'a [u8]>) -> Result<(), Malformed> {
-    let mut at = 0;
-    while at < packed.len() {
-        let (_, end) = varint(packed, at, at)?;
-        elements.push(&packed[at..end]);
-        at = end;
-    }
-    Ok(())
 }

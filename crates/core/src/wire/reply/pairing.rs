@@ -8,13 +8,12 @@
 use std::{
     borrow::Cow,
     collections::{HashMap, HashSet},
-    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
 };
 
-use super::{
-    record::Malformed,
-    rules::{Clue, KeyPair, Matching},
-    value::{Path, ValueType, composite},
+use crate::wire::{
+    encoding::{Malformed, Path, ValueType, composite},
+    plan::{Clue, KeyPair, Learned},
 };
 
 /// A field that held a result, and not its entry's value, counts as a clue again after this many
@@ -37,34 +36,6 @@ impl Owned {
             Self::Parts(parts) => parts,
             Self::Nothing | Self::Unclear => &[],
         }
-    }
-}
-
-/// What earlier replies have shown of the clues.
-#[derive(Debug, Default)]
-pub(super) struct Observed {
-    reorders: AtomicBool,
-    /// For each clue, for how many more replies it is ignored.
-    doubts: Vec<AtomicU32>,
-}
-
-impl Observed {
-    pub(super) fn new(matching: &Matching) -> Self {
-        let Matching::Position(clues) = matching else {
-            return Self::default();
-        };
-        // A key that is a message, such as a digest, exists so that order need not be kept.
-        let is_message = |clue: &Clue| matches!(clue.key.entry.value, ValueType::Message(_));
-        let reorders = clues.iter().any(|clue| clue.identifies && is_message(clue));
-        Self {
-            reorders: reorders.into(),
-            doubts: clues.iter().map(|_| AtomicU32::default()).collect(),
-        }
-    }
-
-    #[inline]
-    pub(super) fn reorders(&self) -> bool {
-        self.reorders.load(Relaxed)
     }
 }
 
@@ -139,7 +110,7 @@ pub(super) fn by_key(
 /// only if a part has a clue.
 pub(super) fn by_clues<'a>(
     clues: &[Clue],
-    observed: &Observed,
+    learned: &Learned,
     entries: impl FnOnce() -> Vec<&'a [u8]>,
     parts: &[&[u8]],
 ) -> Result<Option<Vec<Owned>>, Malformed> {
@@ -157,7 +128,7 @@ pub(super) fn by_clues<'a>(
     let entries = entries();
     let same_count = entries.len() == parts.len();
     let (mut columns, mut is_proven) = (Vec::new(), false);
-    for (clue, doubt) in clues.iter().zip(&observed.doubts) {
+    for (clue, doubt) in clues.iter().zip(&learned.doubts) {
         let column = Column::of(&clue.key, &entries, parts)?;
         let is_number = matches!(column.value, ValueType::Number(_));
         is_proven |= same_count
@@ -177,14 +148,14 @@ pub(super) fn by_clues<'a>(
     columns.retain(Column::has_one_match);
     let moved: Vec<_> = columns.iter().filter(|c| c.has_moved_part()).collect();
     // An upstream that reorders may also swap the parts of two entries with one key.
-    let has_ties = observed.reorders() && columns.iter().all(Column::has_ties);
+    let has_ties = learned.reorders() && columns.iter().all(Column::has_ties);
     if columns.is_empty() || same_count && moved.is_empty() && !has_ties {
         return Ok(None);
     }
     if moved.iter().any(|column| column.has_assigned_number()) {
         return Ok(Some(vec![Owned::Unclear; entries.len()]));
     }
-    observed.reorders.store(true, Relaxed);
+    learned.reorders.store(true, Relaxed);
     let mut pairing = Pairing::new(&entries, parts);
     let all = |len| (0..len).collect();
     let columns: Vec<_> = columns.iter().collect();

@@ -5,12 +5,9 @@ use std::borrow::Cow;
 
 use bytes::BytesMut;
 
-use super::{
-    error::SplitError,
-    plan::Plan,
-    record::{Record, WireType, records},
-    shape::{Fill, SplitShape},
-    split::{put_len, put_tag},
+use crate::wire::{
+    encoding::{Record, WireType, put_len, put_tag, records},
+    plan::{Fill, Plan, SplitError, SplitShape},
 };
 
 impl Plan {

@@ -7,18 +7,13 @@
 
 use std::ops::Range;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
-use super::{
-    error::SplitError,
-    opened::Opened,
-    pairing::Owned,
-    piece::{Form, Piece},
-    plan::Plan,
-    record::{Malformed, WireType, records},
-    rules::{ErrorRule, Missing},
-    shape::{Expected, ReplyCheck, SplitShape},
-    value::{Step, ValueType},
+use super::{opened::Opened, pairing::Owned};
+use crate::wire::{
+    encoding::{Malformed, Step, ValueType, WireType, records, put_len, put_tag},
+    plan::{ErrorRule, Expected, Missing, Plan, ReplyCheck, SplitError, SplitShape},
+    request::{Form, Piece},
 };
 
 /// The gRPC code for a caller whose part cannot be found.
@@ -97,7 +92,7 @@ impl Plan {
         })
     }
 
-    /// [`Plan::split`], with all that its [`Rules`](super::rules::Rules) can ask for. Unless the
+    /// [`Plan::split`], with all that its [`Rules`](crate::wire::rules::Rules) can ask for. Unless the
     /// reply `is_whole`, the lack of a part means nothing: its stream broke off.
     ///
     /// # Errors
@@ -327,23 +322,4 @@ const fn plain(code: i32, message: String) -> EntryStatus {
         message,
         details: Bytes::new(),
     }
-}
-
-#[inline]
-pub(super) fn put_tag(out: &mut impl BufMut, number: u32, wire: WireType) {
-    put_varint(out, u64::from(number) << 3 | u64::from(wire.bits()));
-}
-
-#[inline]
-pub(super) fn put_len(out: &mut impl BufMut, len: usize) {
-    put_varint(out, len as u64);
-}
-
-#[inline]
-fn put_varint(out: &mut impl BufMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value as u8);
 }

@@ -2,31 +2,16 @@
 
 use bytes::Bytes;
 
-use super::{
-    EntryStatus,
-    record::{Malformed, records},
-    rules::{Fails, StatusRule},
-    shape::{Kind, StatusShape},
-    value::{Path, ValueType},
+use super::split::EntryStatus;
+use crate::wire::{
+    encoding::{Malformed, records},
+    plan::{Fails, StatusRule},
 };
 
 const UNKNOWN: i32 = 2;
 const FAILURE_WORDS: [&str; 8] = [
     "err", "fail", "invalid", "denied", "reject", "not", "conflict", "exists",
 ];
-
-impl From<StatusShape> for StatusRule {
-    fn from(shape: StatusShape) -> Self {
-        Self {
-            at: Path::field(shape.field, ValueType::Message(Vec::new())),
-            codes: vec![Path::field(shape.code, ValueType::Number(Kind::Varint32))],
-            message: Some(Path::field(shape.message, ValueType::Text)),
-            details: shape.details,
-            ok: vec![0],
-            ..Self::default()
-        }
-    }
-}
 
 impl StatusRule {
     /// The number of the holder's field that the status is in.

@@ -5,37 +5,33 @@ use std::{collections::HashMap, ops::Range};
 
 use bytes::BytesMut;
 
-use super::{
-    key::{Keys, key_hash},
-    piece::Piece,
-    plan::Plan,
-    record::{WireType, records},
-    rules::Matching,
-    split::{put_len, put_tag},
-    value::composite,
+use super::piece::Piece;
+use crate::wire::{
+    encoding::{Keys, WireType, composite, key_hash, put_len, put_tag, records},
+    plan::{Matching, Plan},
 };
 
 /// The most bytes that a generated id adds to an entry: a tag, a length and six digits, and one
 /// more for the entry's own length.
-pub(super) const ID_BYTES: usize = 13;
+pub(crate) const ID_BYTES: usize = 13;
 
 /// The entries that are sent.
 #[derive(Debug, Default)]
-pub(super) struct Entries {
+pub(crate) struct Entries {
     /// Their records, one after the other.
-    pub(super) encoded: BytesMut,
+    pub(crate) encoded: BytesMut,
     /// Where each one's payload is.
     spans: Vec<Range<usize>>,
     /// For each entry of each call, which of those that are sent it is.
-    pub(super) places: Vec<usize>,
+    pub(crate) places: Vec<usize>,
 }
 
 impl Entries {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.spans.len()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
         self.spans.iter().map(|span| &self.encoded[span.clone()])
     }
 }
@@ -43,11 +39,11 @@ impl Entries {
 impl Plan {
     /// Whether a batch has other entries than those of its calls.
     #[inline]
-    pub(super) fn rewrites_entries(&self) -> bool {
+    pub(crate) fn rewrites_entries(&self) -> bool {
         self.rules.read || self.rules.generated_id.is_some()
     }
 
-    pub(super) fn entries(&self, pieces: &[&Piece]) -> Entries {
+    pub(crate) fn entries(&self, pieces: &[&Piece]) -> Entries {
         let len = pieces.iter().map(|piece| piece.merged_len).sum();
         let mut all = vec![0; len];
         let unused = self.write_entries(pieces.iter().copied(), &mut all);
@@ -93,11 +89,11 @@ impl Plan {
 
     /// The hashes of the keys by which the parts of `piece` will be found, if a batch must not
     /// have one of them twice: the reply could not tell such entries apart.
-    pub(super) fn match_keys(&self, piece: &Piece) -> Option<Keys> {
+    pub(crate) fn match_keys(&self, piece: &Piece) -> Option<Keys> {
         let (fields, is_guessed): (Vec<_>, _) = match &self.rules.matching {
             Matching::Key(_) if self.rules.generated_id.is_some() => return None,
             Matching::Key(pairs) => (pairs.iter().map(|pair| &pair.entry).collect(), false),
-            Matching::Position(clues) if self.observed.reorders() => {
+            Matching::Position(clues) if self.learned.reorders() => {
                 let clues = clues.iter().filter(|clue| clue.identifies);
                 let clues = clues.filter(|clue| !clue.is_whole_entry);
                 (clues.map(|clue| &clue.key.entry).collect(), true)

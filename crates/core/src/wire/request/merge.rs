@@ -14,11 +14,10 @@ use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{
-    piece::{Form, Piece},
+use super::piece::{Form, Piece};
+use crate::wire::{
+    encoding::{Record, WireType, put_len, put_tag, read, records, tag, varint_len},
     plan::{Plan, Role, Takes},
-    record::{Record, WireType, read, records, tag, varint_len},
-    split::{put_len, put_tag},
 };
 
 /// The wire type of a group's end tag.

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::plan::Plan;
+use crate::wire::plan::Plan;
 
 /// Where a value is in the message; both are 0 if there is none.
 pub(super) type Span = (u32, u32);

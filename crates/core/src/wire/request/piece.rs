@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{key::Keys, rules::LearnedSize};
+use crate::wire::{
+    encoding::Keys,
+    plan::{Learned, LearnedSize},
+};
 
 /// What a scan says of a valid message.
 #[derive(Clone, Debug)]
@@ -12,7 +15,7 @@ pub enum Scan {
     /// It may share a batch with others of its partition.
     Merge(Piece),
     /// It must be sent by itself: as it came or, if it has the single form, lifted by
-    /// [`Plan::lifted`](super::Plan::lifted).
+    /// [`Plan::lifted`](crate::wire::Plan::lifted).
     Alone(Reason, Form),
 }
 
@@ -77,22 +80,22 @@ pub enum Form {
     Nested,
 }
 
-/// A scanned message that may be merged; only [`Plan::scan`](super::Plan::scan) makes one.
+/// A scanned message that may be merged; only [`Plan::scan`](crate::wire::Plan::scan) makes one.
 #[derive(Clone, Debug)]
 pub struct Piece {
-    pub(super) message: Bytes,
-    pub(super) partition: Bytes,
+    pub(crate) message: Bytes,
+    pub(crate) partition: Bytes,
     /// Where in the partition the fields begin that are written to a batch.
-    pub(super) shared_at: u32,
-    pub(super) merged_len: usize,
+    pub(crate) shared_at: u32,
+    pub(crate) merged_len: usize,
     /// Length of the entry that is made of the message's fields; 0 for the other forms.
-    pub(super) lifted_len: u32,
-    pub(super) entries: u32,
-    pub(super) form: Form,
-    pub(super) keys: Keys,
+    pub(crate) lifted_len: u32,
+    pub(crate) entries: u32,
+    pub(crate) form: Form,
+    pub(crate) keys: Keys,
     /// The hashes that must not occur twice in a batch, if they are not just `keys`.
-    pub(super) apart: Option<Box<Keys>>,
-    pub(super) learned_size: Option<Arc<LearnedSize>>,
+    pub(crate) apart: Option<Box<Keys>>,
+    pub(crate) learned: Option<Arc<Learned>>,
 }
 
 // Every call moves its piece many times, and a larger one would be moved by calls of memcpy.
@@ -121,11 +124,11 @@ impl Piece {
     }
 
     /// The top-level fields other than entries, which are written once for all pieces.
-    pub(super) fn shared(&self) -> &[u8] {
+    pub(crate) fn shared(&self) -> &[u8] {
         &self.partition[self.shared_at as usize..]
     }
 
-    /// The hashes of its entries' keys, in order (see [`key_hash`](super::key_hash)). Empty if
+    /// The hashes of its entries' keys, in order (see [`key_hash`](crate::wire::key_hash)). Empty if
     /// the plan notes none.
     #[must_use]
     pub fn key_hashes(&self) -> &[u64] {
@@ -144,7 +147,7 @@ impl Piece {
     #[doc(hidden)]
     #[must_use]
     pub fn learned_size(&self) -> Option<&LearnedSize> {
-        self.learned_size.as_deref()
+        self.learned.as_ref().map(|learned| &learned.size)
     }
 
     /// How many entries it holds; at least one.

@@ -1,91 +1,25 @@
-//! Joins requests whose rows lie in parallel columns or in tensors, and splits their replies by
-//! counts.
+//! Joins requests whose rows lie in parallel columns or in tensors.
 //!
-//! A [`Layout`] says which fields hold rows, and which count them. A message is read into a tree
+//! A [`Table`] says which fields hold rows, and which count them. A message is read into a tree
 //! of [`Node`]s. Everything in the tree but the rows is its skeleton, which is the call's
 //! partition: calls share a batch only if their names, types and other dimensions are equal. A
 //! message whose sizes disagree with its count has no tree, and shares no batch.
 
-mod read;
+pub(crate) mod read;
 
 use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes};
 
-use super::{
-    piece::Piece,
-    record::{WireType, records},
-    rules::ErrorRule,
-    split::{Divided, Failure, put_len, put_tag},
+use super::piece::Piece;
+use crate::wire::{
+    encoding::{WireType, put_len, put_tag, records},
+    plan::table::{Element, Table},
 };
-
-/// Where the requests and the replies of a method have their rows.
-#[derive(Clone, Debug)]
-pub struct Table {
-    /// The request's.
-    pub request: Layout,
-    /// The reply's.
-    pub reply: Layout,
-}
-
-/// What the fields of a message have to do with rows. A field that is not listed must be equal
-/// in all calls of a batch, and is copied to all callers.
-pub type Layout = Vec<(u32, Role)>;
-
-/// What one field has to do with rows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// The number of rows.
-    Count,
-    /// A tensor's dimensions, of which the first is the number of rows.
-    Shape,
-    /// A tensor's element type, by its name in KServe's protocol.
-    Datatype,
-    /// How many values one row has in the fields beside and below this one.
-    Width,
-    /// One flag for each row. The fields beside and below it have values for the true ones only.
-    Valid,
-    /// The values of all rows.
-    Values {
-        /// How they are encoded.
-        element: Element,
-        /// Whether a row has as many as the width says, and not one.
-        is_wide: bool,
-    },
-    /// The raw contents of the tensors: one field for each of them, in their order.
-    Raw,
-    /// Positions of rows.
-    Indexes,
-    /// Names one call. It is not sent with others, and comes back in the reply's field of this role.
-    CallId,
-    /// A map, whose order does not matter.
-    Map,
-    /// A list that may hold rows and that the policy does not describe.
-    Unknown,
-    /// A message that leads to fields with roles.
-    Message(Layout),
-    /// A list of columns or tensors, each of which must hold rows.
-    Columns(Layout),
-}
-
-/// How the values of a column are encoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Element {
-    /// A list of varints.
-    Varint,
-    /// A list of numbers of this many bytes.
-    Fixed(usize),
-    /// A list of strings, bytes or messages.
-    Record,
-    /// One field of bytes, with this many bits for each value.
-    Bits(usize),
-    /// One field of bytes, in which each value follows its length in four bytes, little-endian.
-    Prefixed,
-}
 
 impl Element {
     /// Where the first `count` values of `encoded` end; `None` if it has fewer.
-    fn end_of(self, encoded: &[u8], count: usize) -> Option<usize> {
+    pub(crate) fn end_of(self, encoded: &[u8], count: usize) -> Option<usize> {
         let end = match self {
             _ if count == 0 => 0,
             Self::Fixed(size) => count.checked_mul(size)?,
@@ -106,7 +40,7 @@ impl Element {
 
 /// One field of a message that has rows.
 #[derive(Clone, Debug)]
-enum Node<'a> {
+pub(crate) enum Node<'a> {
     /// A whole record that does not depend on the rows.
     Same(&'a [u8]),
     /// The same for an entry of a map.
@@ -152,56 +86,9 @@ impl Table {
         write(&trees, rows_of(pieces), &mut joined);
         joined
     }
-
-    /// Gives each of `pieces` its rows of the `reply`. A reply that reports an `error` need not
-    /// have any.
-    pub(super) fn split(
-        &self,
-        reply: &Bytes,
-        pieces: &[&Piece],
-        error: Option<&ErrorRule>,
-    ) -> Divided {
-        let rows = rows_of(pieces);
-        let Some((_, tree)) = read::tree(&self.reply, reply, Some(rows)) else {
-            if let Some(step) = error.and_then(|rule| rule.status.field()) {
-                let own = records(reply).flatten().filter(|r| r.number == step);
-                let own: Vec<_> = own.map(|r| &reply[r.start..r.end]).collect();
-                return Divided::Same(own.concat().into());
-            }
-            let why = format!(
-                "the upstream's reply does not have one result for each of the batch's {rows} \
-                 rows; the call may have taken effect"
-            );
-            return Divided::Each(vec![Err(Failure::Unmatched(why)); pieces.len()]);
-        };
-        let call_id = |layout: &Layout| {
-            let mut fields = layout.iter();
-            fields.find_map(|(number, role)| (*role == Role::CallId).then_some(*number))
-        };
-        let ids = call_id(&self.request).zip(call_id(&self.reply));
-        let (mut read_up_to, mut first) = (Vec::new(), 0);
-        let parts = pieces.iter().map(|piece| {
-            let own = first..first + piece.entries as usize;
-            first = own.end;
-            let mut part = take(&tree, &own, &mut read_up_to, &mut 0);
-            let id = ids.and_then(|(from, to)| {
-                let fields = records(&piece.message).flatten();
-                let id = fields.filter(|record| record.number == from).last()?;
-                Some(Node::CallId(to, id.payload(&piece.message)))
-            });
-            if let Some(id) = id {
-                part.retain(|node| !matches!(node, Node::CallId(..)));
-                part.push(id);
-            }
-            let mut out = Vec::new();
-            write(&[&part], own.len(), &mut out);
-            Ok(out.into())
-        });
-        Divided::Each(parts.collect())
-    }
 }
 
-fn rows_of(pieces: &[&Piece]) -> usize {
+pub(crate) fn rows_of(pieces: &[&Piece]) -> usize {
     pieces.iter().map(|piece| piece.entries as usize).sum()
 }
 
@@ -249,7 +136,7 @@ fn map_key(record: &[u8]) -> Option<(u32, &[u8])> {
 }
 
 /// Writes the first of `trees` with the values of all of them, which have `rows` together.
-fn write(trees: &[&[Node<'_>]], rows: usize, out: &mut Vec<u8>) {
+pub(crate) fn write(trees: &[&[Node<'_>]], rows: usize, out: &mut Vec<u8>) {
     // The nodes that the skeleton has in order are at the same places in all trees.
     let is_ordered = |node: &&Node<'_>| !matches!(node, Node::MapEntry(_));
     let mut others: Vec<_> = trees.iter().map(|t| t.iter().filter(is_ordered)).collect();
@@ -308,44 +195,4 @@ fn write(trees: &[&[Node<'_>]], rows: usize, out: &mut Vec<u8>) {
         put_len(out, content.len());
         out.extend_from_slice(&content);
     }
-}
-
-/// The `tree` with only these `rows`, which are the next ones. `read_up_to` has the offset of
-/// the next row in each column, and `column` is the place of the next column in it.
-fn take<'a>(
-    tree: &'a [Node<'a>],
-    rows: &std::ops::Range<usize>,
-    read_up_to: &mut Vec<usize>,
-    column: &mut usize,
-) -> Vec<Node<'a>> {
-    let own = tree.iter().map(|node| match node {
-        Node::Values {
-            number,
-            element,
-            width,
-            encoded,
-        } => {
-            read_up_to.resize(read_up_to.len().max(*column + 1), 0);
-            let rest = &encoded[read_up_to[*column]..];
-            let end = element.end_of(rest, rows.len() * width);
-            let end = end.expect("its values were counted");
-            read_up_to[*column] += end;
-            *column += 1;
-            Node::Values {
-                number: *number,
-                element: *element,
-                width: *width,
-                encoded: rest[..end].into(),
-            }
-        }
-        Node::Indexes(number, indexes) => {
-            let own = indexes.iter().filter(|row| rows.contains(row));
-            Node::Indexes(*number, own.map(|row| row - rows.start).collect())
-        }
-        Node::Message(number, within) => {
-            Node::Message(*number, take(within, rows, read_up_to, column))
-        }
-        other => other.clone(),
-    });
-    own.collect()
 }

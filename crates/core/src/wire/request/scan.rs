@@ -14,18 +14,16 @@ mod forms;
 
 use bytes::Bytes;
 
-pub(super) use forms::MAX_LEVELS;
-
 use super::{
-    error::{Refusal, ScanError, missing, not_utf8, too_long, wire_type},
-    key::{self, Keys},
-    marks::SLOTS,
-    message_type::KnownField,
     partition::{Other, Span, value_at},
     piece::{Form, Piece, Reason, Scan},
-    plan::{Plan, Role, Takes},
-    record::{self, MAX_DEPTH, Malformed, Record, WireType, varint_len},
-    shape::{KeyUse, Kind, NonPortable},
+};
+use crate::wire::{
+    encoding::{Keys, Kind, MAX_DEPTH, Malformed, Record, WireType, key, record, varint_len},
+    plan::{
+        KeyUse, KnownField, NonPortable, Plan, Refusal, Role, SLOTS, ScanError, Takes, missing,
+        not_utf8, too_long, wire_type,
+    },
 };
 
 /// The length in a gRPC frame has 32 bits.
@@ -125,11 +123,11 @@ impl Plan {
             form,
             keys: tally.keys,
             apart: None,
-            learned_size: None,
+            learned: None,
         };
-        Ok(match self.learned_size {
-            None => Scan::Merge(piece),
-            Some(_) => self.with_parts(piece),
+        Ok(match self.learns_size {
+            false => Scan::Merge(piece),
+            true => self.with_parts(piece),
         })
     }
 

@@ -10,11 +10,10 @@ use std::num::NonZeroU32;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{
-    key::{Keys, key_hash},
-    piece::{Form, Piece},
+use super::piece::{Form, Piece};
+use crate::wire::{
+    encoding::{Keys, Record, key_hash, records},
     plan::{Plan, Role},
-    record::{Record, records},
 };
 
 /// The group, from 0, that entries with this key belong to.
@@ -80,7 +79,7 @@ impl Plan {
                     form: Form::Batch,
                     keys,
                     apart: None,
-                    learned_size: None,
+                    learned: None,
                 };
                 (group, part)
             })

@@ -2,15 +2,15 @@
 
 use std::borrow::Cow;
 
-use super::{Element, Layout, Node, Role};
+use super::Node;
 use crate::wire::{
-    opened::unpack,
-    record::{Record, WireType, records, varint},
+    encoding::{Record, WireType, records, unpack, varint},
+    plan::table::{Element, Layout, Role},
 };
 
 /// The number of rows and the tree of `message`; `None` if its sizes disagree with each other, or
 /// with the number of `rows` that it must have.
-pub(super) fn tree<'a>(
+pub(crate) fn tree<'a>(
     layout: &Layout,
     message: &'a [u8],
     rows: Option<usize>,

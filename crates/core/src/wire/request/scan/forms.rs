@@ -4,6 +4,8 @@
 //!
 //! They are apart from the usual forms, which cost nothing more for them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{
@@ -11,18 +13,13 @@ use super::{
     WireType, hold, record, unknown, wire_type,
 };
 use crate::wire::{
-    entries::ID_BYTES,
-    key::Keys,
-    piece::{Form, Piece, Scan},
-    plan::{Level, Role},
-    rules::Table,
-    shape::{Field, KeyUse, Kind, Made},
+    encoding::{Keys, Kind},
+    plan::{Field, KeyUse, Level, Made, Role, table::Table},
+    request::{Form, ID_BYTES, Piece, Scan},
 };
 
 /// How many bits a field's number has. The three above them say at which level the field is.
 const NUMBER_BITS: u32 = 29;
-/// Most messages around a list of entries, the request included.
-pub(in crate::wire) const MAX_LEVELS: usize = 8;
 
 /// The number of a field at `level`, as it stands among a scan's others: they are sorted by
 /// level, then by number. A message around the entries comes first at its own level, as 0.
@@ -66,7 +63,7 @@ impl Plan {
             form: Form::Batch,
             keys: Keys::None,
             apart: None,
-            learned_size: self.learned_size.clone(),
+            learned: Some(Arc::clone(&self.learned)),
         }))
     }
 
@@ -83,7 +80,7 @@ impl Plan {
     /// Adds what a `piece` needs if its caller gets a part of the reply.
     #[inline(never)]
     pub(super) fn with_parts(&self, mut piece: Piece) -> Scan {
-        piece.learned_size.clone_from(&self.learned_size);
+        piece.learned = Some(Arc::clone(&self.learned));
         if self.rules.generated_id.is_some() {
             piece.merged_len += ID_BYTES * piece.entries as usize;
         }

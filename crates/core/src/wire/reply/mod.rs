@@ -1,0 +1,10 @@
+//! From one reply to each caller's answer: open, pair, split.
+
+mod opened;
+mod pairing;
+mod part;
+mod rows;
+mod split;
+mod status;
+
+pub use split::{Divided, EntryStatus, Failure, Parts};

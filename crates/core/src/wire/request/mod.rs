@@ -1,0 +1,12 @@
+//! From callers' messages to one request: scan, partition, merge.
+
+mod entries;
+mod merge;
+mod partition;
+mod piece;
+pub(super) mod rows;
+mod scan;
+mod shard;
+
+pub(super) use self::entries::{Entries, ID_BYTES};
+pub use self::{piece::*, shard::*};
