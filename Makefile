@@ -38,6 +38,8 @@ SECONDS ?= 60
 DEMO_ARGS ?=
 BENCH_ARGS ?=
 
+TESTS := FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" scripts/dev test --locked --workspace
+
 # Each real server of tests/real has a virtual environment of its own: their pins conflict.
 REAL := $(CACHE)/venv-real
 REAL_SERVERS := buildgrid etcd milvus kserve
@@ -53,6 +55,13 @@ demo:
 ##: test         every check and every test, with real Python clients
 .PHONY: test
 test: lint-files lint-rust deny-fixed doc test-full test-real-quick demo
+
+##: test-only    the integration tests whose names contain FILTER, such as FILTER=batching::
+.PHONY: test-only
+test-only: setup-test $(VENV)/.test $(NODE)/.done
+	$(TESTS) --test main -- --list '$(FILTER)' | grep ': test$$' >/dev/null || \
+	  { echo 'no test matches FILTER=$(FILTER)' >&2; exit 1; }
+	$(TESTS) --test main -- '$(FILTER)'
 
 ##: install      the binary, units, manual pages, completions and policies (PREFIX=/usr/local, DESTDIR=)
 PREFIX ?= /usr/local
@@ -255,7 +264,7 @@ doc: setup-test
 
 .PHONY: test-full
 test-full: setup-test $(VENV)/.test $(NODE)/.done
-	FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" scripts/dev test --locked --workspace
+	$(TESTS)
 
 .PHONY: test-real-quick
 test-real-quick: debug-binary $(REAL)-buildgrid/.done $(REAL)-etcd/.done

@@ -11,41 +11,41 @@
     clippy::float_cmp
 )]
 
-#[path = "../benches/limiter/anchors/mod.rs"]
+#[path = "../../benches/limiter/anchors/mod.rs"]
 mod anchors;
-#[path = "../benches/limiter/arguments.rs"]
+#[path = "../../benches/limiter/arguments.rs"]
 mod arguments;
-#[path = "../benches/limiter/document.rs"]
+#[path = "../../benches/limiter/document.rs"]
 mod document;
-#[path = "../benches/limiter/evaluate.rs"]
+#[path = "../../benches/limiter/evaluate.rs"]
 mod evaluate;
-#[path = "../benches/limiter/figures.rs"]
+#[path = "../../benches/limiter/figures.rs"]
 mod figures;
-#[path = "../benches/limiter/load.rs"]
+#[path = "../../benches/limiter/load.rs"]
 mod load;
-#[path = "../benches/limiter/memory.rs"]
+#[path = "../../benches/limiter/memory.rs"]
 mod memory;
-#[path = "../benches/limiter/oracle.rs"]
+#[path = "../../benches/limiter/oracle.rs"]
 mod oracle;
-#[path = "../benches/limiter/plant.rs"]
+#[path = "../../benches/limiter/plant.rs"]
 mod plant;
-#[path = "../benches/limiter/plot.rs"]
+#[path = "../../benches/limiter/plot.rs"]
 mod plot;
-#[path = "../benches/limiter/probing.rs"]
+#[path = "../../benches/limiter/probing.rs"]
 mod probing;
-#[path = "../benches/limiter/report.rs"]
+#[path = "../../benches/limiter/report.rs"]
 mod report;
-#[path = "../benches/limiter/scenario.rs"]
+#[path = "../../benches/limiter/scenario.rs"]
 mod scenario;
-#[path = "../benches/limiter/sim.rs"]
+#[path = "../../benches/limiter/sim.rs"]
 mod sim;
-#[path = "../benches/limiter/summary.rs"]
+#[path = "../../benches/limiter/summary.rs"]
 mod summary;
-#[path = "../benches/limiter/timeline.rs"]
+#[path = "../../benches/limiter/timeline.rs"]
 mod timeline;
-#[path = "../benches/limiter/trace.rs"]
+#[path = "../../benches/limiter/trace.rs"]
 mod trace;
-#[path = "../benches/limiter/unseen.rs"]
+#[path = "../../benches/limiter/unseen.rs"]
 mod unseen;
 
 use std::cell::Cell;

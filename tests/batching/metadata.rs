@@ -1,14 +1,12 @@
 //! Unknown headers do not stop batching, and those that keep calls apart are named.
 
-use crate::{
+use crate::support::{
+    admin,
+    client::{CREATE, Line, acknowledged, batch_form, with},
     process::Sidecar,
-    support::{
-        admin,
-        client::{CREATE, Line, acknowledged, batch_form, with},
-        served::{ANY, Served, one_at_a_time, policy_file},
-        until,
-        upstream::Upstream,
-    },
+    served::{ANY, Served, one_at_a_time, policy_file},
+    until,
+    upstream::Upstream,
 };
 
 const RULES: &str = "metadata: {ignore: [], other: alone}";

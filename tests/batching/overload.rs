@@ -10,15 +10,13 @@ use std::{collections::HashSet, net::SocketAddr};
 
 use tonic::{Code, Status};
 
-use crate::{
+use crate::support::{
+    admin,
+    client::{CREATE, Call, Line, grpc, old_form, with},
     process::Sidecar,
-    support::{
-        admin,
-        client::{CREATE, Call, Line, grpc, old_form, with},
-        served::{ANY, Served, one_at_a_time, policy_file},
-        soon, until,
-        upstream::Upstream,
-    },
+    served::{ANY, Served, one_at_a_time, policy_file},
+    soon, until,
+    upstream::Upstream,
 };
 
 #[tokio::test]

@@ -19,13 +19,11 @@ use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage, Value};
 use tempfile::TempDir;
 use tonic::Code;
 
-use crate::{
+use crate::support::{
+    client::{Line, grpc, messages},
+    described,
     process::Sidecar,
-    support::{
-        client::{Line, grpc, messages},
-        described,
-        served::patient,
-    },
+    served::patient,
 };
 
 const PROTO: &str = r#"syntax = "proto3"; package shop;

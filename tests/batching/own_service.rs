@@ -19,16 +19,14 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Value};
 use tempfile::TempDir;
 use tonic::{Code, Status};
 
-use crate::{
+use crate::support::{
+    admin,
+    client::{CREATE, Line, grpc, messages, old_form, with},
+    described,
     process::Sidecar,
-    support::{
-        admin,
-        client::{CREATE, Line, grpc, messages, old_form, with},
-        described,
-        served::{ANY, Served, patient, policy_file},
-        until,
-        upstream::Upstream,
-    },
+    served::{ANY, Served, patient, policy_file},
+    until,
+    upstream::Upstream,
 };
 
 pub(crate) const PLACE: &str = "/shop.Orders/Place";

@@ -18,13 +18,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use tokio::net::TcpListener;
 
-use crate::{
+use crate::support::{
+    admin,
+    client::{Line, frame, grpc, messages},
     process::Sidecar,
-    support::{
-        admin,
-        client::{Line, frame, grpc, messages},
-        root,
-    },
+    root,
 };
 
 /// `GetRequest` and `Names` of store.proto.

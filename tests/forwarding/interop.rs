@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use crate::{
-    python_client::python,
+    services::python_client::python,
     support::{root, served::Served, soon},
 };
 

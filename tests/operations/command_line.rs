@@ -12,10 +12,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::{
-    process::Sidecar,
-    support::{admin, ports::Kept, soon, until},
-};
+use crate::support::{admin, ports::Kept, process::Sidecar, soon, until};
 
 /// Exit codes: the flags make no sense; or they do, but what they ask for cannot be done.
 const USAGE: i32 = 2;
@@ -380,7 +377,7 @@ fn a_policy_is_checked_that_comes_through_a_pipe() {
         .spawn()
         .expect("cargo built the binary");
     let mut pipe = check.stdin.take().expect("it is piped");
-    let policy = include_bytes!("../policies/embedded.yaml");
+    let policy = include_bytes!("../../policies/embedded.yaml");
     pipe.write_all(policy).expect("it is read");
     drop(pipe);
     let output = check.wait_with_output().expect("it ends with its input");
@@ -442,7 +439,7 @@ fn a_reader_that_has_seen_enough_is_no_failure() {
         // The reader is gone before there is anything to read.
         drop(check.stdout.take());
         let mut pipe = check.stdin.take().expect("it is piped");
-        let policy = include_bytes!("../policies/embedded.yaml");
+        let policy = include_bytes!("../../policies/embedded.yaml");
         pipe.write_all(policy).expect("it is read");
         drop(pipe);
         let output = check.wait_with_output().expect("it ends with its input");

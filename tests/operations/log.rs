@@ -11,17 +11,15 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use crate::{
+use crate::support::{
+    admin,
+    authority::Authority,
+    client::{CREATE, Line, grpc, old_form},
+    ports::Kept,
     process::Sidecar,
-    support::{
-        admin,
-        authority::Authority,
-        client::{CREATE, Line, grpc, old_form},
-        ports::Kept,
-        served::{ANY, policy_file},
-        soon, until,
-        upstream::Upstream,
-    },
+    served::{ANY, policy_file},
+    soon, until,
+    upstream::Upstream,
 };
 
 /// Enough calls that their log lines are several times what a pipe holds.

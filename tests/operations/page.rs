@@ -6,17 +6,15 @@ use std::{env, net::SocketAddr, path::PathBuf, process::Stdio};
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::{
+use crate::support::{
+    admin,
+    client::{CREATE, DELETE, Line, batch_form, grpc, with},
+    load::Loading,
+    nodes::Nodes,
+    ports::Kept,
     process::Sidecar,
-    support::{
-        admin,
-        client::{CREATE, DELETE, Line, batch_form, grpc, with},
-        load::Loading,
-        nodes::Nodes,
-        ports::Kept,
-        served::{ANY, Served, one_at_a_time, policy_file},
-        upstream::{Upstream, refusal},
-    },
+    served::{ANY, Served, one_at_a_time, policy_file},
+    upstream::{Upstream, refusal},
 };
 
 /// True once the page has had two samples and shows a figure.

@@ -11,10 +11,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-use crate::{
-    process::Sidecar,
-    support::{admin, load::Loading, ports::Kept, until},
-};
+use crate::support::{admin, load::Loading, ports::Kept, process::Sidecar, until};
 
 fn shipped(path: &str) -> PathBuf {
     crate::support::root().join("deploy").join(path)
@@ -107,9 +104,9 @@ async fn the_alerts_fire_in_trouble_and_only_then() {
 }
 
 /// Metrics that have no series until an entry has to go alone, a method is observed
-/// (`tests/observe.rs` looks at those) or limited (`tests/limited.rs`),
-/// there is an endpoint (`tests/log.rs`), or ferry has a
-/// certificate (`tests/tls.rs`).
+/// (`tests/batching/observe.rs` looks at those) or limited (`tests/forwarding/limited.rs`),
+/// there is an endpoint (`tests/operations/log.rs`), or ferry has a
+/// certificate (`tests/forwarding/tls.rs`).
 const LATER: [&str; 9] = [
     names::LIMITED_CALLS,
     names::CERTIFICATE_EXPIRY,

@@ -15,15 +15,13 @@ use h2::{Reason, client::SendRequest};
 use tokio::{net::TcpStream, task::JoinHandle};
 use tonic::{Code, Status};
 
-use crate::{
+use crate::support::{
+    client::{CREATE, Line, grpc, more, old_form},
+    ports::Kept,
     process::Sidecar,
-    support::{
-        client::{CREATE, Line, grpc, more, old_form},
-        ports::Kept,
-        served::{ANY, Served, policy_file},
-        until,
-        upstream::Upstream,
-    },
+    served::{ANY, Served, policy_file},
+    until,
+    upstream::Upstream,
 };
 
 const GENERATIONS: usize = 3;

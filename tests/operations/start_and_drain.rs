@@ -13,16 +13,14 @@ use tokio::{
 };
 use tonic::Code;
 
-use crate::{
+use crate::support::{
+    WITHIN, admin,
+    client::{CREATE, Call, Line, grpc, more, old_form},
+    load::Loading,
     process::Sidecar,
-    support::{
-        WITHIN, admin,
-        client::{CREATE, Call, Line, grpc, more, old_form},
-        load::Loading,
-        served::{self, Served},
-        signal, soon, until,
-        upstream::Upstream,
-    },
+    served::{self, Served},
+    signal, soon, until,
+    upstream::Upstream,
 };
 
 /// Waits until nothing listens at the sidecar's address any more.

@@ -22,17 +22,15 @@ use tonic::{
     transport::{Certificate, Identity, Server, ServerTlsConfig, server::TcpIncoming},
 };
 
-use crate::{
+use crate::support::{
+    admin,
+    authority::Authority,
+    client::{CREATE, Line, grpc, old_form, with},
+    ports::Kept,
     process::Sidecar,
-    support::{
-        admin,
-        authority::Authority,
-        client::{CREATE, Line, grpc, old_form, with},
-        ports::Kept,
-        served::{ANY, Served, one_at_a_time, policy_file},
-        soon, until,
-        upstream::{Upstream, refusal},
-    },
+    served::{ANY, Served, one_at_a_time, policy_file},
+    soon, until,
+    upstream::{Upstream, refusal},
 };
 
 /// A collector that takes spans over OTLP, and keeps them.

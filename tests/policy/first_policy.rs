@@ -9,9 +9,8 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use self::users::{Reflection, Users};
-use crate::{
-    process::Sidecar,
-    support::{admin, authority::Authority, ports::Kept, served::Served, soon, until},
+use crate::support::{
+    admin, authority::Authority, ports::Kept, process::Sidecar, served::Served, soon, until,
 };
 
 const GETS: &str = r#"{"method": "GetUser", "request": {"userId": "c"}}

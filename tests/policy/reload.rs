@@ -18,15 +18,13 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tonic::Code;
 
-use crate::{
+use crate::support::{
+    admin,
+    client::{CREATE, Line, grpc, messages, more, old_form},
     process::Sidecar,
-    support::{
-        admin,
-        client::{CREATE, Line, grpc, messages, more, old_form},
-        served::{ANY, Served, one_at_a_time, policy_file},
-        until,
-        upstream::Upstream,
-    },
+    served::{ANY, Served, one_at_a_time, policy_file},
+    until,
+    upstream::Upstream,
 };
 
 /// Reloads in one test; every other file is broken.

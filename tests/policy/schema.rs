@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::{python_client::python, support::root};
+use crate::{services::python_client::python, support::root};
 
 /// The policy in `yaml` as JSON, with each value as the loader sees it. Older readers of
 /// YAML take `off` for a boolean; the loader and editors take it for text.

@@ -12,11 +12,11 @@ use tokio::{
 use tonic::Code;
 
 use crate::{
-    own_service::{PLACE, Shop, block},
-    process::announced,
+    batching::own_service::{PLACE, Shop, block},
     support::{
         admin,
         client::{Line, grpc},
+        process::announced,
         root, signal, soon, until,
     },
 };

@@ -12,10 +12,7 @@ use tokio::{
     process::Command,
 };
 
-use crate::{
-    process::announced,
-    support::{admin, root, signal, soon, upstream::Upstream},
-};
+use crate::support::{admin, process::announced, root, signal, soon, upstream::Upstream};
 
 const FERRY: &str = env!("CARGO_BIN_EXE_ferry");
 

@@ -5,6 +5,7 @@
 //! tests of its own, in which it must find a planted violation and pass a clean file.
 
 mod docs;
+mod imports;
 mod manual;
 mod purity;
 mod source;
@@ -31,6 +32,11 @@ fn assert_clean(faults: &[String]) {
 #[test]
 fn the_pure_cores_touch_no_clock_lock_socket_or_log() {
     assert_clean(&purity::purity(&checkout()));
+}
+
+#[test]
+fn folders_import_in_the_documented_order() {
+    assert_clean(&imports::order(&checkout()));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use tokio::{
 use tonic::Code;
 
 use crate::{
-    python_client::python,
+    services::python_client::python,
     support::{
         admin,
         client::{Line, frame, grpc, more, with},
@@ -439,7 +439,7 @@ async fn a_put_without_company_reaches_the_upstream_as_the_put_that_it_was() {
     assert_ne!(endpoint, shipped);
     let batched = endpoint.replace("lone_call: unchanged", "lone_call: batched");
     for (policy, method) in [(endpoint, "KV/Put"), (batched, "KV/Txn")] {
-        let sidecar = crate::process::Sidecar::with_policy(&policy).await;
+        let sidecar = crate::support::process::Sidecar::with_policy(&policy).await;
         let line = Line::open(sidecar.address).await;
         // This upstream names the method that it does not know.
         let status = put(&line, &Put::of("k", "v")).await.unwrap_err();

@@ -5,10 +5,7 @@ use std::{env, process::Stdio};
 
 use tokio::process::Command;
 
-use crate::{
-    process::Sidecar,
-    support::{root, served::patient},
-};
+use crate::support::{process::Sidecar, root, served::patient};
 
 /// Runs a script, which must succeed, and returns what it printed.
 pub(crate) async fn python(script: &str, arguments: &[&str]) -> String {

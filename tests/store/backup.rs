@@ -13,15 +13,13 @@ use tempfile::TempDir;
 use tokio::{io::AsyncReadExt as _, net::TcpListener, process::Command};
 use tonic::Code;
 
-use crate::{
+use crate::support::{
+    client::{CREATE, Line, grpc, old_form},
+    load::Loading,
+    nodes::{Nodes, member_at},
+    ports::Kept,
     process::Sidecar,
-    support::{
-        client::{CREATE, Line, grpc, old_form},
-        load::Loading,
-        nodes::{Nodes, member_at},
-        ports::Kept,
-        served, signal, soon, until,
-    },
+    served, signal, soon, until,
 };
 
 const NODES: [u64; 3] = [1, 2, 3];

@@ -11,14 +11,12 @@ use tokio::{
     time::{self, Instant},
 };
 
-use crate::{
+use crate::support::{
+    WITHIN,
+    faults::Rule,
+    load::{Loaded, Loading},
+    nodes::Nodes,
     process::Sidecar,
-    support::{
-        WITHIN,
-        faults::Rule,
-        load::{Loaded, Loading},
-        nodes::Nodes,
-    },
 };
 use ferry::raft::crash_point;
 

@@ -5,17 +5,15 @@ use std::{path::Path, process::Output};
 
 use tonic::Code;
 
-use crate::{
+use crate::support::{
+    admin,
+    authority::Authority,
+    client::{CREATE, LIST, Line, frame, grpc, old_form, with},
+    faults::{Rule, home_of},
+    load::Loading,
+    nodes::{Nodes, group_at, member_at},
     process::Sidecar,
-    support::{
-        admin,
-        authority::Authority,
-        client::{CREATE, LIST, Line, frame, grpc, old_form, with},
-        faults::{Rule, home_of},
-        load::Loading,
-        nodes::{Nodes, group_at, member_at},
-        until,
-    },
+    until,
 };
 use ferry::{
     proto::{

@@ -7,18 +7,16 @@ use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tonic::Code;
 
-use crate::{
+use crate::support::{
+    admin,
+    client::{CREATE, LIST, Line, frame, grpc, old_form, with},
+    faults::Rule,
+    load::Loading,
+    nodes::{Nodes, group_at, groups_at, member_at},
     process::Sidecar,
-    support::{
-        admin,
-        client::{CREATE, LIST, Line, frame, grpc, old_form, with},
-        faults::Rule,
-        load::Loading,
-        nodes::{Nodes, group_at, groups_at, member_at},
-        served::patient,
-        slow_disk::SlowDisk,
-        soon, standstill, until,
-    },
+    served::patient,
+    slow_disk::SlowDisk,
+    soon, standstill, until,
 };
 use ferry::{proto::mqtt::ListSessionRequest, raft::keys, telemetry::names};
 

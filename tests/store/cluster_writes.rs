@@ -8,16 +8,14 @@ use ferry::proto::meta::{
 use futures_util::future::join_all;
 use tonic::transport::Channel;
 
-use crate::{
-    process::Sidecar,
-    support::{
-        hot::{
-            common, delete, mqtt, offset, offsets, set, subscribe, subscriptions, subscriptions_of,
-            unsubscribe,
-        },
-        nodes::Nodes,
-        served::patient,
+use crate::support::{
+    hot::{
+        common, delete, mqtt, offset, offsets, set, subscribe, subscriptions, subscriptions_of,
+        unsubscribe,
     },
+    nodes::Nodes,
+    process::Sidecar,
+    served::patient,
 };
 
 const NODES: [u64; 3] = [1, 2, 3];

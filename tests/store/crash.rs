@@ -18,13 +18,11 @@ use ferry::{
 };
 use tempfile::TempDir;
 
-use crate::{
+use crate::support::{
+    client::Line,
+    load::{Loaded, Loading},
     process::Sidecar,
-    support::{
-        client::Line,
-        load::{Loaded, Loading},
-        served, until,
-    },
+    served, until,
 };
 
 /// Cycles to run, if the variable does not say how many.

@@ -8,16 +8,14 @@ use tokio::{
 };
 use tonic::Code;
 
-use crate::{
+use crate::support::{
+    admin,
+    client::{CREATE, grpc, old_form, with},
+    load::Loading,
+    nodes::Nodes,
     process::announced,
-    support::{
-        admin,
-        client::{CREATE, grpc, old_form, with},
-        load::Loading,
-        nodes::Nodes,
-        slow_disk::SlowDisk,
-        soon, until,
-    },
+    slow_disk::SlowDisk,
+    soon, until,
 };
 
 /// One node that is its own majority.

@@ -20,14 +20,12 @@ use futures_util::TryStreamExt as _;
 use tokio::process::Command;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{
+use crate::support::{
+    client::{CREATE, Line, old_form, with},
+    load::Loading,
+    nodes::Nodes,
     process::Sidecar,
-    support::{
-        client::{CREATE, Line, old_form, with},
-        load::Loading,
-        nodes::Nodes,
-        root, until,
-    },
+    root, until,
 };
 
 const FERRY: &str = env!("CARGO_BIN_EXE_ferry");

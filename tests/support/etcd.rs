@@ -14,7 +14,7 @@ use super::{
     ports::Kept,
     signal, until,
 };
-use crate::process::Sidecar;
+use crate::support::process::Sidecar;
 
 /// The shipped policy, which names etcd's usual port.
 const POLICY: &str = "policies/etcd.yaml";

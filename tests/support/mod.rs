@@ -13,6 +13,7 @@ pub(crate) mod hot;
 pub(crate) mod load;
 pub(crate) mod nodes;
 pub(crate) mod ports;
+pub(crate) mod process;
 pub(crate) mod robustmq;
 pub(crate) mod robustmq_values;
 pub(crate) mod served;

@@ -9,16 +9,14 @@ use tokio::{
 use tonic::Code;
 
 use super::attacked::{guarded, refused, until_refused};
-use crate::{
+use crate::support::{
+    admin,
+    client::{CREATE, Line, grpc, old_form, with},
+    hostile,
     process::Sidecar,
-    support::{
-        admin,
-        client::{CREATE, Line, grpc, old_form, with},
-        hostile,
-        served::{ANY, one_at_a_time, policy_file},
-        soon, until,
-        upstream::Upstream,
-    },
+    served::{ANY, one_at_a_time, policy_file},
+    soon, until,
+    upstream::Upstream,
 };
 
 const SILENT: &str = "/test.Streams/SilentUntilLeft";

@@ -7,16 +7,14 @@ use std::{
 
 use ferry::telemetry::names;
 
-use crate::{
+use crate::support::{
+    admin,
+    client::Line,
+    hostile::{ATTACKS, Hostile},
     process::Sidecar,
-    support::{
-        admin,
-        client::Line,
-        hostile::{ATTACKS, Hostile},
-        served::{ANY, policy_file},
-        until,
-        upstream::Upstream,
-    },
+    served::{ANY, policy_file},
+    until,
+    upstream::Upstream,
 };
 
 /// The memory that an attack may add: the bounds that the guards below set, and what

@@ -92,7 +92,10 @@ impl Client {
 
     pub(super) fn node() -> Self {
         env::var_os("NODE_PATH").expect("NODE_PATH is not set: run `make test`");
-        Self::Node(script("node".as_ref(), "tests/protocol/client.js"))
+        Self::Node(script(
+            "node".as_ref(),
+            "tests/forwarding/protocol/client.js",
+        ))
     }
 
     /// Makes `call` for so many `callers` at once, on new connections to `target`.

@@ -8,16 +8,14 @@ use ferry::{
 };
 
 use super::{assert_noted, in_source, keep_current, noted_table, notes, table};
-use crate::{
+use crate::support::{
+    admin,
+    authority::Authority,
+    client::{CREATE, Line, grpc, old_form, with},
     process::Sidecar,
-    support::{
-        admin,
-        authority::Authority,
-        client::{CREATE, Line, grpc, old_form, with},
-        served::{ANY, one_at_a_time, policy_file},
-        until,
-        upstream::Upstream,
-    },
+    served::{ANY, one_at_a_time, policy_file},
+    until,
+    upstream::Upstream,
 };
 
 /// The type and the labels of each metric that has been scraped.

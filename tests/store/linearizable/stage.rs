@@ -5,13 +5,11 @@ use std::{env, net::SocketAddr, time::Duration};
 use tokio::time;
 
 use super::{callers::Callers, procedures::Origin};
-use crate::{
+use crate::support::{
+    faults::{Faults, Rule},
+    nodes::Nodes,
     process::Sidecar,
-    support::{
-        faults::{Faults, Rule},
-        nodes::Nodes,
-        until,
-    },
+    until,
 };
 
 pub(super) const NODES: [u64; 3] = [1, 2, 3];

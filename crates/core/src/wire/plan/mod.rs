@@ -132,22 +132,10 @@ impl Plan {
                 request: wrap.request.clone(),
             });
         }
-        let Marked {
-            messages,
-            marks,
-            request,
-            entry,
-            levels,
-            key_parts,
-            key_names,
-            discriminators,
-            discriminator_names,
-            alone_if,
-        } = Marked::of(&shape)?;
-        let remembers = !key_parts.is_empty() || !discriminators.is_empty();
-        let messages = messages
-            .into_iter()
-            .zip(marks)
+        let marked = Marked::of(&shape)?;
+        let (request, entry, levels) = (marked.request, marked.entry, marked.levels);
+        let remembers = !marked.key_parts.is_empty() || !marked.discriminators.is_empty();
+        let messages = std::iter::zip(marked.messages, marked.marks)
             .map(|(message, marks)| MessageType::new(message, marks))
             .collect::<Result<Vec<_>, _>>()?;
         let batched_name = match (&shape.wrap, levels.last()) {
@@ -198,8 +186,8 @@ impl Plan {
             wrap: shape.wrap,
             share,
             keys: shape.keys,
-            key_parts,
-            discriminators,
+            key_parts: marked.key_parts,
+            discriminators: marked.discriminators,
             remembers,
             maps,
             reply: shape.reply,
@@ -207,9 +195,9 @@ impl Plan {
             learns_size: has_parts || !rules.unbatch_on.is_empty(),
             rules,
             lift: shape.lift,
-            key_names,
-            discriminator_names,
-            alone_if,
+            key_names: marked.key_names,
+            discriminator_names: marked.discriminator_names,
+            alone_if: marked.alone_if,
         })
     }
 

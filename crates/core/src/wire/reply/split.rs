@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{opened::Opened, pairing::Owned};
 use crate::wire::{
-    encoding::{Malformed, Step, ValueType, WireType, records, put_len, put_tag},
+    encoding::{Malformed, Step, ValueType, WireType, put_len, put_tag, records},
     plan::{ErrorRule, Expected, Missing, Plan, ReplyCheck, SplitError, SplitShape},
     request::{Form, Piece},
 };

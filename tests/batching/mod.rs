@@ -1,0 +1,15 @@
+//! Calls that share batches: who shares with whom, each caller's answer, overload and fairness.
+
+mod bad_input;
+mod barrier;
+mod cancellation;
+mod fairness;
+mod limiter;
+mod merging;
+mod metadata;
+mod observe;
+mod overload;
+mod own_forms;
+pub(crate) mod own_service;
+mod replies;
+mod unmerged;

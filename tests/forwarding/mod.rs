@@ -1,0 +1,12 @@
+//! Calls outside batches, and gRPC's protocol on every path: connections, TLS, health and guards.
+
+mod connection;
+mod faults;
+mod guards;
+mod health;
+mod interop;
+mod limited;
+mod load;
+mod protocol;
+mod tls;
+mod transparency;

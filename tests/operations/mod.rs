@@ -1,0 +1,11 @@
+//! Running ferry: its command line, start and shutdown, telemetry and deployment files.
+
+mod command_line;
+mod deploy;
+mod explain;
+mod log;
+mod page;
+mod prometheus;
+mod socket_handover;
+mod start_and_drain;
+mod traces;

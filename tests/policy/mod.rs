@@ -1,0 +1,5 @@
+//! Writing, checking and reloading a policy.
+
+mod first_policy;
+mod reload;
+mod schema;

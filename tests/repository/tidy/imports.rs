@@ -1,0 +1,94 @@
+//! Holds ARCHITECTURE.md's order of folders against the code.
+
+use regex::Regex;
+
+use super::source::{File, words};
+
+/// Modules that use one which the table does not list after them, and names that it has in vain.
+pub(super) fn order(files: &[File]) -> Vec<String> {
+    let row = Regex::new(r"(?m)^\| `(\S+/)` \| (.*→.*) \|$").unwrap();
+    let page = files.iter().find(|file| file.path == "ARCHITECTURE.md");
+    let rows: Vec<_> = row.captures_iter(&page.unwrap().text).collect();
+    assert!(!rows.is_empty(), "ARCHITECTURE.md has no table of imports");
+    let mut faults = Vec::new();
+    for (_, [root, order]) in rows.iter().map(regex::Captures::extract) {
+        let rank = |name: &str| {
+            order
+                .split('→')
+                .position(|it| words(it).any(|it| it == name))
+        };
+        let base = module_of(root);
+        let mut unseen: Vec<_> = words(order).collect();
+        for file in files
+            .iter()
+            .filter(|it| it.is_source() && it.path.starts_with(root))
+        {
+            let module = module_of(&file.path);
+            let Some(&own) = module.get(base.len()) else {
+                continue;
+            };
+            unseen.retain(|name| *name != own);
+            if rank(own).is_none() && file.path[root.len()..].contains('/') {
+                faults.push(format!("{root}: the table lacks `{own}`"));
+            }
+            for path in paths(&file.code(), &module) {
+                if let Some(&[used, ..]) = path.strip_prefix(&base[..])
+                    && used != own
+                    && rank(used).is_some_and(|used| Some(used) <= rank(own))
+                {
+                    faults.push(format!("{}: `{own}` uses `{used}`", file.path));
+                }
+            }
+        }
+        faults.extend(unseen.iter().map(|name| format!("{root} has no `{name}`")));
+    }
+    faults.dedup();
+    faults
+}
+
+fn module_of(path: &str) -> Vec<&str> {
+    let (_, within) = path.split_once("src/").unwrap();
+    let names = within.trim_end_matches(".rs").split('/');
+    names.filter(|name| !["", "mod"].contains(name)).collect()
+}
+
+/// The paths from `crate` or `super` that the `code` of `module` names, and all their beginnings.
+fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<Vec<&'a str>> {
+    static TOKEN: std::sync::LazyLock<Regex> =
+        std::sync::LazyLock::new(|| Regex::new(r"\w+|::\{|::|\S").unwrap());
+    let (mut found, mut groups, mut path) = (Vec::new(), Vec::new(), None::<Vec<&str>>);
+    for token in TOKEN.find_iter(code).map(|token| token.as_str()) {
+        match (token, &mut path) {
+            ("crate", _) => path = Some(Vec::new()),
+            ("super", _) => _ = path.get_or_insert_with(|| module.to_vec()).pop(),
+            ("::", _) => {}
+            ("::{", _) => groups.push(path.clone()),
+            (",", _) => path = groups.last().cloned().flatten(),
+            ("}", _) => path = groups.pop().and(None),
+            (name, Some(path)) if name.starts_with(char::is_alphabetic) => {
+                path.push(name);
+                found.push(path.clone());
+            }
+            _ => path = None,
+        }
+    }
+    found
+}
+
+#[test]
+fn an_import_against_the_order_is_found_in_any_spelling() {
+    for (code, faults) in [
+        ("use crate::wire::{low::{a, top}, mid::b};", 0),
+        ("use crate::{lock, wire::{low::{a, b}, top::C}};", 1),
+        ("fn f() { super::super::top::g() }", 1),
+        ("use crate::wire::peer;", 1),
+    ] {
+        let table = "| `src/wire/` | `top` → `mid`, `peer` → `low` |";
+        let mut files = vec![
+            File::new("ARCHITECTURE.md", table),
+            File::new("src/wire/mid/a.rs", code),
+        ];
+        files.extend(["top", "peer", "low"].map(|it| File::new(&format!("src/wire/{it}.rs"), "")));
+        assert_eq!(order(&files).len(), faults, "{code}");
+    }
+}

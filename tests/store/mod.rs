@@ -1,0 +1,14 @@
+//! ferry's own Raft store, embedded and as a cluster.
+
+mod backup;
+mod chaos;
+mod cluster;
+mod cluster_faults;
+mod cluster_writes;
+mod crash;
+mod groups;
+mod hot_writes;
+mod linearizable;
+mod lone_node;
+mod upgrade;
+mod upkeep;
