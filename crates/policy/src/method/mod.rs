@@ -1,24 +1,12 @@
 //! Checks one method of the policy, and turns its names into a plan of field numbers.
+//!
+//! Each of `descriptors`, `request` and `reply` uses only those before it.
 
-mod barrier;
 pub(crate) mod broadcast;
-mod columns;
-mod descriptor_files;
 mod descriptors;
-mod editions;
-mod entry;
-mod fit;
-mod form;
-mod lift;
 pub(crate) mod limited;
-mod matching;
-mod nesting;
-mod parts;
 mod reply;
-mod share;
-mod status_type;
-mod statuses;
-mod value_path;
+mod request;
 
 use std::sync::Arc;
 
@@ -27,17 +15,20 @@ use ferry_layers::wire::{Condition, FieldState, KeyUse, Plan, Require, Shape};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use self::{
-    descriptors::{Types, field},
-    form::Form,
-    value_path::Place,
+    descriptors::{Place, Types, field, fields, kind},
+    request::{
+        barrier, columns,
+        form::{self, Form},
+        lift,
+    },
 };
 use crate::{
     sections::{Method, MethodFile, Mode, REPLY_BYTES, SPLIT_BYTES},
     yaml::{At, Found},
 };
 pub use descriptors::Descriptors;
-pub(crate) use lift::unlike;
-pub(crate) use matching::is_key_name;
+pub(crate) use descriptors::unlike;
+pub(crate) use reply::is_key_name;
 
 /// The embedded group keeps a key's length in 16 bits, as MQTT does.
 const MAX_KEY: usize = 65_535;
@@ -285,7 +276,7 @@ fn plan(
         around: form.around.iter().map(FieldDescriptor::number).collect(),
         lift,
         wrap,
-        entry_key: keys.iter().map(|steps| form::numbers(steps)).collect(),
+        entry_key: keys.iter().map(|steps| fields::numbers(steps)).collect(),
         keys: use_of_keys?,
         discriminators,
         alone_if,
@@ -360,7 +351,7 @@ fn entry_fields(
     let mut fields = Vec::with_capacity(names.len());
     for (i, name) in names.iter().enumerate() {
         let path = format!("{path}[{i}]");
-        let Some(steps) = form::path(entry, name, &path, found) else {
+        let Some(steps) = fields::path(entry, name, &path, found) else {
             continue;
         };
         let is_list = |step: &FieldDescriptor| step.cardinality() == Cardinality::Repeated;
@@ -410,7 +401,7 @@ fn scalar(
             return written.fault(path, what, found);
         }
         while let Some(place) = rest.pop() {
-            if let Some(what) = place.steps.iter().find_map(form::own_default) {
+            if let Some(what) = place.steps.iter().find_map(fields::own_default) {
                 return written.fault(path, what, found);
             }
             match place.message() {
@@ -420,30 +411,4 @@ fn scalar(
         }
     }
     Some(scalars)
-}
-
-/// Whether values of `one` are encoded like values of `other`.
-pub(super) fn alike(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
-    kind(one) == kind(other)
-}
-
-/// A field's type as the .proto file writes it.
-pub(super) fn kind(field: &FieldDescriptor) -> String {
-    let kind = match field.kind() {
-        // Each map has an entry type with a name of its own, even if two maps are of the same
-        // type.
-        Kind::Message(entry) if field.is_map() => {
-            let (key, value) = (entry.map_entry_key_field(), entry.map_entry_value_field());
-            return format!("map<{}, {}>", kind(&key), kind(&value));
-        }
-        // It is encoded in another way than a message of the same type.
-        Kind::Message(message) if field.is_group() => format!("group {}", message.full_name()),
-        Kind::Message(message) => message.full_name().to_owned(),
-        Kind::Enum(kind) => kind.full_name().to_owned(),
-        other => format!("{other:?}").to_lowercase(),
-    };
-    match field.is_list() {
-        true => format!("repeated {kind}"),
-        false => kind,
-    }
 }

@@ -4,6 +4,12 @@
 //! Each source is a pool of its own. The policy's pools come before the built-in one, so that a
 //! policy can bring its own version of a service that ferry knows.
 
+mod editions;
+pub(super) mod fields;
+mod files;
+mod nesting;
+mod value_path;
+
 use std::{
     collections::{HashMap, HashSet},
     fs,
@@ -17,8 +23,10 @@ use prost_reflect::{
 
 use ferry_layers::wire::{Field, Kind, Message, NonPortable, Require};
 
-use super::descriptor_files::{pool, reflected};
+use self::files::{pool, reflected};
 use crate::yaml::{At, Found, Position, fault, nearest};
+pub(crate) use fields::{alike, field, is_choice, kind, own_default, unlike};
+pub(super) use value_path::{Place, is_integer, single, type_name};
 
 /// All descriptors that a policy can refer to.
 #[derive(Debug)]
@@ -230,7 +238,7 @@ fn seen_from<'a>(message: &'a MessageDescriptor, package: &str) -> impl Iterator
 
 /// The message types that can be reached from a request, in the form that `wire` needs.
 #[derive(Default)]
-pub(super) struct Types {
+pub(crate) struct Types {
     messages: Vec<Message>,
     known: HashMap<String, usize>,
     /// The types whose fields are still to be read. A chain of types may be too long for the stack.
@@ -351,23 +359,4 @@ fn choice(field: &FieldDescriptor) -> Option<u32> {
     let mut all = choice.parent_message().oneofs();
     let place = all.position(|one| one == choice)?;
     u32::try_from(place).ok().filter(|_| !choice.is_synthetic())
-}
-
-/// The field of `message` with this `name`, or an error that suggests the nearest valid name.
-pub(super) fn field(message: &MessageDescriptor, name: &str) -> Result<FieldDescriptor, String> {
-    message.get_field_by_name(name).ok_or_else(|| {
-        let names: Vec<_> = message
-            .fields()
-            .map(|field| field.name().to_owned())
-            .collect();
-        let meant = nearest(name, names.iter().map(String::as_str));
-        match names.is_empty() {
-            true => format!("{} has no fields", message.full_name()),
-            false => format!(
-                "{} has no such field{meant}; it has {}",
-                message.full_name(),
-                names.join(", ")
-            ),
-        }
-    })
 }

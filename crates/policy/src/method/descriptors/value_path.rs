@@ -3,7 +3,7 @@
 use ferry_layers::wire::rules::{Path, Step, ValueType};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{descriptors::scalar_kind, form};
+use super::{fields, scalar_kind};
 use crate::yaml::{At, Found};
 
 /// How deep the messages of a key may nest. It also ends types that contain themselves.
@@ -13,25 +13,25 @@ const KEY_FIELDS: usize = 64;
 
 /// A value that lies in an element of a list, or is the element.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Place {
+pub(crate) struct Place {
     /// The fields that lead to it.
-    pub(super) steps: Vec<FieldDescriptor>,
-    pub(super) kind: Kind,
+    pub(crate) steps: Vec<FieldDescriptor>,
+    pub(crate) kind: Kind,
 }
 
 impl Place {
     /// A value of this `kind` that is the element itself.
-    pub(super) const fn root(kind: Kind) -> Self {
+    pub(crate) const fn root(kind: Kind) -> Self {
         let steps = Vec::new();
         Self { steps, kind }
     }
 
-    pub(super) fn message(&self) -> Option<&MessageDescriptor> {
+    pub(crate) fn message(&self) -> Option<&MessageDescriptor> {
         self.kind.as_message()
     }
 
     /// Its field `field`.
-    pub(super) fn child(&self, field: &FieldDescriptor) -> Self {
+    pub(crate) fn child(&self, field: &FieldDescriptor) -> Self {
         Self {
             steps: [&self.steps[..], std::slice::from_ref(field)].concat(),
             kind: field.kind(),
@@ -39,25 +39,25 @@ impl Place {
     }
 
     /// Its fields that hold a single value.
-    pub(super) fn children(&self) -> Vec<Self> {
+    pub(crate) fn children(&self) -> Vec<Self> {
         let fields = self.message().into_iter().flat_map(|own| own.fields());
         fields.filter(single).map(|f| self.child(&f)).collect()
     }
 
     /// The name of its field; empty for the element itself.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.steps.last().map_or("", FieldDescriptor::name)
     }
 
     /// The single value that the dotted `name` leads to from here; a dot is this one itself.
-    pub(super) fn resolve(&self, name: &At<String>, at: &str, found: &mut Found) -> Option<Self> {
+    pub(crate) fn resolve(&self, name: &At<String>, at: &str, found: &mut Found) -> Option<Self> {
         if name.value == "." {
             return Some(self.clone());
         }
         let Some(message) = self.message() else {
             return name.fault(at, "the value has no fields; write a dot for itself", found);
         };
-        let steps = form::path(message, name, at, found)?;
+        let steps = fields::path(message, name, at, found)?;
         if let Some(list) = steps.iter().find(|step| !single(step)) {
             let what = format!("{} must be a single value, not a list", list.full_name());
             return name.fault(at, what, found);
@@ -66,7 +66,7 @@ impl Place {
     }
 
     /// Its path. If it is a message, the path does not say what it consists of.
-    pub(super) fn path(&self) -> Path {
+    pub(crate) fn path(&self) -> Path {
         let step = |field: &FieldDescriptor| {
             let members = field.containing_oneof().into_iter();
             let members = members.flat_map(|oneof| oneof.fields().collect::<Vec<_>>());
@@ -90,7 +90,7 @@ impl Place {
     }
 
     /// Its path as a key; `None` if it is a message with lists, or too large.
-    pub(super) fn key(&self) -> Option<Path> {
+    pub(crate) fn key(&self) -> Option<Path> {
         self.key_within(KEY_DEPTH, &mut { KEY_FIELDS })
     }
 
@@ -108,17 +108,17 @@ impl Place {
     }
 
     /// Whether both are values of one type.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
         type_name(&self.kind) == type_name(&other.kind)
     }
 
     /// Whether it is an integer that is encoded as a plain varint.
-    pub(super) fn is_integer(&self) -> bool {
+    pub(crate) fn is_integer(&self) -> bool {
         is_integer(&self.kind)
     }
 }
 
-pub(super) fn is_integer(kind: &Kind) -> bool {
+pub(crate) fn is_integer(kind: &Kind) -> bool {
     matches!(
         kind,
         Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64
@@ -126,7 +126,7 @@ pub(super) fn is_integer(kind: &Kind) -> bool {
 }
 
 /// A type as the .proto file writes it.
-pub(super) fn type_name(kind: &Kind) -> String {
+pub(crate) fn type_name(kind: &Kind) -> String {
     match kind {
         Kind::Message(message) => message.full_name().to_owned(),
         Kind::Enum(kind) => kind.full_name().to_owned(),
@@ -135,6 +135,6 @@ pub(super) fn type_name(kind: &Kind) -> String {
 }
 
 /// Whether `field` holds one value, and is no group.
-pub(super) fn single(field: &FieldDescriptor) -> bool {
+pub(crate) fn single(field: &FieldDescriptor) -> bool {
     field.cardinality() != Cardinality::Repeated && !field.is_group()
 }

@@ -5,11 +5,7 @@
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{
-    alike,
-    descriptors::same,
-    lift::{is_choice, unlike},
-};
+use crate::method::descriptors::{alike, is_choice, same, unlike};
 
 /// How a message stands for a caller's reply.
 #[derive(Debug, Default)]

@@ -7,12 +7,12 @@ use ferry_layers::wire::{
 };
 use prost_reflect::Kind;
 
-use super::{
-    form::Form,
-    parts::Parts,
-    value_path::{Place, type_name},
-};
+use super::parts::Parts;
 use crate::{
+    method::{
+        descriptors::{Place, type_name},
+        request::form::Form,
+    },
     sections::{MatchFile, MethodFile},
     yaml::{At, Found},
 };

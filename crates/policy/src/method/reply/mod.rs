@@ -1,6 +1,12 @@
 //! Resolves the `reply` key, from names to field numbers: how a batch's reply is split among
 //! its callers.
 
+mod fit;
+mod matching;
+mod parts;
+mod status_type;
+mod statuses;
+
 use std::collections::HashSet;
 
 use ferry_layers::wire::{
@@ -9,19 +15,19 @@ use ferry_layers::wire::{
 };
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::{
-    columns,
-    descriptors::field,
+use self::{
     fit::Fit,
-    form::{Form, own_default},
-    kind,
     parts::{Parts, Splitting},
-    statuses,
+};
+use super::{
+    descriptors::{field, kind, own_default},
+    request::{columns, form::Form},
 };
 use crate::{
     sections::{HeldFile, MethodFile, ReplyFile},
     yaml::{At, Found, Position},
 };
+pub(crate) use matching::is_key_name;
 
 /// What callers are told if the reply lacks what it must have and the policy names no other
 /// status.
@@ -211,7 +217,7 @@ fn unsplit(path: &str, method: &MethodDescriptor, target: &MethodDescriptor) -> 
 
 /// Refuses lists in `reply` outside of its `parts`, unless the policy allows them: each caller
 /// gets a copy of all that is not a part.
-pub(super) fn no_list_for_all(
+fn no_list_for_all(
     (path, at): (&str, Position),
     file: &ReplyFile,
     reply: &MessageDescriptor,
@@ -250,7 +256,7 @@ fn list_in(reply: &MessageDescriptor, parts: &[u32]) -> Option<FieldDescriptor> 
 }
 
 /// Refuses the first of these `keys` that is set. All of them are about the parts of a reply.
-pub(super) fn none_of(
+fn none_of(
     keys: &[&str],
     (path, file): (&str, &ReplyFile),
     what: &str,
@@ -297,7 +303,7 @@ fn held(
     })
 }
 
-pub(super) fn named(
+fn named(
     message: &MessageDescriptor,
     name: &At<String>,
     path: &str,

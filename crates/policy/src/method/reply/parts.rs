@@ -8,16 +8,15 @@ use ferry_layers::wire::{
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
-    alike,
     fit::Fit,
-    form::{self, Form},
-    kind,
     matching::{Sides, read_fields},
-    reply::{named, no_list_for_all, none_of},
-    statuses,
-    value_path::{Place, single, type_name},
+    named, no_list_for_all, none_of, statuses,
 };
 use crate::{
+    method::{
+        descriptors::{Place, alike, fields, kind, single, type_name},
+        request::form::Form,
+    },
     sections::{MethodFile, ReplyFile},
     yaml::{At, Found},
 };
@@ -52,7 +51,7 @@ impl Parts {
                 stream: Some(Stream::Parts),
             });
         }
-        let meant = || form::meant(&reply, &name.value).filter(FieldDescriptor::is_list);
+        let meant = || fields::meant(&reply, &name.value).filter(FieldDescriptor::is_list);
         let list = named(&reply, name, &path, found).or_else(meant)?;
         let element = Place::root(list.kind());
         let has_length = matches!(element.kind, Kind::Message(_) | Kind::String | Kind::Bytes);
@@ -256,7 +255,7 @@ impl Splitting<'_> {
             return Some((None, element.clone()));
         };
         let path = format!("{}.reply.unwrap", self.whole.path);
-        let meant = || form::meant(element, &name.value).filter(single);
+        let meant = || fields::meant(element, &name.value).filter(single);
         let inner = named(element, name, &path, found).or_else(meant)?;
         match inner.kind() {
             Kind::Message(part) if single(&inner) => {

@@ -7,8 +7,8 @@ use ferry_layers::wire::{
 };
 use prost_reflect::{EnumDescriptor, Kind};
 
-use super::value_path::Place;
 use crate::{
+    method::descriptors::Place,
     sections::{StatusFile, codes},
     yaml::{At, Found},
 };

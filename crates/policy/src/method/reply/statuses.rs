@@ -5,13 +5,12 @@ use ferry_layers::wire::rules::{ErrorRule, Matching, Rules, StatusList, StatusRu
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{
-    descriptors::field,
     matching::{Sides, index_of, key_pair},
     parts::Parts,
     status_type::{Candidate, numbers_of},
-    value_path::{Place, single},
 };
 use crate::{
+    method::descriptors::{Place, field, single},
     sections::{MethodFile, StatusFile},
     yaml::{At, Found},
 };

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::form;
 use crate::{
+    method::descriptors::fields,
     sections::{Method, MethodFile},
     yaml::{At, Found, nearest},
 };
 
 /// Marks the methods of `files` that wait or are waited for, since their keys are needed.
 /// Returns what each method waits for.
-pub(super) fn read(files: &mut [MethodFile]) -> Vec<Barrier> {
+pub(crate) fn read(files: &mut [MethodFile]) -> Vec<Barrier> {
     let awaited = files.iter().flat_map(|file| &file.barrier);
     let awaited: BTreeSet<_> = awaited.map(|name| name.value.clone()).collect();
     for file in &mut *files {
@@ -27,7 +27,7 @@ pub(super) fn read(files: &mut [MethodFile]) -> Vec<Barrier> {
 }
 
 /// What one method waits for, as written in the file.
-pub(super) struct Barrier {
+pub(crate) struct Barrier {
     path: String,
     of: String,
     names: Vec<At<String>>,
@@ -35,7 +35,7 @@ pub(super) struct Barrier {
 
 /// Resolves what the methods wait for, once all of them are checked. `keys` are the types of
 /// each method's keys.
-pub(super) fn check(
+pub(crate) fn check(
     barriers: &[Barrier],
     methods: &mut [Method],
     keys: &[Vec<Kind>],
@@ -81,9 +81,9 @@ pub(super) fn check(
 
 /// The types of an entry's keys, in order. Types are treated as one if equal values of them
 /// have the same hash (`wire::key_hash`).
-pub(super) fn key_types(entry: &MessageDescriptor, names: &[At<String>]) -> Vec<Kind> {
+pub(crate) fn key_types(entry: &MessageDescriptor, names: &[At<String>]) -> Vec<Kind> {
     // Names that do not resolve have already been reported.
-    let steps = |name| form::path(entry, name, "", &mut Found::default());
+    let steps = |name| fields::path(entry, name, "", &mut Found::default());
     let keys = names.iter().filter_map(|name| steps(name)?.pop());
     let kind = |key: FieldDescriptor| match key.kind() {
         Kind::Bytes => Kind::String,

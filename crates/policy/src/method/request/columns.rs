@@ -6,11 +6,9 @@ use ferry_layers::wire::{
 };
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{
-    form::{self, Form},
-    value_path::{is_integer, single},
-};
+use super::form::Form;
 use crate::{
+    method::descriptors::{fields, is_integer, single},
     sections::{ColumnsFile, MethodFile, ValuesFile},
     yaml::{At, Found, Position},
 };
@@ -19,7 +17,7 @@ use crate::{
 const COUNT_NAMES: [&str; 5] = ["num_rows", "row_count", "rows", "n_rows", "num_entries"];
 
 /// The table of a method that has `columns` or `tensors`; `Some(None)` if it has neither.
-pub(super) fn table(file: &MethodFile, form: &Form, found: &mut Found) -> Option<Option<Table>> {
+pub(crate) fn table(file: &MethodFile, form: &Form, found: &mut Found) -> Option<Option<Table>> {
     let (path, reply) = (&file.path, &file.form.reply);
     let (request, response) = (form.target.input(), form.target.output());
     let (key, at) = match (&file.form.columns, file.form.tensors, &reply.columns) {
@@ -137,7 +135,7 @@ fn layout(file: &ColumnsFile, message: &MessageDescriptor, found: &mut Found) ->
                    must: &str,
                    role: &dyn Fn(&FieldDescriptor) -> Option<Role>| {
         let at = format!("{}.{key}", file.path);
-        let added = form::path(message, name, &at, found).and_then(|steps| {
+        let added = fields::path(message, name, &at, found).and_then(|steps| {
             let role = role(steps.last()?).or_else(|| name.fault(&at, must, found))?;
             let added = insert(layout.as_mut()?, &steps, role);
             added.or_else(|| name.fault(&at, "has two roles, or lies in a map", found))
@@ -229,7 +227,7 @@ fn other_lists(layout: &mut Layout, message: &MessageDescriptor, may_hold_rows: 
 
 /// Keeps calls out of batches whose list seems to hold columns or tensors although the policy
 /// appends it like entries: the upstream would read other rows than the callers sent.
-pub(super) fn guard(form: &Form, rules: &mut Rules) -> Option<Condition> {
+pub(crate) fn guard(form: &Form, rules: &mut Rules) -> Option<Condition> {
     if form.wrap.is_some() || rules.table.is_some() {
         return None;
     }
@@ -252,7 +250,7 @@ pub(super) fn guard(form: &Form, rules: &mut Rules) -> Option<Condition> {
          batched; describe the rows with columns or tensors",
         field.name()
     ));
-    let mut path = form::numbers(&form.around);
+    let mut path = fields::numbers(&form.around);
     path.push(field.number());
     let is = FieldState::Present;
     Some(Condition { path, is })

@@ -3,13 +3,17 @@
 
 use ferry_layers::wire::{Kind, Made, Wrap};
 
-use super::{descriptors::Types, form::Form, kind};
-use crate::{sections::MethodFile, yaml::Found};
+use super::form::Form;
+use crate::{
+    method::descriptors::{Types, kind},
+    sections::MethodFile,
+    yaml::Found,
+};
 
 impl Form {
     /// Refuses keys that speak of an entry's fields if entries have none, and a single form
     /// beside a list that it cannot be written to.
-    pub(super) fn has_fields(&self, file: &MethodFile, found: &mut Found) -> Option<()> {
+    pub(crate) fn has_fields(&self, file: &MethodFile, found: &mut Found) -> Option<()> {
         let list = &file.batched_field.value;
         let of = kind(&self.batched);
         let of = of.trim_start_matches("repeated ");
@@ -38,7 +42,7 @@ impl Form {
 
     /// Adds the types on the way from the `request` to an entry, and returns the entry's.
     /// `lifts` says whether some of the request's fields make the entry.
-    pub(super) fn entry_type(
+    pub(crate) fn entry_type(
         &self,
         types: &mut Types,
         request: usize,

@@ -2,39 +2,39 @@
 //! another method. Also resolves the fields, given by path, that keep calls apart.
 
 use ferry_layers::wire::{Condition, FieldState, Lift, Wrap};
-use prost_reflect::{
-    Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Value,
-};
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::{
-    descriptors::{Descriptors, field, same},
-    kind, share,
-};
+use super::share;
 use crate::{
+    method::descriptors::{
+        Descriptors,
+        fields::{field, kind, meant, numbers, own_default, path},
+        same,
+    },
     sections::MethodFile,
-    yaml::{At, Found, fault},
+    yaml::{At, Found},
 };
 
 /// Where the entries of a method go.
-pub(super) struct Form {
+pub(crate) struct Form {
     /// The method that batches call: the listed one, or another.
-    pub(super) target: MethodDescriptor,
+    pub(crate) target: MethodDescriptor,
     /// The field of the target's request that holds the entries.
-    pub(super) batched: FieldDescriptor,
+    pub(crate) batched: FieldDescriptor,
     /// The fields that hold the messages around that one, outermost first.
-    pub(super) around: Vec<FieldDescriptor>,
+    pub(crate) around: Vec<FieldDescriptor>,
     /// The type that has the entry's fields, by which rules refer to them.
-    pub(super) entry: MessageDescriptor,
+    pub(crate) entry: MessageDescriptor,
     /// Whether entries are strings or bytes, or messages that a call has as one field. Then `entry`
     /// is the type of the request that holds them.
-    pub(super) bare: bool,
+    pub(crate) bare: bool,
     /// How a request becomes an entry, if the target is another method.
-    pub(super) wrap: Option<Wrap>,
+    pub(crate) wrap: Option<Wrap>,
 }
 
 impl Form {
     /// Resolves where the calls of `method` go.
-    pub(super) fn of(
+    pub(crate) fn of(
         file: &MethodFile,
         method: &MethodDescriptor,
         descriptors: &Descriptors,
@@ -229,7 +229,7 @@ fn holds(message: &MessageDescriptor, held: &MessageDescriptor) -> bool {
 }
 
 /// Resolves `discriminator_fields`, each to field numbers from the request down.
-pub(super) fn discriminators(
+pub(crate) fn discriminators(
     file: &MethodFile,
     request: &MessageDescriptor,
     form: &Form,
@@ -264,7 +264,7 @@ pub(super) fn discriminators(
 }
 
 /// Resolves `unbatchable_if`, each to field numbers from the request down.
-pub(super) fn conditions(
+pub(crate) fn conditions(
     file: &MethodFile,
     request: &MessageDescriptor,
     found: &mut Found,
@@ -290,7 +290,7 @@ pub(super) fn conditions(
 /// Checks that lifting leaves the fields that keep calls apart where they are. If the single
 /// form is part of the same message, a lifted field ends up in the entry, where it separates no
 /// calls.
-pub(super) fn stays<'a>(
+pub(crate) fn stays<'a>(
     file: &MethodFile,
     (lift, entry): (&Lift, &MessageDescriptor),
     discriminators: impl Iterator<Item = &'a [u32]>,
@@ -323,48 +323,9 @@ pub(super) fn stays<'a>(
     all_stay
 }
 
-pub(super) fn numbers(steps: &[FieldDescriptor]) -> Vec<u32> {
-    steps.iter().map(FieldDescriptor::number).collect()
-}
-
-/// Resolves a dotted path to its fields.
-pub(super) fn path(
-    request: &MessageDescriptor,
-    name: &At<String>,
-    at: &str,
-    found: &mut Found,
-) -> Option<Vec<FieldDescriptor>> {
-    let mut message = Some(request.clone());
-    let mut steps: Vec<FieldDescriptor> = Vec::new();
-    for step in name.value.split('.') {
-        let Some(within) = message else {
-            let parent = steps.last().map_or("", FieldDescriptor::full_name);
-            let what = format!("{parent} is not a message, so it has no {step}");
-            return name.fault(at, what, found);
-        };
-        let field = match field(&within, step) {
-            Ok(field) => field,
-            Err(why) => return name.fault(at, why, found),
-        };
-        message = match field.kind() {
-            Kind::Message(within) => Some(within),
-            _ => None,
-        };
-        steps.push(field);
-    }
-    Some(steps)
-}
-
-/// The field of `message` that `name` was probably meant to be.
-pub(super) fn meant(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
-    let fields: Vec<_> = message.fields().collect();
-    let near = fault::meant(name, fields.iter().map(|field| field.name()))?;
-    message.get_field_by_name(near)
-}
-
 /// Refuses a member of a oneof: another member can replace its value, so it cannot tell entries
 /// apart.
-pub(super) fn one_of_none(
+pub(crate) fn one_of_none(
     field: &FieldDescriptor,
     name: &At<String>,
     at: &str,
@@ -387,7 +348,7 @@ pub(super) fn one_of_none(
 
 /// Refuses a field that is judged by being empty, unless the upstream also reads an absent one
 /// as 0 or empty. Members of a oneof are refused as well.
-pub(super) fn zero_if_absent(
+pub(crate) fn zero_if_absent(
     field: &FieldDescriptor,
     name: &At<String>,
     at: &str,
@@ -400,24 +361,8 @@ pub(super) fn zero_if_absent(
     }
 }
 
-/// Why an absent `field` does not mean 0 or empty, if that is so: proto2 has explicit defaults,
-/// and enumerations whose first value can be any number.
-pub(super) fn own_default(field: &FieldDescriptor) -> Option<&'static str> {
-    if field.cardinality() == Cardinality::Required {
-        return None; // Never absent: a message without it is refused.
-    }
-    let own = match field.default_value() {
-        Value::List(_) | Value::Map(_) => false,
-        Value::EnumNumber(number) => number != 0,
-        value => value != field.kind().default_value(),
-    };
-    own.then_some(
-        "has a custom default: must be a field that is 0, false or empty when it is absent",
-    )
-}
-
 /// The key and the name to blame for a plan that contradicts itself.
-pub(super) fn blame<'a>(
+pub(crate) fn blame<'a>(
     file: &'a MethodFile,
     why: &ferry_layers::wire::PlanError,
 ) -> (&'static str, &'a At<String>) {

@@ -7,21 +7,21 @@
 //! or callers would be told that it was written.
 
 use ferry_layers::wire::{Lift, LiftedField};
-use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{Cardinality, FieldDescriptor, MessageDescriptor};
 
-use super::{
-    alike,
-    descriptors::{Descriptors, field, same},
-    kind,
-    share::may_lack,
-};
+use super::share::may_lack;
 use crate::{
+    method::descriptors::{
+        Descriptors,
+        fields::{alike, field, kind, other_default, unlike},
+        same,
+    },
     sections::LiftFile,
     yaml::{At, Found, Position},
 };
 
 /// The single form while it is being checked.
-pub(super) struct Single<'a> {
+pub(crate) struct Single<'a> {
     path: &'a str,
     file: &'a LiftFile,
     request: &'a MessageDescriptor,
@@ -34,7 +34,7 @@ pub(super) struct Single<'a> {
 
 impl<'a> Single<'a> {
     /// The message that `file` names, next to the `request` in batch form.
-    pub(super) fn of(
+    pub(crate) fn of(
         (path, file): (&'a str, &'a LiftFile),
         request: &'a MessageDescriptor,
         stays: &'a [At<String>],
@@ -73,7 +73,7 @@ impl<'a> Single<'a> {
     }
 
     /// Resolves which field of a request becomes an entry of `batched`, as a whole.
-    pub(super) fn value(&self, batched: &FieldDescriptor, found: &mut Found) -> Option<Lift> {
+    pub(crate) fn value(&self, batched: &FieldDescriptor, found: &mut Found) -> Option<Lift> {
         let (path, list, of) = (self.path, batched.name(), kind(batched));
         let of = of.trim_start_matches("repeated ");
         let [(from, to)] = &self.file.fields[..] else {
@@ -103,7 +103,7 @@ impl<'a> Single<'a> {
 
     /// Resolves how the single form becomes an `entry`. `needed` are the fields without which
     /// no entry is valid.
-    pub(super) fn lifted(
+    pub(crate) fn lifted(
         &self,
         entry: &MessageDescriptor,
         needed: impl Iterator<Item = FieldDescriptor>,
@@ -236,48 +236,4 @@ impl<'a> Single<'a> {
         let name = lacking.full_name();
         Some(format!("has no {name}, which is required"))
     }
-}
-
-/// Why a value of `one` does not mean the same as a value of `other`; `None` if it does.
-pub(crate) fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
-    if !alike(one, other) {
-        let (is, must) = (kind(one), kind(other));
-        let name = other.name();
-        return Some(format!("is {is}, {name} is {must}; both must be the same"));
-    }
-    if is_choice(one) != is_choice(other) {
-        let (one, other) = if is_choice(one) {
-            (one, other)
-        } else {
-            (other, one)
-        };
-        return Some(format!(
-            "{} is in a oneof and {} is not: both must be, or neither",
-            one.full_name(),
-            other.full_name()
-        ));
-    }
-    other_default(one, other)
-}
-
-/// Why a value that a caller leaves out of `one` is read as something else in `other`.
-fn other_default(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
-    // A message's default is an empty message, which never equals one from another file.
-    let is_told = one.cardinality() == Cardinality::Required
-        || matches!(one.kind(), Kind::Message(_))
-        || one.default_value() == other.default_value();
-    (!is_told).then(|| {
-        format!(
-            "{} and {} have different defaults: must have the same, since a caller may leave the \
-             field out",
-            one.full_name(),
-            other.full_name()
-        )
-    })
-}
-
-/// Whether another field's value can replace that of `field`.
-pub(super) fn is_choice(field: &FieldDescriptor) -> bool {
-    let choice = field.containing_oneof();
-    choice.is_some_and(|choice| !choice.is_synthetic())
 }

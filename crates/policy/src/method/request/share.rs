@@ -5,8 +5,9 @@
 use ferry_layers::wire::SharedField;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{descriptors::field, form::one_of_none, lift::unlike};
+use super::form::one_of_none;
 use crate::{
+    method::descriptors::{field, unlike},
     sections::{LiftFile, MethodFile},
     yaml::{At, Found},
 };

@@ -1,0 +1,149 @@
+//! Finds the fields of a message by name, and compares their types.
+
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, Value};
+
+use crate::yaml::{At, Found, fault, nearest};
+
+/// The field of `message` with this `name`, or an error that suggests the nearest valid name.
+pub(crate) fn field(message: &MessageDescriptor, name: &str) -> Result<FieldDescriptor, String> {
+    message.get_field_by_name(name).ok_or_else(|| {
+        let names: Vec<_> = message
+            .fields()
+            .map(|field| field.name().to_owned())
+            .collect();
+        let meant = nearest(name, names.iter().map(String::as_str));
+        match names.is_empty() {
+            true => format!("{} has no fields", message.full_name()),
+            false => format!(
+                "{} has no such field{meant}; it has {}",
+                message.full_name(),
+                names.join(", ")
+            ),
+        }
+    })
+}
+
+/// Resolves a dotted path to its fields.
+pub(crate) fn path(
+    request: &MessageDescriptor,
+    name: &At<String>,
+    at: &str,
+    found: &mut Found,
+) -> Option<Vec<FieldDescriptor>> {
+    let mut message = Some(request.clone());
+    let mut steps: Vec<FieldDescriptor> = Vec::new();
+    for step in name.value.split('.') {
+        let Some(within) = message else {
+            let parent = steps.last().map_or("", FieldDescriptor::full_name);
+            let what = format!("{parent} is not a message, so it has no {step}");
+            return name.fault(at, what, found);
+        };
+        let field = match field(&within, step) {
+            Ok(field) => field,
+            Err(why) => return name.fault(at, why, found),
+        };
+        message = match field.kind() {
+            Kind::Message(within) => Some(within),
+            _ => None,
+        };
+        steps.push(field);
+    }
+    Some(steps)
+}
+
+/// The field of `message` that `name` was probably meant to be.
+pub(crate) fn meant(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
+    let fields: Vec<_> = message.fields().collect();
+    let near = fault::meant(name, fields.iter().map(|field| field.name()))?;
+    message.get_field_by_name(near)
+}
+
+pub(crate) fn numbers(steps: &[FieldDescriptor]) -> Vec<u32> {
+    steps.iter().map(FieldDescriptor::number).collect()
+}
+
+/// Why an absent `field` does not mean 0 or empty, if that is so: proto2 has explicit defaults,
+/// and enumerations whose first value can be any number.
+pub(crate) fn own_default(field: &FieldDescriptor) -> Option<&'static str> {
+    if field.cardinality() == Cardinality::Required {
+        return None; // Never absent: a message without it is refused.
+    }
+    let own = match field.default_value() {
+        Value::List(_) | Value::Map(_) => false,
+        Value::EnumNumber(number) => number != 0,
+        value => value != field.kind().default_value(),
+    };
+    own.then_some(
+        "has a custom default: must be a field that is 0, false or empty when it is absent",
+    )
+}
+
+/// A field's type as the .proto file writes it.
+pub(crate) fn kind(field: &FieldDescriptor) -> String {
+    let kind = match field.kind() {
+        // Each map has an entry type with a name of its own, even if two maps are of the same
+        // type.
+        Kind::Message(entry) if field.is_map() => {
+            let (key, value) = (entry.map_entry_key_field(), entry.map_entry_value_field());
+            return format!("map<{}, {}>", kind(&key), kind(&value));
+        }
+        // It is encoded in another way than a message of the same type.
+        Kind::Message(message) if field.is_group() => format!("group {}", message.full_name()),
+        Kind::Message(message) => message.full_name().to_owned(),
+        Kind::Enum(kind) => kind.full_name().to_owned(),
+        other => format!("{other:?}").to_lowercase(),
+    };
+    match field.is_list() {
+        true => format!("repeated {kind}"),
+        false => kind,
+    }
+}
+
+/// Whether values of `one` are encoded like values of `other`.
+pub(crate) fn alike(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
+    kind(one) == kind(other)
+}
+
+/// Why a value of `one` does not mean the same as a value of `other`; `None` if it does.
+pub(crate) fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
+    if !alike(one, other) {
+        let (is, must) = (kind(one), kind(other));
+        let name = other.name();
+        return Some(format!("is {is}, {name} is {must}; both must be the same"));
+    }
+    if is_choice(one) != is_choice(other) {
+        let (one, other) = if is_choice(one) {
+            (one, other)
+        } else {
+            (other, one)
+        };
+        return Some(format!(
+            "{} is in a oneof and {} is not: both must be, or neither",
+            one.full_name(),
+            other.full_name()
+        ));
+    }
+    other_default(one, other)
+}
+
+/// Why a value that a caller leaves out of `one` is read as something else in `other`.
+pub(crate) fn other_default(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
+    // A message's default is an empty message, which never equals one from another file.
+    let is_told = one.cardinality() == Cardinality::Required
+        || matches!(one.kind(), Kind::Message(_))
+        || one.default_value() == other.default_value();
+    (!is_told).then(|| {
+        format!(
+            "{} and {} have different defaults: must have the same, since a caller may leave the \
+             field out",
+            one.full_name(),
+            other.full_name()
+        )
+    })
+}
+
+/// Whether another field's value can replace that of `field`.
+pub(crate) fn is_choice(field: &FieldDescriptor) -> bool {
+    let choice = field.containing_oneof();
+    choice.is_some_and(|choice| !choice.is_synthetic())
+}

@@ -1,0 +1,8 @@
+//! Resolves the keys that say how requests become the entries of a batch.
+
+pub(super) mod barrier;
+pub(super) mod columns;
+mod entry;
+pub(super) mod form;
+pub(super) mod lift;
+mod share;
