@@ -26,7 +26,8 @@ mod tests;
 mod yaml;
 
 pub use describe::{SetKey, describe, describe_node, plan, schema, set_keys};
-pub use reload::{Install, Reload, ReloadCause, ReloadablePolicy, Source};
+pub use load::Source;
+pub use reload::{Install, Reload, ReloadCause, ReloadablePolicy};
 pub use sections::{
     AddressOverrides, Classify, CollectorSettings, Connections, Guards, Health, Idempotent, Listen,
     MetadataRules, Method, Mode, NodeAdmin, NodeFile, OnError, OtherMetadata, Policy, Retry,
@@ -39,7 +40,7 @@ pub use {
     infer::{Inferred, has_no_side_effects, infer},
     method::Descriptors,
     routes::{Fallback, Merge, RouteSpec, Routes, Target},
-    sections::{Limited, Role, application_baggage},
-    services::{Check, Layout, OnFailure},
+    sections::{Layout, Limited, Role, application_baggage},
+    services::{Check, OnFailure},
     yaml::spelling::{address, endpoint, selector},
 };

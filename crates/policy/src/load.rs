@@ -1,13 +1,15 @@
 //! Reads a policy, in the order of its checks.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use tonic::Code;
 
 use crate::{
     keys::TOP,
     method::{self, Descriptors, broadcast, limited},
-    reload::Source,
     sections::{
         AddressOverrides, File, Health, Policy, Secret, ShedAnswer, TOKEN_CHARS, Upstream,
         idempotent, listen, metadata, upstream,
@@ -18,6 +20,67 @@ use crate::{
 /// Under `descriptors`, this stands for the upstream's server reflection.
 const REFLECTION: &str = "reflection";
 const EMBEDDED: &str = include_str!("../embedded.yaml");
+
+/// Where a policy comes from: a file, and the addresses of the command line that override it.
+#[derive(Clone, Debug)]
+pub struct Source {
+    path: PathBuf,
+    pub(crate) overrides: AddressOverrides,
+    /// Unless there are none, they replace the policy's upstream.
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) reflected: Reflected,
+}
+
+/// The descriptor set that the upstream's server reflection has given, if any.
+pub(crate) type Reflected = Option<Arc<[u8]>>;
+
+impl Source {
+    /// The file at `path`, with `overrides` in the place of what it says.
+    #[must_use]
+    pub const fn new(path: PathBuf, overrides: AddressOverrides) -> Self {
+        Self {
+            path,
+            overrides,
+            endpoints: Vec::new(),
+            reflected: None,
+        }
+    }
+
+    /// The same with these `endpoints` in the place of the file's upstream, unless there are none.
+    #[doc(hidden)]
+    pub fn with_endpoints(self, endpoints: Vec<String>) -> Self {
+        Self { endpoints, ..self }
+    }
+
+    /// The same with the descriptor `set` that the upstream's server reflection has given.
+    #[doc(hidden)]
+    pub fn with_reflected(self, set: Option<Arc<[u8]>>) -> Self {
+        Self {
+            reflected: set,
+            ..self
+        }
+    }
+
+    /// Checks `yaml` in the place of the file's content.
+    #[doc(hidden)]
+    pub fn load(&self, yaml: &str) -> Result<Policy, Faults> {
+        Policy::load_for(yaml, self)
+    }
+
+    /// Reads the policy as it is now.
+    ///
+    /// # Errors
+    /// Every fault of the file at once.
+    pub fn read(&self) -> Result<Policy, Faults> {
+        Policy::read_for(self)
+    }
+
+    /// The path of the policy file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
 
 impl Policy {
     /// Checks the policy in `yaml`.

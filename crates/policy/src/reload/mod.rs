@@ -11,7 +11,7 @@ mod restart_only;
 use std::{
     collections::VecDeque,
     fmt,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -21,8 +21,9 @@ use ferry_layers::lock::lock;
 use prometheus::{IntCounterVec, IntGauge};
 
 use crate::{
-    sections::{AddressOverrides, Mode, Policy},
-    yaml::{Faults, FileStamp, is_settled, spelling},
+    load::{Reflected, Source},
+    sections::{Mode, Policy},
+    yaml::{FileStamp, is_settled, spelling},
 };
 
 /// How often the files are checked. A change takes effect at the second check that sees it, so
@@ -33,67 +34,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_CHECKS: u32 = 3;
 /// How many reloads are remembered for the admin pages.
 const REMEMBERED: usize = 32;
-
-/// Where a policy comes from: a file, and the addresses of the command line that override it.
-#[derive(Clone, Debug)]
-pub struct Source {
-    path: PathBuf,
-    pub(crate) overrides: AddressOverrides,
-    /// Unless there are none, they replace the policy's upstream.
-    pub(crate) endpoints: Vec<String>,
-    pub(crate) reflected: Reflected,
-}
-
-/// The descriptor set that the upstream's server reflection has given, if any.
-type Reflected = Option<Arc<[u8]>>;
-
-impl Source {
-    /// The file at `path`, with `overrides` in the place of what it says.
-    #[must_use]
-    pub const fn new(path: PathBuf, overrides: AddressOverrides) -> Self {
-        Self {
-            path,
-            overrides,
-            endpoints: Vec::new(),
-            reflected: None,
-        }
-    }
-
-    /// The same with these `endpoints` in the place of the file's upstream, unless there are none.
-    #[doc(hidden)]
-    pub fn with_endpoints(self, endpoints: Vec<String>) -> Self {
-        Self { endpoints, ..self }
-    }
-
-    /// The same with the descriptor `set` that the upstream's server reflection has given.
-    #[doc(hidden)]
-    pub fn with_reflected(self, set: Option<Arc<[u8]>>) -> Self {
-        Self {
-            reflected: set,
-            ..self
-        }
-    }
-
-    /// Checks `yaml` in the place of the file's content.
-    #[doc(hidden)]
-    pub fn load(&self, yaml: &str) -> Result<Policy, Faults> {
-        Policy::load_for(yaml, self)
-    }
-
-    /// Reads the policy as it is now.
-    ///
-    /// # Errors
-    /// Every fault of the file at once.
-    pub fn read(&self) -> Result<Policy, Faults> {
-        Policy::read_for(self)
-    }
-
-    /// The path of the policy file.
-    #[must_use]
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-}
 
 /// What asked for a reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -379,6 +319,7 @@ mod tests {
     use prometheus::Opts;
 
     use super::*;
+    use crate::sections::AddressOverrides;
 
     #[tokio::test]
     async fn a_reload_looks_at_no_file_on_a_thread_that_serves() {

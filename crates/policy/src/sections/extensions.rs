@@ -11,8 +11,8 @@ use super::{
     reflection::Reflection,
     rules::{Health, Policy, Upstream},
     upstream::BATCH_TIMEOUT,
+    validate::Layout,
 };
-use crate::services::Layout;
 
 /// They travel in the policy's `idempotent` and `metadata`, whose fields are private. A program may
 /// replace either, so each has a copy.

@@ -23,6 +23,7 @@ mod shed;
 pub(crate) mod telemetry;
 mod traces;
 pub(crate) mod upstream;
+mod validate;
 
 pub(crate) use bounds::{REPLY_BYTES, SPLIT_BYTES};
 pub use connections::Connections;
@@ -44,3 +45,4 @@ pub(crate) use secret::TOKEN_CHARS;
 pub use shed::ShedAnswer;
 pub use telemetry::Telemetry;
 pub use traces::{CollectorSettings, SecretHeader};
+pub use validate::Layout;

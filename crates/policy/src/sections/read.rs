@@ -205,7 +205,7 @@ fn upstream(
     extensions.http1 = of_remote("http1");
     extensions.proxy = super::connections::proxy(&upstream, found);
     extensions.reflection.headers = reflection::headers(&upstream, found);
-    let layout = upstream.choice("validate", &crate::services::Layout::ALL, found);
+    let layout = upstream.choice("validate", &super::Layout::ALL, found);
     extensions.validate = layout.and_then(|layout| layout.value);
     let broadcast = upstream.texts("broadcast", found).unwrap_or_default();
     if !broadcast.is_empty() && upstream.node("embedded").is_some() {

@@ -6,9 +6,8 @@ mod robustmq;
 use ferry_base::command::{Expansion, Kind};
 use ferry_layers::wire::Plan;
 
-pub use self::robustmq::Layout;
 use self::robustmq::{METHODS, Values};
-use crate::sections::{Mode, Policy};
+use crate::sections::{Layout, Mode, Policy};
 
 /// What the messages of a method are checked for, beyond what its descriptors say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

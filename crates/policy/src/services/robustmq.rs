@@ -6,31 +6,7 @@
 
 use ferry_layers::wire::{WireType, records};
 
-/// How a range of RobustMQ's versions encodes sessions and subscriptions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
-    /// Since v0.3.4.
-    WithTenant,
-    /// Before v0.3.4.
-    WithoutTenant,
-}
-
-impl Layout {
-    /// The values, by their names in a policy.
-    pub(crate) const ALL: [(&'static str, Option<Self>); 3] = [
-        ("robustmq-v0.3.4", Some(Self::WithTenant)),
-        ("robustmq-v0.2.14", Some(Self::WithoutTenant)),
-        ("off", None),
-    ];
-
-    /// The versions that are known to have it.
-    pub const fn versions(self) -> &'static str {
-        match self {
-            Self::WithTenant => "RobustMQ v0.3.4 to v0.4.11",
-            Self::WithoutTenant => "RobustMQ v0.2.14 to v0.3.3",
-        }
-    }
-}
+use crate::sections::Layout;
 
 /// What a request holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
