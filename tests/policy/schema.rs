@@ -73,6 +73,8 @@ async fn a_policy_that_the_schema_refuses_is_told_where() {
     wrong("/methods/0/window", json!({"max_entires": 2}));
     wrong("/upstream/embedded", json!({}));
     wrong("/upstream/limit", json!({"max": 0}));
+    wrong("/upstream/connections", json!({"max": 1_025}));
+    wrong("/methods/0/window", json!({"max_bytes": 1_023}));
     wrong("/admin", json!(7));
     wrong("/methods/0/reply", json!({"require": [{"field": "x"}]}));
     let said = judged(&policies).await;

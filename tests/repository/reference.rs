@@ -1,7 +1,7 @@
 //! Generates `docs/reference/` from the code, and fails if a page is stale.
 //!
 //! `FERRY_WRITE_DOCS=1` rewrites the pages instead. Only the part between a page's markers is
-//! generated. What the code cannot supply, such as examples, is in `reference/notes.txt`.
+//! generated. What the code cannot supply, such as exit codes, is in `reference/notes.txt`.
 
 mod cli;
 mod keys;

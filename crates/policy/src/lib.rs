@@ -14,7 +14,6 @@
 
 mod describe;
 mod infer;
-mod keys;
 mod load;
 mod method;
 mod reload;
@@ -36,7 +35,7 @@ pub use sections::{
 pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
-    describe::{other_routes, warnings},
+    describe::{KeyRow, key_rows, other_routes, warnings},
     infer::{Inferred, has_no_side_effects, infer},
     method::Descriptors,
     routes::{Fallback, Merge, RouteSpec, Routes, Target},

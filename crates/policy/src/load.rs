@@ -5,14 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use tonic::Code;
-
 use crate::{
-    keys::TOP,
     method::{self, Descriptors, broadcast, limited},
     sections::{
-        AddressOverrides, File, Health, Policy, Secret, ShedAnswer, TOKEN_CHARS, Upstream,
-        idempotent, listen, metadata, upstream,
+        AddressOverrides, File, Health, Policy, Secret, TOKEN_CHARS, TOP, Upstream, idempotent,
+        listen, metadata, upstream,
     },
     yaml::{At, Faults, FileStamp, Found, regular_file, spelling, tree},
 };
@@ -250,12 +247,7 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
         leader_hint,
         idempotent: idempotent.unwrap_or_default(),
         health,
-        shed: ShedAnswer {
-            code: file
-                .shed_status
-                .map_or(Code::ResourceExhausted, |status| status.value),
-            pushback: file.shed_pushback.is_none_or(|pushback| pushback.value),
-        },
+        shed: file.shed,
         metadata,
         telemetry: file.telemetry,
         methods,

@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, path::Path};
 
 use ferry::{
-    policy::{self, NodeFile, Policy},
+    policy::{self, KeyRow, NodeFile, Policy},
     wire::frame::STATUS_NAMES,
 };
 use serde_json::{Value, json};
 
-use super::{assert_noted, keep_current, notes, table};
+use super::{keep_current, table};
 
 /// The schema of every key, by its path, such as `methods[].window.linger`.
 fn keys(schema: &Value) -> BTreeMap<String, &Value> {
@@ -93,21 +93,17 @@ fn yaml(text: &str) -> Value {
     serde_yaml::from_str_with_options(text, options).expect(text)
 }
 
-/// A table for each section of the file, in the order of the notes.
-fn page(section: &str, schema: &Value) -> String {
+/// A table for each section of the file, in the order of the declarations.
+fn page(rows: &[KeyRow], schema: &Value) -> String {
     let keys = keys(schema);
-    assert_noted(section, keys.keys());
     let mut sections: Vec<(&str, Vec<Vec<String>>)> = Vec::new();
-    for row in notes(section) {
-        let [path, default, example, ref range @ ..] = row[..] else {
-            panic!("{row:?}: needs a default and an example");
-        };
-        let key = keys.get(path);
-        let key = key.unwrap_or_else(|| panic!("{path}: no such key; remove it from notes.txt"));
+    for [path, default, range, example, description] in rows {
+        let key = keys[path];
+        assert!(!description.is_empty(), "{path}: needs a description");
+        assert!(!example.is_empty(), "{path}: needs an example");
         assert!(fits(&yaml(example), key), "{path}: {example}: wrong type");
         let (parent, name) = path.rsplit_once('.').unwrap_or(("", path));
-        let range = range.first().map(|range| format!(" ({range})"));
-        let description = key["description"].as_str().unwrap_or_default();
+        let range = (!range.is_empty()).then(|| format!(" ({range})"));
         let cells = vec![
             format!("`{name}`"),
             type_of(key) + &range.unwrap_or_default(),
@@ -130,14 +126,13 @@ fn page(section: &str, schema: &Value) -> String {
 
 /// Fails unless writing each literal default changes nothing, in the first of `files` that accepts it.
 fn assert_defaults(
-    section: &str,
+    rows: &[KeyRow],
     files: &[Value],
     load: impl Fn(&Value) -> Result<String, String>,
 ) {
     let loaded = |file| load(file).unwrap_or_else(|errors| panic!("{errors}"));
     let without: Vec<_> = files.iter().map(loaded).collect();
-    for row in notes(section) {
-        let (path, default) = (row[0], row[1]);
+    for [path, default, ..] in rows {
         if !default.starts_with('`') {
             continue;
         }
@@ -162,12 +157,14 @@ fn slot<'a>(file: &'a mut Value, path: &str) -> Option<&'a mut Value> {
 
 #[test]
 fn the_policy_page_is_current() {
-    keep_current("policy.md", &page("policy", &policy::schema()));
+    let [rows, _] = policy::key_rows();
+    keep_current("policy.md", &page(&rows, &policy::schema()));
 }
 
 #[test]
 fn the_node_page_is_current() {
-    keep_current("node.md", &page("node", &NodeFile::schema()));
+    let [_, rows] = policy::key_rows();
+    keep_current("node.md", &page(&rows, &NodeFile::schema()));
 }
 
 #[test]
@@ -175,6 +172,7 @@ fn the_documented_defaults_of_a_policy_are_the_real_ones() {
     let remote = json!({
         "version": 1,
         "upstream": {"endpoints": ["http://127.0.0.1:1"]},
+        "limited": [{"selector": "etcdserverpb.KV/Range"}],
         "methods": [{
             "selector": "etcdserverpb.KV/Put",
             "call": "etcdserverpb.KV/Txn",
@@ -189,7 +187,8 @@ fn the_documented_defaults_of_a_policy_are_the_real_ones() {
         }],
     });
     let embedded = json!({"version": 1, "upstream": {"embedded": {}}, "methods": []});
-    assert_defaults("policy", &[remote, embedded], |file| {
+    let [rows, _] = policy::key_rows();
+    assert_defaults(&rows, &[remote, embedded], |file| {
         let policy = Policy::load(&file.to_string(), Path::new("policy.yaml"));
         let mut policy = policy.map_err(|errors| errors.to_string())?;
         policy.text = "".into();
@@ -201,7 +200,8 @@ fn the_documented_defaults_of_a_policy_are_the_real_ones() {
 fn the_documented_defaults_of_a_node_are_the_real_ones() {
     let tls = json!({"cert": "node.pem", "key": "node.key", "ca": "ca.pem"});
     let node = json!({"version": 1, "cluster": "ferry", "node": 1, "peer": {"tls": tls}});
-    assert_defaults("node", &[node], |file| {
+    let [_, rows] = policy::key_rows();
+    assert_defaults(&rows, &[node], |file| {
         let node = NodeFile::load(&file.to_string(), Path::new("node.yaml"));
         let node = node.map_err(|errors| errors.to_string())?;
         Ok(format!("{node:?}"))

@@ -4,7 +4,7 @@ mod describe_method;
 mod describe_node;
 mod describe_reply;
 mod describe_route;
-mod node_schema;
+mod reference;
 mod schema;
 mod set_keys;
 mod tls_files;
@@ -22,6 +22,7 @@ use crate::{
 pub use describe_method::plan;
 pub use describe_node::describe_node;
 pub use describe_route::other_routes;
+pub use reference::{KeyRow, key_rows};
 pub use schema::schema;
 pub use set_keys::{SetKey, set_keys};
 pub use warnings::warnings;

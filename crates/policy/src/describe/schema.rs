@@ -1,13 +1,18 @@
 //! A JSON Schema of policy files, for editors. It is made from the table that the reader uses,
 //! so the two cannot differ.
 //!
-//! It describes which keys exist, what kind of value each takes, and which are required.
+//! It describes which keys exist, what kind of value each takes, its default and range, and which
+//! keys are required.
 //! Whatever depends on descriptors or on other keys is left to the loader, which also accepts
 //! other spellings (`yaml/spelling.rs`).
 
 use serde_json::{Map, Value, json};
 
-use crate::keys::{Keys, TOP, Takes};
+use super::reference::{default, range};
+use crate::{
+    sections::{NODE, NodeFile, TOP},
+    yaml::{Key, Keys, Takes, literal, units},
+};
 
 const SIZE: &str = r"^[0-9][0-9_.]*\s*(B|KiB|MiB|[kKmMgGtT]i?[bB]?)?$|\$\{";
 const DURATION: &str = r"^([0-9][0-9.]*\s*(ns|us|µs|ms|s|sec|m|min|h|d)\s*)+$|\$\{";
@@ -16,32 +21,34 @@ const DURATION: &str = r"^([0-9][0-9.]*\s*(ns|us|µs|ms|s|sec|m|min|h|d)\s*)+$|\
 #[must_use]
 pub fn schema() -> Value {
     let mut schema = of_map(&TOP);
-    let top = schema.as_object_mut().expect("a map's schema is an object");
-    top.insert(
-        "$schema".into(),
-        "http://json-schema.org/draft-07/schema#".into(),
-    );
-    top.insert("patternProperties".into(), json!({"^x-": {}}));
-    top.insert("title".into(), "A policy of ferry".into());
+    schema["$schema"] = "http://json-schema.org/draft-07/schema#".into();
+    schema["patternProperties"] = json!({"^x-": {}});
+    schema["title"] = "A policy of ferry".into();
     schema
 }
 
-pub(super) fn of_map(keys: &Keys) -> Value {
-    let properties = keys.known.iter().map(|key| {
-        let mut schema = of_value(&key.takes);
-        let described = schema.as_object_mut();
-        let described = described.expect("a value's schema is an object");
-        described.insert("description".into(), key.help.into());
-        (key.name.to_owned(), schema)
-    });
+impl NodeFile {
+    /// The keys of a node file, in the form of a policy's schema. Not a stable interface: it is
+    /// public only for the test that writes `docs/reference/node.md`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn schema() -> serde_json::Value {
+        of_map(&NODE)
+    }
+}
+
+fn of_map(keys: &Keys) -> Value {
+    let properties = keys.known.iter().map(|key| (key.name.into(), of_key(key)));
     let properties: Map<String, Value> = properties.collect();
     let mut schema = json!({
         "type": "object",
         "additionalProperties": false,
         "properties": properties,
     });
-    if !keys.needs.is_empty() {
-        schema["required"] = json!(keys.needs);
+    let needs = keys.known.iter().filter(|key| key.required.is_some());
+    let needs: Vec<_> = needs.map(|key| key.name).collect();
+    if !needs.is_empty() {
+        schema["required"] = json!(needs);
     }
     if !keys.one_of.is_empty() {
         let one = keys.one_of.iter().map(|name| json!({"required": [name]}));
@@ -50,20 +57,38 @@ pub(super) fn of_map(keys: &Keys) -> Value {
     schema
 }
 
+fn of_key(key: &Key) -> Value {
+    let mut schema = of_value(&key.takes);
+    // No keyword holds a range with units, or a default that depends on other keys.
+    let facts = [("Default", default(key)), ("Range", range(key))].into_iter();
+    let facts = facts.filter_map(|(name, fact)| Some(format!("\n{name}: {}", fact?)));
+    schema["description"] = format!("{}{}", key.help, facts.collect::<String>()).into();
+    schema["examples"] = json!([literal::<Value>(key.example)]);
+    if key.default.is_some() && key.unset.is_none() {
+        schema["default"] = key.default_by(literal);
+    }
+    schema
+}
+
 fn of_value(takes: &Takes) -> Value {
     match takes {
         Takes::Version => json!({"const": 1}),
         Takes::Text => json!({"type": "string"}),
-        Takes::Count => json!({"type": "integer", "minimum": 1}),
+        Takes::Count(most) => json!({"type": "integer", "minimum": 1, "maximum": most}),
         Takes::Flag => json!({"type": "boolean"}),
-        Takes::Size => json!({"type": ["string", "integer"], "pattern": SIZE}),
-        Takes::Duration => json!({"type": "string", "pattern": DURATION}),
+        Takes::Size(least, most) => json!({
+            "type": ["string", "integer"],
+            "pattern": SIZE,
+            "minimum": units::size(least),
+            "maximum": units::size(most),
+        }),
+        Takes::Time(..) => json!({"type": "string", "pattern": DURATION}),
         Takes::Texts => json!({"type": "array", "items": {"type": "string"}}),
         Takes::Codes => json!({"type": "array", "items": {"type": ["integer", "string"]}}),
         Takes::Pairs => json!({"type": "object", "additionalProperties": {"type": "string"}}),
         Takes::Sizes => json!({
             "type": "object",
-            "additionalProperties": of_value(&Takes::Size),
+            "additionalProperties": {"type": ["string", "integer"], "pattern": SIZE},
         }),
         Takes::OneOf(names) => json!({"enum": names}),
         Takes::SomeOf(names) => json!({"type": "array", "items": {"enum": names}}),
@@ -82,9 +107,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        keys::CLIENT_TLS,
+        describe::reference,
         sections::Policy,
-        yaml::{tree, units, was_asked},
+        yaml::{tree, was_asked},
     };
 
     const SHIPPED: &str = include_str!("../../../../policies/schema.json");
@@ -123,20 +148,12 @@ mod tests {
     }
 
     /// Every map of the table once, with its path through `policy` if the policy has it.
-    fn maps(keys: &'static Keys, at: &str, all: &mut Vec<(&'static Keys, String)>) {
-        all.push((keys, at.to_owned()));
-        for key in keys.known {
-            inner(&key.takes, &format!("{at}/{}", key.name), all);
+    fn maps() -> Vec<(&'static Keys, String)> {
+        let mut all = reference::maps(&TOP, ".");
+        for (_, at) in &mut all {
+            *at = at[..at.len() - 1].replace("[]", ".0").replace('.', "/");
         }
-    }
-
-    fn inner(takes: &'static Takes, at: &str, all: &mut Vec<(&'static Keys, String)>) {
-        match takes {
-            Takes::Map(keys) => maps(keys, at, all),
-            Takes::Maps(keys) => maps(keys, &format!("{at}/0"), all),
-            Takes::Either(several) => several.iter().for_each(|one| inner(one, at, all)),
-            _ => {}
-        }
+        all
     }
 
     #[test]
@@ -144,8 +161,7 @@ mod tests {
         for policy in full() {
             assert_eq!(read(&policy), Vec::<String>::new());
         }
-        let mut all = Vec::new();
-        maps(&TOP, "", &mut all);
+        let all = maps();
         assert!(all.len() > 15, "the whole table is walked: {}", all.len());
         for (keys, at) in all {
             for key in keys.known {
@@ -169,8 +185,7 @@ mod tests {
 
     #[test]
     fn what_the_schema_demands_the_reader_demands_and_nothing_else() {
-        let mut all = Vec::new();
-        maps(&TOP, "", &mut all);
+        let all = maps();
         let mut looked_at = BTreeSet::new();
         for policy in full() {
             for (keys, at) in &all {
@@ -188,9 +203,9 @@ mod tests {
                         what.starts_with(&format!("{named}: is missing"))
                     };
                     let faults = read(&less);
-                    let demanded = keys.needs.contains(&&**name);
+                    let demanded = keys.key(name).required.is_some();
                     // One of the two must be there; a certificate and its key go together.
-                    if keys.one_of.contains(&&**name) || std::ptr::eq(*keys, &CLIENT_TLS) {
+                    if keys.one_of.contains(&&**name) || at == "/upstream/tls" {
                         assert!(!demanded);
                         continue;
                     }
@@ -208,22 +223,14 @@ mod tests {
 
     #[test]
     fn a_size_and_a_duration_are_what_the_reader_takes() {
-        let pattern = |takes| {
-            of_value(&takes)["pattern"]
-                .as_str()
-                .expect("text")
-                .to_owned()
-        };
         for (pattern, reads) in [
             (
-                pattern(Takes::Size),
+                SIZE,
                 (|text| units::size(text).is_some()) as fn(&str) -> bool,
             ),
-            (pattern(Takes::Duration), |text| {
-                units::duration(text).is_some()
-            }),
+            (DURATION, |text| units::duration(text).is_some()),
         ] {
-            let pattern = regex::Regex::new(&pattern).expect("it is one");
+            let pattern = regex::Regex::new(pattern).expect("it is one");
             for text in [
                 "1MiB", "64 KiB", "0B", "2ms", "10m", "", "1", "MiB", "1mib", "-1MiB", "1.5s",
                 "1m30s", "5Mi", "1MiBs", "9x",

@@ -23,7 +23,7 @@ use self::{
     },
 };
 use crate::{
-    sections::{Method, MethodFile, Mode, REPLY_BYTES, SPLIT_BYTES},
+    sections::{Method, MethodFile},
     yaml::{At, Found},
 };
 pub use descriptors::Descriptors;
@@ -113,10 +113,7 @@ fn check(
         return found.add(at, format!("{}.read: {what}", file.path));
     }
     let plan = plan(&file, &method, &form, (descriptors, write), found)?;
-    let default_bytes = match plan.reply().split.is_some() || plan.rules().table.is_some() {
-        true => SPLIT_BYTES,
-        false => REPLY_BYTES,
-    };
+    let is_split = plan.reply().split.is_some() || plan.rules().table.is_some();
     let method = Method {
         path: format!("/{}", selector.value),
         target: format!(
@@ -124,7 +121,7 @@ fn check(
             form.target.parent_service().full_name(),
             form.target.name()
         ),
-        mode: file.mode.as_ref().map_or(Mode::Enforce, |mode| mode.value),
+        mode: file.mode,
         plan: Arc::new(plan),
         window: file.bounds.window,
         queue: file.bounds.queue,
@@ -132,7 +129,7 @@ fn check(
         barrier: Vec::new(),
         on_error: file.on_error,
         max_message_bytes: file.bounds.max_message_bytes,
-        max_reply_bytes: file.form.reply.max_bytes.unwrap_or(default_bytes as usize),
+        max_reply_bytes: file.form.reply.max_bytes(is_split),
     };
     Some((method, barrier::key_types(&form.entry, &file.entry_key)))
 }
@@ -294,20 +291,15 @@ fn plan(
 /// What the keys are used for. If each may occur only once in a batch, the method must have
 /// some.
 fn key_use(file: &MethodFile, found: &mut Found) -> Option<KeyUse> {
-    match &file.form.keys {
-        Some(At {
-            value: KeyUse::Distinct,
-            at,
-        }) if file.entry_key.is_empty() => {
+    let At { value, at } = &file.form.keys;
+    match value {
+        KeyUse::Distinct if file.entry_key.is_empty() => {
             let what = "next_batch: needs entry_key; name the fields that form an entry's key";
             found.add(*at, format!("{}.on_duplicate_key: {what}", file.path))
         }
-        Some(At {
-            value: KeyUse::Distinct,
-            ..
-        }) => Some(KeyUse::Distinct),
+        KeyUse::Distinct => Some(KeyUse::Distinct),
         _ if file.ordered => Some(KeyUse::Note),
-        keys => Some(keys.as_ref().map_or(KeyUse::Ignore, |keys| keys.value)),
+        keys => Some(*keys),
     }
 }
 

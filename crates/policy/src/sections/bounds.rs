@@ -1,36 +1,79 @@
 //! The defaults and bounds of a method's numbers, each written down once.
 
-use std::{num::NonZeroU32, time::Duration};
+use std::num::NonZeroU32;
 
 use ferry_layers::batch::{Close, QueueSettings, WindowSettings};
 
-use crate::{
-    keys::{QUEUE, WINDOW},
-    yaml::{Found, Section, show_duration, show_size},
-};
+use crate::yaml::{Found, Key, Keys, Section, Takes::*, key, names, show_duration, show_size};
 
-const MAX_ENTRIES: NonZeroU32 = NonZeroU32::new(500).expect("500 is not zero");
-const WINDOW_BYTES: u64 = 1 << 20;
-const LINGER: Duration = Duration::from_millis(2);
-const LINGER_BOUNDS: (Duration, Duration) = (Duration::from_micros(50), Duration::from_secs(10));
-const MAX_WAIT: Duration = Duration::from_secs(1);
-const WAIT_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(3_600));
-const QUEUE_BYTES: u64 = 64 << 20;
-/// What gRPC servers accept by default.
-const MESSAGE_BYTES: u64 = 4 << 20;
-/// What gRPC clients accept by default, for replies that each caller gets as a whole.
-pub(crate) const REPLY_BYTES: u64 = 4 << 20;
-/// For replies that are split: many small parts make a large reply.
-pub(crate) const SPLIT_BYTES: u64 = 64 << 20;
-/// The worker looks at every partition whenever it wakes, so their number is bounded.
-const PARTITIONS: u64 = 1_024;
-const PARTITIONS_BOUND: u64 = 65_536;
-const PRIORITY_BOUND: u64 = 9;
-const ENTRIES_BOUND: u64 = 100_000;
-const WINDOW_BYTES_BOUNDS: (u64, u64) = (1 << 10, 256 << 20);
-const QUEUE_BYTES_BOUNDS: (u64, u64) = (1 << 10, 64 << 30);
-const MESSAGE_BYTES_BOUNDS: (u64, u64) = (1 << 10, 256 << 20);
-pub(super) const REPLY_BYTES_BOUNDS: (u64, u64) = (1 << 10, 64 << 20);
+const CLOSES: [(&str, Close); 2] = [("adaptive", Close::Adaptive), ("fixed", Close::Fixed)];
+
+pub(super) static WINDOW: Keys = Keys::new(&[
+    key("max_entries", Count(100_000))
+        .default("500")
+        .example("128")
+        .help("The most entries in a batch."),
+    key("max_bytes", Size("1KiB", "256MiB"))
+        .default("1MiB")
+        .example("256KiB")
+        .help("The most bytes in a batch."),
+    key("linger", Time("50us", "10s"))
+        .default("2ms")
+        .example("500us")
+        .help("The longest that the first entry of a batch waits for others."),
+    key("close", OneOf(&names(&CLOSES)))
+        .default("adaptive")
+        .example("fixed")
+        .help(
+            "adaptive: a batch leaves at once while the upstream is idle, and otherwise at the \
+             upstream's pace. fixed: a batch leaves when it is full or its linger has passed.",
+        ),
+]);
+
+pub(super) static QUEUE: Keys = Keys::new(&[
+    MAX_WAIT,
+    MAX_BYTES,
+    // The worker looks at every partition whenever it wakes, so their number is bounded.
+    key("max_partitions", Count(65_536))
+        .default("1024")
+        .example("4096")
+        .help(
+            "The most partitions that may have entries waiting at once. Beyond that, each call is \
+             a batch of its own.",
+        ),
+]);
+
+pub(super) const MAX_WAIT: Key = key("max_wait", Time("1ms", "1h"))
+    .default("1s")
+    .unset("{}, which does not end a wait for a connection (wait_for_ready)")
+    .example("5s")
+    .help(
+        "How long an entry may wait before it is shed, but at least 2.5 times as long as a batch \
+         takes. The time in which the limit is still rising does not count.",
+    );
+
+pub(super) const MAX_BYTES: Key = key("max_bytes", Size("1KiB", "64GiB"))
+    .default("64MiB")
+    .example("256MiB")
+    .help(
+        "The most bytes of entries that may wait. Identities that hold little of that may exceed \
+         it by a quarter.",
+    );
+
+pub(super) const PRIORITY: Key = key("priority", Count(9)).example("1").help(
+    "While calls of a method with a higher priority wait, no others are sent. Methods without one \
+     come last.",
+);
+
+/// The default is what gRPC servers accept by default.
+pub(super) const MAX_MESSAGE_BYTES: Key = key("max_message_bytes", Size("1KiB", "256MiB"))
+    .default("4MiB")
+    .unset("{}, or queue.max_bytes if that is less")
+    .example("16MiB")
+    .help(
+        "The largest message that one call may send, decompressed. A written bound rejects larger \
+         calls; otherwise they are forwarded to a remote upstream.",
+    );
 
 /// The checked numbers of a method.
 #[derive(Debug)]
@@ -51,20 +94,17 @@ pub(crate) struct MethodBounds {
 /// Reads the numbers of `method`. An invalid one is noted and replaced by its default, so that
 /// the comparisons after it still make sense.
 pub(super) fn read(method: &Section<'_>, found: &mut Found) -> MethodBounds {
-    let window = method.part("window", &WINDOW, found);
-    let queue = method.part("queue", &QUEUE, found);
-    let max_entries = window.count_to("max_entries", ENTRIES_BOUND, found);
-    let max_entries = max_entries.and_then(|most| NonZeroU32::new(u32::try_from(most).ok()?));
-    let window_bytes = window.size_in("max_bytes", (WINDOW_BYTES, WINDOW_BYTES_BOUNDS), found);
+    let window = method.part("window", found);
+    let queue = method.part("queue", found);
+    let max_entries = window.count("max_entries", found);
+    let window_bytes = window.size("max_bytes", found);
     let bounds = self::queue(&queue, found);
     let (max_wait, queue_bytes) = (bounds.max_wait, bounds.max_bytes);
     let remedy = "for no wait at all leave the key out: with close: adaptive, calls leave at once \
                   while the upstream is idle";
-    let linger = window.duration_or("linger", LINGER_BOUNDS, remedy, found);
-    let linger = linger.unwrap_or(LINGER);
-    let max_partitions = queue.count_to("max_partitions", PARTITIONS_BOUND, found);
-    let closes = [("adaptive", Close::Adaptive), ("fixed", Close::Fixed)];
-    let close = window.choice("close", &closes, found);
+    let linger = window.duration_with("linger", remedy, found);
+    let max_partitions = queue.count("max_partitions", found);
+    let close = window.chosen("close", &CLOSES, found);
     // One of the two values may be a default, which has no place.
     let mut contradicts = |key, other, what: String| {
         if let Some(place) = window.node(key).or_else(|| queue.node(other)) {
@@ -83,8 +123,7 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> MethodBounds {
         let what = format!("{bytes}: must be at most queue.max_bytes, which is {most}");
         contradicts("max_bytes", "max_bytes", what);
     }
-    let bounds = (MESSAGE_BYTES.min(queue_bytes as u64), MESSAGE_BYTES_BOUNDS);
-    let max_message_bytes = method.size_in("max_message_bytes", bounds, found);
+    let max_message_bytes = method.size_capped("max_message_bytes", queue_bytes as u64, found);
     if max_message_bytes > queue_bytes {
         let what = format!(
             "{}: must be at most queue.max_bytes, which is {most}; raise that, or lower this",
@@ -97,16 +136,13 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> MethodBounds {
         has_max_wait: queue.node("max_wait").is_some(),
         has_max_message_bytes: method.node("max_message_bytes").is_some(),
         window: WindowSettings {
-            max_entries: max_entries.unwrap_or(MAX_ENTRIES),
+            max_entries: NonZeroU32::new(max_entries).expect("a count is at least 1"),
             max_bytes: window_bytes,
             linger,
-            close: close.map_or(Close::Adaptive, |close| close.value),
+            close,
         },
-        queue: QueueSettings {
-            max_wait,
-            max_bytes: queue_bytes,
-        },
-        max_partitions: usize::try_from(max_partitions.unwrap_or(PARTITIONS)).unwrap_or(usize::MAX),
+        queue: bounds,
+        max_partitions,
         max_message_bytes,
     }
 }
@@ -114,75 +150,12 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> MethodBounds {
 /// Reads `max_bytes` and `max_wait` of a `queue` section.
 pub(super) fn queue(queue: &Section<'_>, found: &mut Found) -> QueueSettings {
     QueueSettings {
-        max_bytes: queue.size_in("max_bytes", (QUEUE_BYTES, QUEUE_BYTES_BOUNDS), found),
-        max_wait: (queue.duration_in("max_wait", WAIT_BOUNDS, found)).unwrap_or(MAX_WAIT),
+        max_bytes: queue.size("max_bytes", found),
+        max_wait: queue.duration("max_wait", found),
     }
 }
 
 /// Reads a method's `priority`; 0 if it has none.
 pub(super) fn priority(method: &Section<'_>, found: &mut Found) -> u8 {
-    let priority = method.count_to("priority", PRIORITY_BOUND, found);
-    priority.and_then(|it| it.try_into().ok()).unwrap_or(0)
-}
-
-impl Section<'_> {
-    /// Reads a number from 1 to `most`; `None` if it is absent or invalid.
-    pub(super) fn count_to(&self, key: &str, most: u64, found: &mut Found) -> Option<u64> {
-        let value = self.count(key, found)?.value;
-        let what = match value {
-            0 => "must be at least 1; leave the key out for the default".to_owned(),
-            value if value > most => format!("must be at most {most}; lower it"),
-            value => return Some(value),
-        };
-        self.fault(key, format_args!("{value}: {what}"), found)
-    }
-
-    /// Reads a number of bytes from `least` to `most`; the default if it is absent or invalid.
-    pub(super) fn size_in(
-        &self,
-        key: &str,
-        (default, (least, most)): (u64, (u64, u64)),
-        found: &mut Found,
-    ) -> usize {
-        let bytes = self.size(key, found).map_or(default, |size| size.value);
-        let what = if bytes < least {
-            let (least, default) = (show_size(least), show_size(default));
-            format!("must be at least {least}; leave the key out for {default}")
-        } else if bytes > most {
-            format!("must be at most {}; lower it", show_size(most))
-        } else {
-            return usize::try_from(bytes).unwrap_or(usize::MAX);
-        };
-        self.fault::<()>(key, format_args!("{}: {what}", show_size(bytes)), found);
-        usize::try_from(default).unwrap_or(usize::MAX)
-    }
-
-    /// Reads a duration within `bounds`; `None` if it is absent or invalid.
-    pub(super) fn duration_in(
-        &self,
-        key: &str,
-        bounds: (Duration, Duration),
-        found: &mut Found,
-    ) -> Option<Duration> {
-        self.duration_or(key, bounds, "leave the key out for the default", found)
-    }
-
-    /// The same, with the `remedy` for a value that is too short.
-    fn duration_or(
-        &self,
-        key: &str,
-        (least, most): (Duration, Duration),
-        remedy: &str,
-        found: &mut Found,
-    ) -> Option<Duration> {
-        let value = self.duration(key, found)?.value;
-        let what = if value < least {
-            format!("must be at least {}; {remedy}", show_duration(least))
-        } else if value > most {
-            format!("must be at most {}; shorten it", show_duration(most))
-        } else {
-            return Some(value);
-        };
-        self.fault(key, format_args!("{}: {what}", show_duration(value)), found)
-    }
+    method.written_count("priority", found).unwrap_or(0)
 }

@@ -5,10 +5,24 @@ use std::path::Path;
 use ferry_base::transport::ClientFiles;
 use rustls::pki_types::ServerName;
 
-use crate::{
-    keys::CLIENT_TLS,
-    yaml::{At, Found, Position, Section},
-};
+use crate::yaml::{At, Found, Keys, Position, Section, Takes::*, key};
+
+pub(super) static CLIENT_TLS: Keys = Keys::new(&[
+    key("ca", Text)
+        .unset("the system's CAs")
+        .example("ca.pem")
+        .help("The CA that issued the upstream's certificate."),
+    key("cert", Text)
+        .example("ferry.pem")
+        .help("ferry's own certificate, for an upstream that asks for one."),
+    key("key", Text)
+        .example("ferry.key")
+        .help("Its private key."),
+    key("server_name", Text)
+        .unset("the endpoint's host")
+        .example("orders.example")
+        .help("The name in the upstream's certificate."),
+]);
 
 /// The section as written in the file.
 #[derive(Debug, Default)]
@@ -31,7 +45,7 @@ impl ClientTlsFile {
 
 /// Reads the `tls` section of `of`; all fields are empty if it has none.
 pub(super) fn read(of: &Section<'_>, found: &mut Found) -> ClientTlsFile {
-    let Some(tls) = of.section("tls", &CLIENT_TLS, found) else {
+    let Some(tls) = of.section("tls", found) else {
         return ClientTlsFile::default();
     };
     for (key, beside) in [("cert", "key"), ("key", "cert")] {

@@ -5,16 +5,23 @@ use std::{fmt, time::Duration};
 
 use ferry_base::transport::EgressProxy;
 
-use crate::{
-    keys::CONNECTIONS,
-    yaml::{Found, Section, show_duration},
-};
+use crate::yaml::{Found, Keys, Section, Takes::*, key, show_duration};
 
-/// A connection takes as many calls at once as the upstream allows, which is mostly a hundred
-/// or more.
-const MOST: u64 = 1_024;
-const KEEP_ALIVE_BOUNDS: (Duration, Duration) =
-    (Duration::from_secs(1), Duration::from_secs(3_600));
+pub(super) static CONNECTIONS: Keys = Keys::new(&[
+    // A connection takes as many calls at once as the upstream allows, which is mostly a hundred
+    // or more.
+    key("max", Count(1_024))
+        .default("64")
+        .example("8")
+        .help("The most connections to one address."),
+    key("keep_alive", Time("1s", "1h")).example("10s").help(
+        "How often ferry sends a PING on a connection that carries calls; it closes the connection \
+         if no answer comes within the same time, or if TCP stalls for 8s. Servers in Go close a \
+         connection that sends more than one PING in 5m, and etcd one that sends more than one in \
+         5s. Without this key, ferry probes in a way that all servers take, and gives up after \
+         30s.",
+    ),
+]);
 
 /// The bounds of the connections to one address of an upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,10 +38,7 @@ pub struct Connections {
 
 impl Default for Connections {
     fn default() -> Self {
-        Self {
-            max: 64,
-            keep_alive: None,
-        }
+        read(&Section::empty(&CONNECTIONS), &mut Found::default())
     }
 }
 
@@ -48,13 +52,10 @@ impl fmt::Display for Connections {
     }
 }
 
-/// Reads the `connections` section of `upstream`; the defaults if it has none.
-pub(super) fn read(upstream: &Section<'_>, found: &mut Found) -> Connections {
-    let section = upstream.part("connections", &CONNECTIONS, found);
-    let max = section.count_to("max", MOST, found);
+pub(super) fn read(section: &Section<'_>, found: &mut Found) -> Connections {
     Connections {
-        max: max.map_or(Connections::default().max, |max| max as usize),
-        keep_alive: section.duration_in("keep_alive", KEEP_ALIVE_BOUNDS, found),
+        max: section.count("max", found),
+        keep_alive: section.written_duration("keep_alive", found),
     }
 }
 

@@ -6,13 +6,10 @@ use std::{path::PathBuf, sync::Arc};
 use ferry_base::transport::EgressProxy;
 
 use super::{
-    limited::Limited,
-    metadata::MetadataRules,
-    reflection::Reflection,
-    rules::{Health, Policy, Upstream},
-    upstream::BATCH_TIMEOUT,
-    validate::Layout,
+    Health, Layout, Limited, MetadataRules, Policy, Upstream, reflection::Reflection,
+    upstream::UPSTREAM,
 };
+use crate::yaml::units;
 
 /// They travel in the policy's `idempotent` and `metadata`, whose fields are private. A program may
 /// replace either, so each has a copy.
@@ -90,6 +87,7 @@ impl Policy {
     /// Whether `batch_timeout` gives way to callers' deadlines, as its default does.
     #[doc(hidden)]
     pub fn keeps_deadlines(&self) -> bool {
-        self.batch_timeout == BATCH_TIMEOUT && !self.extensions().has_batch_timeout
+        let default = UPSTREAM.key("batch_timeout").default_by(units::duration);
+        self.batch_timeout == default && !self.extensions().has_batch_timeout
     }
 }

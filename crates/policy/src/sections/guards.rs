@@ -1,70 +1,158 @@
 //! The `guards` section: what clients may use of a listener.
+//!
+//! A well-behaved client comes near none of the bounds. Together they keep any other client from
+//! taking what others need.
 
 use std::time::Duration;
 
-use super::guard_limits::Guards;
-use crate::{
-    keys::GUARDS,
-    yaml::{Found, Section, show_duration, show_size},
+use crate::yaml::{
+    Found, Keys, Section,
+    Takes::{self, *},
+    key, show_duration, show_size,
 };
 
-const COUNT_MOST: u64 = 10_000_000;
-/// Less would leave no room for the headers that every gRPC call has.
-const HEADER_BYTES_BOUNDS: (u64, u64) = (1 << 10, 1 << 20);
-const UNFINISHED_BOUNDS: (u64, u64) = (1 << 20, 64 << 30);
-const TIME_BOUNDS: (Duration, Duration) = (
-    Duration::from_millis(10),
-    Duration::from_secs(30 * 24 * 3_600),
-);
+const NUMBER: Takes = Count(10_000_000);
+const TIMEOUT: Takes = Time("10ms", "720h");
 
-/// Reads the section in `top`; the defaults if there is none.
-pub(super) fn read(top: &Section<'_>, found: &mut Found) -> Guards {
-    let default = Guards::default();
-    let section = top.part("guards", &GUARDS, found);
-    let mut number = |key: &str, default: usize| {
-        let told = section.count_to(key, COUNT_MOST, found);
-        told.map_or(default, |told| usize::try_from(told).unwrap_or(usize::MAX))
-    };
-    let max_connections = number("max_connections", default.max_connections);
-    let max_streams_total = number("max_streams_total", default.max_streams_total);
-    let max_headers = number("max_headers", default.max_headers);
-    let mut small = |key: &str, default: u32| {
-        let told = number(key, default as usize);
-        u32::try_from(told).expect("at most ten millions")
-    };
-    let max_streams = small("max_streams", default.max_streams);
-    let max_control_frames = small("max_control_frames", default.max_control_frames);
-    let max_resets = small("max_resets", default.max_resets);
-    let mut size = |key: &str, default: usize, bounds: (u64, u64)| {
-        section.size_in(key, (default as u64, bounds), found)
-    };
-    let header_bytes = size(
-        "max_header_bytes",
-        default.max_header_bytes as usize,
-        HEADER_BYTES_BOUNDS,
-    );
-    let unfinished_bytes = size(
-        "max_unfinished_bytes",
-        default.max_unfinished_bytes,
-        UNFINISHED_BOUNDS,
-    );
-    let mut time = |key: &str, default: Duration| {
-        let told = section.duration_in(key, TIME_BOUNDS, found);
-        told.unwrap_or(default)
-    };
+pub(super) static GUARDS: Keys = Keys::new(&[
+    key("max_connections", NUMBER)
+        .default("10000")
+        .example("1000")
+        .help("The most connections of a listener."),
+    // The usual default of 200 is too few for a client that multiplexes thousands of calls.
+    key("max_streams", NUMBER)
+        .default("10000")
+        .example("1000")
+        .help("The most calls that one connection may have open."),
+    key("max_streams_total", NUMBER)
+        .default("100000")
+        .example("500000")
+        .help("The most calls that all connections of a listener may have open together."),
+    // Less would leave no room for the headers that every gRPC call has.
+    key("max_header_bytes", Size("1KiB", "1MiB"))
+        .default("16KiB")
+        .example("8KiB")
+        .help("The most bytes of headers in a call."),
+    key("max_headers", NUMBER)
+        .default("256")
+        .example("64")
+        .help("The most headers in a call."),
+    key("max_unfinished_bytes", Size("1MiB", "64GiB"))
+        .default("256MiB")
+        .example("32MiB")
+        .help(
+            "The most bytes that a listener may hold of messages still arriving and of ferry's own \
+             answers that clients have not read.",
+        ),
+    key("max_control_frames", NUMBER)
+        .default("1000")
+        .example("5000")
+        .help("The most control frames that a connection may send in a second."),
+    key("max_resets", NUMBER)
+        .default("100")
+        .example("1000")
+        .help("The most calls in a second that a connection may reset right after making them."),
+    key("handshake_timeout", TIMEOUT)
+        .default("10s")
+        .example("3s")
+        .help("How long a client may take for its TLS handshake, and again to start HTTP/2."),
+    key("frame_timeout", TIMEOUT)
+        .default("10s")
+        .example("30s")
+        .help("How long a frame may take to arrive once it has begun."),
+    key("message_timeout", TIMEOUT)
+        .default("1m")
+        .example("5m")
+        .help("How long a message may take to arrive, counted from its call's headers."),
+    key("idle_timeout", TIMEOUT)
+        .default("1h")
+        .example("10m")
+        .help("How long a connection may stay open without a call."),
+]);
+
+/// How many connections may still be open after they were asked to leave. Most of them are
+/// gone in a moment.
+const LEAVING: usize = 512;
+
+/// The bounds; the defaults hold where the policy does not say otherwise.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Guards {
+    /// Connections open at once on one listener. Past it, the one that has been idle longest
+    /// makes room, if any is idle. See [`Guards::most_open`].
+    pub max_connections: usize,
+    /// Streams open at once on one connection.
+    pub max_streams: u32,
+    /// Streams open at once on one listener. Past it, a connection that has more than its
+    /// share is refused further ones. It also bounds the room that connections keep for
+    /// streams that have ended.
+    pub max_streams_total: usize,
+    /// Most bytes that the headers of a call may have, as HTTP/2 counts them.
+    pub max_header_bytes: u32,
+    /// Most headers that a call may have.
+    pub max_headers: usize,
+    /// Bytes that one listener holds of calls whose message has not come whole, and of ferry's
+    /// own answers that have not been read. Past it, a connection that has more than its share
+    /// is refused.
+    pub max_unfinished_bytes: usize,
+    /// Frames a second that carry nothing, beyond those that the client's calls pay for.
+    pub max_control_frames: u32,
+    /// Calls a second that may be reset as soon as they are made, beyond one for each call
+    /// that is left alone.
+    pub max_resets: u32,
+    /// How long a client may take for its TLS handshake, and as long again to show that it
+    /// speaks HTTP/2.
+    pub handshake_timeout: Duration,
+    /// How long a frame or a header block that has begun may take to come whole.
+    pub frame_timeout: Duration,
+    /// How long a message that ferry itself reads may take, counted from the call's headers.
+    pub message_timeout: Duration,
+    /// How long a connection may stay open without a call.
+    pub idle_timeout: Duration,
+}
+
+impl Guards {
+    /// Most connections that can be open on a listener, including those that were asked to
+    /// make room for others and have not left yet.
+    #[must_use]
+    pub fn most_open(&self) -> usize {
+        let leaving = self.max_connections.min(LEAVING);
+        self.max_connections.saturating_add(leaving)
+    }
+
+    /// The highest `max_connections` with which no more than `most` are ever open.
+    #[doc(hidden)]
+    pub fn connections_of(most: usize) -> usize {
+        (most / 2).max(most.saturating_sub(LEAVING))
+    }
+
+    /// How often a connection is checked for anything that has taken too long.
+    #[doc(hidden)]
+    pub fn check_interval(&self) -> Duration {
+        let least = self.frame_timeout.min(self.idle_timeout) / 2;
+        least.clamp(Duration::from_millis(5), Duration::from_secs(1))
+    }
+}
+
+impl Default for Guards {
+    fn default() -> Self {
+        read(&Section::empty(&GUARDS), &mut Found::default())
+    }
+}
+
+pub(super) fn read(guards: &Section<'_>, found: &mut Found) -> Guards {
     Guards {
-        max_connections,
-        max_streams,
-        max_streams_total,
-        max_header_bytes: u32::try_from(header_bytes).expect("at most a mebibyte"),
-        max_headers,
-        max_unfinished_bytes: unfinished_bytes,
-        max_control_frames,
-        max_resets,
-        handshake_timeout: time("handshake_timeout", default.handshake_timeout),
-        frame_timeout: time("frame_timeout", default.frame_timeout),
-        message_timeout: time("message_timeout", default.message_timeout),
-        idle_timeout: time("idle_timeout", default.idle_timeout),
+        max_connections: guards.count("max_connections", found),
+        max_streams: guards.count("max_streams", found),
+        max_streams_total: guards.count("max_streams_total", found),
+        max_header_bytes: guards.size("max_header_bytes", found) as u32,
+        max_headers: guards.count("max_headers", found),
+        max_unfinished_bytes: guards.size("max_unfinished_bytes", found),
+        max_control_frames: guards.count("max_control_frames", found),
+        max_resets: guards.count("max_resets", found),
+        handshake_timeout: guards.duration("handshake_timeout", found),
+        frame_timeout: guards.duration("frame_timeout", found),
+        message_timeout: guards.duration("message_timeout", found),
+        idle_timeout: guards.duration("idle_timeout", found),
     }
 }
 

@@ -2,11 +2,21 @@
 
 use ferry_layers::batch::QueueSettings;
 
-use super::bounds::{priority, queue};
-use crate::{
-    keys::{LIMITED, LIMITED_QUEUE},
-    yaml::{At, Found, Section},
-};
+use super::bounds::{MAX_BYTES, MAX_WAIT, PRIORITY, priority, queue};
+use crate::yaml::{At, Found, Keys, Section, Takes::*, key};
+
+pub(super) static LIMITED: Keys = Keys::new(&[
+    key("selector", Text)
+        .required("write selector: package.Service/Method")
+        .example("shop.Orders/Search")
+        .help("The method: package.Service/Method."),
+    key("queue", Map(&LIMITED_QUEUE))
+        .example("{max_wait: 5s}")
+        .help("How much may wait, and for how long."),
+    PRIORITY,
+]);
+
+static LIMITED_QUEUE: Keys = Keys::new(&[MAX_WAIT, MAX_BYTES]);
 
 /// A method whose forwarded calls wait in the queue for a permit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,12 +31,9 @@ pub struct Limited {
 
 /// Reads the list, with each item's place.
 pub(super) fn read(top: &Section<'_>, found: &mut Found) -> Vec<At<Limited>> {
-    let list = top.list("limited", found).unwrap_or_default();
-    let read = |(i, node)| {
-        let item = Section::open(node, &format!("limited[{i}]"), &LIMITED, found)?;
-        let queue = queue(&item.part("queue", &LIMITED_QUEUE, found), found);
-        let priority = priority(&item, found);
-        item.require("selector", "write selector: package.Service/Method", found)?;
+    top.maps("limited", found, |item, found| {
+        let queue = queue(&item.part("queue", found), found);
+        let priority = priority(item, found);
         let At { value, at } = item.text("selector", found)?;
         let path = format!("/{value}");
         let value = Limited {
@@ -35,6 +42,5 @@ pub(super) fn read(top: &Section<'_>, found: &mut Found) -> Vec<At<Limited>> {
             priority,
         };
         Some(At { value, at })
-    };
-    list.iter().enumerate().filter_map(read).collect()
+    })
 }

@@ -8,11 +8,84 @@ use std::{
 
 use ferry_base::transport::{ListenAddress, ServerFiles};
 
-use super::file::{AdminFile, ListenFile, ServerTlsFile};
-use crate::yaml::{At, Found, Position};
+use crate::yaml::{At, Found, Key, Keys, Position, Section, Takes::*, Value, key, literal};
 
-const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1229);
-const ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9901);
+pub(super) static LISTEN: Key = key("listen", Maps(&LISTENER))
+    .default(r#"[{address: "127.0.0.1:1229"}]"#)
+    .example("[{unix: /run/ferry/ferry.sock}]")
+    .help("Where ferry listens for calls.");
+
+static LISTENER: Keys = Keys::new(&[
+    key("address", Text)
+        .unset("required, unless unix is set")
+        .example(r#""0.0.0.0:1229""#)
+        .help("IP:port; port 0 picks a free port."),
+    key("unix", Text)
+        .example("/run/ferry/ferry.sock")
+        .help("The path of a Unix socket, instead of an address."),
+    key("tls", Map(&SERVER_TLS))
+        .unset("no TLS")
+        .example("{cert: tls.crt, key: tls.key}")
+        .help("PEM files, relative to this file; without them, connections are not encrypted."),
+])
+.one_of(&["address", "unix"]);
+
+static SERVER_TLS: Keys = Keys::new(&[
+    key("cert", Text)
+        .required("name a PEM file with the certificate chain")
+        .example("tls.crt")
+        .help("The certificate chain."),
+    key("key", Text)
+        .required("name a PEM file with its private key")
+        .example("tls.key")
+        .help("Its private key."),
+    key("client_ca", Text)
+        .unset("no client certificates")
+        .example("ca.pem")
+        .help("Clients must present a certificate that this CA issued."),
+]);
+
+pub(super) static ADMIN: Key = key("admin", Either(&[OneOf(&["off"]), Map(&ADMIN_LISTENER)]))
+    .default(r#"{address: "127.0.0.1:9901"}"#)
+    .example(r#""off""#)
+    .help("Where ferry serves metrics, probes and the live page. off serves none.");
+
+static ADMIN_LISTENER: Keys = Keys::new(&[
+    key("address", Text)
+        .required("write address: 127.0.0.1:9901, or admin: off")
+        .example(r#""0.0.0.0:9901""#)
+        .help("IP:port."),
+    key("token_file", Text)
+        .unset("no remote changes")
+        .example("token")
+        .help(
+            "The file with the token, of 16 characters or more, that a request from another \
+             machine needs to change anything.",
+        ),
+]);
+
+/// One item of `listen`.
+#[derive(Debug)]
+pub(crate) struct ListenFile {
+    address: Option<At<String>>,
+    unix: Option<At<String>>,
+    tls: Option<ServerTlsFile>,
+}
+
+/// The `tls` key of a listener.
+#[derive(Debug)]
+struct ServerTlsFile {
+    cert: At<String>,
+    key: At<String>,
+    client_ca: Option<At<String>>,
+}
+
+/// The `admin` key: an address, or `off`.
+#[derive(Debug)]
+pub(crate) enum AdminFile {
+    Address(String),
+    Off,
+}
 
 /// Addresses from the command line, which override those of a policy file.
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,6 +165,66 @@ impl fmt::Display for Listen {
     }
 }
 
+pub(super) fn read(top: &Section<'_>, found: &mut Found) -> Option<Vec<ListenFile>> {
+    top.list("listen", found)?;
+    if top.is_empty("listen") {
+        let what = "is empty: must have at least 1 address; leave the key out for the default";
+        return top.fault("listen", what, found);
+    }
+    Some(top.maps("listen", found, |listen, found| {
+        if listen.node("unix").is_none() {
+            listen.require("address", "write address: 127.0.0.1:1229", found);
+        }
+        Some(ListenFile {
+            address: listen.text("address", found),
+            unix: listen.text("unix", found),
+            tls: server_tls(listen, found),
+        })
+    }))
+}
+
+fn server_tls(listen: &Section<'_>, found: &mut Found) -> Option<ServerTlsFile> {
+    let tls = listen.section("tls", found)?;
+    tls.node("cert").and(tls.node("key"))?;
+    Some(ServerTlsFile {
+        cert: tls.text("cert", found)?,
+        key: tls.text("key", found)?,
+        client_ca: tls.text("client_ca", found),
+    })
+}
+
+/// The admin address, and the file that holds its token.
+type Admin = (Option<At<AdminFile>>, Option<At<String>>);
+
+pub(super) fn read_admin(top: &Section<'_>, found: &mut Found) -> Option<Admin> {
+    let node = top.node("admin")?;
+    if matches!(&node.value, Value::Text(text) if text == "off") {
+        let (value, at) = (AdminFile::Off, node.at);
+        return Some((Some(At { value, at }), None));
+    }
+    if !matches!(node.value, Value::Map(_)) {
+        let what = format!(
+            "admin: {}: must be off, or a map with the keys address, token_file",
+            node.value.kind()
+        );
+        return found.add(node.at, what);
+    }
+    let admin = top.section("admin", found)?;
+    let address = admin.text("address", found).map(|address| At {
+        value: AdminFile::Address(address.value),
+        at: address.at,
+    });
+    Some((address, admin.text("token_file", found)))
+}
+
+/// The address at the JSON `pointer` in the default of `key`.
+fn default_address(key: &Key, pointer: &str) -> SocketAddr {
+    key.default_by(|yaml| {
+        let default: serde_json::Value = literal(yaml)?;
+        default.pointer(pointer)?.as_str()?.parse().ok()
+    })
+}
+
 /// Where calls arrive: at `replacement` if it is given, else where the file says.
 pub(crate) fn check(
     file: Option<Vec<ListenFile>>,
@@ -105,7 +238,7 @@ pub(crate) fn check(
     match (listed, replacement) {
         (Some(listed), None) => listed,
         (listed, Some(address)) => one(moved(&listed.unwrap_or_default(), address)),
-        (None, None) => one(LISTEN.into()),
+        (None, None) => one(default_address(&LISTEN, "/0/address").into()),
     }
 }
 
@@ -194,7 +327,7 @@ pub(crate) fn admin(
     found: &mut Found,
 ) -> Option<Option<SocketAddr>> {
     let own = match file {
-        None => Some(ADMIN),
+        None => Some(default_address(&ADMIN, "/address")),
         Some(At { value, at }) => match value {
             AdminFile::Off => None,
             AdminFile::Address(text) => {

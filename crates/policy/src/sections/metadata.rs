@@ -10,8 +10,51 @@ use std::cmp::Ordering;
 use ferry_base::command::WRITE_ID;
 use http::HeaderValue;
 
-use super::{extensions::Extensions, file::MetadataFile};
-use crate::yaml::{At, Found};
+use super::Extensions;
+use crate::yaml::{At, Found, Keys, Section, Takes::*, key, literal, names};
+
+const OTHERS: [(&str, OtherMetadata); 2] = [
+    ("alone", OtherMetadata::Alone),
+    ("identity", OtherMetadata::Identity),
+];
+
+pub(super) static METADATA: Keys = Keys::new(&[
+    key("identity", Texts)
+        .default("[authorization, token]")
+        .example("[authorization, token, x-tenant]")
+        .help(
+            "Keys whose values must be equal within a batch. The default keys cannot be ignored. \
+             x-forwarded-client-cert and l5d-client-id count too, unless ignored.",
+        ),
+    key("ignore", Texts)
+        .example("[x-real-ip, x-client-*]")
+        .help(
+            "Keys that do not affect batching and are never sent with a batch. A name may end in \
+             *. The list may include client_certificate, and :authority, which makes all calls use \
+             the endpoint's name.",
+        ),
+    key("other", OneOf(&names(&OTHERS)))
+        .default("identity")
+        .example("alone")
+        .help(
+            "What any other metadata means. identity: calls share a batch if it is equal, and the \
+             batch carries it. alone: the call is forwarded unbatched.",
+        ),
+    key("drop_from_replies", Texts)
+        .example("[x-request-cost]")
+        .help(
+            "Headers and trailers of a reply that the callers of a shared batch do not get. A name \
+             may end in *. A batch of one call passes all of them on.",
+        ),
+]);
+
+/// The `metadata` key.
+#[derive(Debug)]
+pub(crate) struct MetadataFile {
+    identity: Option<Vec<At<String>>>,
+    ignore: Vec<At<String>>,
+    other: OtherMetadata,
+}
 
 /// What to do with a metadata key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,9 +76,6 @@ pub enum OtherMetadata {
     Identity,
 }
 
-/// The identity unless the policy names other keys: the credentials by which calls are
-/// admitted.
-const IDENTITY: [&str; 2] = ["authorization", "token"];
 /// Keys that name one call. Two calls with the same value are a call and its retry, which a batch
 /// would both apply. They go alone unless the policy names them.
 const PER_CALL: [&str; 3] = [WRITE_ID, "idempotency-key", "x-idempotency-key"];
@@ -272,6 +312,28 @@ fn sorted(names: impl Iterator<Item = String>) -> Vec<String> {
     names
 }
 
+pub(super) fn read(
+    section: &Section<'_>,
+    more: &mut Extensions,
+    found: &mut Found,
+) -> MetadataFile {
+    let dropped = section.texts("drop_from_replies", found);
+    let dropped = dropped.into_iter().flatten().filter_map(|key| {
+        let name = key.value.strip_suffix('*').unwrap_or(&key.value);
+        let what = "must be a metadata key, which may end in *";
+        match name.is_empty() && key.value == "*" || name.parse::<http::HeaderName>().is_ok() {
+            true => Some(key.value.to_ascii_lowercase()),
+            false => key.fault("metadata.drop_from_replies", what, found),
+        }
+    });
+    more.dropped = dropped.collect();
+    MetadataFile {
+        identity: section.texts("identity", found),
+        ignore: section.texts("ignore", found).unwrap_or_default(),
+        other: section.chosen("other", &OTHERS, found),
+    }
+}
+
 /// Checks the rules in `file`, which may name each key only once. `passes_authority` is whether
 /// the upstream is told which host a call is addressed to.
 pub(crate) fn check(
@@ -306,9 +368,10 @@ pub(crate) fn check(
             .map(|name| name.value.to_ascii_lowercase())
             .collect()
     };
+    let credentials: Vec<String> = METADATA.key("identity").default_by(literal);
     let mut identity = match &file.identity {
         Some(list) => names(list, "identity", false, found),
-        None => IDENTITY.map(str::to_owned).to_vec(),
+        None => credentials.clone(),
     };
     let ignore = names(&file.ignore, "ignore", true, found);
     let is_ignored = |name: &str| ignore.iter().any(|held| matches(held, name));
@@ -323,15 +386,12 @@ pub(crate) fn check(
             found.add::<()>(written.at, format!("metadata.ignore: {name}: {what}"));
         }
     }
-    let credentials = IDENTITY.into_iter().filter(|name| is_ignored(name));
-    identity.extend(credentials.map(str::to_owned));
-    let other = file.other.as_ref();
-    let other = other.map_or(OtherMetadata::Identity, |other| other.value);
+    identity.extend(credentials.into_iter().filter(|name| is_ignored(name)));
     // If the policy asks for it, it separates callers even where the upstream is not told.
     let by_authority = identity.iter().any(|name| name == AUTHORITY)
         || passes_authority && !ignore.iter().any(|name| name == AUTHORITY);
     identity.retain(|name| name != CERTIFICATE && name != AUTHORITY);
-    let mut rules = MetadataRules::new(&identity, &ignore, other);
+    let mut rules = MetadataRules::new(&identity, &ignore, file.other);
     // A certificate is a credential, so it separates callers unless the policy ignores it.
     rules.certificate = !ignore.iter().any(|name| name == CERTIFICATE);
     rules.authority = by_authority;
@@ -396,7 +456,7 @@ mod tests {
             let file = MetadataFile {
                 identity: Some(list(&["x-tenant"])),
                 ignore: list(ignore),
-                other: None,
+                other: OtherMetadata::Identity,
             };
             let mut found = Found::default();
             let rules = check(&file, false, &mut found);
@@ -430,7 +490,7 @@ mod tests {
             let file = MetadataFile {
                 identity: identity.map(list),
                 ignore: list(ignore),
-                other: None,
+                other: OtherMetadata::Identity,
             };
             let mut found = Found::default();
             let rules = check(&file, told, &mut found);

@@ -1,20 +1,266 @@
-//! Reads the keys of a method that say how requests merge, which calls go alone, and how a
-//! reply is split.
+//! One item of `methods`: how its requests merge, and which of its calls go alone.
 
-use ferry_layers::wire::{Expected, FieldState, KeyUse, rules::Missing};
+use std::{sync::Arc, time::Duration};
+
+use ferry_base::command::Kind;
+use ferry_layers::{
+    batch::{QueueSettings, WindowSettings},
+    wire::{FieldState, KeyUse, Plan},
+};
 
 use super::{
-    bounds::{REPLY_BYTES, REPLY_BYTES_BOUNDS},
-    on_error::codes,
-    read_reply::{self, ColumnsFile, ErrorFile, MatchFile, StatusFile},
+    bounds::{self, MethodBounds},
+    columns::{self, ColumnsFile},
+    on_error::{self, OnError, Rejections},
+    reply::{self, ReplyFile},
 };
-use crate::{
-    keys::{COLUMNS, CONDITION, HELD, REPLY, REPLY_COLUMNS},
-    yaml::{At, Found, Node, Position, Section, Value, units},
-};
+use crate::yaml::{At, Found, Keys, Position, Section, Takes::*, Value, key, names, units};
+
+const LONE_CALLS: [(&str, bool); 2] = [("batched", false), ("unchanged", true)];
+const KEY_USES: [(&str, KeyUse); 2] = [("keep", KeyUse::Ignore), ("next_batch", KeyUse::Distinct)];
+const STATES: [(&str, FieldState); 2] = [
+    ("present", FieldState::Present),
+    ("empty", FieldState::Empty),
+];
+
+pub(super) static METHOD: Keys = Keys::new(&[
+    key("selector", Text)
+        .required("write selector: package.Service/Method")
+        .example("shop.Orders/Place")
+        .help("The method that clients call: package.Service/Method."),
+    key("mode", OneOf(&names(&Mode::ALL)))
+        .default("enforce")
+        .example("observe")
+        .help(
+            "enforce: calls leave as batches. observe: calls are forwarded one by one, and ferry \
+             counts the batches that they would have made. off: calls are forwarded.",
+        ),
+    key("call", Text)
+        .unset("the selector's method")
+        .example("shop.Orders/PlaceAll")
+        .help("The method to call with a batch, if it is not the one that clients call."),
+    key("lone_call", OneOf(&names(&LONE_CALLS)))
+        .default("batched")
+        .example("unchanged")
+        .help(
+            "How a batch of one call is sent: to `call` like any other, or unchanged to the method \
+             that its client called, which may cost the upstream less.",
+        ),
+    key("batched_field", Text)
+        .required("name the repeated field of entries")
+        .example("orders")
+        .help(
+            "The repeated field that holds the entries in the request that ferry sends: messages, \
+             strings or bytes. A dotted path if it lies in another message.",
+        ),
+    key("columns", Map(&columns::COLUMNS))
+        .example("{count: [num_rows], values: [{field: columns.data}]}")
+        .help("Where a request has its rows, if batched_field lists columns and not entries."),
+    key("tensors", OneOf(&["kserve"])).example("kserve").help(
+        "kserve: batched_field lists the tensors of KServe v2's ModelInfer, whose first dimension \
+         is the batch.",
+    ),
+    key("read", Flag).default("false").example("true").help(
+        "true: the method changes nothing. Equal entries are sent once, and ferry may send a call \
+         again, alone or in a smaller batch.",
+    ),
+    key("wrap", Text).example("request_put").help(
+        "The field of an entry that holds a caller's whole request, if call names another method.",
+    ),
+    key("share", Pairs).example("{parent: parent}").help(
+        "With call: fields that must be equal within a batch and are copied to the batch request. \
+         Maps the call's field to the batch's.",
+    ),
+    key("lift", Map(&LIFT))
+        .example("{fields: {key: key, value: value}}")
+        .help(
+            "Converts a single-form request into an entry, either on the same method or for the \
+             method named by call.",
+        ),
+    key("discriminator_fields", Texts)
+        .example("[messages.ordering_key]")
+        .help("Fields, by dotted path from the request, that must be equal within a batch."),
+    key("entry_key", Texts)
+        .example("[id]")
+        .help("The entry's fields that form its key; a dotted path for one that lies deeper."),
+    key("on_duplicate_key", OneOf(&names(&KEY_USES)))
+        .default("keep")
+        .example("next_batch")
+        .help(
+            "keep: two entries with the same key may share a batch. next_batch: the second one \
+             waits for the next batch.",
+        ),
+    key("barrier", Texts).example("[shop.Orders/Cancel]").help(
+        "Methods of this policy whose earlier calls on the same entry_key a call waits for. \
+         Unbatched calls bypass the barrier.",
+    ),
+    key("require", Texts).example("[id]").help(
+        "The entry's fields that must not be empty; a call without them gets INVALID_ARGUMENT.",
+    ),
+    key("unbatchable_if", Maps(&CONDITION))
+        .example("[{field: lease, is: present}]")
+        .help("A call that meets any of these conditions is forwarded unbatched."),
+    key(
+        "reply",
+        Either(&[OneOf(&["replicate"]), Map(&reply::REPLY)]),
+    )
+    .unset("replicate, if the reply has no list")
+    .example("{subresponse_field: receipts}")
+    .help(
+        "What each caller gets of a batch's reply: replicate copies all of it to everyone, a map \
+         says how to split it.",
+    ),
+    key("on_error", Map(&on_error::ON_ERROR))
+        .unset("no retries or bisection")
+        .example("{atomic: true, bisect: [INVALID_ARGUMENT]}")
+        .help("What to do with a batch that fails."),
+    key("window", Map(&bounds::WINDOW))
+        .example("{max_entries: 128}")
+        .help("When a batch leaves, and how large it may be."),
+    key("queue", Map(&bounds::QUEUE))
+        .example("{max_wait: 5s}")
+        .help("How much may wait, and for how long."),
+    bounds::PRIORITY,
+    bounds::MAX_MESSAGE_BYTES,
+    key("max_field_bytes", Sizes)
+        .example("{id: 256B}")
+        .help("The most bytes that fields of an entry may hold, by the field's name."),
+]);
+
+static LIFT: Keys = Keys::new(&[
+    key("from", Text)
+        .unset("required, unless call is set")
+        .example("OldCreateSession")
+        .help("The message type of the single form; not needed with `call`."),
+    key("fields", Pairs)
+        .required("say where each field goes: {from: to}")
+        .example("{key: key, value: value}")
+        .help(
+            "Maps each field of the single form to a field of the entry, or one field that is the \
+             whole entry to batched_field.",
+        ),
+]);
+
+static CONDITION: Keys = Keys::new(&[
+    key("field", Text)
+        .required("name the field, from the request down")
+        .example("lease")
+        .help("The field, by dotted path from the request."),
+    key("is", OneOf(&names(&STATES)))
+        .required("write is: present, or is: empty")
+        .example("present")
+        .help("Whether the condition holds when the field is present, or when it is empty."),
+]);
+
+/// What happens to the calls of a listed method.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// They are batched.
+    Enforce,
+    /// They are forwarded, and the batches that they would have made are counted.
+    Observe,
+    /// They are forwarded as if the method were not listed.
+    Off,
+}
+
+impl Mode {
+    /// All modes, by their names in a policy.
+    pub const ALL: [(&'static str, Self); 3] = [
+        ("enforce", Self::Enforce),
+        ("observe", Self::Observe),
+        ("off", Self::Off),
+    ];
+
+    /// The mode with this name.
+    #[must_use]
+    pub fn of_name(name: &str) -> Option<Self> {
+        let named = Self::ALL.iter().find(|(known, _)| *known == name);
+        named.map(|(_, mode)| *mode)
+    }
+
+    /// Its name in a policy.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        let named = Self::ALL.iter().find(|(_, mode)| *mode == self);
+        named.expect("every mode has a name").0
+    }
+}
+
+/// One listed method.
+#[derive(Clone, Debug)]
+pub struct Method {
+    /// The path of its calls: `/package.Service/Method`.
+    pub path: String,
+    /// The path that its batches call: the same, or another method's.
+    pub target: String,
+    /// What happens to its calls.
+    pub mode: Mode,
+    /// How its messages are scanned and merged.
+    pub plan: Arc<Plan>,
+    /// The bounds of its windows.
+    pub window: WindowSettings,
+    /// The bounds of what waits for them.
+    pub queue: QueueSettings,
+    /// The most partitions that may wait at once. Beyond that, calls go alone.
+    pub max_partitions: usize,
+    /// The most bytes that the message of one call may have, decompressed.
+    pub max_message_bytes: usize,
+    /// The most bytes that the reply to one of its batches may have.
+    pub max_reply_bytes: usize,
+    /// The paths of the methods that its calls wait for: earlier calls of these on the same
+    /// keys.
+    pub barrier: Vec<String>,
+    /// What happens to its batches that fail.
+    pub on_error: OnError,
+}
+
+impl Method {
+    /// Whether a batch may be sent again after an attempt that may have taken effect.
+    pub(crate) fn may_repeat(&self) -> bool {
+        self.on_error.retry.as_ref().is_some_and(|retry| {
+            let is_refusal = |code: &tonic::Code| *code == tonic::Code::Unavailable;
+            retry.attempt_timeout.is_some() || !retry.on.iter().all(is_refusal)
+        })
+    }
+
+    /// Whether its batches carry an id, by which ferry's own store applies them once.
+    #[doc(hidden)]
+    pub fn has_write_ids(&self) -> bool {
+        let selector = self.target.strip_prefix('/');
+        self.may_repeat() && selector.and_then(Kind::of_selector).is_some()
+    }
+}
+
+/// One item of `methods`.
+#[derive(Debug)]
+pub(crate) struct MethodFile {
+    pub(crate) path: String,
+    pub(crate) selector: At<String>,
+    pub(crate) mode: Mode,
+    pub(crate) batched_field: At<String>,
+    pub(crate) lift: Option<LiftFile>,
+    pub(crate) form: FormFile,
+    pub(crate) entry_key: Vec<At<String>>,
+    pub(crate) require: Vec<At<String>>,
+    pub(crate) barrier: Vec<At<String>>,
+    /// Whether a barrier needs its keys.
+    pub(crate) ordered: bool,
+    pub(crate) bounds: MethodBounds,
+    pub(crate) on_error: OnError,
+    pub(crate) rejections: Rejections,
+}
+
+/// The `lift` key: the single form and where its fields go.
+#[derive(Debug)]
+pub(crate) struct LiftFile {
+    pub(crate) at: Position,
+    /// Not needed beside `call`, where it is the method's own request.
+    pub(crate) from: Option<At<String>>,
+    pub(crate) fields: Vec<(At<String>, At<String>)>,
+}
 
 /// How requests merge and replies split, as written in the file.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct FormFile {
     pub(crate) call: Option<At<String>>,
     /// `lone_call: unchanged`.
@@ -23,7 +269,7 @@ pub(crate) struct FormFile {
     pub(crate) share: Vec<(At<String>, At<String>)>,
     pub(crate) discriminators: Vec<At<String>>,
     pub(crate) alone_if: Vec<(At<String>, FieldState)>,
-    pub(crate) keys: Option<At<KeyUse>>,
+    pub(crate) keys: At<KeyUse>,
     pub(crate) max_field_bytes: Vec<(At<String>, usize)>,
     /// Where the file says that the method is a read.
     pub(crate) read: Option<Position>,
@@ -32,43 +278,48 @@ pub(crate) struct FormFile {
     pub(crate) reply: ReplyFile,
 }
 
-/// The `reply` key.
-#[derive(Debug, Default)]
-pub(crate) struct ReplyFile {
-    /// Where the file says that every caller may have the whole reply.
-    pub(crate) replicate: Option<Position>,
-    pub(crate) subresponse: Option<At<String>>,
-    pub(crate) unwrap: Option<At<String>>,
-    pub(crate) wrap: Option<At<String>>,
-    pub(crate) fill: Vec<(At<String>, At<String>)>,
-    pub(crate) status: Option<At<String>>,
-    pub(crate) status_type: StatusFile,
-    pub(crate) matching: Option<At<MatchFile>>,
-    pub(crate) missing: Option<At<Missing>>,
-    pub(crate) errors: Vec<ErrorFile>,
-    pub(crate) columns: Option<ColumnsFile>,
-    pub(crate) require: Vec<HeldFile>,
-    /// The most bytes that it may have; `None` for the default.
-    pub(crate) max_bytes: Option<usize>,
+pub(super) fn read(
+    method: &Section<'_>,
+    batch_timeout: Duration,
+    found: &mut Found,
+) -> Option<MethodFile> {
+    let mode = method.chosen("mode", &Mode::ALL, found);
+    let (on_error, rejections) = on_error::read(method, batch_timeout, found);
+    Some(MethodFile {
+        path: method.path.clone(),
+        mode,
+        lift: lift(method, found),
+        form: FormFile::read(method, found),
+        entry_key: method.texts("entry_key", found).unwrap_or_default(),
+        require: method.texts("require", found).unwrap_or_default(),
+        barrier: method.texts("barrier", found).unwrap_or_default(),
+        ordered: false,
+        bounds: bounds::read(method, found),
+        on_error,
+        rejections,
+        selector: method.text("selector", found)?,
+        batched_field: method.text("batched_field", found)?,
+    })
 }
 
-/// One of `reply.require`.
-#[derive(Debug)]
-pub(crate) struct HeldFile {
-    pub(crate) field: At<String>,
-    pub(crate) is: Expected,
-    pub(crate) code: Option<i32>,
+fn lift(method: &Section<'_>, found: &mut Found) -> Option<LiftFile> {
+    let lift = method.section("lift", found)?;
+    lift.node("fields")?;
+    Some(LiftFile {
+        at: lift.at,
+        from: lift.text("from", found),
+        fields: lift.pairs("fields", found)?,
+    })
 }
 
 impl FormFile {
     /// Reads these keys from one of `methods`.
-    pub(super) fn read(method: &Section<'_>, found: &mut Found) -> Self {
-        let keys = [("keep", KeyUse::Ignore), ("next_batch", KeyUse::Distinct)];
-        let read = method.flag("read", found).filter(|read| read.value);
+    fn read(method: &Section<'_>, found: &mut Found) -> Self {
+        let read = method.flag("read", found);
         let tensors = method.choice("tensors", &[("kserve", ())], found);
         Self {
-            read: read.map(|read| read.at),
-            columns: read_reply::columns(method, &COLUMNS, found),
+            read: read.then(|| method.place_of("read")),
+            columns: columns::read(method, found),
             tensors: tensors.map(|tensors| tensors.at),
             call: method.text("call", found),
             unwraps_lone: unwraps_lone(method, found),
@@ -77,40 +328,19 @@ impl FormFile {
             discriminators: method
                 .texts("discriminator_fields", found)
                 .unwrap_or_default(),
-            alone_if: conditions(method, found),
-            keys: method.choice("on_duplicate_key", &keys, found),
+            alone_if: method.maps("unbatchable_if", found, condition),
+            keys: At {
+                value: method.chosen("on_duplicate_key", &KEY_USES, found),
+                at: method.place_of("on_duplicate_key"),
+            },
             max_field_bytes: sizes(method, found),
-            reply: reply(method, found),
+            reply: reply::read(method, found),
         }
     }
 }
 
-fn conditions(method: &Section<'_>, found: &mut Found) -> Vec<(At<String>, FieldState)> {
-    let list = method.list("unbatchable_if", found).unwrap_or_default();
-    let states = [
-        ("present", FieldState::Present),
-        ("empty", FieldState::Empty),
-    ];
-    let mut conditions = Vec::with_capacity(list.len());
-    for (i, node) in list.iter().enumerate() {
-        let path = format!("{}[{i}]", method.path_of("unbatchable_if"));
-        let Some(condition) = Section::open(node, &path, &CONDITION, found) else {
-            continue;
-        };
-        let field = condition.require("field", "name the field, from the request down", found);
-        let is = condition.require("is", "write is: present, or is: empty", found);
-        let field = field.and_then(|()| condition.text("field", found));
-        let is = is.and_then(|()| condition.choice("is", &states, found));
-        conditions.extend(field.zip(is).map(|(field, is)| (field, is.value)));
-    }
-    conditions
-}
-
 fn sizes(method: &Section<'_>, found: &mut Found) -> Vec<(At<String>, usize)> {
     let key = "max_field_bytes";
-    if method.node(key).is_none() {
-        return Vec::new();
-    }
     let mut sizes = Vec::new();
     for (field, text) in method.pairs(key, found).unwrap_or_default() {
         let size = units::size(&text.value).and_then(|size| usize::try_from(size).ok());
@@ -126,75 +356,19 @@ fn sizes(method: &Section<'_>, found: &mut Found) -> Vec<(At<String>, usize)> {
     sizes
 }
 
-fn reply(method: &Section<'_>, found: &mut Found) -> ReplyFile {
-    let Some(node) = method.node("reply") else {
-        return ReplyFile::default();
-    };
-    let Value::Map(_) = node.value else {
-        let replicate = method.choice("reply", &[("replicate", ())], found);
-        return ReplyFile {
-            replicate: replicate.map(|replicate| replicate.at),
-            ..ReplyFile::default()
-        };
-    };
-    let Some(reply) = Section::open(node, &method.path_of("reply"), &REPLY, found) else {
-        return ReplyFile::default();
-    };
-    let require = reply.list("require", found).unwrap_or_default();
-    let held = |(i, node)| held(node, &format!("{}[{i}]", reply.path_of("require")), found);
-    let require = require.iter().enumerate().filter_map(held).collect();
-    let replicate = reply.flag("replicate", found);
-    let subresponse = reply.text("subresponse_field", found);
-    let max_bytes = reply.size_in("max_bytes", (REPLY_BYTES, REPLY_BYTES_BOUNDS), found);
-    ReplyFile {
-        replicate: replicate.and_then(|replicate| replicate.value.then_some(replicate.at)),
-        subresponse,
-        unwrap: reply.text("unwrap", found),
-        wrap: reply.text("wrap", found),
-        fill: reply.pairs("fill", found).unwrap_or_default(),
-        status: reply.text("status_field", found),
-        status_type: read_reply::status(&reply, found),
-        matching: read_reply::matching(&reply, found),
-        missing: read_reply::missing(&reply, found),
-        errors: read_reply::errors(&reply, found),
-        columns: read_reply::columns(&reply, &REPLY_COLUMNS, found),
-        require,
-        max_bytes: reply.node("max_bytes").map(|_| max_bytes),
-    }
-}
-
-fn held(node: &Node, path: &str, found: &mut Found) -> Option<HeldFile> {
-    let held = Section::open(node, path, &HELD, found)?;
-    let field = held.require("field", "name a field of the reply", found);
-    let is = held.require("is", "write is: true, is: false or is: present", found);
-    let code = held.choice("else", &codes(), found);
-    let is = is.and_then(|()| {
-        let node = held.node("is")?;
-        match &node.value {
-            Value::Flag(flag) => Some(Expected::Flag(*flag)),
-            Value::Text(text) if text == "present" => Some(Expected::Present),
-            value => {
-                let what = format!("{}: must be true, false or present", value.kind());
-                found.add(node.at, format!("{}: {what}", held.path_of("is")))
-            }
-        }
-    });
-    Some(HeldFile {
-        field: field.and_then(|()| held.text("field", found))?,
-        is: is?,
-        code: code.map(|code| code.value as i32),
-    })
+fn condition(condition: &Section<'_>, found: &mut Found) -> Option<(At<String>, FieldState)> {
+    let field = condition.text("field", found);
+    let is = condition.choice("is", &STATES, found);
+    Some((field?, is?.value))
 }
 
 fn unwraps_lone(method: &Section<'_>, found: &mut Found) -> bool {
-    let choice = method.choice(
-        "lone_call",
-        &[("batched", false), ("unchanged", true)],
-        found,
-    );
-    if choice.is_some() && method.node("call").is_none() {
-        let what = "needs `call`: without it, batches go to the callers' own method; leave it out";
-        method.fault::<()>("lone_call", what, found);
+    if method.node("call").is_some() {
+        return method.chosen("lone_call", &LONE_CALLS, found);
     }
-    choice.is_some_and(|choice| choice.value)
+    let what = "needs `call`: without it, batches go to the callers' own method; leave it out";
+    let choice = method.choice("lone_call", &LONE_CALLS, found);
+    choice
+        .and_then(|_| method.fault("lone_call", what, found))
+        .unwrap_or(false)
 }

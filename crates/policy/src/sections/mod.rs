@@ -1,23 +1,26 @@
-//! The sections of a policy and of a node file: their shape as written, and their checked types.
+//! The sections of a policy and of a node file: each file has the keys of its section, its shape
+//! as written, and its checked type.
+//!
+//! What needs nothing but its own section, such as a number, is checked as it is read.
 
 mod bounds;
 mod client_tls;
+mod columns;
 mod connections;
+mod embedded;
 mod extensions;
-mod file;
-mod guard_limits;
 pub(crate) mod guards;
 pub(crate) mod idempotent;
+mod limit;
 mod limited;
 pub(crate) mod listen;
 pub(crate) mod metadata;
+mod method;
 mod node;
 pub(crate) mod on_error;
-mod read;
-mod read_form;
-mod read_reply;
+mod policy;
 mod reflection;
-mod rules;
+mod reply;
 mod secret;
 mod shed;
 pub(crate) mod telemetry;
@@ -25,24 +28,29 @@ mod traces;
 pub(crate) mod upstream;
 mod validate;
 
-pub(crate) use bounds::{REPLY_BYTES, SPLIT_BYTES};
+pub(crate) use columns::{ColumnsFile, ValuesFile};
 pub use connections::Connections;
 pub(crate) use extensions::Extensions;
-pub(crate) use file::{File, LiftFile, MethodFile};
-pub use guard_limits::Guards;
+pub use guards::Guards;
 pub use idempotent::Idempotent;
 pub use limited::Limited;
 pub use listen::{AddressOverrides, Listen};
 pub use metadata::{Classify, MetadataRules, OtherMetadata, Role, application_baggage};
+pub(crate) use method::{LiftFile, MethodFile};
+pub use method::{Method, Mode};
 pub use node::{NodeAdmin, NodeFile};
 pub use on_error::{OnError, Retry};
 pub(crate) use on_error::{codes, name};
-pub(crate) use read_form::{HeldFile, ReplyFile};
-pub(crate) use read_reply::{ColumnsFile, MatchFile, StatusFile, ValuesFile};
-pub use rules::{Health, Method, Mode, Policy, Upstream};
+pub use policy::{Health, Policy};
+pub(crate) use reply::{HeldFile, MatchFile, ReplyFile, StatusFile};
 pub use secret::Secret;
 pub(crate) use secret::TOKEN_CHARS;
 pub use shed::ShedAnswer;
 pub use telemetry::Telemetry;
 pub use traces::{CollectorSettings, SecretHeader};
+pub use upstream::Upstream;
 pub use validate::Layout;
+pub(crate) use {
+    node::NODE,
+    policy::{File, TOP},
+};

@@ -11,10 +11,9 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::SocketAddr,
     num::NonZeroU32,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use ferry_base::{
@@ -24,21 +23,126 @@ use ferry_base::{
 use http::uri::Authority;
 
 use super::{
-    read,
+    embedded::{GROUPS, LOG_MAX, PIPELINE, PIPELINES, RUNTIME, RUNTIMES, groups},
+    policy,
     secret::{Secret, TOKEN_CHARS},
-    upstream::{LOG_BYTES, PIPELINES, RUNTIMES, groups},
 };
-use crate::{
-    keys::{
-        Keys,
-        keys_node::{ADDRESS, ADMIN, ELECTION, PEER, TLS, TOP},
-    },
-    yaml::{At, Faults, Found, Node, Section, regular_file, spelling, tree},
+use crate::yaml::{
+    At, Faults, Found, Key, Keys, Node, Section,
+    Takes::{self, *},
+    key, regular_file, spelling, tree,
 };
 
-const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1228);
-const PEERS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1328);
-const ELECTION_BOUNDS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(600));
+pub(crate) static NODE: Keys = Keys::new(&[
+    policy::VERSION,
+    key("cluster", Text)
+        .required("give the cluster a name")
+        .example("ferry")
+        .help("The cluster's name, equal on all nodes: 1 to 64 letters, digits and `-_.`."),
+    key("node", Count(u64::MAX))
+        .required("give each node a number of its own")
+        .example("2")
+        .help("This node's number, unique in the cluster."),
+    key("data_dir", Text)
+        .default("ferry-data/node-N")
+        .unset("{}, for node N")
+        .example("/var/lib/ferry-node/data")
+        .help("The data directory, relative to the working directory."),
+    key("listen", Map(&ADDRESS))
+        .example(r#"{address: "127.0.0.1:1231"}"#)
+        .help("The listener for clients."),
+    key("admin", Map(&ADMIN))
+        .example(r#"{address: "127.0.0.1:9911"}"#)
+        .help("The listener for metrics, probes and backups."),
+    key("peer", Map(&PEER))
+        .example(r#"{address: "127.0.0.1:1331"}"#)
+        .help("The listener for other nodes and `ferry cluster`."),
+    key("members", Pairs)
+        .example(r#"{1: "a:1328", 2: "b:1328", 3: "c:1328"}"#)
+        .help(
+            "The founding members' peer addresses by node number, including this node's. Omit it \
+             on a node that joins later.",
+        ),
+    key("election", Map(&ELECTION))
+        .example("{heartbeat: 300ms, min: 3s, max: 4s}")
+        .help("Raft heartbeats and election timeouts."),
+    GROUPS.help(
+        "The number of Raft groups, equal on all nodes. It cannot change once there is data.",
+    ),
+    RUNTIME,
+    PIPELINE,
+    Key {
+        name: "snapshot_log_bytes",
+        help: "The log size that triggers a snapshot. The state's size applies if that is larger.",
+        ..LOG_MAX
+    },
+]);
+
+static ADDRESS: Keys = Keys::new(&[key("address", Text)
+    .default("127.0.0.1:1228")
+    .example(r#""0.0.0.0:1228""#)
+    .help("IP:port.")]);
+
+static ADMIN: Keys = Keys::new(&[
+    key("address", Text)
+        .required("write address: 127.0.0.1:9901, or leave admin out")
+        .example(r#""0.0.0.0:9901""#)
+        .help("IP:port."),
+    key("token_file", Text)
+        .unset("no remote backups")
+        .example("token")
+        .help("The file with the token, of 16 characters or more, that remote backups require."),
+]);
+
+static PEER: Keys = Keys::new(&[
+    key("address", Text)
+        .default("127.0.0.1:1328")
+        .example(r#""0.0.0.0:1328""#)
+        .help("IP:port."),
+    key("tls", Map(&TLS))
+        .unset("no TLS")
+        .example("{cert: node.pem, key: node.key, ca: ca.pem}")
+        .help("PEM files for mutual TLS between nodes, relative to this file."),
+]);
+
+static TLS: Keys = Keys::new(&[
+    key("cert", Text)
+        .required("name a PEM file")
+        .example("node.pem")
+        .help("This node's certificate chain."),
+    key("key", Text)
+        .required("name a PEM file")
+        .example("node.key")
+        .help("Its private key."),
+    key("ca", Text)
+        .required("name a PEM file")
+        .example("ca.pem")
+        .help("The CA that issued all nodes' certificates."),
+    key("verify_clients", Flag)
+        .default("true")
+        .example("false")
+        .help("Whether callers must present a certificate from that CA."),
+]);
+
+const ELECTION_TIME: Takes = Time("10ms", "10m");
+
+static ELECTION: Keys = Keys::new(&[
+    key("heartbeat", ELECTION_TIME)
+        .default("100ms")
+        .example("300ms")
+        .help(
+            "The leader's heartbeat interval. It must exceed the longest round trip between nodes.",
+        ),
+    key("min", ELECTION_TIME)
+        .default("1500ms")
+        .example("3s")
+        .help("The shortest election timeout; at least three heartbeats."),
+    key("max", ELECTION_TIME)
+        .default("2s")
+        .example("4s")
+        .help("The longest election timeout; more than min."),
+]);
+
 /// The shortest election timeout, in heartbeats, so that one can be lost now and then
 /// without an election.
 const HEARTBEATS_AN_ELECTION: u32 = 3;
@@ -124,14 +228,14 @@ impl NodeFile {
     /// Whether `yaml` is meant as a node's file, and not as a policy.
     #[doc(hidden)]
     pub fn is_one(yaml: &str) -> bool {
-        tree::parse(yaml).is_ok_and(|root| read::is_node(&root))
+        tree::parse(yaml).is_ok_and(|root| policy::is_node(&root))
     }
 
     fn parse(yaml: &str, origin: &Path, with_token: bool) -> Result<Self, Faults> {
         let mut root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
         let mut found = Found::default();
         tree::find_twice(&root, &mut found);
-        spelling::normalize(&mut root, &TOP, &mut found);
+        spelling::normalize(&mut root, &NODE, &mut found);
         let folder = origin.parent().unwrap_or(Path::new(""));
         let file = check(&root, folder, with_token, &mut found);
         found.finish(&origin.display().to_string(), file)
@@ -139,44 +243,44 @@ impl NodeFile {
 }
 
 fn check(root: &Node, folder: &Path, with_token: bool, found: &mut Found) -> Option<NodeFile> {
-    let top = Section::open(root, "", &TOP, found)?;
-    read::version(&top, found);
-    let (cluster, node) = (cluster(&top, found), number(&top, found));
+    let top = Section::open(root, "", &NODE, found)?;
+    policy::version(&top, found);
+    let (cluster, node) = (cluster(&top, found), top.written_count("node", found));
     let members = members(&top, node, found);
     let data_dir = top.text("data_dir", found);
-    let (listen, _) = address(&top, "listen", &ADDRESS, found);
+    let default_dir = NODE.key("data_dir").default_by(Some);
+    let listen = address(&top.part("listen", found), found);
     let admin = admin(&top, folder, with_token, found);
-    let (peer, peer_section) = address(&top, "peer", &PEER, found);
-    let tls = peer_section.and_then(|peer| tls(&peer, folder, found));
+    let peer = top.part("peer", found);
+    let (peer, tls) = (address(&peer, found), tls(&peer, folder, found));
     let timing = election(&top, found);
     let groups = groups(&top, found);
-    let runtime = top.choice("runtime", &RUNTIMES, found);
-    let pipeline = top.choice("pipeline", &PIPELINES, found);
-    let log_bytes = top.size_in("snapshot_log_bytes", LOG_BYTES, found);
+    let runtime = top.chosen("runtime", &RUNTIMES, found);
+    let pipeline = top.chosen("pipeline", &PIPELINES, found);
+    let log_bytes = top.size("snapshot_log_bytes", found);
     let node = node?;
     Some(NodeFile {
         cluster: cluster?,
         node,
         data_dir: data_dir.map_or_else(
-            || PathBuf::from(format!("ferry-data/node-{node}")),
+            || PathBuf::from(default_dir.replace('N', &node.to_string())),
             |dir| PathBuf::from(dir.value),
         ),
-        listen: listen.unwrap_or(LISTEN),
+        listen: listen?,
         admin,
-        peer: peer.unwrap_or(PEERS),
+        peer: peer?,
         tls,
         members,
         timing,
         groups,
-        runtime: runtime.map_or(Runtime::default(), |runtime| runtime.value),
-        pipeline: pipeline.map_or(Pipeline::default(), |pipeline| pipeline.value),
+        runtime,
+        pipeline,
         log_bytes_max: log_bytes as u64,
     })
 }
 
 /// The cluster's name. Its characters are restricted because it is sent as metadata.
 fn cluster(top: &Section<'_>, found: &mut Found) -> Option<String> {
-    top.require("cluster", "give the cluster a name", found)?;
     let At { value, at } = top.text("cluster", found)?;
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if value.is_empty() || value.len() > NAME_MAX || !value.chars().all(plain) {
@@ -184,11 +288,6 @@ fn cluster(top: &Section<'_>, found: &mut Found) -> Option<String> {
         return found.add(at, format!("cluster: {value:?}: {what}"));
     }
     Some(value)
-}
-
-fn number(top: &Section<'_>, found: &mut Found) -> Option<u64> {
-    top.require("node", "give each node a number of its own", found)?;
-    top.count_to("node", u64::MAX, found)
 }
 
 fn members(top: &Section<'_>, own: Option<u64>, found: &mut Found) -> BTreeMap<u64, String> {
@@ -231,22 +330,13 @@ fn can_be_called(address: &str) -> bool {
     })
 }
 
-fn address<'a>(
-    top: &Section<'a>,
-    key: &str,
-    keys: &'static Keys,
-    found: &mut Found,
-) -> (Option<SocketAddr>, Option<Section<'a>>) {
-    let Some(section) = top.section(key, keys, found) else {
-        return (None, None);
+fn address(section: &Section<'_>, found: &mut Found) -> Option<SocketAddr> {
+    let Some(text) = section.text("address", found) else {
+        return section.keys.key("address").default?.parse().ok();
     };
-    let address = section.text("address", found).and_then(|text| {
-        text.value.parse().ok().or_else(|| {
-            let what = "must be IP:port, such as 127.0.0.1:1228 or [::1]:1228";
-            text.fault(format_args!("{key}.address"), what, found)
-        })
-    });
-    (address, Some(section))
+    let what = "must be IP:port, such as 127.0.0.1:1228 or [::1]:1228";
+    let address = text.value.parse().ok();
+    address.or_else(|| text.fault(section.path_of("address"), what, found))
 }
 
 fn admin(
@@ -255,10 +345,8 @@ fn admin(
     with_token: bool,
     found: &mut Found,
 ) -> Option<NodeAdmin> {
-    let (address, section) = address(top, "admin", &ADMIN, found);
-    let admin = section?;
-    let remedy = "write address: 127.0.0.1:9901, or leave admin out";
-    admin.require("address", remedy, found);
+    let admin = top.section("admin", found)?;
+    let address = address(&admin, found);
     let token = admin.text("token_file", found).filter(|_| with_token);
     let token =
         token.and_then(|file| Secret::read(TOKEN_CHARS, &file, folder, "admin.token_file", found));
@@ -267,31 +355,21 @@ fn admin(
 }
 
 fn tls(peer: &Section<'_>, folder: &Path, found: &mut Found) -> Option<PeerTls> {
-    let tls = peer.section("tls", &TLS, found)?;
-    let mut file = |key: &str| {
-        tls.require(key, "name a PEM file", found)?;
-        tls.text(key, found).map(|path| folder.join(path.value))
-    };
+    let tls = peer.section("tls", found)?;
+    let mut file = |key: &str| tls.text(key, found).map(|path| folder.join(path.value));
     let (cert, key, ca) = (file("cert"), file("key"), file("ca"));
     let verify_clients = tls.flag("verify_clients", found);
     Some(PeerTls {
         cert: cert?,
         key: key?,
         ca: ca?,
-        verify_clients: verify_clients.is_none_or(|verify| verify.value),
+        verify_clients,
     })
 }
 
 fn election(top: &Section<'_>, found: &mut Found) -> Timing {
-    let election = top.part("election", &ELECTION, found);
-    let mut read = |key: &str, default| {
-        let told = election.duration_in(key, ELECTION_BOUNDS, found);
-        told.unwrap_or(default)
-    };
-    let usual = Timing::default();
-    let heartbeat = read("heartbeat", usual.heartbeat);
-    let min = read("min", usual.election_min);
-    let max = read("max", usual.election_max);
+    let election = top.part("election", found);
+    let [heartbeat, min, max] = ["heartbeat", "min", "max"].map(|it| election.duration(it, found));
     if min < heartbeat * HEARTBEATS_AN_ELECTION {
         let what = format!(
             "min {min:?}: must be at least {HEARTBEATS_AN_ELECTION} heartbeats of {heartbeat:?}; \
@@ -312,6 +390,8 @@ fn election(top: &Section<'_>, found: &mut Found) -> Timing {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const WHOLE: &str = "version: 1\ncluster: ferry\nnode: 2\nmembers:\n  1: 127.0.0.1:1331\n  \
@@ -320,6 +400,13 @@ mod tests {
 
     fn load(yaml: &str) -> Result<NodeFile, String> {
         NodeFile::load(yaml, Path::new("conf/node.yaml")).map_err(|faults| faults.to_string())
+    }
+
+    #[test]
+    fn a_file_and_a_program_get_the_same_defaults() {
+        let file = load("{version: 1, cluster: ferry, node: 1}").unwrap();
+        let settings = (file.timing, file.runtime, file.pipeline);
+        assert_eq!(settings, Default::default());
     }
 
     #[test]

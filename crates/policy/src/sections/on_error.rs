@@ -8,16 +8,76 @@ use ferry_layers::wire::{
 };
 use tonic::Code;
 
-use crate::{
-    keys::{ON_ERROR, RETRY, UNBATCH},
-    yaml::{Found, Node, Section, Value, show_duration},
-};
+use crate::yaml::{Found, Keys, Section, Takes::*, key, names, show_duration};
 
-const ATTEMPTS: u64 = 3;
-const ATTEMPTS_BOUND: u64 = 16;
-const BACKOFF: Duration = Duration::from_millis(25);
-const BACKOFF_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(10));
-const ATTEMPT_BOUNDS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(600));
+/// All statuses but OK.
+pub(super) const STATUSES: &[&str] = STATUS_NAMES.split_at(1).1;
+const BOUNDS: [(&str, Bound); 2] = [("max_entries", Bound::Entries), ("max_bytes", Bound::Bytes)];
+
+pub(super) static ON_ERROR: Keys = Keys::new(&[
+    key("atomic", Flag)
+        .default("false")
+        .example("true")
+        .help("Declares that the upstream applies nothing of a batch that it rejects."),
+    key("bisect", SomeOf(STATUSES))
+        .example("[INVALID_ARGUMENT]")
+        .help(
+            "Statuses with which the upstream definitely rejects a batch. ferry bisects such a \
+             batch until it isolates the failing entry.",
+        ),
+    key("bisect_codes", Codes)
+        .example("[2000, 2017]")
+        .help("The same for numbers of grpc-status that are the service's own, above 16."),
+    key("unbatch_on", Maps(&UNBATCH))
+        .example("[{message: request is too large, lower: max_bytes}]")
+        .help(
+            "Errors with which the upstream refuses a batch although it may take each call, such \
+             as its limits on size. ferry forwards the calls of that batch one by one.",
+        ),
+    key("retry", Map(&RETRY))
+        .unset("no retries")
+        .example("{on: [UNAVAILABLE], idempotent: true}")
+        .help("Send a failed batch again, as long as its callers' deadlines allow."),
+]);
+
+static UNBATCH: Keys = Keys::new(&[
+    key("message", Text)
+        .required("write a part of the error's message")
+        .example("too many operations")
+        .help("A part of the error's message."),
+    key("lower", OneOf(&names(&BOUNDS)))
+        .example("max_entries")
+        .help(
+            "The window's bound that is lowered to half of the refused batch, until the next \
+             reload.",
+        ),
+]);
+
+static RETRY: Keys = Keys::new(&[
+    key("attempts", Count(16))
+        .default("3")
+        .example("16")
+        .help("The maximum number of attempts, including the first."),
+    key("on", SomeOf(STATUSES))
+        .unset("required")
+        .example("[UNAVAILABLE]")
+        .help("The statuses after which a batch is sent again."),
+    key("idempotent", Flag)
+        .unset("required")
+        .example("true")
+        .help("Must be true: it confirms that applying a batch twice does no harm."),
+    key("backoff", Time("1ms", "10s"))
+        .default("25ms")
+        .example("100ms")
+        .help("The mean wait before the second attempt; it doubles before each further one."),
+    key("attempt_timeout", Time("10ms", "10m"))
+        .example("3s")
+        .help(
+            "Send the batch again if no answer comes within this time, which must be below \
+             batch_timeout. The first attempt may still take effect later, even after a newer \
+             write.",
+        ),
+]);
 
 /// Statuses after which a batch may have been applied, or was never looked at. None of them
 /// means that one of its entries is at fault.
@@ -75,9 +135,8 @@ pub(super) fn read(
     batch_timeout: Duration,
     found: &mut Found,
 ) -> (OnError, Rejections) {
-    let on_error = method.part("on_error", &ON_ERROR, found);
+    let on_error = method.part("on_error", found);
     let atomic = on_error.flag("atomic", found);
-    let atomic = atomic.is_some_and(|atomic| atomic.value);
     let bisect = on_error.choices("bisect", &codes(), found);
     for code in &bisect {
         let what = if NO_REJECTION.contains(&code.value) {
@@ -92,7 +151,7 @@ pub(super) fn read(
         found.add::<()>(code.at, format!("{path}: {name}: {what}"));
     }
     let bisect: Vec<_> = bisect.iter().map(|code| code.value).collect();
-    let retry = on_error.section("retry", &RETRY, found);
+    let retry = on_error.section("retry", found);
     let retry = retry.and_then(|section| self::retry(&section, &bisect, batch_timeout, found));
     let own = on_error.codes("bisect_codes", found).into_iter().flatten();
     let own = own.filter_map(|code| {
@@ -113,17 +172,12 @@ pub(super) fn read(
 }
 
 fn unbatch_on(on_error: &Section<'_>, is_atomic: bool, found: &mut Found) -> Vec<Unbatch> {
-    let list = on_error.list("unbatch_on", found).unwrap_or_default();
-    if !list.is_empty() && !is_atomic {
+    if on_error.node("unbatch_on").is_some() && !on_error.is_empty("unbatch_on") && !is_atomic {
         let what = "must have atomic: true beside it, or its calls may be applied twice";
         on_error.fault::<()>("unbatch_on", what, found);
     }
-    let bounds = [("max_entries", Bound::Entries), ("max_bytes", Bound::Bytes)];
-    let read = |(i, node)| {
-        let path = format!("{}[{i}]", on_error.path_of("unbatch_on"));
-        let rule = Section::open(node, &path, &UNBATCH, found)?;
-        let lower = rule.choice("lower", &bounds, found);
-        rule.require("message", "write a part of the error's message", found)?;
+    on_error.maps("unbatch_on", found, |rule, found| {
+        let lower = rule.choice("lower", &BOUNDS, found);
         match rule.text("message", found)?.value {
             message if message.is_empty() => {
                 rule.fault("message", "is empty, and would match every error", found)
@@ -133,8 +187,7 @@ fn unbatch_on(on_error: &Section<'_>, is_atomic: bool, found: &mut Found) -> Vec
                 lower: lower.map(|lower| lower.value),
             }),
         }
-    };
-    list.iter().enumerate().filter_map(read).collect()
+    })
 }
 
 fn retry(
@@ -145,23 +198,22 @@ fn retry(
 ) -> Option<Retry> {
     let on = retry.choices("on", &codes(), found);
     let idempotent = retry.flag("idempotent", found);
-    let attempts = retry.count_to("attempts", ATTEMPTS_BOUND, found);
-    let backoff = retry.duration_in("backoff", BACKOFF_BOUNDS, found);
-    let attempt_timeout = retry.duration_in("attempt_timeout", ATTEMPT_BOUNDS, found);
+    let attempts = retry.count("attempts", found);
+    let backoff = retry.duration("backoff", found);
+    let attempt_timeout = retry.written_duration("attempt_timeout", found);
     // Otherwise the batch would end before it could be sent again.
     if let Some(attempt) = attempt_timeout.filter(|attempt| *attempt >= batch_timeout) {
         let (attempt, batch) = (show_duration(attempt), show_duration(batch_timeout));
         let what = format!("must be shorter than upstream.batch_timeout, which is {batch}");
         retry.fault::<()>("attempt_timeout", format!("{attempt}: {what}"), found);
     }
-    if !idempotent.is_some_and(|flag| flag.value) {
+    if !idempotent {
         let what = "must have idempotent: true, which confirms that applying a batch twice does no \
                     harm; add it, or leave retry out";
         return found.add(retry.at, format!("{}: {what}", retry.path));
     }
     // Names that are no status have been reported.
-    let is_empty = |on: &Node| matches!(&on.value, Value::List(list) if list.is_empty());
-    if retry.node("on").is_none_or(is_empty) {
+    if retry.node("on").is_none() || retry.is_empty("on") {
         let what = "must have at least 1 status under on; write on: [UNAVAILABLE]";
         return found.add(retry.at, format!("{}: {what}", retry.path));
     }
@@ -171,9 +223,9 @@ fn retry(
         return found.add(code.at, format!("{path}: {name}: {what}"));
     }
     Some(Retry {
-        attempts: u32::try_from(attempts.unwrap_or(ATTEMPTS)).ok()?,
+        attempts,
         on: on.iter().map(|code| code.value).collect(),
-        backoff: backoff.unwrap_or(BACKOFF),
+        backoff,
         attempt_timeout,
     })
 }

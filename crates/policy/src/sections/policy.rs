@@ -1,29 +1,71 @@
-//! The checked policy: whoever holds one can rely on all of it.
-//!
-//! This file has the types. Bounds and defaults are next to what
-//! they apply to: [`crate::sections::upstream`], [`crate::sections::bounds`], [`crate::sections::metadata`],
-//! [`crate::method`].
+//! The top level of a policy file, and the checked policy: whoever holds one can rely on all of it.
 
-use std::{net::SocketAddr, num::NonZeroU32, path::PathBuf, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-use ferry_base::{
-    command::Kind,
-    store_settings::{Pipeline, Runtime},
-    transport::{ClientFiles, Endpoint},
-};
-use ferry_layers::{
-    batch::{QueueSettings, WindowSettings},
-    limit::LimitSettings,
-    wire::Plan,
-};
+use ferry_layers::limit::LimitSettings;
 use regex::Regex;
 
 use super::{
-    connections::Connections, guard_limits::Guards, idempotent::Idempotent, listen::Listen,
-    metadata::MetadataRules, on_error::OnError, secret::Secret, shed::ShedAnswer,
-    telemetry::Telemetry,
+    Extensions, Guards, Idempotent, Limited, Listen, MetadataRules, Method, MethodFile, Secret,
+    ShedAnswer, Telemetry, Upstream, guards, limited, listen, metadata, method, shed, telemetry,
+    upstream,
 };
-use crate::yaml::FileStamp;
+use crate::yaml::{At, FileStamp, Found, Key, Keys, Node, Section, Takes::*, Value, key, names};
+
+const HEALTH: [(&str, Health); 2] = [("own", Health::Own), ("forward", Health::Forward)];
+
+pub(super) const VERSION: Key = key("version", Version)
+    .required("write version: 1")
+    .example("1")
+    .help("The version of the file format.");
+
+pub(crate) static TOP: Keys = Keys::new(&[
+    VERSION,
+    listen::LISTEN,
+    key("guards", Map(&guards::GUARDS))
+        .example("{max_connections: 1000}")
+        .help("Limits that keep clients from taking a listener's resources from others."),
+    key("health", OneOf(&names(&HEALTH)))
+        .unset("forward for one endpoint, own for embedded")
+        .example("own")
+        .help(
+            "Who answers grpc.health.v1: ferry itself (own), or the upstream (forward). Without \
+             this key and with several endpoints, ferry says whether any of them serves.",
+        ),
+    listen::ADMIN,
+    key("upstream", Map(&upstream::UPSTREAM))
+        .required("name embedded: {data_dir: …} or endpoints: […]")
+        .example(r#"{endpoints: ["http://127.0.0.1:50051"]}"#)
+        .help("Where batches go, and how many may be in flight."),
+    key("shed", Map(&shed::SHED))
+        .example("{status: UNAVAILABLE}")
+        .help("What a caller gets when ferry refuses its call for load."),
+    key("metadata", Map(&metadata::METADATA))
+        .example("{ignore: [x-real-ip]}")
+        .help("How the metadata of calls decides which of them may share a batch."),
+    key("telemetry", Map(&telemetry::TELEMETRY))
+        .example("{access_log: 100}")
+        .help("What ferry reports about single calls and batches."),
+    key("descriptors", Texts)
+        .unset("only the messages of the shipped policies")
+        .example("[orders.proto]")
+        .help(
+            "What describes the methods: `reflection` for the upstream's server reflection; .proto \
+             files or descriptor sets, which may be gzipped, relative to this file; and folders \
+             that have what they import. Google's common protos are built in. Options and imports \
+             may nest 64 levels deep.",
+        ),
+    key("methods", Maps(&method::METHOD))
+        .unset("required without `limited`")
+        .example("[{selector: shop.Orders/PlaceAll, batched_field: orders}]")
+        .help("The methods whose calls ferry batches."),
+    key("limited", Maps(&limited::LIMITED))
+        .example("[{selector: shop.Orders/Search}]")
+        .help(
+            "Unary methods whose calls are forwarded unchanged, but wait in the queue for the \
+             concurrency limit. For a method that batches, this applies to its unbatched calls.",
+        ),
+]);
 
 /// The whole policy, with every name resolved and every bound checked.
 #[derive(Clone, Debug)]
@@ -64,53 +106,6 @@ pub struct Policy {
     pub text: Arc<str>,
 }
 
-/// Where batches go.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Upstream {
-    /// Raft groups in this process.
-    Embedded {
-        /// The directory of their data, relative to where ferry runs and not to the policy.
-        data_dir: PathBuf,
-        /// How they propose.
-        pipeline: Pipeline,
-        /// How many groups there are.
-        groups: NonZeroU32,
-        /// The threads that their cores run on.
-        runtime: Runtime,
-        /// When the log of a group has this many bytes, a snapshot is made and the log is
-        /// dropped.
-        log_max: u64,
-    },
-    /// A gRPC service elsewhere.
-    Remote {
-        /// Its addresses; at least one.
-        endpoints: Vec<Endpoint>,
-        /// The TLS files for endpoints of `https`.
-        tls: ClientFiles,
-        /// How many connections there may be, and whether they are pinged.
-        connections: Connections,
-    },
-}
-
-impl Upstream {
-    /// What to add to its limit and its queue in descriptions, if each group has its own.
-    pub(crate) fn each(&self) -> &'static str {
-        match self {
-            Self::Embedded { groups, .. } if groups.get() > 1 => " per group",
-            _ => "",
-        }
-    }
-
-    /// Whether it is told which host its callers addressed. An upstream that proves its name by
-    /// TLS is addressed by that name instead.
-    pub(crate) fn is_told_authority(&self) -> bool {
-        match self {
-            Self::Embedded { .. } => false,
-            Self::Remote { endpoints, .. } => endpoints.iter().any(|to| !to.is_secure()),
-        }
-    }
-}
-
 /// Who answers `grpc.health.v1` for the calls that arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
@@ -120,81 +115,81 @@ pub enum Health {
     Forward,
 }
 
-/// What happens to the calls of a listed method.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    /// They are batched.
-    Enforce,
-    /// They are forwarded, and the batches that they would have made are counted.
-    Observe,
-    /// They are forwarded as if the method were not listed.
-    Off,
+/// A whole policy file.
+#[derive(Debug)]
+pub(crate) struct File {
+    pub(crate) listen: Option<Vec<listen::ListenFile>>,
+    pub(crate) guards: Guards,
+    pub(crate) health: Option<At<Health>>,
+    pub(crate) admin: Option<At<listen::AdminFile>>,
+    pub(crate) admin_token: Option<At<String>>,
+    pub(crate) upstream: Option<upstream::UpstreamFile>,
+    pub(crate) shed: ShedAnswer,
+    pub(crate) metadata: metadata::MetadataFile,
+    pub(crate) extensions: Extensions,
+    pub(crate) telemetry: Telemetry,
+    pub(crate) descriptors: Vec<At<String>>,
+    pub(crate) methods: Vec<MethodFile>,
+    pub(crate) limited: Vec<At<Limited>>,
 }
 
-impl Mode {
-    /// All modes, by their names in a policy.
-    pub const ALL: [(&'static str, Self); 3] = [
-        ("enforce", Self::Enforce),
-        ("observe", Self::Observe),
-        ("off", Self::Off),
-    ];
-
-    /// The mode with this name.
-    #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
-        let named = Self::ALL.iter().find(|(known, _)| *known == name);
-        named.map(|(_, mode)| *mode)
-    }
-
-    /// Its name in a policy.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        let named = Self::ALL.iter().find(|(_, mode)| *mode == self);
-        named.expect("every mode has a name").0
-    }
-}
-
-/// One listed method.
-#[derive(Clone, Debug)]
-pub struct Method {
-    /// The path of its calls: `/package.Service/Method`.
-    pub path: String,
-    /// The path that its batches call: the same, or another method's.
-    pub target: String,
-    /// What happens to its calls.
-    pub mode: Mode,
-    /// How its messages are scanned and merged.
-    pub plan: Arc<Plan>,
-    /// The bounds of its windows.
-    pub window: WindowSettings,
-    /// The bounds of what waits for them.
-    pub queue: QueueSettings,
-    /// The most partitions that may wait at once. Beyond that, calls go alone.
-    pub max_partitions: usize,
-    /// The most bytes that the message of one call may have, decompressed.
-    pub max_message_bytes: usize,
-    /// The most bytes that the reply to one of its batches may have.
-    pub max_reply_bytes: usize,
-    /// The paths of the methods that its calls wait for: earlier calls of these on the same
-    /// keys.
-    pub barrier: Vec<String>,
-    /// What happens to its batches that fail.
-    pub on_error: OnError,
-}
-
-impl Method {
-    /// Whether a batch may be sent again after an attempt that may have taken effect.
-    pub(crate) fn may_repeat(&self) -> bool {
-        self.on_error.retry.as_ref().is_some_and(|retry| {
-            let is_refusal = |code: &tonic::Code| *code == tonic::Code::Unavailable;
-            retry.attempt_timeout.is_some() || !retry.on.iter().all(is_refusal)
+impl File {
+    /// Reads the shape. Whatever is missing or of the wrong type is added to `found`. Files
+    /// that the policy names are relative to `folder`.
+    pub(crate) fn read(root: &Node, folder: &Path, found: &mut Found) -> Option<Self> {
+        if is_node(root) {
+            let what = "looks like a node's file, which `ferry node` reads; name a policy file";
+            return found.add(root.at, what);
+        }
+        let top = Section::open(root, "", &TOP, found)?;
+        version(&top, found);
+        let (admin, admin_token) = listen::read_admin(&top, found).unwrap_or_default();
+        let mut extensions = Extensions::default();
+        let upstream = upstream::read(&top, &mut extensions, found);
+        let batch_timeout = upstream.as_ref().map(|upstream| upstream.batch_timeout);
+        Some(Self {
+            listen: listen::read(&top, found),
+            guards: guards::read(&top.part("guards", found), found),
+            health: top.choice("health", &HEALTH, found),
+            admin,
+            admin_token,
+            descriptors: top.texts("descriptors", found).unwrap_or_default(),
+            methods: methods(&top, batch_timeout.unwrap_or(Duration::MAX), found),
+            limited: limited::read(&top, found),
+            telemetry: telemetry::read(&top.part("telemetry", found), folder, found),
+            shed: shed::read(&top.part("shed", found), &mut extensions, found),
+            metadata: metadata::read(&top.part("metadata", found), &mut extensions, found),
+            upstream,
+            extensions,
         })
     }
+}
 
-    /// Whether its batches carry an id, by which ferry's own store applies them once.
-    #[doc(hidden)]
-    pub fn has_write_ids(&self) -> bool {
-        let selector = self.target.strip_prefix('/');
-        self.may_repeat() && selector.and_then(Kind::of_selector).is_some()
+/// Whether it has keys that only a node file has, and none that only a policy has.
+pub(super) fn is_node(root: &Node) -> bool {
+    let Value::Map(entries) = &root.value else {
+        return false;
+    };
+    let has = |name: &str| entries.iter().any(|(key, _)| key.value == name);
+    has("cluster") && has("node") && !has("upstream") && !has("methods")
+}
+
+pub(super) fn version(top: &Section<'_>, found: &mut Found) -> Option<()> {
+    let what = match &top.node("version")?.value {
+        Value::Whole(_) => match top.whole("version", found)? {
+            1 => return Some(()),
+            other => format!("{other}: must be 1, the only version that this ferry reads"),
+        },
+        other => format!("{}: must be the number 1", other.kind()),
+    };
+    top.fault("version", what, found)
+}
+
+fn methods(top: &Section<'_>, timeout: Duration, found: &mut Found) -> Vec<MethodFile> {
+    if top.node("limited").is_none() {
+        top.require("methods", "list the methods that batch", found);
     }
+    top.maps("methods", found, |it, found| {
+        method::read(it, timeout, found)
+    })
 }

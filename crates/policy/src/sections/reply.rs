@@ -1,12 +1,208 @@
-//! Reads the keys of `keys_reply.rs`.
+//! The `reply` key: how a reply is split and matched with its entries, and where it reports errors.
 
-use ferry_layers::wire::rules::Missing;
+use ferry_layers::wire::{Expected, rules::Missing};
 
-use super::on_error::codes;
-use crate::{
-    keys::{ERROR, Keys, MATCH, STATUS, VALUES_OF},
-    yaml::{At, Found, Node, Position, Section, Value},
+use super::{
+    columns::{self, ColumnsFile},
+    on_error::{STATUSES, codes},
 };
+use crate::yaml::{At, Found, Key, Keys, Position, Section, Takes::*, Value, key, names, units};
+
+/// For replies that are split: many small parts make a large reply.
+const SPLIT_BYTES: usize = 64 << 20;
+
+/// `reply.missing` takes a status or one of two words.
+const MISSING: [(&str, Missing); STATUSES.len() + 2] = {
+    let mut table = [("empty", Missing::Empty); STATUSES.len() + 2];
+    table[1] = ("alone", Missing::Alone);
+    let mut code = 1;
+    while code <= STATUSES.len() {
+        table[code + 1] = (STATUSES[code - 1], Missing::Status(code as i32));
+        code += 1;
+    }
+    table
+};
+
+pub(super) static REPLY: Keys = Keys::new(&[
+    key("replicate", Flag)
+        .default("false")
+        .example("true")
+        .help("true: every caller gets the whole reply, even if it has lists."),
+    key("subresponse_field", Text).example("receipts").help(
+        "The list or map of the reply that holds the entries' parts; a dot if each message of a \
+         streamed reply is a part.",
+    ),
+    key("match", Either(&[OneOf(&["position"]), Map(&MATCH)]))
+        .unset("by position, verified by common fields")
+        .example("{key: {id: id}}")
+        .help("How parts are matched with entries. position trusts the order alone."),
+    key("missing", OneOf(&names(&MISSING)))
+        .unset("no part for a caller that sent a list; otherwise alone for a read, or INTERNAL")
+        .example("NOT_FOUND")
+        .help(
+            "What the caller of an entry without a part gets: a status, an empty reply, or (alone) \
+             the answer to its own call.",
+        ),
+    key("unwrap", Text)
+        .unset("the whole part")
+        .example("response_put")
+        .help("The field of a part that holds the caller's reply."),
+    key("wrap", Text).example("user").help(
+        "The field of the caller's reply that takes its part, if the part is not the whole reply.",
+    ),
+    key("fill", Pairs).example("{header: header}").help(
+        "Maps fields of the batch reply to fields of a part, which are filled if the part lacks \
+         them.",
+    ),
+    key("status_field", Text).example("status").help(
+        "The status of a single entry: a field of its part, a dot for the part itself, or a list \
+         of the reply beside the parts.",
+    ),
+    key("status", Map(&STATUS))
+        .example("{code: [code], message: reason}")
+        .help("How to read status_field, if it is not like google.rpc.Status."),
+    key("errors", Maps(&ERROR))
+        .example("[{field: region_error}]")
+        .help("Fields by which a reply with status OK reports an error of the whole batch."),
+    key("columns", Map(&columns::REPLY_COLUMNS))
+        .example("{count: [insert_cnt]}")
+        .help("Where the reply to a request with columns has its rows."),
+    key("require", Maps(&HELD))
+        .example("[{field: succeeded, is: true}]")
+        .help("What must be true of the reply; if it is not, every caller gets an error."),
+    // What gRPC clients accept by default, for replies that each caller gets as a whole.
+    key("max_bytes", Size("1KiB", "64MiB"))
+        .default("4MiB")
+        .unset("{}; if the reply is split, {} for each call, from 64MiB to 512MiB")
+        .example("16MiB")
+        .help("The largest reply to a batch that ferry takes from a remote upstream."),
+]);
+
+static MATCH: Keys = Keys::new(&[
+    key("key", Pairs)
+        .unset("none; set one of these three keys")
+        .example("{id: id}")
+        .help(
+            "The fields by which a part names its entry: the entry's path, then the part's. A dot \
+             is the entry or the part itself; the key of a map is `key`.",
+        ),
+    key("index", Text)
+        .example("index")
+        .help("The field of a part that holds its entry's position, from 0."),
+    key("id", Pairs).example("{correlation_id: key}").help(
+        "The entry's field that ferry fills with an id, then the part's field that repeats it.",
+    ),
+])
+.one_of(&["key", "index", "id"]);
+
+static STATUS: Keys = Keys::new(&[
+    CODE,
+    MESSAGE,
+    OK,
+    CODES,
+    ELSE,
+    key("index", Text).example("index").help(
+        "In a list that holds only failures: the field with the position of the failed entry.",
+    ),
+    key("key", Text).example("entry_id").help(
+        "In a list that holds only failures: the field with the key or id that reply.match uses.",
+    ),
+]);
+
+static ERROR: Keys = Keys::new(&[
+    key("field", Text)
+        .required("name the reply's field with the error")
+        .example("region_error")
+        .help("The reply's field that reports an error of the whole batch."),
+    CODE,
+    MESSAGE,
+    OK,
+    CODES,
+    ELSE,
+    key("bisect", Either(&[Flag, Codes]))
+        .unset("no bisection")
+        .example("[6, 1100]")
+        .help(
+            "Bisect the batch after any such error, or after these codes. Needs on_error.atomic.",
+        ),
+]);
+
+const CODE: Key = key("code", Texts)
+    .unset("fields with usual names")
+    .example("[code, error_code]")
+    .help("The status's fields that hold its code.");
+
+const MESSAGE: Key = key("message", Text)
+    .unset("a field with a usual name")
+    .example("reason")
+    .help("The status's field that holds its text.");
+
+const OK: Key = key("ok", Codes)
+    .unset("inferred from the code's type")
+    .example("[0, 200]")
+    .help("The service's codes that mean success, as numbers or names of an enum.");
+
+const CODES: Key = key("codes", Pairs)
+    .example("{17: ALREADY_EXISTS}")
+    .help("The gRPC status for each of the service's codes: number or name, then status.");
+
+const ELSE: Key = key("else", Text)
+    .unset("UNKNOWN, or same for a type like google.rpc.Status")
+    .example("INTERNAL")
+    .help("The gRPC status for any other code; `same` relays the number.");
+
+static HELD: Keys = Keys::new(&[
+    key("field", Text)
+        .required("name a field of the reply")
+        .example("succeeded")
+        .help("A field of the reply."),
+    key("is", Either(&[Flag, OneOf(&["present"])]))
+        .required("write is: true, is: false or is: present")
+        .example("true")
+        .help("What the field must be."),
+    key("else", OneOf(STATUSES))
+        .default("INTERNAL")
+        .example("ABORTED")
+        .help("The status that every caller gets if it is not."),
+]);
+
+/// The `reply` key.
+#[derive(Debug, Default)]
+pub(crate) struct ReplyFile {
+    /// Where the file says that every caller may have the whole reply.
+    pub(crate) replicate: Option<Position>,
+    pub(crate) subresponse: Option<At<String>>,
+    pub(crate) unwrap: Option<At<String>>,
+    pub(crate) wrap: Option<At<String>>,
+    pub(crate) fill: Vec<(At<String>, At<String>)>,
+    pub(crate) status: Option<At<String>>,
+    pub(crate) status_type: StatusFile,
+    pub(crate) matching: Option<At<MatchFile>>,
+    pub(crate) missing: Option<At<Missing>>,
+    pub(crate) errors: Vec<ErrorFile>,
+    pub(crate) columns: Option<ColumnsFile>,
+    pub(crate) require: Vec<HeldFile>,
+    /// The most bytes that it may have; `None` for the default.
+    pub(crate) max_bytes: Option<usize>,
+}
+
+impl ReplyFile {
+    /// The most bytes that the reply to a batch may have.
+    pub(crate) fn max_bytes(&self, is_split: bool) -> usize {
+        self.max_bytes.unwrap_or_else(|| match is_split {
+            true => SPLIT_BYTES,
+            false => REPLY.key("max_bytes").default_by(units::size) as usize,
+        })
+    }
+}
+
+/// One of `reply.require`.
+#[derive(Debug)]
+pub(crate) struct HeldFile {
+    pub(crate) field: At<String>,
+    pub(crate) is: Expected,
+    pub(crate) code: i32,
+}
 
 /// `reply.match`.
 #[derive(Debug)]
@@ -40,27 +236,59 @@ pub(crate) struct ErrorFile {
     pub(crate) bisect: Option<At<Vec<At<String>>>>,
 }
 
-/// `columns`, of a request or a reply.
-#[derive(Debug)]
-pub(crate) struct ColumnsFile {
-    /// Its name in faults.
-    pub(crate) path: String,
-    pub(crate) at: Position,
-    pub(crate) count: Vec<At<String>>,
-    pub(crate) values: Vec<ValuesFile>,
-    pub(crate) valid: Vec<At<String>>,
-    pub(crate) indexes: Vec<At<String>>,
+pub(super) fn read(method: &Section<'_>, found: &mut Found) -> ReplyFile {
+    let Some(node) = method.node("reply") else {
+        return ReplyFile::default();
+    };
+    let Value::Map(_) = node.value else {
+        let replicate = method.choice("reply", &[("replicate", ())], found);
+        return ReplyFile {
+            replicate: replicate.map(|replicate| replicate.at),
+            ..ReplyFile::default()
+        };
+    };
+    let Some(reply) = method.section("reply", found) else {
+        return ReplyFile::default();
+    };
+    let require = reply.maps("require", found, held);
+    let replicate = reply.flag("replicate", found);
+    let subresponse = reply.text("subresponse_field", found);
+    let max_bytes = reply.size("max_bytes", found);
+    ReplyFile {
+        replicate: replicate.then(|| reply.place_of("replicate")),
+        subresponse,
+        unwrap: reply.text("unwrap", found),
+        wrap: reply.text("wrap", found),
+        fill: reply.pairs("fill", found).unwrap_or_default(),
+        status: reply.text("status_field", found),
+        status_type: status(&reply, found),
+        matching: matching(&reply, found),
+        missing: reply.choice("missing", &MISSING, found),
+        errors: errors(&reply, found),
+        columns: columns::read(&reply, found),
+        require,
+        max_bytes: reply.node("max_bytes").map(|_| max_bytes),
+    }
 }
 
-/// One of `columns.values`.
-#[derive(Debug)]
-pub(crate) struct ValuesFile {
-    pub(crate) field: At<String>,
-    pub(crate) width: Option<At<String>>,
-    pub(crate) bits: Option<u64>,
+fn held(held: &Section<'_>, found: &mut Found) -> Option<HeldFile> {
+    let code = held.chosen("else", &codes(), found) as i32;
+    let is = held.node("is").and_then(|node| match &node.value {
+        Value::Flag(flag) => Some(Expected::Flag(*flag)),
+        Value::Text(text) if text == "present" => Some(Expected::Present),
+        value => {
+            let what = format!("{}: must be true, false or present", value.kind());
+            held.fault("is", what, found)
+        }
+    });
+    Some(HeldFile {
+        field: held.text("field", found)?,
+        is: is?,
+        code,
+    })
 }
 
-pub(super) fn matching(reply: &Section<'_>, found: &mut Found) -> Option<At<MatchFile>> {
+fn matching(reply: &Section<'_>, found: &mut Found) -> Option<At<MatchFile>> {
     let node = reply.node("match")?;
     let at = node.at;
     let Value::Map(keys) = &node.value else {
@@ -68,7 +296,7 @@ pub(super) fn matching(reply: &Section<'_>, found: &mut Found) -> Option<At<Matc
         let value = MatchFile::Position;
         return Some(At { value, at });
     };
-    let by = reply.section("match", &MATCH, found)?;
+    let by = reply.section("match", found)?;
     let (key, id) = (by.pairs("key", found), by.pairs("id", found));
     let value = match (key, by.text("index", found), id.as_deref()) {
         (Some(key), None, None) if !key.is_empty() => MatchFile::Key(key),
@@ -84,16 +312,8 @@ pub(super) fn matching(reply: &Section<'_>, found: &mut Found) -> Option<At<Matc
     Some(At { value, at })
 }
 
-pub(super) fn missing(reply: &Section<'_>, found: &mut Found) -> Option<At<Missing>> {
-    let statuses = codes().into_iter();
-    let statuses = statuses.map(|(name, code)| (name, Missing::Status(code as i32)));
-    let words = [("empty", Missing::Empty), ("alone", Missing::Alone)];
-    let table: Vec<_> = words.into_iter().chain(statuses).collect();
-    reply.choice("missing", &table, found)
-}
-
-pub(super) fn status(reply: &Section<'_>, found: &mut Found) -> StatusFile {
-    let Some(status) = reply.section("status", &STATUS, found) else {
+fn status(reply: &Section<'_>, found: &mut Found) -> StatusFile {
+    let Some(status) = reply.section("status", found) else {
         return StatusFile::default();
     };
     StatusFile {
@@ -118,9 +338,8 @@ fn status_keys(status: &Section<'_>, found: &mut Found) -> StatusFile {
     }
 }
 
-pub(super) fn errors(reply: &Section<'_>, found: &mut Found) -> Vec<ErrorFile> {
-    maps(reply, "errors", &ERROR, found, |error, found| {
-        let field = error.require("field", "name the reply's field with the error", found);
+fn errors(reply: &Section<'_>, found: &mut Found) -> Vec<ErrorFile> {
+    reply.maps("errors", found, |error, found| {
         let bisect = error.node("bisect").and_then(|node| {
             let value = match node.value {
                 Value::Flag(any) => any.then(Vec::new),
@@ -130,55 +349,8 @@ pub(super) fn errors(reply: &Section<'_>, found: &mut Found) -> Vec<ErrorFile> {
         });
         Some(ErrorFile {
             status: status_keys(error, found),
-            field: field.and_then(|()| error.text("field", found))?,
+            field: error.text("field", found)?,
             bisect,
         })
     })
-}
-
-/// Reads `columns` of a method or of its reply, which have different `keys`.
-pub(super) fn columns(
-    holder: &Section<'_>,
-    keys: &'static Keys,
-    found: &mut Found,
-) -> Option<ColumnsFile> {
-    let columns = holder.section("columns", keys, found)?;
-    for key in keys.needs {
-        columns.require(key, "name its fields by dotted path", found);
-    }
-    let has = |name: &str| keys.names().any(|key| key == name);
-    let values = maps(&columns, "values", &VALUES_OF, found, |values, found| {
-        let field = values.require("field", "name the field by dotted path", found);
-        Some(ValuesFile {
-            width: values.text("width", found),
-            bits: values.count_to("bits", u64::from(u16::MAX), found),
-            field: field.and_then(|()| values.text("field", found))?,
-        })
-    });
-    let valid = has("valid").then(|| columns.texts("valid", found));
-    let indexes = has("indexes").then(|| columns.texts("indexes", found));
-    Some(ColumnsFile {
-        count: columns.texts("count", found).unwrap_or_default(),
-        values,
-        valid: valid.flatten().unwrap_or_default(),
-        indexes: indexes.flatten().unwrap_or_default(),
-        at: columns.at,
-        path: columns.path,
-    })
-}
-
-/// Reads each map of the list under `key`.
-fn maps<T>(
-    holder: &Section<'_>,
-    key: &str,
-    keys: &'static Keys,
-    found: &mut Found,
-    read: impl Fn(&Section<'_>, &mut Found) -> Option<T>,
-) -> Vec<T> {
-    let list = holder.list(key, found).unwrap_or_default();
-    let one = |(i, node): (usize, &Node)| {
-        let path = format!("{}[{i}]", holder.path_of(key));
-        read(&Section::open(node, &path, keys, found)?, found)
-    };
-    list.iter().enumerate().filter_map(one).collect()
 }

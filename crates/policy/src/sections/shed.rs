@@ -1,6 +1,32 @@
-//! The checked `shed` section.
+//! The `shed` section.
 
 use tonic::Code;
+
+use super::Extensions;
+use crate::yaml::{Found, Keys, Section, Takes::*, key, names};
+
+const STATUSES: [(&str, Code); 2] = [
+    ("RESOURCE_EXHAUSTED", Code::ResourceExhausted),
+    ("UNAVAILABLE", Code::Unavailable),
+];
+
+pub(super) static SHED: Keys = Keys::new(&[
+    key("status", OneOf(&names(&STATUSES)))
+        .default("RESOURCE_EXHAUSTED")
+        .example("UNAVAILABLE")
+        .help(
+            "The gRPC status of a refused call; choose UNAVAILABLE for clients that retry nothing \
+             else.",
+        ),
+    key("message", Text)
+        .unset("the reason and its remedy")
+        .example(r#""etcdserver: too many requests""#)
+        .help("The message of a refused call, for clients that recognize overload by its text."),
+    key("pushback", Flag)
+        .default("true")
+        .example("false")
+        .help("Whether the answer tells the caller when to try again."),
+]);
 
 /// How a shed call is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,4 +35,11 @@ pub struct ShedAnswer {
     pub code: Code,
     /// Whether to tell the caller when to try again.
     pub pushback: bool,
+}
+
+pub(super) fn read(shed: &Section<'_>, more: &mut Extensions, found: &mut Found) -> ShedAnswer {
+    let code = shed.chosen("status", &STATUSES, found);
+    let pushback = shed.flag("pushback", found);
+    more.shed_message = shed.text("message", found).map(|text| text.value);
+    ShedAnswer { code, pushback }
 }

@@ -4,14 +4,27 @@
 use std::{num::NonZeroU32, path::Path, time::Duration};
 
 use super::traces::{self, CollectorSettings};
-use crate::{
-    keys::TELEMETRY,
-    yaml::{Found, Section, show_duration},
-};
+use crate::yaml::{Found, Keys, Section, Takes::*, key, show_duration};
 
-/// Ten times what a healthy synced write takes on a spinning disk.
-const SLOW_BATCH: Duration = Duration::from_millis(500);
-const SLOW_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(3_600));
+pub(super) static TELEMETRY: Keys = Keys::new(&[
+    key("explain", Flag)
+        .default("true")
+        .example("false")
+        .help("Whether ferry answers the ferry-explain request header."),
+    // Ten times what a healthy synced write takes on a spinning disk.
+    key("slow_batch", Time("1ms", "1h"))
+        .default("500ms")
+        .example("100ms")
+        .help("Batches that take longer than this are listed and logged."),
+    key("access_log", Count(u32::MAX as u64))
+        .unset("no access log")
+        .example("100")
+        .help("Write one in this many calls to the access log."),
+    key("traces", Map(&traces::TRACES))
+        .unset("no traces")
+        .example(r#"{endpoint: "http://127.0.0.1:4317"}"#)
+        .help("Where to send the spans of batches."),
+]);
 
 /// The checked `telemetry` section.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,35 +42,18 @@ pub struct Telemetry {
 
 impl Default for Telemetry {
     fn default() -> Self {
-        Self {
-            explain: true,
-            slow_batch: SLOW_BATCH,
-            access_log: None,
-            traces: None,
-        }
+        let section = Section::empty(&TELEMETRY);
+        read(&section, Path::new(""), &mut Found::default())
     }
 }
 
-/// Reads the section in `top`; the defaults if there is none.
-pub(super) fn read(top: &Section<'_>, folder: &Path, found: &mut Found) -> Telemetry {
-    let default = Telemetry::default();
-    let section = top.part("telemetry", &TELEMETRY, found);
-    let explain = section.flag("explain", found);
-    let slow = section.duration_in("slow_batch", SLOW_BOUNDS, found);
-    let log = one_in(&section, "access_log", found);
-    let traces = traces::read(&section, folder, found);
+pub(super) fn read(section: &Section<'_>, folder: &Path, found: &mut Found) -> Telemetry {
     Telemetry {
-        explain: explain.map_or(default.explain, |explain| explain.value),
-        slow_batch: slow.unwrap_or(default.slow_batch),
-        access_log: log,
-        traces,
+        explain: section.flag("explain", found),
+        slow_batch: section.duration("slow_batch", found),
+        access_log: (section.written_count("access_log", found)).and_then(NonZeroU32::new),
+        traces: traces::read(section, folder, found),
     }
-}
-
-/// Reads the N of "one in N".
-pub(super) fn one_in(section: &Section<'_>, key: &str, found: &mut Found) -> Option<NonZeroU32> {
-    let told = section.count_to(key, u64::from(u32::MAX), found)?;
-    NonZeroU32::new(u32::try_from(told).ok()?)
 }
 
 /// The section in words, for `ferry check`.
@@ -78,7 +74,7 @@ pub(crate) fn describe(telemetry: &Telemetry) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::rules::Policy, *};
+    use super::{super::Policy, *};
 
     fn load(section: &str) -> Result<Telemetry, String> {
         let yaml = format!("version: 1\nupstream: {{embedded: {{}}}}\nmethods: []\n{section}");

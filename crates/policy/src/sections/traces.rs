@@ -13,14 +13,28 @@ use std::{
 use ferry_base::transport::ClientFiles;
 use http::{HeaderName, Uri};
 
-use super::{client_tls, secret::Secret, telemetry::one_in};
-use crate::{
-    keys::TRACES,
-    yaml::{At, Found, Section},
-};
+use super::{client_tls, secret::Secret};
+use crate::yaml::{At, Found, Keys, Section, Takes::*, key};
 
-/// Shown if the endpoint is missing or wrong.
-const EXAMPLE: &str = "https://collector.example:4317";
+pub(super) static TRACES: Keys = Keys::new(&[
+    key("endpoint", Text)
+        .required("write endpoint: https://collector.example:4317")
+        .example(r#""https://collector.example:4317""#)
+        .help(
+            "The collector, which must take OTLP over gRPC: http://host:port or https://host:port.",
+        ),
+    key("tls", Map(&client_tls::CLIENT_TLS))
+        .unset("the system's CAs, no client certificate")
+        .example("{ca: ca.pem}")
+        .help("PEM files for an https endpoint, relative to this file."),
+    key("header_files", Pairs)
+        .example("{authorization: token}")
+        .help("Headers to send to the collector: each name, with the file that holds its value."),
+    key("one_in", Count(u32::MAX as u64))
+        .unset("only batches with a traced caller")
+        .example("1000")
+        .help("Give one in this many batches a span, even if none of its callers is traced."),
+]);
 
 /// A collector that takes OTLP over gRPC, and what it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,11 +75,10 @@ pub(super) fn read(
     folder: &Path,
     found: &mut Found,
 ) -> Option<CollectorSettings> {
-    let traces = telemetry.section("traces", &TRACES, found)?;
-    let one_in = one_in(&traces, "one_in", found);
+    let traces = telemetry.section("traces", found)?;
+    let one_in = traces.written_count("one_in", found);
     let tls = client_tls::check(client_tls::read(&traces, found), folder, found);
     let headers = headers(&traces, folder, found);
-    traces.require("endpoint", &format!("write endpoint: {EXAMPLE}"), found)?;
     let told = traces.text("endpoint", found)?;
     let Some(endpoint) = collector(&told.value) else {
         let what = "must be http://host:port or https://host:port of a collector that takes OTLP \
@@ -76,7 +89,7 @@ pub(super) fn read(
         endpoint,
         tls,
         headers,
-        one_in,
+        one_in: one_in.and_then(NonZeroU32::new),
     };
     if to.is_secure() {
         return Some(to);
@@ -164,7 +177,7 @@ pub(super) fn describe(traces: Option<&CollectorSettings>) -> String {
 mod tests {
     use std::fs;
 
-    use super::{super::rules::Policy, *};
+    use super::{super::Policy, *};
 
     /// Loads a policy with this section, from a folder that has a token file.
     fn load(traces: &str) -> Result<Policy, String> {

@@ -7,45 +7,230 @@ use std::{
 };
 
 use ferry_base::{
-    store_settings::{GROUPS_MAX, Pipeline, Runtime},
-    transport::Endpoint,
+    store_settings::{Pipeline, Runtime},
+    transport::{ClientFiles, Endpoint},
 };
-use ferry_layers::limit::{Algorithm, LimitSettings};
+use ferry_layers::limit::LimitSettings;
 use regex::Regex;
 
 use super::{
-    client_tls,
-    file::{TargetFile, UpstreamFile},
-    listen::Listen,
-    rules::Upstream,
+    Connections, Extensions, Layout, Listen,
+    client_tls::{self, ClientTlsFile},
+    connections, embedded, limit, reflection,
 };
-use crate::{
-    keys::LIMIT,
-    yaml::{At, Found, Node, Section, Value},
-};
+use crate::yaml::{At, Found, Keys, Node, Section, Takes::*, Value, key, names};
 
-const DATA_DIR: &str = "ferry-data";
-pub(super) const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
-const LIMIT_MIN: u64 = 1;
-const LIMIT_MAX: u64 = 256;
-/// No upstream gains from more batches in flight, and far more of them would exhaust the
-/// memory.
-const LIMIT_BOUND: u64 = 65_536;
-const TIMEOUT_BOUNDS: (Duration, Duration) =
-    (Duration::from_millis(10), Duration::from_secs(3_600));
+pub(super) static UPSTREAM: Keys = Keys::new(&[
+    key("embedded", Map(&embedded::EMBEDDED))
+        .unset("none")
+        .example("{data_dir: /var/lib/ferry/data}")
+        .help("Raft groups inside this process."),
+    key("endpoints", Texts)
+        .unset("required, unless embedded is set")
+        .example(r#"["http://a:2379", "http://b:2379"]"#)
+        .help(
+            "The upstream's addresses: http://host:port, https://host:port or unix:/path. Calls of \
+             methods that are not listed under methods are forwarded there.",
+        ),
+    key("tls", Map(&client_tls::CLIENT_TLS))
+        .unset("the system's CAs, no client certificate")
+        .example("{ca: ca.pem}")
+        .help("PEM files for https endpoints, relative to this file."),
+    key("connections", Map(&connections::CONNECTIONS))
+        .example("{keep_alive: 10s}")
+        .help(
+            "How many connections each address gets, and how often ferry checks that they are \
+             alive.",
+        ),
+    key("limit", Map(&limit::LIMIT))
+        .example("{algorithm: fixed, max: 4}")
+        .help("The concurrency limit's algorithm and bounds."),
+    key("batch_timeout", Time("10ms", "1h"))
+        .default("10s")
+        .unset("the callers' deadlines, or {} without one")
+        .example("1m")
+        .help("The longest that a batch may take, whatever its callers' deadlines."),
+    key("wait_for_ready", Flag)
+        .default("false")
+        .example("true")
+        .help(
+            "true: while the upstream cannot be reached, calls wait for a connection until their \
+             deadline. false: they fail at once with UNAVAILABLE.",
+        ),
+    key("http1", Flag)
+        .default("false")
+        .example("true")
+        .help("true: HTTP/1.1 requests to ferry's listeners are passed to the upstream."),
+    key("proxy", Text).example("environment").help(
+        "An HTTP CONNECT proxy through which the endpoints are reached: \
+         http://[USER:PASSWORD@]HOST:PORT, or the word environment for the variables https_proxy \
+         and no_proxy.",
+    ),
+    key("leader_hint", Text)
+        .example(r"'not leader(?:, leader is (\S+))?'")
+        .help(
+            "A regular expression for the upstream's error that names its leader; the first group \
+             captures the leader's HOST:PORT. When an error matches, ferry resends the call to \
+             that leader. The error must mean that nothing was applied, or writes may apply twice.",
+        ),
+    key("idempotent", Texts)
+        .unset("only health checks and reflection")
+        .example("[etcdserverpb.KV/Range, etcdserverpb.Watch/*]")
+        .help(
+            "Forwarded methods that may safely be called twice: package.Service/Method or \
+             package.Service/*. If the connection is lost during such a call, its client gets \
+             UNAVAILABLE and can call again; for any other method it gets UNKNOWN.",
+        ),
+    key("broadcast", Texts)
+        .example("[meta.service.common.MetaServiceService/Heartbeat]")
+        .help(
+            "Unary methods whose calls go to every entry of endpoints: package.Service/Method. The \
+             caller gets the first OK reply, or an error once all have failed.",
+        ),
+    key("reflection_headers", Pairs)
+        .example(r#"{authorization: "Bearer ${TOKEN}"}"#)
+        .help(
+            "Headers for ferry's own calls to server reflection, such as credentials from a \
+             variable. One with an empty value is not sent.",
+        ),
+    key("validate", OneOf(&names(&Layout::ALL)))
+        .default("off")
+        .example("robustmq-v0.3.4")
+        .help(
+            "Refuses sessions and subscriptions that RobustMQ cannot decode: in the layout of \
+             v0.3.4 to v0.4.11, or of v0.2.14 to v0.3.3. In observe mode ferry only counts them.",
+        ),
+])
+.one_of(&["embedded", "endpoints"]);
 
-/// How a group proposes, by the names in a policy or node file.
-pub(super) const PIPELINES: [(&str, Pipeline); 2] =
-    [("full", Pipeline::Full), ("serial", Pipeline::Serial)];
-/// The threads that the groups run on, by the same kind of names.
-pub(super) const RUNTIMES: [(&str, Runtime); 2] = [
-    ("shared", Runtime::Shared),
-    ("dedicated", Runtime::Dedicated),
-];
+/// Where batches go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Upstream {
+    /// Raft groups in this process.
+    Embedded {
+        /// The directory of their data, relative to where ferry runs and not to the policy.
+        data_dir: PathBuf,
+        /// How they propose.
+        pipeline: Pipeline,
+        /// How many groups there are.
+        groups: NonZeroU32,
+        /// The threads that their cores run on.
+        runtime: Runtime,
+        /// When the log of a group has this many bytes, a snapshot is made and the log is
+        /// dropped.
+        log_max: u64,
+    },
+    /// A gRPC service elsewhere.
+    Remote {
+        /// Its addresses; at least one.
+        endpoints: Vec<Endpoint>,
+        /// The TLS files for endpoints of `https`.
+        tls: ClientFiles,
+        /// How many connections there may be, and whether they are pinged.
+        connections: Connections,
+    },
+}
 
-/// How large a group's log may grow before a snapshot is made: the default, the least and the
-/// most. With less, ferry would do little but make snapshots.
-pub(super) const LOG_BYTES: (u64, (u64, u64)) = (1 << 30, (1 << 20, 1 << 40));
+impl Upstream {
+    /// What to add to its limit and its queue in descriptions, if each group has its own.
+    pub(crate) fn each(&self) -> &'static str {
+        match self {
+            Self::Embedded { groups, .. } if groups.get() > 1 => " per group",
+            _ => "",
+        }
+    }
+
+    /// Whether it is told which host its callers addressed. An upstream that proves its name by
+    /// TLS is addressed by that name instead.
+    pub(crate) fn is_told_authority(&self) -> bool {
+        match self {
+            Self::Embedded { .. } => false,
+            Self::Remote { endpoints, .. } => endpoints.iter().any(|to| !to.is_secure()),
+        }
+    }
+}
+
+/// The `upstream` key.
+#[derive(Debug)]
+pub(crate) struct UpstreamFile {
+    pub(crate) target: TargetFile,
+    tls: ClientTlsFile,
+    connections: Connections,
+    /// `None` if that has a fault.
+    pub(crate) limit: Option<LimitSettings>,
+    pub(crate) batch_timeout: Duration,
+    pub(crate) leader_hint: Option<At<String>>,
+    pub(crate) idempotent: Vec<At<String>>,
+    pub(crate) broadcast: Vec<At<String>>,
+}
+
+/// Where batches go.
+#[derive(Debug)]
+pub(crate) enum TargetFile {
+    /// Checked already; `None` if that found a fault.
+    Embedded(Option<Upstream>),
+    Endpoints(Vec<At<String>>),
+}
+
+pub(super) fn read(
+    top: &Section<'_>,
+    extensions: &mut Extensions,
+    found: &mut Found,
+) -> Option<UpstreamFile> {
+    let upstream = top.section("upstream", found)?;
+    extensions.has_batch_timeout = upstream.node("batch_timeout").is_some();
+    let mut of_remote = |key| match upstream.flag(key, found) {
+        true if upstream.node("embedded").is_some() => {
+            let what = "is for endpoints, not for embedded groups; leave it out";
+            upstream.fault(key, what, found).unwrap_or(false)
+        }
+        flag => flag,
+    };
+    extensions.wait_for_ready = of_remote("wait_for_ready");
+    extensions.http1 = of_remote("http1");
+    extensions.proxy = connections::proxy(&upstream, found);
+    extensions.reflection.headers = reflection::headers(&upstream, found);
+    extensions.validate = upstream.chosen("validate", &Layout::ALL, found);
+    let broadcast = upstream.texts("broadcast", found).unwrap_or_default();
+    if !broadcast.is_empty() && upstream.node("embedded").is_some() {
+        let what = "is for endpoints, not for embedded groups; leave it out";
+        upstream.fault::<()>("broadcast", what, found);
+    }
+    let limit = limit::read(&upstream, found);
+    let batch_timeout = upstream.duration("batch_timeout", found);
+    let section = upstream.section("embedded", found);
+    let target = match (section, upstream.node("endpoints")) {
+        (Some(_), Some(node)) => {
+            let what =
+                "upstream.endpoints: cannot be combined with upstream.embedded; keep one of them";
+            return found.add(node.at, what);
+        }
+        (Some(section), None) => TargetFile::Embedded(embedded::read(&section, found)),
+        (None, Some(node)) => {
+            let endpoints = upstream.texts("endpoints", found)?;
+            if upstream.is_empty("endpoints") {
+                let what = "upstream.endpoints: is empty: must have at least 1 address; name one";
+                return found.add(node.at, what);
+            }
+            TargetFile::Endpoints(endpoints)
+        }
+        (None, None) if upstream.node("embedded").is_some() => return None,
+        (None, None) => {
+            let what = "upstream: has neither embedded nor endpoints; name where batches go";
+            return found.add(upstream.at, what);
+        }
+    };
+    Some(UpstreamFile {
+        target,
+        tls: client_tls::read(&upstream, found),
+        connections: connections::read(&upstream.part("connections", found), found),
+        limit,
+        batch_timeout,
+        leader_hint: upstream.text("leader_hint", found),
+        idempotent: upstream.texts("idempotent", found).unwrap_or_default(),
+        broadcast,
+    })
+}
 
 /// Checks where batches go; `None` if that is invalid.
 pub(crate) fn check(
@@ -93,35 +278,6 @@ pub(crate) fn check(
     }
 }
 
-/// Reads how long a batch may take.
-pub(super) fn batch_timeout(upstream: &Section<'_>, found: &mut Found) -> Duration {
-    let told = upstream.duration_in("batch_timeout", TIMEOUT_BOUNDS, found);
-    told.unwrap_or(BATCH_TIMEOUT)
-}
-
-/// Reads the `embedded` section.
-pub(super) fn embedded(section: &Section<'_>, found: &mut Found) -> Option<Upstream> {
-    let groups = self::groups(section, found);
-    let log_max = section.size_in("log_max", LOG_BYTES, found);
-    let pipeline = section.choice("pipeline", &PIPELINES, found);
-    let runtime = section.choice("runtime", &RUNTIMES, found);
-    let data_dir = match section.text("data_dir", found) {
-        Some(text) if text.value.is_empty() => {
-            let what = format!("is empty; name a directory, or leave the key out for {DATA_DIR}");
-            return found.add(text.at, format!("upstream.embedded.data_dir: {what}"));
-        }
-        Some(text) => text.value.into(),
-        None => PathBuf::from(DATA_DIR),
-    };
-    Some(Upstream::Embedded {
-        data_dir,
-        pipeline: pipeline.map_or(Pipeline::default(), |pipeline| pipeline.value),
-        groups,
-        runtime: runtime.map_or(Runtime::default(), |runtime| runtime.value),
-        log_max: log_max as u64,
-    })
-}
-
 /// Checks the expression that finds the leader among the endpoints.
 pub(crate) fn leader_hint(
     text: &At<String>,
@@ -144,12 +300,6 @@ pub(crate) fn leader_hint(
             fault(&format!("must be a regular expression: {last}"))
         }
     }
-}
-
-/// Reads how many Raft groups share the keys.
-pub(super) fn groups(section: &Section<'_>, found: &mut Found) -> NonZeroU32 {
-    let groups = section.count_to("groups", u64::from(GROUPS_MAX), found);
-    NonZeroU32::new(groups.unwrap_or(1) as u32).expect("a count is 1 to GROUPS_MAX")
 }
 
 fn endpoint(
@@ -191,49 +341,6 @@ fn endpoint(
         return fault("must have nothing but host and port");
     }
     Some(Endpoint::Url(uri))
-}
-
-/// Reads the `limit` section; `None` if it is invalid.
-pub(super) fn limit(upstream: &Section<'_>, found: &mut Found) -> Option<LimitSettings> {
-    let limit = upstream.part("limit", &LIMIT, found);
-    let algorithms = Algorithm::ALL.iter();
-    let algorithms = algorithms.map(|algorithm| (algorithm.name(), *algorithm));
-    let algorithm = limit.choice("algorithm", &algorithms.collect::<Vec<_>>(), found);
-    let algorithm = algorithm.map_or(Algorithm::Little, |algorithm| algorithm.value);
-    let min = limit.count_to("min", LIMIT_BOUND, found);
-    let max = limit.count_to("max", LIMIT_BOUND, found);
-    let mut keys = ["max", "min", "algorithm"].into_iter();
-    let place = keys.find_map(|key| limit.node(key));
-    let at = place.map_or(limit.at, |node| node.at);
-    let (min, max) = match (algorithm, min, max) {
-        (Algorithm::Fixed, Some(one), None) | (Algorithm::Fixed, None, Some(one)) => (one, one),
-        (Algorithm::Fixed, Some(min), Some(max)) if min == max => (min, max),
-        (Algorithm::Fixed, Some(min), Some(max)) => {
-            let what = format!(
-                "upstream.limit: min {min}, max {max}: must be equal; a fixed limit never moves"
-            );
-            return found.add(at, what);
-        }
-        (Algorithm::Fixed, None, None) => {
-            let what = "upstream.limit: fixed: must have a value; write max: 20 or so";
-            return found.add(at, what);
-        }
-        (_, min, max) => (
-            min.unwrap_or(LIMIT_MIN),
-            max.unwrap_or_else(|| LIMIT_MAX.max(min.unwrap_or(0))),
-        ),
-    };
-    if min > max {
-        let what =
-            format!("upstream.limit: min {min}: must be at most max, which is {max}; swap them");
-        return found.add(at, what);
-    }
-    let bounded = |bound| u32::try_from(bound).expect("a limit is at most LIMIT_BOUND");
-    Some(LimitSettings {
-        algorithm,
-        min: bounded(min),
-        max: bounded(max),
-    })
 }
 
 /// Puts `endpoints` in the place of the upstream that the file at `root` names, so that they are

@@ -1,6 +1,8 @@
 //! From text to a tree that knows the place of each value, and the errors of a file.
 
 pub(crate) mod fault;
+mod key;
+mod numbers;
 pub(crate) mod regular_file;
 mod section;
 pub(crate) mod spelling;
@@ -11,6 +13,7 @@ mod watch;
 
 pub use fault::{Fault, Faults, Position};
 pub(crate) use fault::{Found, nearest};
+pub(crate) use key::{Key, Keys, Takes, key, literal, names};
 pub(crate) use section::Section;
 #[cfg(test)]
 pub(crate) use section::was_asked;

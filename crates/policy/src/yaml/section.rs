@@ -1,18 +1,11 @@
 //! Reads typed values out of one YAML map, and notes every fault on the way.
 //!
-//! A key that is not in the table ([`crate::keys`]) is refused, with the nearest valid name: a
+//! A key that is not in the table ([`Keys`]) is refused, with the nearest valid name: a
 //! rule that is silently ignored is worse than a file that does not load.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
-use super::{
-    fault::{self, Found, Position, nearest},
-    tree::{Node, Value},
-    units,
-};
-use crate::keys::{Keys, Takes};
-
-use super::tree::At;
+use super::{At, Found, Key, Keys, Node, Position, Takes, Value, fault, nearest};
 
 /// One map of the file.
 pub(crate) struct Section<'a> {
@@ -21,12 +14,12 @@ pub(crate) struct Section<'a> {
     entries: &'a [(At<String>, Node)],
     /// What stands under misspelt keys, by the key that each was probably meant to be.
     misspelt: Vec<(&'static str, &'a Node)>,
-    keys: &'static Keys,
+    pub(crate) keys: &'static Keys,
 }
 
 impl<'a> Section<'a> {
-    /// Opens `node` as a map that may have only the keys in `keys`. `path` is its name in
-    /// faults.
+    /// Opens `node` as a map that may have only the keys in `keys`, and must have the required
+    /// ones. `path` is its name in faults.
     pub(crate) fn open(
         node: &'a Node,
         path: &str,
@@ -69,7 +62,23 @@ impl<'a> Section<'a> {
                 section.misspelt.extend(meant.map(|known| (known, value)));
             }
         }
+        for key in keys.known {
+            if let Some(remedy) = key.required {
+                section.require(key.name, remedy, found);
+            }
+        }
         Some(section)
+    }
+
+    /// A map without entries, from which every key reads as its default.
+    pub(crate) const fn empty(keys: &'static Keys) -> Self {
+        Self {
+            path: String::new(),
+            at: Position { line: 1, column: 1 },
+            entries: &[],
+            misspelt: Vec::new(),
+            keys,
+        }
     }
 
     /// The name of `key` in faults.
@@ -82,21 +91,17 @@ impl<'a> Section<'a> {
 
     /// Asserts that reader and table agree: `key` is in the table, and takes the kind of value
     /// that is asked for.
-    fn asks(&self, key: &str, wanted: impl Fn(&Takes) -> bool) {
+    pub(super) fn asks(&self, key: &str, wanted: impl Fn(&Takes) -> bool) -> &'static Key {
         #[cfg(test)]
         ASKED.with_borrow_mut(|asked| {
             asked.insert((std::ptr::from_ref(self.keys).addr(), key.to_owned()))
         });
+        let known = self.keys.key(key);
         if cfg!(any(test, debug_assertions)) {
-            let known = self.keys.known.iter().find(|known| known.name == key);
-            let takes = known.map(|known| &known.takes);
-            let is = takes.is_some_and(|takes| takes.may_be(&wanted));
-            assert!(
-                is,
-                "{}: is read as another kind than keys.rs has it: {takes:?}",
-                self.path_of(key)
-            );
+            let is = known.takes.may_be(&wanted);
+            assert!(is, "{key}: is read as another kind than it is declared");
         }
+        known
     }
 
     /// The value of `key`, if the map has it. A misspelt key has been reported, and its value may
@@ -108,30 +113,49 @@ impl<'a> Section<'a> {
             .or(misspelt.map(|(_, node)| *node))
     }
 
+    /// The place of the value of `key`, or of the map if it has none.
+    pub(crate) fn place_of(&self, key: &str) -> Position {
+        self.node(key).map_or(self.at, |node| node.at)
+    }
+
+    fn keys_of(&self, key: &str) -> &'static Keys {
+        let keys = self.asks(key, |_| true).takes.keys();
+        keys.expect("it is declared as a map")
+    }
+
     /// Opens the map under `key`.
-    pub(crate) fn section(
-        &self,
-        key: &str,
-        keys: &'static Keys,
-        found: &mut Found,
-    ) -> Option<Self> {
-        self.asks(
-            key,
-            |takes| matches!(takes, Takes::Map(of) if std::ptr::eq(*of, keys)),
-        );
+    pub(crate) fn section(&self, key: &str, found: &mut Found) -> Option<Self> {
+        let keys = self.keys_of(key);
         Self::open(self.node(key)?, &self.path_of(key), keys, found)
     }
 
     /// Opens the map under `key`, or an empty one if there is none.
-    pub(crate) fn part(&self, key: &str, keys: &'static Keys, found: &mut Found) -> Self {
-        let section = self.section(key, keys, found);
-        section.unwrap_or_else(|| Self {
+    pub(crate) fn part(&self, key: &str, found: &mut Found) -> Self {
+        self.section(key, found).unwrap_or_else(|| Self {
             path: self.path_of(key),
             at: self.at,
-            entries: &[],
-            misspelt: Vec::new(),
-            keys,
+            ..Self::empty(self.keys_of(key))
         })
+    }
+
+    /// Reads each map of the list under `key`.
+    pub(crate) fn maps<T>(
+        &self,
+        key: &str,
+        found: &mut Found,
+        read: impl Fn(&Self, &mut Found) -> Option<T>,
+    ) -> Vec<T> {
+        let list = self.list(key, found).unwrap_or_default();
+        let one = |(i, node)| {
+            let path = format!("{}[{i}]", self.path_of(key));
+            read(&Self::open(node, &path, self.keys_of(key), found)?, found)
+        };
+        list.iter().enumerate().filter_map(one).collect()
+    }
+
+    /// Whether the value of `key` is a list without items.
+    pub(crate) fn is_empty(&self, key: &str) -> bool {
+        matches!(self.node(key), Some(At { value: Value::List(list), .. }) if list.is_empty())
     }
 
     /// Notes what is wrong with the value of `key`.
@@ -141,22 +165,17 @@ impl<'a> Section<'a> {
         what: impl fmt::Display,
         found: &mut Found,
     ) -> Option<T> {
-        let at = self.node(key).map_or(self.at, |node| node.at);
-        found.add(at, format!("{}: {what}", self.path_of(key)))
+        found.add(self.place_of(key), format!("{}: {what}", self.path_of(key)))
     }
 
     /// Notes a fault if `key` is missing.
-    pub(crate) fn require(&self, key: &str, remedy: &str, found: &mut Found) -> Option<()> {
-        match self.node(key) {
-            Some(_) => Some(()),
-            None => found.add(
-                self.at,
-                format!("{}: is missing; {remedy}", self.path_of(key)),
-            ),
+    pub(crate) fn require(&self, key: &str, remedy: &str, found: &mut Found) {
+        if self.node(key).is_none() {
+            self.fault::<()>(key, format_args!("is missing; {remedy}"), found);
         }
     }
 
-    fn read<T>(
+    pub(super) fn read<T>(
         &self,
         key: &str,
         must_be: &str,
@@ -168,10 +187,7 @@ impl<'a> Section<'a> {
             Some(value) => Some(At { value, at: node.at }),
             None => {
                 let value = node.value.kind();
-                found.add(
-                    node.at,
-                    format!("{}: {value}: must be {must_be}", self.path_of(key)),
-                )
+                self.fault(key, format_args!("{value}: must be {must_be}"), found)
             }
         }
     }
@@ -182,46 +198,22 @@ impl<'a> Section<'a> {
         self.read(key, "text; put it in quotes", found, text)
     }
 
-    /// Reads a whole number.
-    pub(crate) fn count(&self, key: &str, found: &mut Found) -> Option<At<u64>> {
-        self.asks(key, |takes| matches!(takes, Takes::Count | Takes::Version));
-        self.read(
-            key,
-            "a whole number, such as 500",
-            found,
-            |value| match value {
-                Value::Whole(number) => u64::try_from(*number).ok(),
-                _ => None,
-            },
-        )
-    }
-
-    /// Reads `true` or `false`.
-    pub(crate) fn flag(&self, key: &str, found: &mut Found) -> Option<At<bool>> {
-        self.asks(key, |takes| matches!(takes, Takes::Flag));
-        self.read(key, "true or false", found, |value| match value {
+    /// Reads `true` or `false`; the default, or else false, if it is absent or invalid.
+    pub(crate) fn flag(&self, key: &str, found: &mut Found) -> bool {
+        let known = self.asks(key, |takes| matches!(takes, Takes::Flag));
+        let flag = self.read(key, "true or false", found, |value| match value {
             Value::Flag(flag) => Some(*flag),
             _ => None,
-        })
+        });
+        flag.map_or(known.default == Some("true"), |flag| flag.value)
     }
 
-    /// Reads a number of bytes.
-    pub(crate) fn size(&self, key: &str, found: &mut Found) -> Option<At<u64>> {
-        self.asks(key, |takes| matches!(takes, Takes::Size));
-        self.read(key, "a size, such as 64KiB or 1MiB", found, |value| {
-            units::size(&text(value)?)
-        })
-    }
-
-    /// Reads a duration.
-    pub(crate) fn duration(&self, key: &str, found: &mut Found) -> Option<At<Duration>> {
-        self.asks(key, |takes| matches!(takes, Takes::Duration));
-        self.read(
-            key,
-            "a duration with its unit, such as 500us, 2ms or 10s",
-            found,
-            |value| units::duration(&text(value)?),
-        )
+    /// Reads one of the names in `table`; the default if it is absent or invalid.
+    pub(crate) fn chosen<T: Copy>(&self, key: &str, table: &[(&str, T)], found: &mut Found) -> T {
+        let named = |name| table.iter().find(|(known, _)| *known == name);
+        let (_, default) = *self.keys.key(key).default_by(named);
+        self.choice(key, table, found)
+            .map_or(default, |it| it.value)
     }
 
     /// Reads one of the names in `table`.
@@ -374,7 +366,7 @@ fn same<T>(names: &[&str], table: &[(&str, T)]) -> bool {
     names.len() == table.len() && table.iter().all(|(name, _)| names.contains(name))
 }
 
-fn text(value: &Value) -> Option<String> {
+pub(super) fn text(value: &Value) -> Option<String> {
     match value {
         Value::Text(text) => Some(text.clone()),
         _ => None,

@@ -4,8 +4,7 @@
 
 use std::{env, mem, path::Path};
 
-use super::{At, Found, Node, Value, variables};
-use crate::keys::{Keys, Takes};
+use super::{At, Found, Keys, Node, Takes, Value, variables};
 
 /// Keys whose values name methods.
 const SELECTORS: [&str; 5] = ["selector", "call", "barrier", "idempotent", "broadcast"];
@@ -118,13 +117,15 @@ fn value(node: &mut Node, takes: &Takes, (name, path): (&str, &str), found: &mut
 
 fn scalar(node: &mut Node, takes: &Takes, name: &str) {
     let new = match (takes, &node.value) {
-        (Takes::Version | Takes::Count, Value::Text(text)) => {
+        (Takes::Version | Takes::Count(_), Value::Text(text)) => {
             let number = text.trim().replace('_', "").parse();
             number.ok().map(Value::Whole)
         }
         (Takes::Flag, value) => flag(value).map(Value::Flag),
         (Takes::OneOf(names), value) => word(value, names).map(|word| Value::Text(word.into())),
-        (Takes::Size | Takes::Sizes, Value::Whole(bytes)) => Some(Value::Text(bytes.to_string())),
+        (Takes::Size(..) | Takes::Sizes, Value::Whole(bytes)) => {
+            Some(Value::Text(bytes.to_string()))
+        }
         (Takes::Text, Value::Whole(port)) if name == "address" => {
             Some(Value::Text(address(&port.to_string())))
         }

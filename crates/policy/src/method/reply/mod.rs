@@ -29,10 +29,6 @@ use crate::{
 };
 pub(crate) use matching::is_key_name;
 
-/// What callers are told if the reply lacks what it must have and the policy names no other
-/// status.
-const INTERNAL: i32 = 13;
-
 /// Resolves the `reply` of `method`, whose batches have this `form`. Faults of the reply as a whole
 /// are reported `at`.
 pub(super) fn check(
@@ -299,7 +295,7 @@ fn held(
         number: one.number(),
         name: one.name().into(),
         is: file.is,
-        code: file.code.unwrap_or(INTERNAL),
+        code: file.code,
     })
 }
 

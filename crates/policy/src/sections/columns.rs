@@ -1,0 +1,88 @@
+//! The `columns` key of a method and of its reply: where a message has its rows.
+
+use crate::yaml::{At, Found, Keys, Position, Section, Takes::*, key};
+
+pub(super) static COLUMNS: Keys = Keys::new(&[
+    key("count", Texts)
+        .required("name its fields by dotted path")
+        .example("[num_rows]")
+        .help("The fields that hold the number of rows."),
+    key("values", Maps(&VALUES_OF))
+        .required("name its fields by dotted path")
+        .example("[{field: columns.data}]")
+        .help("The fields that hold the rows' values."),
+    key("valid", Texts)
+        .unset("every row has a value")
+        .example("[columns.valid_data]")
+        .help("A column's lists of flags, one for each row: it has values only for the true ones."),
+]);
+
+pub(super) static REPLY_COLUMNS: Keys = Keys::new(&[
+    key("count", Texts)
+        .example("[insert_cnt]")
+        .help("The fields that hold the number of rows."),
+    key("values", Maps(&VALUES_OF))
+        .example("[{field: ids.data}]")
+        .help("The fields that hold the rows' values."),
+    key("indexes", Texts).example("[succ_index]").help(
+        "Lists of row positions. Each caller gets those of its own rows, counted from its first.",
+    ),
+]);
+
+static VALUES_OF: Keys = Keys::new(&[
+    key("field", Text)
+        .required("name the field by dotted path")
+        .example("columns.data")
+        .help("A list or a field of bytes, by dotted path."),
+    key("width", Text)
+        .unset("one value per row")
+        .example("columns.dim")
+        .help("The field that says how many values one row has."),
+    key("bits", Count(65_535))
+        .unset("required for a field of bytes")
+        .example("16")
+        .help("The size of one value in a field of bytes."),
+]);
+
+/// `columns`, of a request or a reply.
+#[derive(Debug)]
+pub(crate) struct ColumnsFile {
+    /// Its name in faults.
+    pub(crate) path: String,
+    pub(crate) at: Position,
+    pub(crate) count: Vec<At<String>>,
+    pub(crate) values: Vec<ValuesFile>,
+    pub(crate) valid: Vec<At<String>>,
+    pub(crate) indexes: Vec<At<String>>,
+}
+
+/// One of `columns.values`.
+#[derive(Debug)]
+pub(crate) struct ValuesFile {
+    pub(crate) field: At<String>,
+    pub(crate) width: Option<At<String>>,
+    pub(crate) bits: Option<u64>,
+}
+
+/// Reads `columns` of a method or of its reply, which have different keys.
+pub(super) fn read(holder: &Section<'_>, found: &mut Found) -> Option<ColumnsFile> {
+    let columns = holder.section("columns", found)?;
+    let has = |name: &str| columns.keys.names().any(|key| key == name);
+    let values = columns.maps("values", found, |values, found| {
+        Some(ValuesFile {
+            width: values.text("width", found),
+            bits: values.written_count("bits", found),
+            field: values.text("field", found)?,
+        })
+    });
+    let valid = has("valid").then(|| columns.texts("valid", found));
+    let indexes = has("indexes").then(|| columns.texts("indexes", found));
+    Some(ColumnsFile {
+        count: columns.texts("count", found).unwrap_or_default(),
+        values,
+        valid: valid.flatten().unwrap_or_default(),
+        indexes: indexes.flatten().unwrap_or_default(),
+        at: columns.at,
+        path: columns.path,
+    })
+}

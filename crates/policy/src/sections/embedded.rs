@@ -1,0 +1,86 @@
+//! The `upstream.embedded` section, and the keys that a node file shares with it.
+
+use std::num::NonZeroU32;
+
+use ferry_base::store_settings::{GROUPS_MAX, Pipeline, Runtime};
+
+use super::Upstream;
+use crate::yaml::{Found, Key, Keys, Section, Takes::*, key, names};
+
+/// How a group proposes, by the names in a policy or node file.
+pub(super) const PIPELINES: [(&str, Pipeline); 2] =
+    [("full", Pipeline::Full), ("serial", Pipeline::Serial)];
+/// The threads that the groups run on, by the same kind of names.
+pub(super) const RUNTIMES: [(&str, Runtime); 2] = [
+    ("shared", Runtime::Shared),
+    ("dedicated", Runtime::Dedicated),
+];
+
+pub(super) static EMBEDDED: Keys = Keys::new(&[
+    key("data_dir", Text)
+        .default("ferry-data")
+        .example("/var/lib/ferry/data")
+        .help("The data directory, relative to the directory in which ferry is started."),
+    GROUPS,
+    RUNTIME,
+    PIPELINE,
+    LOG_MAX,
+]);
+
+pub(super) const GROUPS: Key = key("groups", Count(GROUPS_MAX as u64))
+    .default("1")
+    .example("4")
+    .help("How many Raft groups the keys are spread over; cannot change once there is data.");
+
+pub(super) const RUNTIME: Key = key("runtime", OneOf(&names(&RUNTIMES)))
+    .default("shared")
+    .example("dedicated")
+    .help(
+        "Which threads run the groups: those that also serve calls (shared), or one for each group \
+         (dedicated).",
+    );
+
+pub(super) const PIPELINE: Key = key("pipeline", OneOf(&names(&PIPELINES)))
+    .default("full")
+    .example("serial")
+    .help(
+        "How many proposals a group has under way at once: as many as fit (full), or one (serial).",
+    );
+
+/// With less than the lower bound, ferry would do little but make snapshots.
+pub(super) const LOG_MAX: Key = key("log_max", Size("1MiB", "1024GiB"))
+    .default("1GiB")
+    .example("256MiB")
+    .help(
+        "How large a group's log may grow before ferry flushes the state and drops the log up to \
+         it. ferry does so after 16MiB at the latest.",
+    );
+
+/// Reads the `embedded` section.
+pub(super) fn read(section: &Section<'_>, found: &mut Found) -> Option<Upstream> {
+    let groups = self::groups(section, found);
+    let log_max = section.size("log_max", found);
+    let pipeline = section.chosen("pipeline", &PIPELINES, found);
+    let runtime = section.chosen("runtime", &RUNTIMES, found);
+    let default = EMBEDDED.key("data_dir").default_by(Some);
+    let data_dir = match section.text("data_dir", found) {
+        Some(text) if text.value.is_empty() => {
+            let what = format!("is empty; name a directory, or leave the key out for {default}");
+            return found.add(text.at, format!("upstream.embedded.data_dir: {what}"));
+        }
+        Some(text) => text.value.into(),
+        None => default.into(),
+    };
+    Some(Upstream::Embedded {
+        data_dir,
+        pipeline,
+        groups,
+        runtime,
+        log_max: log_max as u64,
+    })
+}
+
+/// Reads how many Raft groups share the keys.
+pub(super) fn groups(section: &Section<'_>, found: &mut Found) -> NonZeroU32 {
+    NonZeroU32::new(section.count("groups", found)).expect("a count is 1 to GROUPS_MAX")
+}
