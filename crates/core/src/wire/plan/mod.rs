@@ -15,7 +15,8 @@ pub(super) mod table;
 
 use std::sync::Arc;
 
-pub use self::{error::*, learned::*, rules::*, shape::*};
+pub(super) use self::rules::*;
+pub use self::{error::*, learned::*, shape::*};
 use self::{
     maps::Maps,
     marks::Marked,
