@@ -19,6 +19,8 @@ cargo bench --no-default-features --bench limiter -- [FLAGS]
                       [limiter-oracle in cargo's target folder]
   --keep-oracle       also use results that another executable left there, as long
                       as the sources that a run with a fixed limit uses are the same
+  --direct FILE       compare the cases of this file with direct calls, such as
+                      benches/limiter/direct/cases.yaml; --load picks one
   --random N          run N plants and loads drawn at random, by --seed [1], and
                       sum up ferry's own rule (for another, add --only); to run one of
                       them again: --scenario random-SEED-INDEX --seed SEED
@@ -45,6 +47,8 @@ pub(crate) struct Arguments {
     /// `None` stands for the usual folder.
     pub(crate) oracle_cache: Option<PathBuf>,
     pub(crate) keep_oracle: bool,
+    /// The cases to compare with direct calls.
+    pub(crate) direct: Option<PathBuf>,
     /// How many scenarios to draw.
     pub(crate) random: Option<u64>,
     pub(crate) write: Option<PathBuf>,
@@ -81,6 +85,7 @@ impl Arguments {
                 "--keep-oracle" => arguments.keep_oracle = true,
                 "--random" => arguments.random = Some(number(&flag, &value()?)?),
                 "--write" => arguments.write = Some(value()?.into()),
+                "--direct" => arguments.direct = Some(value()?.into()),
                 "--write-docs" => arguments.write_docs = true,
                 "--help" => arguments.help = true,
                 "--bench" => {}

@@ -18,6 +18,7 @@ use std::{env, fs, path::PathBuf, process::ExitCode};
 
 mod anchors;
 mod arguments;
+mod direct;
 mod document;
 mod evaluate;
 mod figures;
@@ -63,6 +64,9 @@ fn evaluate(arguments: &Arguments) -> Result<bool, String> {
     if arguments.help {
         println!("{}", arguments::HELP);
         return Ok(true);
+    }
+    if let Some(file) = &arguments.direct {
+        return direct::print(file, &arguments.loads, &arguments.seeds);
     }
     let scenarios = scenarios(arguments)?;
     let all = arguments.loads.is_empty();

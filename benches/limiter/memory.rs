@@ -33,6 +33,7 @@ const SOURCES: &[&str] = &[
     include_str!("../../crates/core/src/batch/latency.rs"),
     include_str!("../../crates/core/src/batch/unique_keys.rs"),
     include_str!("../../crates/core/src/limit/limiter.rs"),
+    include_str!("../../crates/core/src/limit/class.rs"),
     include_str!("../../crates/core/src/limit/rule.rs"),
     include_str!("../../crates/core/src/limit/fixed.rs"),
     include_str!("sim.rs"),

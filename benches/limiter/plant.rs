@@ -397,7 +397,7 @@ impl Plant {
 }
 
 /// Draws a factor whose mean is 1, whatever `deviation` is.
-fn lognormal(rng: &mut fastrand::Rng, deviation: f64) -> f64 {
+pub(crate) fn lognormal(rng: &mut fastrand::Rng, deviation: f64) -> f64 {
     if deviation <= 0.0 {
         return 1.0;
     }

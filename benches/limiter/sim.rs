@@ -14,8 +14,8 @@ use std::{
 
 use ferry::{
     batch::{
-        Caller, Due, Held, Pace, Queue, QueueSettings, Refusals, UpstreamState, Weight, Window,
-        WindowSettings,
+        Caller, Due, Held, LatencyEstimate, Pace, Queue, QueueSettings, Refusals, UpstreamState,
+        Weight, Window, WindowSettings,
     },
     limit::{HeldBack, Limiter, Outcome, Sent},
 };
@@ -92,6 +92,8 @@ struct Side {
     upstream: UpstreamState,
     limiter: Limiter,
     waited: bool,
+    /// Whether it has waited for a permit since its window was last not due.
+    is_held: bool,
     refusals: Refusals,
     wake: u64,
     /// Until then it waits for a core.
@@ -138,6 +140,7 @@ pub(crate) fn run(setup: &Setup<'_>, limiter: impl Fn() -> Limiter) -> Trace {
         upstream: UpstreamState::default(),
         limiter: limiter(),
         waited: false,
+        is_held: false,
         refusals: Refusals::default(),
         wake: u64::MAX,
         waits: 0,
@@ -165,6 +168,8 @@ pub(crate) fn run(setup: &Setup<'_>, limiter: impl Fn() -> Limiter) -> Trace {
     for (n, side) in sim.sides.iter_mut().enumerate() {
         let behind = Duration::from_secs_f64(between * n as f64);
         side.limiter.align(sim.base - behind);
+        side.queue
+            .set_spreads(side.limiter.rule().spread().is_some());
     }
     sim.begin();
     let end = nanos(setup.seconds);
@@ -280,7 +285,12 @@ impl Sim<'_> {
         }
         loop {
             let side = &mut self.sides[index];
-            let due = side.window.due(now, &side.upstream);
+            let mut upstream = side.upstream;
+            if side.limiter.rule().is_open() {
+                upstream.in_flight = 0;
+            }
+            let due = side.window.due(now, &upstream);
+            side.is_held &= matches!(due, Due::Now(_));
             if let Due::Now(_) = due {
                 side.limiter.asks(side.window.room() == 0);
             }
@@ -294,7 +304,7 @@ impl Sim<'_> {
                     self.depart(index);
                 }
                 Due::Now(_) => {
-                    side.waited = true;
+                    (side.waited, side.is_held) = (true, true);
                     let spacing = side.pace.spacing_of(side.upstream.in_flight);
                     let is_rising = side.limiter.is_rising();
                     if is_rising {
@@ -326,7 +336,14 @@ impl Sim<'_> {
         self.now += 1;
         let now = self.instant();
         let side = &mut self.sides[index];
-        let estimate = side.window.in_flight.estimate(now);
+        let estimate = match side.is_held && !side.limiter.is_rising() {
+            true => side.window.in_flight.estimate(now),
+            false => LatencyEstimate::default(),
+        };
+        let waiting = side.window.count();
+        let is_spread = side
+            .window
+            .size_by(|timeout| side.limiter.batch_size(waiting, timeout));
         let hears = !self.setup.deaf;
         let caller = |leaves: &Leaves| match leaves.is_some_and(|at| at <= now) {
             true if hears => Caller::Left,
@@ -344,7 +361,12 @@ impl Sim<'_> {
         let held_back = HeldBack::of(refused, std::mem::take(&mut side.waited));
         let sent = side
             .limiter
-            .sent(now, sealed.count, held_back, side.window.count())
+            .sent(
+                now,
+                sealed.count,
+                held_back,
+                if is_spread { 0 } else { side.window.count() },
+            )
             .with_patience(sealed.patience());
         side.upstream.last_sent = Some(now);
         side.upstream.in_flight += 1;

@@ -10,7 +10,8 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use ferry_policy as policy;
+use ferry_layers::batch::NotMerging;
+use ferry_policy::{self as policy, Mode};
 use ferry_proxy::telemetry::{Forecast, ObservedCounts, SeparatingKey, reasons};
 use serde::{Serialize, Serializer};
 
@@ -19,6 +20,8 @@ use super::controls::{Controls, Shared};
 /// What was counted of a method's calls.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct MethodCounts {
+    #[serde(skip)]
+    pub(crate) not_merging: Option<NotMerging>,
     /// Entries that went alone, by reason.
     pub(crate) alone: BTreeMap<String, u64>,
     /// The metadata key because of which the last one went alone.
@@ -36,6 +39,9 @@ struct MethodPlan {
     method: String,
     /// Its current mode.
     mode: &'static str,
+    /// Whether its latest batches merged calls, and if not, why.
+    merging: bool,
+    why_not_merging: Option<&'static str>,
     /// What is done with it, in the words of `ferry check`.
     #[serde(serialize_with = "as_map")]
     plan: Vec<(&'static str, String)>,
@@ -56,6 +62,8 @@ impl MethodPlan {
             writeln!(text, "  {name:<11}{what}").expect("a String takes all that is written");
         };
         self.plan.iter().for_each(|(name, what)| line(name, what));
+        let why_not = self.why_not_merging.map(|why| format!("no: {why}"));
+        line("merging", why_not.as_deref().unwrap_or("yes"));
         let counts = &self.counts;
         if !counts.alone.is_empty() {
             let reasons = reasons(&counts.alone, counts.last_key.as_deref());
@@ -116,13 +124,32 @@ impl Plans {
     }
 }
 
+fn why_not_merging(mode: Mode, counts: &MethodCounts) -> Option<&'static str> {
+    if mode != Mode::Enforce {
+        return Some("its mode is not enforce");
+    }
+    Some(match counts.not_merging? {
+        NotMerging::NoCalls if counts.alone.is_empty() => "it has had no call yet",
+        NotMerging::NoCalls => "all of its calls were unbatched",
+        NotMerging::NoQueue => "the upstream shows no queue, so calls are sent at once",
+        NotMerging::Bounded => "a larger batch would exceed a bound or miss its deadline",
+        NotMerging::NoCompany => "no calls that may share a batch wait at the same time",
+    })
+}
+
 fn plans(controls: &Controls) -> Plans {
     let policy = controls.live.policy();
-    let methods = policy.methods.iter().map(|method| MethodPlan {
-        method: method.path[1..].to_owned(),
-        mode: method.mode.name(),
-        plan: policy::plan(&policy, method),
-        counts: (controls.counts)(&method.path),
+    let methods = policy.methods.iter().map(|method| {
+        let counts = (controls.counts)(&method.path);
+        let why_not_merging = why_not_merging(method.mode, &counts);
+        MethodPlan {
+            method: method.path[1..].to_owned(),
+            mode: method.mode.name(),
+            plan: policy::plan(&policy, method),
+            merging: why_not_merging.is_none(),
+            why_not_merging,
+            counts,
+        }
     });
     let routes = policy::other_routes(&policy).into_iter();
     Plans {

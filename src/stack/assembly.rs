@@ -12,7 +12,7 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{BatchLayer, Queue},
+    batch::{BatchLayer, NotMerging, Queue},
     limit::{Algorithm, LimitLayer, LimitView},
     lock::lock,
     wire::KeyUse,
@@ -282,7 +282,14 @@ impl Assembly {
 
     /// What was counted of the calls of `path`.
     pub(super) fn counts(&self, path: &str) -> MethodCounts {
-        self.counters.counts(path)
+        let queues = self
+            .lanes
+            .iter()
+            .filter_map(|lane| lock(&lane.queue).clone());
+        let reasons = queues.map(|queue| queue.why_not_merging(path));
+        // The group that has most to say stands for all.
+        let reason = reasons.min_by_key(|it| it.map(|it| it == NotMerging::NoCalls));
+        self.counters.counts(path, reason.flatten())
     }
 
     /// The exporter for the spans that `policy` asks for: the present one, if that is for the
@@ -382,10 +389,11 @@ impl MethodCounters {
         counters_of(&self.observed, methods, |path| self.metrics.observed(path))
     }
 
-    fn counts(&self, path: &str) -> MethodCounts {
+    fn counts(&self, path: &str, not_merging: Option<NotMerging>) -> MethodCounts {
         let counters = lock(&self.methods).get(path).cloned();
         let observed = lock(&self.observed).get(path).cloned();
         MethodCounts {
+            not_merging,
             last_key: counters.as_ref().and_then(|counters| counters.last_key()),
             alone: counters
                 .map(|counters| counters.alone())

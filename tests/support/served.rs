@@ -77,6 +77,8 @@ impl Served {
         policy.listen = vec![Listen::from(any)];
         policy.admin = Some(any);
         policy.batch_timeout = WITHIN;
+        // Calls merge from the first burst on.
+        policy.limit.max = 1;
         if let Upstream::Embedded {
             data_dir,
             groups: count,

@@ -368,6 +368,7 @@
     say("assumption", forecasts.length ? forecasts[0].forecast.assumption : "");
     const reasons = told.methods.flatMap((one) => Object.entries((one.mode === "observe" && one.observed ? one.observed : one).alone)
       .map(([reason, count]) => ({ method: one.method, reason, count }))).sort((a, b) => b.count - a.count);
+    list("merging", told.methods.map((one) => item(short(one.method), one.merging ? "merging." : `not merging: ${one.why_not_merging}.`)));
     list("unbatched", [
       ...told.separating_keys.map((one) => item(one.key, `${one.effect}. ${one.advice}`, one.yaml)),
       ...reasons.map(({ method, reason, count }) => item(short(method), `${number(count)} entries since start, because ${REASONS[reason] || "of their encoding or content"} (${reason}).`)),

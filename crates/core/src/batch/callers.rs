@@ -65,10 +65,20 @@ impl Callers {
         P: Clone + Send + 'static,
         E: Clone + Send + 'static,
     {
+        self.answer_from(0, parts);
+    }
+
+    /// The same for the callers from the place `first` on.
+    #[doc(hidden)]
+    pub fn answer_from<P, E>(&self, first: usize, parts: &[Outcome<P, E>])
+    where
+        P: Clone + Send + 'static,
+        E: Clone + Send + 'static,
+    {
         let replies = self.replies.as_ref().and_then(Weak::upgrade);
         let replies = replies.map(|all| all.downcast::<Mutex<Vec<Option<Reply<P, E>>>>>());
         let Some(Ok(replies)) = replies else { return };
-        for (reply, part) in lock(&replies).iter_mut().zip(parts) {
+        for (reply, part) in lock(&replies).iter_mut().skip(first).zip(parts) {
             if let Some(reply) = reply.take_if(|reply| !reply.has_left()) {
                 reply.send(part.clone());
             }

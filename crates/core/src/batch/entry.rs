@@ -14,10 +14,13 @@ use tower::Service;
 
 use super::{
     Callers, ClosedBy, PartitionLimit, QueueSettings, ShedReason, Split, TraceContext, Weight,
-    WindowSettings, reply::Reply,
+    WindowSettings, ceiling::Verdicts, reply::Reply,
 };
 use crate::{
-    limit::{Load, Patience},
+    limit::{
+        Kind, Load, Patience,
+        ask::{Ask, asking},
+    },
     lock::lock,
 };
 
@@ -71,6 +74,8 @@ pub struct HandedOver(Arc<Handed>);
 
 #[derive(Debug, Default)]
 struct Handed {
+    kind: Option<Kind>,
+    verdicts: Mutex<Verdicts>,
     first: OnceLock<Instant>,
     /// The latest report, if there was more than one.
     again: Mutex<Option<Instant>>,
@@ -81,6 +86,14 @@ struct Handed {
 }
 
 impl HandedOver {
+    pub(super) fn of(kind: Kind) -> Self {
+        let kind = Some(kind);
+        Self(Arc::new(Handed {
+            kind,
+            ..Handed::default()
+        }))
+    }
+
     /// Reports that the batch was handed over at `at`. If it is reported again, the first
     /// report still counts for [`at`](Self::at), and the latest for [`last`](Self::last).
     pub fn on(&self, at: Instant) {
@@ -126,6 +139,10 @@ impl HandedOver {
     /// Reports that the requests of callers who had left were taken out.
     pub fn clear_ghosts(&self) {
         self.set_ghosts(0);
+    }
+
+    pub(super) fn verdicts(&self) -> Verdicts {
+        *lock(&self.0.verdicts)
     }
 
     pub(super) fn ghosts(&self) -> usize {
@@ -191,6 +208,26 @@ impl<Req> Load for Batch<Req> {
 
     fn patience(&self) -> Option<Patience> {
         self.patience
+    }
+
+    fn limit_kind(&self) -> Option<Kind> {
+        self.handed_over.0.kind
+    }
+}
+
+impl<Req> Batch<Req> {
+    /// Reports that the upstream has taken it, or has refused it in a way that its size may explain.
+    #[doc(hidden)]
+    pub fn report_taken(&self, is_taken: bool) {
+        let size = [self.entries.into(), self.bytes as u64];
+        lock(&self.handed_over.0.verdicts).add(size, self.requests.len(), is_taken);
+    }
+
+    /// Waits until `below` is ready to send a part of this batch again, under the limit of its kind.
+    #[doc(hidden)]
+    pub async fn until_ready<S: Service<Self>>(&self, below: &mut S) -> Result<(), S::Error> {
+        let ask = Ask::Kind(self.limit_kind().unwrap_or_default());
+        std::future::poll_fn(|cx| asking(ask, || below.poll_ready(cx)).0).await
     }
 }
 

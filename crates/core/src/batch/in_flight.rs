@@ -18,7 +18,7 @@ use tokio::{sync::mpsc, task::yield_now};
 
 use super::{
     Answering, Batch, BatchError, Callers, ClosedBy, Coalesce, Entry, HandedOver, Sealed, Split,
-    callers::Replies, queue::Queue, reply::Reply,
+    callers::Replies, ceiling::Verdicts, queue::Queue, reply::Reply,
 };
 use crate::{
     clock::{answered_by, now},
@@ -29,6 +29,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Finished<K> {
     pub(super) partition: K,
+    pub(super) class: usize,
+    pub(super) verdicts: Verdicts,
     pub(super) sent: Instant,
     /// From handing over to the answer; `None` if the batch failed or was sent again.
     pub(super) rtt: Option<Duration>,
@@ -39,6 +41,8 @@ pub(super) struct Report<K: Clone> {
     pub(super) to: mpsc::UnboundedSender<Finished<K>>,
     pub(super) queue: Arc<Queue>,
     pub(super) partition: K,
+    pub(super) class: usize,
+    pub(super) verdicts: Verdicts,
     pub(super) sent: Instant,
     pub(super) rtt: Option<Duration>,
 }
@@ -56,6 +60,8 @@ impl<K: Clone> Drop for Report<K> {
         // This arrives: the worker outlives its batches, and ends only when none is in flight.
         let _ = self.to.send(Finished {
             partition: self.partition.clone(),
+            class: self.class,
+            verdicts: self.verdicts,
             sent: self.sent,
             rtt: self.rtt,
         });
@@ -101,6 +107,7 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
             None => Some((&mut answer).await),
         };
         let answered = now();
+        report.verdicts = self.handed_over.verdicts();
         let is_late = in_time.is_none();
         let (outcome, report) = match in_time {
             Some(outcome) => {

@@ -12,6 +12,45 @@ const EXCEPTIONS: u64 = 10;
 /// How long the finding holds. Calls that do not wait cannot show that they would merge.
 const HOLDS: Duration = Duration::from_secs(1);
 
+/// A kind of call counts as merging for so many batches after one that merged calls.
+const RECENT_BATCHES: u8 = 16;
+
+/// Why the latest batches of a kind held one call each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum NotMerging {
+    /// There has been no batch.
+    #[default]
+    NoCalls,
+    /// The upstream shows no queue.
+    NoQueue,
+    /// A larger batch would be refused, or answered too late.
+    Bounded,
+    /// No calls that may share a batch waited together.
+    NoCompany,
+}
+
+/// What the latest batches of a kind were like.
+#[derive(Debug, Default)]
+pub(super) struct Latest {
+    why_not: NotMerging,
+    merging_for: u8,
+}
+
+impl Latest {
+    pub(super) const fn note(&mut self, why_not: Option<NotMerging>) {
+        match why_not {
+            Some(why) => {
+                (self.why_not, self.merging_for) = (why, self.merging_for.saturating_sub(1))
+            }
+            None => self.merging_for = RECENT_BATCHES,
+        }
+    }
+
+    pub(super) fn why_not(&self) -> Option<NotMerging> {
+        (self.merging_for == 0).then_some(self.why_not)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Merging {
     /// Lone entries at the latest look, if nearly all were lone.

@@ -36,12 +36,14 @@
 //! ```
 
 mod callers;
+mod ceiling;
 mod entry;
 mod error;
 mod flows;
 mod in_flight;
 mod latency;
 mod merging;
+mod overload;
 mod pace;
 mod partitions;
 mod queue;
@@ -64,6 +66,8 @@ pub use callers::Callers;
 pub use entry::{Answering, Batch, Coalesce, Entry, HandedOver, PartOf, Sealing, Stages};
 pub use error::{BatchError, ShedReason};
 pub use latency::{InFlightBatches, LatencyEstimate};
+#[doc(hidden)]
+pub use merging::NotMerging;
 pub use pace::{Pace, UpstreamState};
 pub use partitions::PartitionLimit;
 pub use queue::Queue;

@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    hash::{BuildHasher, Hash, RandomState},
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -16,10 +17,11 @@ use std::{
 use super::{
     QueueSettings, Sealed, ShedReason,
     flows::{Flows, Share},
+    merging::{Latest, NotMerging},
     wakeup::Wakeup,
     weight::{Amount, FULL},
 };
-use crate::lock::lock;
+use crate::{limit, lock::lock};
 
 /// After this many batches of other partitions, the partition that is answered soonest and
 /// the one whose batches take longest are all but forgotten.
@@ -50,6 +52,8 @@ pub struct Queue {
     refused: AtomicBool,
     /// Whether the calls that waited lately could not share batches (`merging.rs`).
     unmerged: AtomicBool,
+    /// Whether calls are refused on arrival for the wait that the pace predicts.
+    predicts: AtomicBool,
 }
 
 /// Shared by all services that queue for one upstream. After a reload the windows of the old
@@ -66,6 +70,7 @@ struct SharedCounts {
     /// Nanoseconds between two finished batches; 0 while nobody waits for a permit.
     spacing: AtomicU64,
     flows: Flows,
+    hasher: RandomState,
     /// Every kind that there has been, by name.
     kinds: Mutex<BTreeMap<String, Arc<Kind>>>,
 }
@@ -73,6 +78,9 @@ struct SharedCounts {
 /// What is known about the partitions of one kind.
 #[derive(Debug, Default)]
 struct Kind {
+    /// It stays the same across reloads.
+    number: u64,
+    merging: Mutex<Latest>,
     /// Bytes that wait, in memory.
     bytes: AtomicU64,
     /// Nanoseconds within which a batch is almost certainly answered, for the partition that
@@ -110,7 +118,13 @@ impl Queue {
     fn counted(shared: Arc<SharedCounts>, names: Vec<String>) -> Self {
         let mut kinds = shared.kinds();
         let own = names.into_iter().map(|name| {
-            let kind = kinds.entry(name).or_default();
+            let number = kinds.len() as u64;
+            let kind = kinds.entry(name).or_insert_with(|| {
+                Arc::new(Kind {
+                    number,
+                    ..Kind::default()
+                })
+            });
             Arc::clone(kind)
         });
         let own = own.collect();
@@ -122,6 +136,7 @@ impl Queue {
             wakeup: Wakeup::default(),
             refused: AtomicBool::new(false),
             unmerged: AtomicBool::new(false),
+            predicts: AtomicBool::new(true),
         }
     }
 
@@ -140,6 +155,34 @@ impl Queue {
 
     pub(super) fn set_unmerged(&self, is_unmerged: bool) {
         self.unmerged.store(is_unmerged, Ordering::Relaxed);
+    }
+
+    /// A limit that [spreads](crate::limit::Rule::spread) has no one pace, and under overload serves
+    /// the newest calls. So its calls are shed only once they have waited.
+    #[doc(hidden)]
+    pub fn set_spreads(&self, spreads: bool) {
+        self.predicts.store(!spreads, Ordering::Relaxed);
+    }
+
+    /// What the limit calls a `partition` of this kind.
+    #[doc(hidden)]
+    pub fn limit_kind(&self, kind: usize, partition: &impl Hash) -> limit::Kind {
+        let partition = self.shared.hasher.hash_one(partition);
+        limit::Kind::new(self.kinds[kind].number, partition)
+    }
+
+    pub(super) fn note_merging(&self, kind: usize, why_not: Option<NotMerging>) {
+        lock(&self.kinds[kind].merging).note(why_not);
+    }
+
+    /// Why calls of the kind with this `name` are not being merged; `None` if they are.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn why_not_merging(&self, name: &str) -> Option<NotMerging> {
+        let kinds = self.shared.kinds();
+        kinds.get(name).map_or(Some(NotMerging::NoCalls), |kind| {
+            lock(&kind.merging).why_not()
+        })
     }
 
     /// Entries that wait in windows.
@@ -254,6 +297,8 @@ impl Queue {
         let refused = if held > 0 && held + bytes > max_bytes {
             let soonest = self.spacing().max(MIN_RETRY_AFTER);
             (ShedReason::QueueBytes, wait.max(soonest))
+        } else if !self.predicts.load(Ordering::Relaxed) {
+            return Ok(max_wait);
         } else if wait > max_wait {
             (ShedReason::QueueWait, wait)
         } else if slack.is_some_and(|slack| !self.may_answer_in_time(kind, wait, slack, enters)) {

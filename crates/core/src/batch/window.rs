@@ -14,13 +14,15 @@ use std::{
 
 use super::{
     Close, UpstreamState, Weight, WindowSettings,
+    ceiling::Ceiling,
     flows::Share,
     latency::{InFlightBatches, LatencyEstimate},
+    overload::Overload,
     settings::{after, earlier},
     unique_keys::UniqueKeys,
     weight::{Amount, Scale},
 };
-use crate::limit::Patience;
+use crate::limit::{BatchSize, Kind, Patience};
 
 /// How many entries of busy keys a sealing looks past at most: each sealing walks over them again.
 const LOOKAHEAD: usize = 2_048;
@@ -157,6 +159,13 @@ pub struct Window<T> {
     /// Whether that batch had one call.
     was_lone: bool,
     priority: u8,
+    pub(super) kind: Kind,
+    /// When its last batch left.
+    pub(super) served: Option<Instant>,
+    /// What the limit allows the next batch, if it spreads entries.
+    size: Option<BatchSize>,
+    overload: Overload,
+    pub(super) ceiling: Ceiling,
     /// The batches that were cut from it.
     pub in_flight: InFlightBatches,
 }
@@ -178,6 +187,11 @@ impl<T> Window<T> {
             cut_short: None,
             was_lone: false,
             priority: 0,
+            kind: Kind::default(),
+            served: None,
+            size: None,
+            ceiling: Ceiling::default(),
+            overload: Overload::default(),
             in_flight: InFlightBatches::default(),
         }
     }
@@ -207,8 +221,34 @@ impl<T> Window<T> {
     pub(super) fn bound_by(&mut self, bounds: impl FnOnce(&T) -> (u32, usize)) {
         let first = self.line.front();
         let (entries, bytes) = first.map_or((u32::MAX, usize::MAX), |held| bounds(&held.entry));
+        let [most_entries, most_bytes] = self.ceiling.most();
+        let entries = most_entries.min(entries.into()) as u32;
+        let bytes = most_bytes.min(bytes as u64) as usize;
         self.max_entries = entries.clamp(1, self.settings.max_entries.get());
         self.max_bytes = bytes.min(self.settings.max_bytes);
+    }
+
+    /// Bounds the next batch by what `size` returns for the timeout of the caller that leads it.
+    /// Returns whether its share is smaller than a full batch: what it leaves is then no backlog.
+    #[doc(hidden)]
+    pub fn size_by(&mut self, size: impl FnOnce(Option<Duration>) -> Option<BatchSize>) -> bool {
+        let spreads = self.settings.close == Close::Adaptive;
+        self.size = size(self.line.front().and_then(timeout_of)).filter(|_| spreads);
+        let fit = self.count().saturating_mul(self.max_bytes as u64) / self.bytes.max(1) as u64;
+        self.size
+            .is_some_and(|size| size.share < self.full_entries() && u64::from(size.share) < fit)
+    }
+
+    /// The most entries that a batch may have, however many wait.
+    pub(super) fn full_entries(&self) -> u32 {
+        self.max_entries
+            .min(self.size.map_or(u32::MAX, |size| size.most))
+    }
+
+    /// The most entries of the next batch.
+    fn next_entries(&self) -> u32 {
+        let allowed = self.size.map_or(u32::MAX, |size| size.share);
+        allowed.min(self.full_entries())
     }
 
     /// Adds an entry at the end of the line.
@@ -349,51 +389,119 @@ impl<T> Window<T> {
         caller: impl Fn(&T) -> Caller,
         keys: impl Fn(&T) -> &[u64],
     ) {
-        let max_entries = self.max_entries;
-        let expected = self.line.len().min(max_entries as usize);
+        if self.size.is_some() && self.overload.serves_newest(now) {
+            let mut older = self.take_older();
+            self.cut(sealed, now, estimate, &caller, keys);
+            // These would not be looked at again before their deadlines.
+            let soon = now + estimate.latest + estimate.soonest;
+            let is_lost = |held: &mut Held<T>| {
+                held.deadline.is_some_and(|at| at <= soon) || caller(&held.entry) == Caller::Left
+            };
+            while let Some(held) = older.pop_front_if(is_lost) {
+                let left = caller(&held.entry) == Caller::Left;
+                self.drop_into(sealed, held, now, left);
+            }
+            older.append(&mut self.line);
+            self.line = older;
+        } else {
+            let oldest = self
+                .line
+                .front()
+                .map(|held| (held.arrived, timeout_of(held)));
+            self.cut(sealed, now, estimate, caller, keys);
+            let has_shed = !(sealed.doomed.is_empty() && sealed.expired.is_empty());
+            // A hasty caller among patient ones is no sign of overload.
+            if let Some((arrived, Some(timeout))) = oldest.filter(|_| has_shed)
+                && let Some(served) = sealed.entries.first()
+                && served.arrived > arrived
+                && timeout_of(served).is_some_and(|served| served < timeout * 2)
+            {
+                self.overload.shed(now, now - arrived);
+            }
+        }
+        // If more than a batch is left the window is due whatever its deadlines say. The lower
+        // bound is then kept for the entries behind.
+        if self.urgent.is_some() && self.line.len() <= self.next_entries() as usize {
+            self.urgent = self.line.iter().filter_map(urgent_at).min();
+        }
+        self.served = Some(now);
+        self.shrink();
+    }
+
+    /// Takes all but the newest entries that make one batch out of the line. They still count.
+    fn take_older(&mut self) -> VecDeque<Held<T>> {
+        let (mut entries, mut bytes) = (0_u32, 0);
+        let newest = self.line.iter().rev().take_while(|held| {
+            entries = entries.saturating_add(held.weight.entries);
+            bytes += held.weight.bytes;
+            entries <= self.next_entries() && bytes <= self.max_bytes
+        });
+        let older = self.line.len().saturating_sub(newest.count().max(1));
+        let newest = self.line.split_off(older);
+        std::mem::replace(&mut self.line, newest)
+    }
+
+    /// Counts out an entry that is not sent.
+    fn drop_into(&mut self, sealed: &mut Sealed<T>, held: Held<T>, now: Instant, left: bool) {
+        self.count_out(held.weight);
+        // A caller gives up at its deadline and is gone a moment later. An entry of which
+        // both is true has expired, and was not cancelled.
+        if held.deadline.is_some_and(|deadline| deadline <= now) {
+            sealed.expired.push(held.entry);
+        } else if left {
+            sealed.cancelled.push(held.entry);
+        } else {
+            sealed.doomed.push(held);
+        }
+    }
+
+    fn count_out(&mut self, weight: Weight) {
+        self.waits -= self.scale.amount(weight);
+        self.bytes -= weight.bytes;
+    }
+
+    /// Cuts one batch from the front of the line.
+    fn cut(
+        &mut self,
+        sealed: &mut Sealed<T>,
+        now: Instant,
+        estimate: &LatencyEstimate,
+        caller: impl Fn(&T) -> Caller,
+        keys: impl Fn(&T) -> &[u64],
+    ) {
+        let expected = self.line.len().min(self.next_entries() as usize);
         (sealed.count, sealed.bytes) = (0, 0);
         sealed.entries.reserve(expected);
         let (mut aside, mut leads, mut is_full) = (Vec::new(), None, false);
         while let Some(held) = self.line.pop_front() {
             let within = |span| held.deadline.is_some_and(|deadline| deadline <= now + span);
-            let expired = within(Duration::ZERO);
             // A chance to be answered in time is enough, unless another entry would take this
             // one's place: then it must be likely.
             let doomed = within(estimate.soonest)
                 || within(estimate.latest) && self.is_contested(sealed, held.weight);
             let left = caller(&held.entry) == Caller::Left;
-            if !doomed && !left {
-                let fits = self.fits(sealed, held.weight);
-                if !fits || aside.len() >= LOOKAHEAD {
-                    is_full |= !fits;
-                    match is_full && !aside.is_empty() && self.unique_keys.admits(keys(&held.entry))
-                    {
-                        true => leads = Some(held),
-                        false => self.line.push_front(held),
-                    }
-                    break;
-                }
-                // The first entry always goes: one that has the same key twice would never be
-                // admitted.
-                let is_first = sealed.entries.is_empty() && aside.is_empty();
-                if !(self.unique_keys.admits(keys(&held.entry)) || is_first) {
-                    aside.push(held);
-                    continue;
-                }
+            if doomed || left {
+                self.drop_into(sealed, held, now, left);
+                continue;
             }
-            self.waits -= self.scale.amount(held.weight);
-            self.bytes -= held.weight.bytes;
-            // A caller gives up at its deadline and is gone a moment later. An entry of which
-            // both is true has expired, and was not cancelled.
-            if expired {
-                sealed.expired.push(held.entry);
-            } else if left {
-                sealed.cancelled.push(held.entry);
-            } else if doomed {
-                sealed.doomed.push(held);
-            } else {
-                sealed.add(held);
+            let fits = self.fits(sealed, held.weight);
+            if !fits || aside.len() >= LOOKAHEAD {
+                is_full |= !fits;
+                match is_full && !aside.is_empty() && self.unique_keys.admits(keys(&held.entry)) {
+                    true => leads = Some(held),
+                    false => self.line.push_front(held),
+                }
+                break;
             }
+            // The first entry always goes: one that has the same key twice would never be
+            // admitted.
+            let is_first = sealed.entries.is_empty() && aside.is_empty();
+            if !(self.unique_keys.admits(keys(&held.entry)) || is_first) {
+                aside.push(held);
+                continue;
+            }
+            self.count_out(held.weight);
+            sealed.add(held);
         }
         if sealed.entries.is_empty() && estimate.idle {
             self.send_doomed(sealed, keys);
@@ -404,12 +512,6 @@ impl<T> Window<T> {
         for held in aside.into_iter().rev().chain(leads) {
             self.line.push_front(held);
         }
-        // If more than a batch is left the window is full, and so due whatever its deadlines
-        // say. The lower bound is then kept for the entries behind.
-        if self.urgent.is_some() && self.line.len() <= max_entries as usize {
-            self.urgent = self.line.iter().filter_map(urgent_at).min();
-        }
-        self.shrink();
     }
 
     /// Sends the doomed entries after all. An estimate that no batch ever tests would stay wrong
@@ -442,15 +544,20 @@ impl<T> Window<T> {
                 .for_each(|held| self.line.push_front(held)),
         }
         for held in &overdue {
-            self.waits -= self.scale.amount(held.weight);
-            self.bytes -= held.weight.bytes;
+            self.count_out(held.weight);
+        }
+        if !overdue.is_empty() {
+            self.overload.shed(now, max_wait);
         }
         self.shrink();
         overdue
     }
 
-    /// Frees the memory of a line that was long once and is empty now.
+    /// Forgets the past of a line that is empty now, and frees its memory if it was long.
     fn shrink(&mut self) {
+        if self.line.is_empty() {
+            self.overload = Overload::default();
+        }
         let few = 4 * self.max_entries as usize;
         if self.line.is_empty() && self.line.capacity() > few {
             self.line = VecDeque::new();
@@ -474,13 +581,13 @@ impl<T> Window<T> {
     fn is_contested(&self, sealed: &Sealed<T>, weight: Weight) -> bool {
         let entries = u64::from(sealed.count) + self.count() - u64::from(weight.entries);
         let bytes = sealed.bytes + self.bytes - weight.bytes;
-        let max_entries = u64::from(self.max_entries);
+        let max_entries = u64::from(self.full_entries());
         (entries >= max_entries || bytes >= self.max_bytes) && self.fits(sealed, weight)
     }
 
     fn fits(&self, sealed: &Sealed<T>, weight: Weight) -> bool {
         sealed.entries.is_empty()
-            || (sealed.count.saturating_add(weight.entries) <= self.max_entries
+            || (sealed.count.saturating_add(weight.entries) <= self.next_entries()
                 && sealed.bytes.saturating_add(weight.bytes) <= self.max_bytes)
     }
 }
@@ -488,8 +595,11 @@ impl<T> Window<T> {
 /// When an entry has used up a quarter of the time from its arrival to its deadline. The rest
 /// is left for the upstream.
 fn urgent_at<T>(held: &Held<T>) -> Option<Instant> {
-    let slack = held.deadline?.saturating_duration_since(held.arrived);
-    Some(held.arrived + slack / 4)
+    Some(held.arrived + timeout_of(held)? / 4)
+}
+
+fn timeout_of<T>(held: &Held<T>) -> Option<Duration> {
+    Some(held.deadline?.saturating_duration_since(held.arrived))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::pin,
     sync::Arc,
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
     time::Instant,
 };
 
@@ -20,10 +20,12 @@ use tokio::{sync::mpsc, task::unconstrained};
 use tower::Service;
 
 use super::{
-    Batch, BatchError, Coalesce, Entry, Held, PartOf, Sealed, Sealing, Split, Weight, Window,
+    Batch, BatchError, Coalesce, Entry, HandedOver, Held, LatencyEstimate, PartOf, Sealed, Sealing,
+    Split, Weight, Window,
+    ceiling::Verdicts,
     flows::FLOWS,
     in_flight::{Finished, InFlightBatch, Report, unzip},
-    merging::Merging,
+    merging::{Merging, NotMerging},
     pace::{Pace, UpstreamState},
     partitions::Partitions,
     queue::Queue,
@@ -34,7 +36,14 @@ use super::{
     weight::Scale,
     window::{Caller, ClosedBy},
 };
-use crate::{clock::now, limit::ask::asking};
+use crate::{
+    clock::now,
+    limit::{
+        Kind, SharedLimiter,
+        ask::{Ask, asking},
+        kinds::{CLASSES, Sorting},
+    },
+};
 
 mod next;
 
@@ -52,6 +61,20 @@ type SubmittedOf<Req, C, S> = Submitted<
 /// Entries taken from the channel in one go.
 const TAKEN_AT_ONCE: usize = 256;
 
+/// What the worker knows of one of the limit's classes of calls.
+#[derive(Debug, Default)]
+struct Class {
+    upstream: UpstreamState,
+    pace: Pace,
+    /// Whether the upstream has shown no queue for it.
+    is_open: bool,
+    is_rising: bool,
+    /// Entries in its windows.
+    waiting: u64,
+    /// Whether it has had to wait for a permit since it last had no window that was due.
+    is_held: bool,
+}
+
 pub(super) struct Worker<Req, C, S>
 where
     C: Coalesce<Req>,
@@ -64,7 +87,6 @@ where
     intake: mpsc::UnboundedReceiver<SubmittedOf<Req, C, S>>,
     /// Entries taken from the channel since the start, by weight.
     seen: u64,
-    sleeps: SleepHistory,
     /// Buffers for the entries taken, and those sealed, in one go. They are empty in
     /// between, and kept for their memory.
     taken: Vec<SubmittedOf<Req, C, S>>,
@@ -72,8 +94,11 @@ where
     windows: Partitions<C::Partition, EntryOf<Req, S>>,
     finished: mpsc::UnboundedReceiver<Finished<C::Partition>>,
     report: mpsc::UnboundedSender<Finished<C::Partition>>,
-    upstream: UpstreamState,
-    pace: Pace,
+    /// The limit below, once it has been asked, and its classes.
+    limiter: Option<Arc<SharedLimiter>>,
+    sorting: Option<Sorting>,
+    classes: [Class; CLASSES],
+    draining: bool,
     refusals: Refusals,
     /// Whether the last batch came from a busy window (`schedule.rs`).
     after_busy: bool,
@@ -111,14 +136,15 @@ where
             queue,
             intake,
             seen: 0,
-            sleeps: SleepHistory::default(),
             taken: Vec::new(),
             sealed: Sealed::default(),
             windows: Partitions::default(),
             finished,
             report,
-            upstream: UpstreamState::default(),
-            pace: Pace::default(),
+            limiter: None,
+            sorting: None,
+            classes: Default::default(),
+            draining: false,
             refusals: Refusals::default(),
             after_busy: false,
             served: Box::new([None; FLOWS]),
@@ -130,59 +156,99 @@ where
     }
 
     pub(super) async fn run(mut self) {
+        let (queue, mut sleeps) = (Arc::clone(&self.queue), SleepHistory::default());
         loop {
             self.take_arrivals();
             self.take_finished();
             let now = now();
-            let Next { due, ask, sleep } = self.next(now);
-            self.due_since = due.as_ref().map(|_| self.due_since.unwrap_or(now));
-            if due.is_none() && std::mem::take(&mut self.awaits_permit) {
+            let Next {
+                mut due,
+                ask,
+                sleep,
+            } = self.next(now);
+            let first = due.iter().position(Option::is_some);
+            self.due_since = first.map(|_| self.due_since.unwrap_or(now));
+            if first.is_none() && std::mem::take(&mut self.awaits_permit) {
                 // Nothing is due any more, but we still stand in the line for permits, with
                 // others behind us. A fresh clone has no place in that line.
                 self.below = self.below.clone();
             }
-            if due.is_none() && self.is_done() {
+            if first.is_none() && self.is_done() {
                 return;
             }
-            if due.is_none() {
+            if first.is_none() {
                 // No window waits for a permit, so what is queued counts as free to leave.
                 self.queue.set_spacing(None);
             }
-            self.awaits_permit |= due.is_some();
+            self.awaits_permit |= first.is_some();
             // Biased: a window that is due leaves before new entries join it. Otherwise
             // steady traffic would postpone it for ever.
-            tokio::select! {
-                biased;
-                ready = poll_fn(|cx| {
-                    let ask = || asking(ask, || self.below.poll_ready(cx));
-                    let Some((ready, is_rising)) = catch_panic(ask) else {
-                        return Poll::Ready(Err(BatchError::Unanswered));
-                    };
-                    if is_rising {
-                        self.pace.waits_for_rise(now);
-                    }
-                    if ready.is_pending() {
-                        let spacing = self.pace.spacing_of(self.upstream.in_flight);
-                        self.queue.set_spacing(spacing.filter(|_| !is_rising));
-                    }
-                    ready.map_err(BatchError::Upstream)
-                }), if due.is_some() => {
-                    let (partition, closed_by) = due.expect("readiness is asked for a due window");
-                    self.awaits_permit = false;
-                    match ready {
-                        Ok(()) => self.seal_and_send(&partition, closed_by),
-                        Err(error) => self.fail(&error),
-                    }
+            let permit_or_end = poll_fn(|cx| {
+                if first.is_some()
+                    && let Poll::Ready(ready) = self.poll_permit(ask, &due, cx)
+                {
+                    return Poll::Ready(Some(ready));
                 }
-                Some(finished) = self.finished.recv() => self.finish(&finished),
-                () = self.queue.wakeup().wait(&mut self.sleeps, sleep) => {}
-                () = sleep_until(sleep.timer) => {}
+                let finished = ready!(self.finished.poll_recv(cx));
+                self.finish(&finished.expect("the worker has a sender"));
+                Poll::Ready(None)
+            });
+            let ready = tokio::select! {
+                biased;
+                ready = permit_or_end => ready,
+                () = queue.wakeup().wait(&mut sleeps, sleep) => None,
+                () = sleep_until(sleep.timer) => None,
+            };
+            self.awaits_permit &= ready.is_none();
+            match ready {
+                Some(Ok(class)) => {
+                    let class = class.or(first).expect("a window is due");
+                    let (partition, closed_by) = due[class].take().expect("it has asked");
+                    self.seal_and_send(class, &partition, closed_by);
+                }
+                Some(Err(error)) => self.fail(&error),
+                None => {}
             }
         }
     }
 
+    /// Asks the service below for readiness. Returns the permit's class, if a limit granted one.
+    fn poll_permit<W>(
+        &mut self,
+        ask: Ask,
+        due: &[Option<W>; CLASSES],
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<usize>, BatchError<S::Error>>> {
+        let Some((ready, answer)) = catch_panic(|| asking(ask, || self.below.poll_ready(cx)))
+        else {
+            return Poll::Ready(Err(BatchError::Unanswered));
+        };
+        let (limiter, granted) = answer.unzip();
+        if limiter.is_some() && std::mem::replace(&mut self.limiter, limiter).is_none() {
+            // The windows were looked at without knowing the limit.
+            self.look_at_limit(now());
+            self.queue.wakeup().wake();
+        }
+        if ready.is_pending() {
+            let asked = self
+                .classes
+                .iter_mut()
+                .zip(due)
+                .filter(|(_, due)| due.is_some());
+            let spacings = asked.map(|(class, _)| {
+                class.is_held = true;
+                let spacing = class.pace.spacing_of(class.upstream.in_flight);
+                spacing.filter(|_| !class.is_rising)
+            });
+            self.queue.set_spacing(spacings.max().flatten());
+        }
+        ready
+            .map_ok(|()| granted.flatten())
+            .map_err(BatchError::Upstream)
+    }
+
     fn is_done(&self) -> bool {
-        self.upstream.draining && self.upstream.in_flight == 0
+        self.draining && self.classes.iter().all(|it| it.upstream.in_flight == 0)
     }
 
     /// Moves everything that is in the channel to its window.
@@ -194,7 +260,7 @@ where
         let mut taken = std::mem::take(&mut self.taken);
         while let Poll::Ready(count) = self.poll_arrivals(&mut taken) {
             if count == 0 {
-                self.upstream.draining = true;
+                self.draining = true;
                 break;
             }
             for (partition, held) in taken.drain(..) {
@@ -223,7 +289,9 @@ where
             Some(window) => window,
             None => self.open(&partition, held.weight),
         };
+        let (kind, entries) = (window.kind, held.weight.entries);
         window.push(held);
+        self.classes[class_of(&self.sorting, kind)].waiting += u64::from(entries);
     }
 
     /// The window for an entry of this `weight` whose partition has none.
@@ -234,7 +302,11 @@ where
         let (owner, is_overflow) = self.windows.open(
             rules.detached(partition),
             |partition| rules.partition_limit(partition),
-            |partition| Window::new(rules.window(partition)).with_share(share(partition)),
+            |partition| {
+                let mut window = Window::new(rules.window(partition)).with_share(share(partition));
+                window.kind = queue.limit_kind(rules.kind(partition), partition);
+                window
+            },
         );
         if is_overflow {
             catch_panic(|| rules.overflowed(partition, weight.entries));
@@ -251,9 +323,10 @@ where
     }
 
     /// The permit is granted: seals the window at this last moment, and sends the batch.
-    fn seal_and_send(&mut self, partition: &C::Partition, closed_by: ClosedBy) {
+    fn seal_and_send(&mut self, class: usize, partition: &C::Partition, closed_by: ClosedBy) {
         // Entries that have arrived by now still catch this batch.
         self.take_arrivals();
+        self.take_finished();
         let now = now();
         let window = self.windows.window_mut(partition);
         let window = window.expect("a window that is due is kept until it is sealed");
@@ -261,7 +334,17 @@ where
         self.served[usize::from(window.share().flow)] = Some(now);
         let waited = window.waits();
         let kind = self.rules.kind(partition);
-        let estimate = window.in_flight.estimate(now);
+        let Class {
+            waiting,
+            is_held,
+            is_rising,
+            ..
+        } = self.classes[class];
+        // Nothing is shed while a permit is free, or before the upstream has shown a queue.
+        let estimate = match is_held && !is_rising {
+            true => window.in_flight.estimate(now),
+            false => LatencyEstimate::default(),
+        };
         let rules = &self.rules;
         let mut sealed = std::mem::take(&mut self.sealed);
         window.bound_by(|entry| {
@@ -269,6 +352,11 @@ where
                 rules.max_entries(&entry.request),
                 rules.max_bytes(&entry.request),
             )
+        });
+        let is_spread = window.size_by(|timeout| {
+            let timeout = timeout.into_iter().chain(rules.timeout(partition)).min();
+            let limiter = self.limiter.as_ref()?;
+            limiter.with_mut(|it| it.select(class, None).batch_size(waiting, timeout))
         });
         window.seal_into(
             &mut sealed,
@@ -281,7 +369,16 @@ where
             |entry| rules.keys(&entry.request),
         );
         self.queue.dequeued(kind, waited - window.waits());
+        let gone = waited.entries - if is_spread { 0 } else { window.count() };
+        let (backlog, limit_kind) = (waiting.saturating_sub(gone), window.kind);
         self.queue.sealed(kind, &sealed);
+        let why_not = match sealed.entries.len() {
+            2.. => None,
+            _ if self.classes[class].is_open => Some(NotMerging::NoQueue),
+            _ if window.full_entries() <= sealed.count => Some(NotMerging::Bounded),
+            _ => Some(NotMerging::NoCompany),
+        };
+        self.queue.note_merging(kind, why_not);
         self.windows.taken();
         self.merging.leaves(sealed.entries.len());
 
@@ -323,9 +420,15 @@ where
         }
         let (mut batch, replies) = unzip(&mut sealed, closed_by);
         batch.deadline = earlier(batch.deadline, given_up);
-        batch.backlog = self.queue.backlog();
+        batch.backlog = match self.sorting {
+            Some(_) => backlog,
+            None => self.queue.backlog(),
+        };
+        batch.handed_over = HandedOver::of(limit_kind);
         let refused = self.queue.has_refused();
-        batch.refused = self.refusals.leaves(refused, self.upstream.in_flight);
+        batch.refused = self
+            .refusals
+            .leaves(refused, self.classes[class].upstream.in_flight);
         let in_flight = InFlightBatch {
             partition: partition.clone(),
             asked: self.asked(&arrivals, now),
@@ -338,7 +441,7 @@ where
             replies,
         };
         self.sealed = sealed;
-        self.send(batch, in_flight);
+        self.send(class, batch, in_flight);
     }
 
     /// When a batch began to wait for its permit: since then some window has been due without
@@ -352,11 +455,13 @@ where
     /// Hands the batch to the service below.
     fn send(
         &mut self,
+        class: usize,
         batch: Batch<Req>,
         in_flight: InFlightBatch<C::Partition, PartOf<S, Req>, S::Error>,
     ) {
-        self.upstream.last_sent = Some(in_flight.sent);
-        self.upstream.in_flight += 1;
+        let upstream = &mut self.classes[class].upstream;
+        upstream.last_sent = Some(in_flight.sent);
+        upstream.in_flight += 1;
         self.queue.batch_left();
         if let Some(window) = self.windows.window_mut(&in_flight.partition) {
             window.in_flight.send(in_flight.sent);
@@ -366,7 +471,9 @@ where
             queue: Arc::clone(&self.queue),
             partition: in_flight.partition.clone(),
             sent: in_flight.sent,
+            class,
             rtt: None,
+            verdicts: Verdicts::default(),
         };
         let Some(answer) = catch_panic(|| self.below.call(batch)) else {
             // Its callers are told that the batch was lost. The panic may have left the
@@ -382,12 +489,16 @@ where
     }
 
     fn finish(&mut self, finished: &Finished<C::Partition>) {
-        self.upstream.in_flight -= 1;
+        let Class { upstream, pace, .. } = &mut self.classes[finished.class];
+        upstream.in_flight -= 1;
         self.queue.batch_ended();
-        self.pace.finished(now(), finished.sent);
-        self.upstream.spacing = self.pace.spacing();
+        pace.finished(now(), finished.sent);
+        upstream.spacing = pace.spacing();
         let window = self.windows.window_mut(&finished.partition);
-        let known = window.map(|window| window.in_flight.end(finished.rtt));
+        let known = window.map(|window| {
+            window.ceiling.learn(now(), finished.verdicts);
+            window.in_flight.end(finished.rtt)
+        });
         if let Some(rtt) = finished.rtt {
             let kind = self.rules.kind(&finished.partition);
             // The window may have been empty, and collected since.
@@ -409,6 +520,10 @@ where
         }
         self.windows.taken();
     }
+}
+
+fn class_of(sorting: &Option<Sorting>, kind: Kind) -> usize {
+    sorting.as_ref().map_or(0, |it| it.class_of(kind))
 }
 
 /// Runs `call`; returns `None` if it panicked. Whatever the panic left half done is

@@ -6,17 +6,22 @@
 //! semaphore on purpose. A semaphore with waiters hands a released permit on before it could
 //! be forgotten, so its limit cannot fall under overload, which is exactly when it has to.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{
     aimd::Aimd,
+    ask::Want,
+    class::{BatchSize, Class},
     fixed::Fixed,
     gradient2::Gradient2,
+    kinds::{CLASSES, Kind, Kinds, Sorting},
     little::Little,
     rule::{HeldBack, Outcome, Patience, Rule, Sample},
-    stragglers::Stragglers,
     vegas::Vegas,
 };
+
+/// With several classes, each leaves one part in so many of `max` to the others.
+const RESERVE: u32 = 8;
 
 /// Names every rule once: its type, what a policy calls it, and what it does.
 macro_rules! algorithms {
@@ -92,6 +97,8 @@ pub struct Sent {
     backlog: u64,
     patience: Option<Patience>,
     retuned: u32,
+    class: usize,
+    pub(super) kind: Option<Kind>,
 }
 
 impl Sent {
@@ -106,19 +113,16 @@ impl Sent {
 #[derive(Debug)]
 pub struct Limiter {
     settings: LimitSettings,
-    in_flight: u32,
-    stragglers: Stragglers,
-    rule: Box<dyn Rule>,
+    /// One, unless the rule judges kinds of call apart.
+    classes: Vec<Class>,
+    /// The class that permits are taken from, and given back to.
+    selected: usize,
+    kinds: Option<Kinds>,
     /// Whether the rule is the user's own, and not the one that the settings name.
     is_own: bool,
     origin: Option<Instant>,
     /// How often the limiter was retuned.
     retuned: u32,
-    /// No batch leaves before this moment, if the rule paces them.
-    paced: Option<Instant>,
-    /// Whether the batch that asked last is full.
-    is_full: bool,
-    is_unmerged: bool,
 }
 
 impl Limiter {
@@ -138,15 +142,12 @@ impl Limiter {
     pub fn with_rule(settings: LimitSettings, rule: Box<dyn Rule>) -> Self {
         Self {
             settings,
-            in_flight: 0,
-            stragglers: Stragglers::default(),
-            rule,
+            kinds: rule.for_other_kinds().map(|_| Kinds::default()),
+            classes: vec![Class::new(rule)],
+            selected: 0,
             is_own: true,
             origin: None,
             retuned: 0,
-            paced: None,
-            is_full: false,
-            is_unmerged: false,
         }
     }
 
@@ -156,13 +157,13 @@ impl Limiter {
         if self.is_own {
             self.settings = settings;
         } else if settings != self.settings {
-            let (in_flight, origin) = (self.in_flight, self.origin);
-            let retuned = self.retuned.wrapping_add(1);
-            let stragglers = std::mem::take(&mut self.stragglers);
-            *self = Self::new(settings);
-            (self.in_flight, self.retuned) = (in_flight, retuned);
-            self.stragglers = stragglers;
-            if let Some(origin) = origin {
+            (self.settings, self.retuned) = (settings, self.retuned.wrapping_add(1));
+            for class in &mut self.classes {
+                class.rule = settings.algorithm.rule(settings.min, settings.max);
+                class.paced = None;
+            }
+            self.kinds = self.rule().for_other_kinds().map(|_| Kinds::default());
+            if let Some(origin) = self.origin {
                 self.align(origin);
             }
         }
@@ -188,30 +189,64 @@ impl Limiter {
     /// by which they agree was set.
     pub fn align(&mut self, origin: Instant) {
         self.origin = Some(origin);
-        self.rule.align(origin);
+        for class in &mut self.classes {
+            class.rule.align(origin);
+        }
     }
 
     /// Says whether the batch for which the next permit is asked is full. The limit may then be
     /// [another one](Rule::limit_if_full).
     pub fn asks(&mut self, is_full: bool) {
-        self.is_full = is_full;
+        self.class_mut().want.is_full = is_full;
     }
 
-    /// Says whether the calls that wait [cannot share batches](Rule::limit_if_unmerged).
-    pub(super) const fn asks_unmerged(&mut self, is_unmerged: bool) {
-        self.is_unmerged = is_unmerged;
+    /// Has the next calls refer to this `class`, and to a batch like `want` if there is one.
+    pub(crate) fn select(&mut self, class: usize, want: Option<Want>) -> &mut Self {
+        self.selected = class.min(self.classes.len() - 1);
+        if let Some(want) = want {
+            self.class_mut().want = want;
+        }
+        self
     }
 
-    /// Whether the limit [is rising](Rule::is_rising), and no batch in flight is late.
+    fn class(&self) -> &Class {
+        &self.classes[self.selected]
+    }
+
+    fn class_mut(&mut self) -> &mut Class {
+        &mut self.classes[self.selected]
+    }
+
+    pub(crate) const fn classes(&self) -> usize {
+        self.classes.len()
+    }
+
+    pub(crate) fn sorting(&self) -> Option<&Sorting> {
+        self.kinds.as_ref().map(|kinds| &kinds.sorting)
+    }
+
+    pub(super) fn class_of(&self, kind: Kind) -> usize {
+        self.sorting().map_or(0, |sorting| sorting.class_of(kind))
+    }
+
+    /// The bounds of the batch that has just been admitted, if the rule [spreads](Rule::spread).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn batch_size(&self, waiting: u64, timeout: Option<Duration>) -> Option<BatchSize> {
+        self.class().batch_size(waiting, timeout)
+    }
+
+    /// Whether the limit [is rising](Rule::is_rising), and is open or has no late batch in flight.
     #[must_use]
     pub fn is_rising(&self) -> bool {
-        self.stragglers.passed() == 0 && self.rule.is_rising()
+        let is_prompt = self.class().stragglers.passed() == 0 || self.rule().is_open();
+        is_prompt && self.rule().is_rising()
     }
 
     /// Takes a permit, if one is free whatever time it is.
     pub fn try_admit(&mut self) -> bool {
-        let admitted = self.is_below_limit() && self.paced.is_none();
-        self.in_flight += u32::from(admitted);
+        let admitted = self.is_below_limit() && self.class().paced.is_none();
+        self.class_mut().in_flight += u32::from(admitted);
         admitted
     }
 
@@ -221,10 +256,10 @@ impl Limiter {
         if self.passes_at().is_none_or(|at| at > now) {
             return false;
         }
-        self.paced = None;
+        self.class_mut().paced = None;
         if !self.is_below_limit() {
-            let makes_room = self.counted() <= self.permits();
-            self.stragglers.pass(now, makes_room);
+            let makes_room = self.class().counted() <= self.permits();
+            self.class_mut().stragglers.pass(now, makes_room);
         }
         self.try_admit()
     }
@@ -234,10 +269,18 @@ impl Limiter {
     #[must_use]
     pub fn passes_at(&self) -> Option<Instant> {
         if self.is_below_limit() {
-            return self.paced;
+            return self.class().paced;
         }
-        let late_at = self.stragglers.late_at().filter(|_| self.has_room())?;
-        Some(self.paced.map_or(late_at, |paced| paced.max(late_at)))
+        let late_at = self
+            .class()
+            .stragglers
+            .late_at()
+            .filter(|_| self.has_room())?;
+        Some(
+            self.class()
+                .paced
+                .map_or(late_at, |paced| paced.max(late_at)),
+        )
     }
 
     /// Whether it is worthwhile to ask for a permit again: there is one, or there is a moment
@@ -253,31 +296,44 @@ impl Limiter {
     }
 
     fn is_below_limit(&self) -> bool {
-        self.counted() < self.permits() && self.has_room()
-    }
-
-    /// Batches in flight that are not late.
-    fn counted(&self) -> u32 {
-        self.in_flight - self.stragglers.passed()
+        self.class().counted() < self.permits() && self.has_room()
     }
 
     /// Whether one more may be in flight: late or not, there are never more than `max`.
     fn has_room(&self) -> bool {
-        self.in_flight < self.settings.max.max(self.settings.min).max(1)
+        let max = self.bounded(f64::MAX);
+        let reserve = if self.classes() > 1 && self.kinds.is_some() {
+            max / RESERVE
+        } else {
+            0
+        };
+        self.in_flight() < max && self.class().in_flight < max - reserve
     }
 
     /// A permit was used: its batch leaves now. `held_back` says what had to wait for it, and
     /// `backlog` how many entries wait behind it.
     pub fn sent(&mut self, now: Instant, entries: u32, held_back: HeldBack, backlog: u64) -> Sent {
         let entries = entries.max(1); // an empty list is work, too
-        self.rule.leaves(now, entries, backlog);
-        let gap = self.rule.gap().filter(|_| !self.is_unmerged);
-        self.paced = gap.and_then(|gap| now.checked_add(gap));
+        let permits = self.permits();
+        let class = &mut self.classes[self.selected];
+        // Entries that had to merge were held back as much as those that had to wait.
+        let had_to_merge =
+            entries > 1 && class.counted() >= permits && class.rule.spread().is_some();
+        let held_back = match held_back {
+            HeldBack::Nothing if had_to_merge => HeldBack::Batch,
+            other => other,
+        };
+        class.entries += u64::from(entries);
+        class.rule.leaves(now, entries, backlog);
+        let gap = class.rule.gap().filter(|_| !class.want.is_unmerged);
+        class.paced = gap.and_then(|gap| now.checked_add(gap));
         Sent {
-            number: self.stragglers.sent(now),
+            number: class.stragglers.sent(now),
+            class: self.selected,
+            kind: None,
             at: now,
             entries,
-            in_flight: self.counted(),
+            in_flight: self.class().counted(),
             held_back,
             backlog,
             patience: None,
@@ -289,17 +345,18 @@ impl Limiter {
     pub fn answered(&mut self, now: Instant, sent: Sent, outcome: Outcome) {
         let late = self.lost(sent);
         let rtt = now.saturating_duration_since(sent.at);
+        let stragglers = &mut self.class_mut().stragglers;
         if outcome == Outcome::Success {
-            self.stragglers.succeeded(sent.number, late);
+            stragglers.succeeded(sent.number, late);
         }
         match outcome {
             // Others went past it, and it came to nothing. If its time counted as usual, one
             // tenant's calls that hang would soon hold up everybody's.
             Outcome::Failed | Outcome::TimedOut if late => {}
             // The same if it succeeds, unless all or many have become as slow.
-            Outcome::Success if late && self.stragglers.is_exception(sent.number) => {}
-            Outcome::Success | Outcome::Failed => self.stragglers.answered(rtt),
-            Outcome::TimedOut => self.stragglers.took(rtt),
+            Outcome::Success if late && stragglers.is_exception(sent.number) => {}
+            Outcome::Success | Outcome::Failed => stragglers.answered(rtt),
+            Outcome::TimedOut => stragglers.took(rtt),
             // These mostly come at once, and do not measure the work.
             Outcome::Exhausted | Outcome::Unavailable => {}
         }
@@ -308,11 +365,11 @@ impl Limiter {
             return;
         }
         // The time of a late batch tells only about that batch: others went past it.
-        let outcome = match outcome {
-            Outcome::Success if late => Outcome::Failed,
+        let outcome = match self.learn_kind(now, &sent, outcome) {
+            Outcome::Success if late && !self.rule().is_open() => Outcome::Failed,
             outcome => outcome,
         };
-        self.rule.learn(&Sample {
+        self.class_mut().rule.learn(&Sample {
             sent: sent.at,
             now,
             entries: sent.entries,
@@ -324,37 +381,57 @@ impl Limiter {
         });
     }
 
+    /// Judges the kind of a batch, and adds the class that it moves to.
+    fn learn_kind(&mut self, now: Instant, sent: &Sent, outcome: Outcome) -> Outcome {
+        let (Some(kinds), Some(kind)) = (&mut self.kinds, sent.kind) else {
+            return outcome;
+        };
+        let before = kinds.sorting.class_of(kind);
+        let outcome = kinds.learn((kind, sent.class), now, now - sent.at, outcome);
+        if (self.classes()..CLASSES).contains(&self.class_of(kind))
+            && let Some(mut rule) = self.rule().for_other_kinds()
+        {
+            self.origin.inspect(|origin| rule.align(*origin));
+            self.classes.push(Class::new(rule));
+        }
+        let class = self.class_of(kind);
+        if class > before {
+            self.class_mut().rule.kind_left();
+        }
+        match outcome {
+            // Its latency says nothing of the class that its kind has left.
+            Outcome::Success if class != sent.class => Outcome::Failed,
+            outcome => outcome,
+        }
+    }
+
     /// Takes back a permit that was not used.
     pub fn release(&mut self) {
-        self.in_flight -= 1;
-        if self.in_flight == 0 {
-            self.paced = None;
+        self.class_mut().in_flight -= 1;
+        if self.class().in_flight == 0 {
+            self.class_mut().paced = None;
         }
     }
 
     /// The batch was lost: frees its permit, and learns nothing. Returns whether the batch
     /// was late.
     pub fn lost(&mut self, sent: Sent) -> bool {
-        self.release();
-        self.stragglers.gone(sent.number)
+        self.select(sent.class, None).release();
+        self.class_mut().entries -= u64::from(sent.entries);
+        self.class_mut().stragglers.gone(sent.number)
     }
 
-    /// How many batches may be in flight, for one like that which [asked](Self::asks) last.
+    /// How many batches may be in flight, for one like that which [asked](Self::asks) last. It is
+    /// the sum over the classes of calls that are in use.
     #[must_use]
     pub fn limit(&self) -> u32 {
-        self.bounded(match self.is_full {
-            true => self.rule.limit_if_full(),
-            false => self.rule.limit(),
-        })
+        let busy = self.classes.iter().filter(|class| class.in_flight > 0);
+        let sum = busy.map(|class| class.limit().floor()).reduce(|a, b| a + b);
+        self.bounded(sum.unwrap_or_else(|| self.class().limit()))
     }
 
-    /// The limit, or the higher one for calls that cannot merge. That one is often `max`, which in
-    /// the metrics would look like a limit at its bound.
     fn permits(&self) -> u32 {
-        match self.is_unmerged {
-            true => self.bounded(self.rule.limit_if_unmerged()),
-            false => self.limit(),
-        }
+        self.bounded(self.class().permits())
     }
 
     fn bounded(&self, limit: f64) -> u32 {
@@ -367,15 +444,15 @@ impl Limiter {
     /// Batches that hold a permit.
     #[must_use]
     pub fn in_flight(&self) -> u32 {
-        self.in_flight
+        self.classes.iter().map(|class| class.in_flight).sum()
     }
 
     /// The rule, to read its estimates.
     #[must_use]
     pub fn rule(&self) -> &dyn Rule {
-        &*self.rule
+        &*self.class().rule
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

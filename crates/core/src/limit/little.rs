@@ -3,31 +3,33 @@
 //! docs/limiter.md explains the rule. [`Little`] owns all of its state; the modules below are
 //! estimators that know nothing of it or of each other's state.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::RangeInclusive,
+    time::{Duration, Instant},
+};
 
 use self::{
     app_limited::AppLimited,
-    elasticity::{Dither, MAX_THETA, MIN_THETA},
+    elasticity::{Dither, MIN_THETA},
     faults::Faults,
     group_commit::GroupCommit,
     meter::Meter,
+    open::{Open, Queueing},
     probes::{Finding, Probes},
-    slow_start::{SlowStart, Verdict},
     unloaded::Unloaded,
-    unmerged::Unmerged,
 };
 use super::rule::{Bounds, HeldBack, Outcome, Rule, Sample, is_pressing};
 
 mod app_limited;
+mod baseline;
 mod elasticity;
 mod faults;
 mod group_commit;
 mod meter;
+mod open;
 mod probes;
 mod slots;
-mod slow_start;
 mod unloaded;
-mod unmerged;
 
 /// δ: the batches that wait upstream, so that the upstream never has to.
 const WAITING: f64 = 0.9;
@@ -44,24 +46,30 @@ const MAX_NEXT_SYNC: f64 = 4.0;
 const IF_FULL: f64 = 0.25;
 const MAX_IF_FULL: f64 = 2.0;
 
-/// Slowdowns: below the first nothing queues, the second ends the ramp, the third is a queue even
-/// under a light load, and the fourth ends the doubling.
+/// Calls that cannot merge gain nothing by waiting here. They may wait upstream for so many seconds,
+/// or for this fraction of τ if that is more, but at most for this fraction of their timeout.
+const UNMERGED_WAIT: f64 = 0.05;
+const UNMERGED_OF_UNLOADED: f64 = 0.5;
+const UNMERGED_OF_TIMEOUT: f64 = 0.25;
+
+/// Batches may grow while they are answered within this fraction of their timeout.
+const IN_FLIGHT_OF_TIMEOUT: f64 = 0.4;
+
+/// Slowdowns: below the first nothing queues, the second ends the doubling, the third is a queue even
+/// under a light load, and the fourth is a long one.
 const NO_QUEUE: f64 = 1.1;
-const RAMP_QUEUE: f64 = 1.3;
+const SHORT_QUEUE: f64 = 1.3;
 const QUEUE: f64 = 1.5;
 const LONG_QUEUE: f64 = 2.0;
-/// The ramp sees a queue one latency late, and takes back the excess by this factor.
-const RAMP_BACK: f64 = 0.5;
-/// After τ has grown, the limit may ramp to this multiple of what that growth calls for.
-const RAMP_ROOM: f64 = 2.0;
+/// The limit opens again once it has held nothing back for this long.
+const UNBOUND: Duration = Duration::from_secs(10);
 
 /// The limit is binding in a round if callers pressed behind this fraction of its batches …
 const BOUND: f64 = 0.6;
 /// … and they press now and then from this fraction on.
 const SOMETIMES: f64 = 0.2;
-/// A round has one sample for each permit, and at least so many: in steady state, and before it.
+/// A round has one sample for each permit, and at least so many.
 const ROUND_SAMPLES: f64 = 12.0;
-const START_SAMPLES: f64 = 3.0;
 /// A round lasts at least this fraction of a latency, since a group commit answers many at once.
 const ROUND_LATENCIES: f64 = 0.5;
 /// The factors by which the limit moves in one round: at least, at least if nothing queues, at
@@ -80,46 +88,39 @@ const ROUNDING: f64 = 0.618_034;
 
 /// Under a light load, a batch shows τ if at most this fraction of the BDP was in flight.
 const CLEAN: f64 = 0.6;
-/// Latency has jumped if it exceeds the usual one by this factor and by two deviations …
+/// Latency has jumped if it exceeds the usual one by this factor and by two deviations.
 const JUMP: f64 = 1.6;
-/// … or, for a batch larger than any that τ is known for, by this factor more.
-const JUMP_IF_GUESSED: f64 = 4.0;
-/// A probe follows if the BDP falls to this fraction while the usual slowdown is below
-/// `LONG_QUEUE`. Behind a longer queue, the cause is more likely another proxy.
+/// A probe follows if the BDP falls to this fraction, unless it is small and the queue is long: the
+/// cause is then more likely another proxy.
 const FALL: f64 = 0.8;
 /// A probe does not assume a BDP below this on the latency alone: it would take long.
 const COLLAPSED_BDP: f64 = 8.0;
-/// A group commit lengthens the batches of a probe, so a smaller growth of τ means nothing there.
-const LONGER_IF_GROUPED: f64 = 3.0;
-
-/// How the limit moves while callers press.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Stage {
-    /// Up by one for each answer, from `least` until a queue shows or the limit is `most`.
-    Ramp { least: f64, most: f64 },
-    /// Doubled each round, until throughput stops growing.
-    Start(SlowStart),
-    /// By the formula.
-    Steady,
-}
+/// A smaller growth of τ than this may be the queue of other proxies, or a group commit, which
+/// lengthens the batches of a probe.
+const FAR_LONGER: f64 = 3.0;
+/// A proxy among many others has at most this BDP.
+const CROWDED_BDP: f64 = 4.0;
+/// From this BDP on, a τ that is in doubt may hide a queue.
+const MAY_HIDE_QUEUE: f64 = 1.3;
 
 /// The default rule: finds the limit by Little's law.
 #[derive(Debug)]
 pub struct Little {
     bounds: Bounds,
-    stage: Stage,
+    /// It sets the limit until the upstream shows a queue.
+    open: Option<Open>,
+    /// When the limit last held a batch back.
+    held_at: Option<Instant>,
     /// The limit while callers press, before it is rounded.
     centre: f64,
     rounding: f64,
     theta: f64,
-    /// Whether τ has grown since the start. Doubling then says nothing about θ: other proxies may
-    /// have come, and the growth would be taken from them.
-    has_restarted: bool,
     bdp: f64,
     /// The highest BDP since the last probe or cut.
     peak_bdp: f64,
-    /// The smoothed latency, in seconds.
+    /// The smoothed latency and the last one, in seconds.
     srtt: f64,
+    last_rtt: f64,
     /// The slowdown W of the latest samples, and of the latest rounds; 0 while unknown.
     slowdown: f64,
     usual_slowdown: f64,
@@ -134,6 +135,10 @@ pub struct Little {
     bound: bool,
     /// Whether the upstream is unavailable.
     is_absent: bool,
+    /// Whether the last batch's entries added little to its latency.
+    is_cheap: bool,
+    /// The largest batch that was lately answered in time.
+    largest: f64,
     round: Option<Meter>,
     unloaded: Unloaded,
     probes: Probes,
@@ -141,7 +146,8 @@ pub struct Little {
     faults: Faults,
     light: AppLimited,
     group: GroupCommit,
-    unmerged: Unmerged,
+    /// For how many unloaded latencies a call that cannot merge may wait upstream.
+    unmerged_wait: f64,
 }
 
 impl Little {
@@ -149,17 +155,18 @@ impl Little {
     #[must_use]
     pub fn new(min: u32, max: u32) -> Self {
         let bounds = Bounds::new(min, max);
-        let (least, most) = (bounds.min(), bounds.max());
         Self {
             bounds,
-            stage: Stage::Ramp { least, most },
+            open: Some(Open::new(bounds)),
+            held_at: None,
             centre: bounds.min(),
             rounding: 0.0,
             theta: MIN_THETA,
-            has_restarted: false,
+
             bdp: 0.0,
             peak_bdp: 0.0,
             srtt: 0.0,
+            last_rtt: 0.0,
             slowdown: 0.0,
             usual_slowdown: 0.0,
             unqueued: 0,
@@ -169,13 +176,15 @@ impl Little {
             bound: false,
             is_absent: false,
             round: None,
+            is_cheap: false,
+            largest: 0.0,
             unloaded: Unloaded::default(),
             probes: Probes::default(),
             dither: Dither::default(),
             faults: Faults::default(),
             light: AppLimited::new(1.0, bounds.max()),
             group: GroupCommit::default(),
-            unmerged: Unmerged::new(bounds.max()),
+            unmerged_wait: 0.0,
         }
     }
 
@@ -194,7 +203,8 @@ impl Little {
     /// The least that the limit is while they do not.
     fn light_floor(&self) -> f64 {
         let floor = self.held() + WAITING_IF_LIGHT;
-        match (self.bdp > 0.0, self.group.is_seen()) {
+        // Cheap entries need no spreading, so the queue alone decides.
+        match (!self.is_cheap || self.bound, self.group.is_seen()) {
             (false, _) => 0.0,
             (true, false) => floor,
             (true, true) => floor + (NEXT_SYNC * floor).min(MAX_NEXT_SYNC),
@@ -203,18 +213,35 @@ impl Little {
 
     /// The limit while callers press.
     fn pressed_limit(&self) -> f64 {
-        match self.stage {
-            Stage::Ramp { .. } | Stage::Start(_) => self.centre,
-            Stage::Steady if self.dither.is_high() => Dither::above(self.centre),
+        match self.dither.is_high() {
+            true => Dither::above(self.centre),
             // With one batch, the upstream would idle between two.
-            Stage::Steady if self.centre < 2.0 => self.centre.round(),
-            Stage::Steady => (self.centre + self.rounding).floor(),
+            false if self.centre < 2.0 => self.centre.round(),
+            false => (self.centre + self.rounding).floor(),
         }
+    }
+
+    /// The limit outside outages and probes.
+    fn own_limit(&self) -> f64 {
+        let light = self.light.limit(self.light_floor());
+        // A group commit's callers come back together, and the last of their batches leaves little
+        // behind, although on the whole they press.
+        let grouped = self.group.is_seen() && (self.bound || self.presses());
+        self.bounds.clamp(match &self.open {
+            Some(open) => open.limit(),
+            None if self.bound && self.pressed || grouped => self.pressed_limit(),
+            None if self.pressed => light.max(self.pressed_limit()),
+            None => light,
+        })
     }
 
     /// The limit for all batches during an outage or a probe.
     fn imposed_limit(&self) -> Option<f64> {
-        self.is_absent.then_some(1.0).or(self.probes.limit())
+        let probe = self
+            .open
+            .as_ref()
+            .map_or(self.probes.limit(), Open::trial_limit);
+        self.is_absent.then_some(1.0).or(probe)
     }
 
     fn presses(&self) -> bool {
@@ -225,11 +252,12 @@ impl Little {
         self.centre = self.bounds.clamp(limit);
     }
 
-    fn ramp_from(&mut self, limit: f64, most: f64) {
-        self.set_centre(limit);
-        let (least, most) = (self.centre, self.bounds.clamp(most));
-        (self.stage, self.round) = (Stage::Ramp { least, most }, None);
+    fn close(&mut self, now: Instant, Queueing { bdp, unloaded }: Queueing) {
+        (self.open, self.round, self.held_at) = (None, None, Some(now));
+        (self.bdp, self.peak_bdp, self.unloaded) = (bdp, 0.0, unloaded);
         (self.slowdown, self.usual_slowdown, self.unqueued) = (1.0, 0.0, 0);
+        self.light = AppLimited::new(bdp.max(1.0), self.bounds.max());
+        self.set_centre(self.target());
         self.probes.doubt();
     }
 
@@ -246,24 +274,34 @@ impl Little {
         let stalled = self.faults.ends_stall(sample, self.srtt);
         let is_absent = self.faults.is_absent(sample, self.srtt);
         if std::mem::replace(&mut self.is_absent, is_absent) && !is_absent {
-            self.ramp_from(self.centre / 2.0, self.bounds.max());
+            self.set_centre(self.centre / 2.0);
+            self.probes.doubt();
         }
         if self.faults.is_congested(sample, self.srtt) {
+            if self.is_open() {
+                let (bdp, unloaded) = (CUT * f64::from(sample.in_flight), self.unloaded);
+                self.close(sample.now, Queueing { bdp, unloaded });
+            }
             self.set_centre(CUT * self.centre);
-            (self.stage, self.bdp) = (Stage::Steady, CUT * self.bdp);
-            (self.peak_bdp, self.unqueued) = (0.0, 0);
+            (self.bdp, self.peak_bdp, self.unqueued) = (CUT * self.bdp, 0.0, 0);
             self.light.cut(CUT);
-            self.unmerged.cut(CUT, sample);
+            self.unmerged_wait = 0.0;
         }
+        // A timeout shows that the latency is at least as long.
+        let is_slow = sample.outcome == Outcome::TimedOut
+            && sample.rtt().as_secs_f64() >= self.srtt
+            && self.is_open();
         // A clock that stood still, or went back, shows no latency.
-        if sample.outcome != Outcome::Success || sample.rtt().is_zero() {
+        if sample.outcome != Outcome::Success && !is_slow || sample.rtt().is_zero() {
+            self.open.iter_mut().for_each(|open| open.failed(sample));
             if self.probes.counts(sample) {
                 self.probes.cancel();
             }
             return false;
         }
         // Stalls count here, so that a path that has become longer looks like a stall only once.
-        smooth(&mut self.srtt, sample.rtt().as_secs_f64(), GAIN);
+        self.last_rtt = sample.rtt().as_secs_f64();
+        smooth(&mut self.srtt, self.last_rtt, GAIN);
         if stalled {
             self.round = None;
             self.probes.cancel();
@@ -273,7 +311,7 @@ impl Little {
     }
 
     fn learn_theta(&mut self, sample: &Sample) {
-        let is_steady = self.stage == Stage::Steady && self.probes.limit().is_none();
+        let is_steady = self.probes.limit().is_none();
         let limit = (is_steady && self.bound && sample.is_pressed()).then(|| self.pressed_limit());
         let slot = self.probes.slots.latest(sample.now);
         if self.dither.learn(sample, slot, self.srtt, limit) {
@@ -286,7 +324,8 @@ impl Little {
     fn learn_unloaded(&mut self, sample: &Sample) {
         let is_due = self.probes.is_due(sample.now, self.srtt);
         // With a wrong τ, a queue may stand upstream and not show.
-        let may_queue = self.usual_slowdown > QUEUE || self.probes.is_in_doubt() && self.bdp > 2.0;
+        let may_queue =
+            self.usual_slowdown > QUEUE || self.probes.is_in_doubt() && self.bdp > MAY_HIDE_QUEUE;
         if is_due && self.bdp > 0.0 && !self.group.is_sure() && (self.presses() || may_queue) {
             self.begin_probe(sample.now);
         }
@@ -308,12 +347,18 @@ impl Little {
                 self.bdp *= factor;
                 self.usual_slowdown /= factor;
                 self.set_centre(self.centre.min(self.target()));
+                self.light.cut(factor);
+                // More of the queue may be left. Other proxies have found the same, and probe too.
+                self.begin_probe(sample.now);
             }
-            Some(Finding::Longer(f)) if self.group.is_seen() && f <= LONGER_IF_GROUPED => {}
+            Some(Finding::Longer(f)) if self.group.is_seen() && f <= FAR_LONGER => {}
             Some(Finding::Longer(factor)) => {
-                self.has_restarted = true;
                 self.light.forget_hold();
-                self.ramp_from(self.centre, RAMP_ROOM * factor * self.centre);
+                (self.slowdown, self.usual_slowdown, self.round) = (1.0, 0.0, None);
+                if factor > FAR_LONGER || self.bdp > CROWDED_BDP {
+                    // The limit doubles until a queue shows.
+                    self.unqueued = u32::MAX;
+                }
             }
             Some(Finding::Queue(slowdown)) => self.usual_slowdown = slowdown,
             _ => {}
@@ -322,39 +367,39 @@ impl Little {
 
     /// The slowdown from which on latency has jumped although the limit has not.
     fn jump_threshold(&self) -> f64 {
-        let usual = match self.stage {
-            Stage::Steady if self.usual_slowdown > 0.0 => self.usual_slowdown,
-            _ if self.bound => f64::INFINITY,
-            _ => QUEUE.max(self.usual_slowdown),
+        let usual = match self.usual_slowdown {
+            0.0 if self.bound => f64::INFINITY,
+            usual if !self.bound => usual.max(QUEUE),
+            usual => usual,
         };
         JUMP * (1.0 + 2.0 * self.unloaded.deviation()) * usual
     }
 
-    /// Raises the limit quickly while callers press and nothing queues.
-    fn ramp(&mut self, sample: &Sample) {
-        let queues = self.slowdown > RAMP_QUEUE && self.unloaded.knows(sample.entries.into());
-        match self.stage {
-            Stage::Ramp { least, most } if queues || self.centre >= most => {
-                self.set_centre(least.max(RAMP_BACK * self.centre));
-                (self.stage, self.round) = (Stage::Start(SlowStart::up_to(most)), None);
-            }
-            Stage::Ramp { .. } => self.set_centre(self.centre + 1.0),
-            Stage::Steady if self.slowdown < NO_QUEUE && self.centre < self.bounds.max() => {
-                self.unqueued += 1;
-                if f64::from(self.unqueued) > ROUND_SAMPLES + 2.0 * self.centre {
-                    self.ramp_from(self.centre, self.bounds.max());
-                }
-            }
-            Stage::Steady | Stage::Start(_) => self.unqueued = 0,
+    /// Doubles the limit each round while it holds calls back although nothing queues, and opens it
+    /// once it has long held none back.
+    fn learn_need(&mut self, sample: &Sample) {
+        if sample.waited() || sample.entries > 1 || self.slowdown > QUEUE {
+            self.held_at = Some(sample.now);
+        }
+        let is_doubling = f64::from(self.unqueued) > ROUND_SAMPLES + 2.0 * self.centre;
+        let queues = self.slowdown > if is_doubling { SHORT_QUEUE } else { NO_QUEUE };
+        self.unqueued = match queues || self.centre >= self.bounds.max() {
+            true => 0,
+            false => self.unqueued.saturating_add(sample.is_pressed().into()),
+        };
+        if is_doubling && sample.is_pressed() {
+            self.bdp = self
+                .bdp
+                .max(f64::from(sample.in_flight) / self.slowdown.max(1.0));
+            self.set_centre(self.centre + 1.0);
+        } else if self.held_at.is_some_and(|at| sample.now - at > UNBOUND) {
+            self.open = Some(Open::new(self.bounds));
+            self.probes.cancel();
         }
     }
 
     fn add_to_round(&mut self, sample: &Sample, unloaded: f64) {
-        let least = match self.stage {
-            Stage::Steady => ROUND_SAMPLES,
-            _ => START_SAMPLES,
-        };
-        let needed = self.pressed_limit().max(least);
+        let needed = self.pressed_limit().max(ROUND_SAMPLES);
         let round = self.round.get_or_insert_with(|| Meter::since(sample.now));
         round.add(sample, Some(unloaded));
         let is_over =
@@ -365,49 +410,10 @@ impl Little {
         self.bound = round.pressed() >= BOUND;
         self.rounding = (self.rounding + ROUNDING).fract();
         let slowdown = round.slowdown().unwrap_or(1.0);
-        if self.stage != Stage::Steady && self.usual_slowdown > 0.0 {
-            smooth(&mut self.usual_slowdown, slowdown, GAIN);
-        }
-        match self.stage {
-            Stage::Steady => self.end_steady_round(sample.now, &round, slowdown),
-            _ if self.bound => self.end_start_round(&round, slowdown),
-            // If callers begin to press, the ramp begins with what is in flight by then.
-            _ if self.bdp == 0.0 => {
-                let in_flight = round.batches() * round.latency();
-                self.set_centre(self.light.limit(0.0).min(in_flight).floor());
-            }
-            // The limit lets in all that callers have, and that is too much.
-            _ if slowdown > LONG_QUEUE => self.settle(),
-            _ => {}
-        }
+        self.end_round(sample.now, &round, slowdown);
     }
 
-    fn end_start_round(&mut self, round: &Meter, slowdown: f64) {
-        self.bdp = self.bdp.max(round.work_rate());
-        let Stage::Start(start) = &mut self.stage else {
-            return;
-        };
-        let knows = self.unloaded.knows(round.mean_entries());
-        let slowdown = if knows { slowdown } else { 1.0 };
-        let verdict = start.round(self.centre, round, slowdown);
-        let queues = slowdown > LONG_QUEUE && verdict != Verdict::Grew && !self.group.is_seen();
-        if verdict != Verdict::Flat && !queues && self.centre < start.max().min(self.group.demand())
-        {
-            self.centre = (2.0 * self.centre).min(start.max());
-            return;
-        }
-        if !self.has_restarted {
-            self.theta = ((start.paid() - WAITING) / self.bdp).clamp(MIN_THETA, MAX_THETA);
-        }
-        self.settle();
-    }
-
-    fn settle(&mut self) {
-        self.stage = Stage::Steady;
-        self.set_centre(self.target().min(2.0 * self.centre));
-    }
-
-    fn end_steady_round(&mut self, now: Instant, round: &Meter, slowdown: f64) {
+    fn end_round(&mut self, now: Instant, round: &Meter, slowdown: f64) {
         // A longer path needs more in flight, and looks like a queue until a probe has told.
         if self.probes.suspects_jump() && slowdown > self.jump_threshold() {
             return;
@@ -415,7 +421,8 @@ impl Little {
         smooth(&mut self.usual_slowdown, slowdown, GAIN);
         self.peak_bdp = self.peak_bdp.max(self.bdp);
         let has_fallen = 1.0 < self.bdp && self.bdp < FALL * self.peak_bdp;
-        if has_fallen && self.bound && self.usual_slowdown < LONG_QUEUE && !self.group.is_seen() {
+        let is_crowded = self.usual_slowdown >= LONG_QUEUE && self.bdp <= CROWDED_BDP;
+        if has_fallen && self.bound && !is_crowded && !self.group.is_seen() {
             return self.begin_probe(now);
         }
         // A load below the limit shows what the upstream can carry only if it queues there.
@@ -459,20 +466,37 @@ impl Rule for Little {
         if !self.learn_faults(sample) {
             return;
         }
+        let entries = f64::from(sample.entries);
+        let in_time = sample.outcome == Outcome::Success && !sample.is_too_late();
+        self.largest = ((1.0 - GAIN) * self.largest).max(if in_time { entries } else { 0.0 });
+        if let Some(open) = &mut self.open {
+            self.unloaded.learn(entries, sample.rtt().as_secs_f64());
+            let is_slot = self.probes.is_due(sample.now, self.srtt);
+            if let Some(found) = open.learn(sample, is_slot) {
+                self.close(sample.now, found);
+            }
+            return;
+        }
         self.learn_theta(sample);
         self.learn_unloaded(sample);
-        let entries = f64::from(sample.entries);
         let Some(unloaded) = self.unloaded.latency(entries).filter(|tau| *tau > 0.0) else {
             return;
         };
         let slowdown = sample.rtt().as_secs_f64() / unloaded;
         smooth(&mut self.slowdown, slowdown, SLOWDOWN_GAIN);
-        self.unmerged.learn(sample, unloaded);
-        let threshold = match self.unloaded.knows(entries) {
-            true => self.jump_threshold(),
-            false => JUMP_IF_GUESSED * self.jump_threshold(),
-        };
-        if self.probes.has_jumped(sample, slowdown, threshold) {
+        let timeout = sample
+            .patience
+            .map_or(f64::MAX, |it| it.length().as_secs_f64());
+        let wait = UNMERGED_WAIT.max(UNMERGED_OF_UNLOADED * unloaded);
+        let wait = wait.min(UNMERGED_OF_TIMEOUT * timeout) / unloaded;
+        self.unmerged_wait = wait.min(self.unmerged_wait + GAIN);
+        self.is_cheap = self.unloaded.is_cheap(entries);
+        // Its entries may be costly, or it may have queued.
+        let is_unknown = !self.unloaded.knows(entries) && !self.is_cheap && slowdown > QUEUE;
+        let has_jumped = self
+            .probes
+            .has_jumped(sample, slowdown, self.jump_threshold());
+        if has_jumped || is_unknown && !self.probes.is_under_way() {
             self.begin_probe(sample.now);
         }
         if !sample.is_pressed() && !self.probes.suspects_jump() {
@@ -482,11 +506,9 @@ impl Rule for Little {
         if self.probes.limit().is_some() {
             return self.group.pause();
         }
-        if sample.is_pressed() {
-            self.ramp(sample);
-        }
         self.group.learn(sample);
         self.add_to_round(sample, unloaded);
+        self.learn_need(sample);
     }
 
     fn align(&mut self, origin: Instant) {
@@ -502,27 +524,18 @@ impl Rule for Little {
     fn gap(&self) -> Option<Duration> {
         let limit = self.limit();
         let gap = self.group.gap(self.srtt / limit);
-        gap.filter(|_| self.pressed && limit >= 2.0)
+        gap.filter(|_| self.pressed && limit >= 2.0 && !self.is_open())
     }
 
     fn limit(&self) -> f64 {
-        let light = self.light.limit(self.light_floor());
-        // A group commit's callers come back together, and the last of their batches leaves little
-        // behind, although on the whole they press.
-        let grouped = self.group.is_seen() && (self.bound || self.presses());
-        self.bounds.clamp(match self.imposed_limit() {
-            Some(limit) => limit,
-            None if self.bound && self.pressed || grouped => self.pressed_limit(),
-            None if self.pressed => light.max(self.pressed_limit()),
-            None => light,
-        })
+        self.bounds
+            .clamp(self.imposed_limit().unwrap_or_else(|| self.own_limit()))
     }
 
     fn limit_if_full(&self) -> f64 {
         let limit = self.limit();
-        // If callers press from the start, the first batch has to be alone.
         let is_loaded = self.pressed && (self.bound || !self.light.has_learnt());
-        if is_loaded || self.imposed_limit().is_some() {
+        if is_loaded || self.is_open() || self.imposed_limit().is_some() {
             return limit;
         }
         let more = (1.0 + IF_FULL * (limit - 1.0)).min(MAX_IF_FULL);
@@ -531,14 +544,51 @@ impl Rule for Little {
     }
 
     fn limit_if_unmerged(&self) -> f64 {
-        let limit = || self.limit_if_full().max(self.unmerged.limit());
+        let limit = || match self.open {
+            Some(_) => self.bounds.max(),
+            None => self
+                .limit_if_full()
+                .max(self.bdp * (1.0 + self.unmerged_wait)),
+        };
         self.bounds
             .clamp(self.imposed_limit().unwrap_or_else(limit))
     }
 
     fn is_rising(&self) -> bool {
-        let has_room = self.stage != Stage::Steady && self.centre < self.bounds.max();
-        has_room && !self.is_absent && self.slowdown > 0.0 && self.slowdown < QUEUE
+        self.is_open() && !self.is_absent && self.own_limit() < self.bounds.max()
+    }
+
+    fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    fn spread(&self) -> Option<f64> {
+        Some(self.own_limit())
+    }
+
+    fn entries(&self, timeout: Option<Duration>) -> RangeInclusive<u32> {
+        let timeout = timeout.map_or(f64::INFINITY, |it| it.as_secs_f64());
+        let cheap = if self.is_open() {
+            1.0
+        } else {
+            self.unloaded.cheap_entries()
+        };
+        let by_model = self.unloaded.max_entries(timeout, self.largest);
+        // The model may take the queue of other proxies for the cost of entries.
+        let by_latency = self.largest
+            * (IN_FLIGHT_OF_TIMEOUT * timeout / self.srtt.max(self.last_rtt)).min(MAX_STEP);
+        cheap as u32..=by_model.max(by_latency) as u32
+    }
+
+    fn kind_left(&mut self) {
+        if let Some(open) = &mut self.open {
+            open.forget_latencies();
+        }
+    }
+
+    fn for_other_kinds(&self) -> Option<Box<dyn Rule>> {
+        let (min, max) = (self.bounds.min() as u32, self.bounds.max() as u32);
+        Some(Box::new(Self::new(min, max)))
     }
 
     fn bdp(&self) -> f64 {
@@ -546,7 +596,7 @@ impl Rule for Little {
     }
 
     fn slowdown(&self) -> f64 {
-        self.slowdown
+        self.open.as_ref().map_or(self.slowdown, Open::slowdown)
     }
 }
 

@@ -5,13 +5,16 @@
 //! from the answers.
 //!
 //! `little.rs` is the default rule; `aimd.rs`, `vegas.rs`, `gradient2.rs` and `fixed.rs`
-//! are others that a policy may ask for; `limiter.rs` keeps the count. All of these are pure,
-//! and `service.rs` and `permit.rs` drive them under a tower service.
+//! are others that a policy may ask for; `limiter.rs` keeps the count, for each class of
+//! calls (`kinds.rs`, `class.rs`). All of these are pure, and
+//! `service.rs` and `permit.rs` drive them under a tower service.
 
 mod aimd;
 pub(crate) mod ask;
+mod class;
 mod fixed;
 mod gradient2;
+pub(crate) mod kinds;
 mod limiter;
 mod little;
 mod permit;
@@ -20,8 +23,13 @@ mod service;
 mod stragglers;
 mod vegas;
 
+#[doc(hidden)]
+pub use class::BatchSize;
+#[doc(hidden)]
+pub use kinds::Kind;
 pub use limiter::{Algorithm, LimitSettings, Limiter, Sent};
 pub use little::Little;
 pub use permit::Permit;
+pub(crate) use permit::SharedLimiter;
 pub use rule::{HeldBack, Outcome, Patience, Rule, Sample};
 pub use service::{Classify, Limit, LimitLayer, LimitView, Limited, Load, OkOrFailed, Single};

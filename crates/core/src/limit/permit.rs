@@ -12,7 +12,8 @@ use std::{
 };
 
 use super::{
-    ask,
+    ask::{self, Ask, Want},
+    kinds::{CLASSES, Kind},
     limiter::{LimitSettings, Limiter, Sent},
     rule::{HeldBack, Outcome},
     service::Load,
@@ -31,7 +32,7 @@ const GIVEN_UP_AT_ONCE: usize = 100;
 
 /// One limiter, and the line of services that wait for its permits.
 #[derive(Debug)]
-pub(super) struct SharedLimiter {
+pub(crate) struct SharedLimiter {
     state: Mutex<State>,
 }
 
@@ -52,6 +53,7 @@ struct Waiter {
     /// When it last asked.
     asked: Instant,
     priority: Option<u8>,
+    wants: [Option<Want>; CLASSES],
 }
 
 impl SharedLimiter {
@@ -87,53 +89,76 @@ impl SharedLimiter {
             |waiter: &mut Waiter| waiter.ticket != ticket && waiter.asked + 2 * ASKS_AGAIN <= now();
         while state.line.pop_front_if(waits_no_more).is_some() {}
         state.give_up_first(ticket, &now);
-        let ask = ask::current();
-        let (position, place) = state.place_of(ticket, ask.priority);
-        let is_first = place == 0;
-        if is_first {
-            state.limiter.asks(ask.is_full);
-            state.limiter.asks_unmerged(ask.is_unmerged);
-        }
-        if is_first && (state.limiter.try_admit() || state.limiter.try_pass(now())) {
-            if position.is_some() {
-                state.line.pop_front();
+        let (wants, priority) = match ask::current() {
+            Ask::Any(wants, priority) => (wants, Some(priority)),
+            Ask::Kind(kind) => {
+                let mut wants = [None; CLASSES];
+                wants[state.limiter.class_of(kind)] = Some(Want::default());
+                (wants, None)
             }
+        };
+        let (position, place) = state.place_of(ticket, priority);
+        // The first asks sooner if its pace allows it before, or a batch in flight will be late.
+        let mut late = None;
+        for (class, want) in wants.into_iter().enumerate() {
+            let mut ahead = state.line.iter().take(place);
+            if want.is_none() || ahead.any(|waiter| waiter.holds_up(class, priority)) {
+                continue;
+            }
+            let limiter = state.limiter.select(class, want);
+            if !(limiter.try_admit() || limiter.try_pass(now())) {
+                late = late.into_iter().chain(limiter.passes_at()).min();
+                continue;
+            }
+            let before = position.and_then(|position| state.line.remove(position));
+            let waited = waited && before.is_none_or(|before| before.wants[class].is_some());
             state.untaken = None;
             state.wake_first();
-            return Ok(Permit {
-                shared: Some(Arc::clone(self)),
-                sent: None,
-                waited,
-            });
+            ask::answer(self, Some(class));
+            return Ok(self.permit(&state.limiter, class, waited));
         }
         let now = now();
         let waiter = Waiter {
             ticket,
             waker: cx.waker().clone(),
             asked: now,
-            priority: ask.priority,
+            priority,
+            wants,
         };
         match position {
-            Some(position) => state.line[position] = waiter,
+            Some(position) => {
+                let before = std::mem::replace(&mut state.line[position], waiter);
+                if before.wants.map(|it| it.is_some()) != wants.map(|it| it.is_some()) {
+                    state.wake_first();
+                }
+            }
             None => state.line.insert(place, waiter),
         }
-        ask::answer(state.limiter.is_rising());
+        ask::answer(self, None);
         let again = now + ASKS_AGAIN;
-        // The first asks sooner if its pace allows it before, or a batch in flight will be late.
-        let late = is_first.then(|| state.limiter.passes_at()).flatten();
         Err(late.map_or(again, |late| late.min(again)))
     }
 
     /// A permit for a call that cannot share a batch, if one is free and nobody waits.
-    pub(super) fn try_unmerged(self: &Arc<Self>) -> Option<Permit> {
+    pub(super) fn try_unmerged(self: &Arc<Self>, kind: Kind) -> Option<Permit> {
         let mut state = self.lock();
         state.line.is_empty().then_some(())?;
-        state.limiter.asks_unmerged(true);
-        state.limiter.try_admit().then(|| Permit {
+        let class = state.limiter.class_of(kind);
+        let want = Want {
+            is_full: false,
+            is_unmerged: true,
+        };
+        let is_admitted = state.limiter.select(class, Some(want)).try_admit();
+        is_admitted.then(|| self.permit(&state.limiter, class, false))
+    }
+
+    fn permit(self: &Arc<Self>, limiter: &Limiter, class: usize, waited: bool) -> Permit {
+        Permit {
             shared: Some(Arc::clone(self)),
+            class: class.min(limiter.classes() - 1),
             sent: None,
-            waited: false,
-        })
+            waited,
+        }
     }
 
     /// A service that waited is gone: those behind it move up.
@@ -159,9 +184,20 @@ impl SharedLimiter {
         look(&self.lock().limiter)
     }
 
+    pub(crate) fn with_mut<T>(&self, look: impl FnOnce(&mut Limiter) -> T) -> T {
+        look(&mut self.lock().limiter)
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         // The count stays right even if a waker panicked under the lock.
         lock(&self.state)
+    }
+}
+
+impl Waiter {
+    /// Whether it goes before one behind it that wants a permit of this `class`.
+    fn holds_up(&self, class: usize, priority: Option<u8>) -> bool {
+        self.wants[class].is_some() || priority.is_some() && self.priority > priority
     }
 }
 
@@ -190,7 +226,8 @@ impl State {
             return;
         }
         let now = now();
-        if !self.limiter.is_free(now) {
+        let mut wanted = (0..CLASSES).filter(|class| self.line[0].wants[*class].is_some());
+        if !wanted.any(|class| self.limiter.select(class, None).is_free(now)) {
             self.untaken = None;
             return;
         }
@@ -203,11 +240,18 @@ impl State {
         }
     }
 
-    fn wake_first(&self) {
-        if self.limiter.is_worth_asking()
-            && let Some(first) = self.line.front()
-        {
-            first.waker.wake_by_ref();
+    /// Wakes whoever is first for each class.
+    fn wake_first(&mut self) {
+        let last = self.limiter.classes() - 1;
+        for class in 0..=last {
+            // Under two limits, a waiter may name classes that only the other one has.
+            let named = class..if class == last { CLASSES } else { class + 1 };
+            let wants = |it: &&Waiter| it.wants[named.clone()].iter().any(Option::is_some);
+            if let Some(first) = self.line.iter().find(wants)
+                && self.limiter.select(class, None).is_worth_asking()
+            {
+                first.waker.wake_by_ref();
+            }
         }
     }
 }
@@ -217,6 +261,7 @@ impl State {
 pub struct Permit {
     /// `None` once it has gone back.
     shared: Option<Arc<SharedLimiter>>,
+    class: usize,
     sent: Option<Sent>,
     waited: bool,
 }
@@ -226,13 +271,23 @@ impl Permit {
     pub(super) fn sent(&mut self, now: Instant, load: &impl Load) {
         // Before the lock is taken: this is a user's code, and may ask for the limit.
         let (entries, backlog, refused) = (load.entries(), load.backlog(), load.refused());
-        let patience = load.patience();
+        let (patience, kind) = (load.patience(), load.limit_kind());
         if let Some(shared) = &self.shared {
             let mut state = shared.lock();
             // Whoever stands in the line for a permit waits behind this batch, too.
-            let backlog = backlog.max(state.line.len() as u64);
+            let behind = match state.limiter.classes() {
+                1 => state.line.len(),
+                _ => state
+                    .line
+                    .iter()
+                    .filter(|it| it.wants[self.class].is_some())
+                    .count(),
+            };
+            let backlog = backlog.max(behind as u64);
             let held_back = HeldBack::of(refused, self.waited);
-            let sent = state.limiter.sent(now, entries, held_back, backlog);
+            let limiter = state.limiter.select(self.class, None);
+            let mut sent = limiter.sent(now, entries, held_back, backlog);
+            sent.kind = kind;
             self.sent = Some(sent.with_patience(patience));
             // Whoever asked before could not be told yet when this batch will be late.
             state.wake_first();
@@ -257,7 +312,7 @@ impl Drop for Permit {
             let mut state = shared.lock();
             match self.sent {
                 Some(sent) => _ = state.limiter.lost(sent),
-                None => state.limiter.release(),
+                None => state.limiter.select(self.class, None).release(),
             }
             state.wake_first();
         }
@@ -275,7 +330,7 @@ mod tests {
 
     /// A limiter that lets one batch be in flight at first, and the tickets of three services.
     fn one_at_first() -> (Arc<SharedLimiter>, [u64; 3]) {
-        let shared = SharedLimiter::new(Limiter::new(LimitSettings::default()));
+        let shared = SharedLimiter::new(super::super::limiter::tests::one_of(256));
         let tickets = [(); 3].map(|()| shared.ticket());
         (shared, tickets)
     }
@@ -298,11 +353,16 @@ mod tests {
             ..LimitSettings::default()
         }));
         let (waits, now) = (shared.ticket(), Instant::now());
-        let held = shared.try_unmerged().expect("nothing is in flight");
-        assert!(shared.try_unmerged().is_none());
+        let held = shared
+            .try_unmerged(Kind::default())
+            .expect("nothing is in flight");
+        assert!(shared.try_unmerged(Kind::default()).is_none());
         assert!(ask(&shared, waits, now).is_err());
         drop(held);
-        assert!(shared.try_unmerged().is_none(), "it is another's turn");
+        assert!(
+            shared.try_unmerged(Kind::default()).is_none(),
+            "it is another's turn"
+        );
         assert!(ask(&shared, waits, now).is_ok());
     }
 

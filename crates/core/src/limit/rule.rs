@@ -5,6 +5,7 @@
 
 use std::{
     fmt,
+    ops::RangeInclusive,
     time::{Duration, Instant},
 };
 
@@ -155,6 +156,32 @@ pub trait Rule: Send + fmt::Debug {
     /// is then no reason to refuse a call.
     fn is_rising(&self) -> bool {
         false
+    }
+
+    /// Whether the upstream has shown no queue. Calls then do not wait for company.
+    fn is_open(&self) -> bool {
+        false
+    }
+
+    /// Over how many batches in flight the entries are spread before batches grow. With `None`, a
+    /// batch takes all that fits.
+    fn spread(&self) -> Option<f64> {
+        None
+    }
+
+    /// For a rule that [spreads](Self::spread): how many entries are too cheap to be worth spreading,
+    /// and the most that a batch may have to be answered within `timeout`.
+    fn entries(&self, _timeout: Option<Duration>) -> RangeInclusive<u32> {
+        1..=u32::MAX
+    }
+
+    /// A kind of call that is far quicker than the others is no longer this rule's.
+    fn kind_left(&mut self) {}
+
+    /// A new rule for kinds of call that do not queue behind this one's. With `None`, all kinds
+    /// share one limit.
+    fn for_other_kinds(&self) -> Option<Box<dyn Rule>> {
+        None
     }
 
     /// The estimated bandwidth-delay product in batches: how many the upstream has in work

@@ -17,6 +17,7 @@ use tokio::time::Sleep;
 use tower::{Layer, Service};
 
 use super::{
+    kinds::Kind,
     limiter::{LimitSettings, Limiter},
     permit::{Permit, SharedLimiter},
     rule::{Outcome, Patience, Rule},
@@ -44,6 +45,12 @@ pub trait Load {
 
     /// For how long its callers wait; `None` if they have no deadline.
     fn patience(&self) -> Option<Patience> {
+        None
+    }
+
+    /// Its kind, if kinds are to be judged apart.
+    #[doc(hidden)]
+    fn limit_kind(&self) -> Option<Kind> {
         None
     }
 }
@@ -195,7 +202,7 @@ impl<C> LimitLayer<C> {
     /// Admits a call that cannot share a batch and leaves now, unless it would have to wait.
     #[doc(hidden)]
     pub fn try_unmerged(&self, call: &impl Load) -> Option<Permit> {
-        let mut permit = lock(&self.current).try_unmerged()?;
+        let mut permit = lock(&self.current).try_unmerged(call.limit_kind().unwrap_or_default())?;
         permit.sent(now(), call);
         Some(permit)
     }

@@ -87,6 +87,7 @@ impl Delivery<'_> {
         let Some(mut status) = failure else {
             self.learn(message.len());
             let reply = self.split(&message, None)?;
+            self.batch.report_taken(true);
             self.record(metadata);
             return Ok(reply);
         };
@@ -173,6 +174,9 @@ impl Delivery<'_> {
             && let Some(size) = self.batch.requests[0].piece.learned_size()
         {
             size.on_too_large(self.batch.entries);
+        }
+        if is_too_large || matches!(code, Code::InvalidArgument | Code::OutOfRange) {
+            self.batch.report_taken(false);
         }
         if !self.is_read() || self.is_direct() {
             return Err(status);

@@ -137,16 +137,20 @@ impl RecordCallsLayer {
     }
 }
 
-/// Answers the first calls of `batch` with these `parts`, before the others are answered. What
+/// Answers the calls of `batch` from `first` on with these `parts`, before the others. What
 /// became of them is recorded now, since their callers may look at once.
-pub(super) fn answer_early(batch: &Batch<Call>, parts: &[Result<Bytes, BatchError<Status>>]) {
-    let answered = batch.requests.iter().take(parts.len());
+pub(super) fn answer_early(
+    batch: &Batch<Call>,
+    first: usize,
+    parts: &[Result<Bytes, BatchError<Status>>],
+) {
+    let answered = batch.requests.iter().skip(first).take(parts.len());
     for record in answered.filter_map(|call| call.record.as_ref()) {
         if let Some(sent) = record.sent() {
             record.on_answered(now().saturating_duration_since(sent.at));
         }
     }
-    batch.callers.answer(parts);
+    batch.callers.answer_from(first, parts);
 }
 
 /// The `traceparent` that ferry makes for a batch: its span's, if it has one. If its oldest

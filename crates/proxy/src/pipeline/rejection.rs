@@ -1,13 +1,13 @@
 //! Decides whether a status rejects a batch because of some of its calls, so that it is bisected.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
-use ferry_layers::wire::Plan;
+use ferry_layers::wire::{KeyUse, Plan};
 use ferry_policy::OnError;
 use tonic::Status;
 
 use super::deliver::blames_entries;
-use crate::call::{Origin, origin};
+use crate::call::{Call, Origin, origin};
 
 /// What a policy says about the failed batches of one method.
 #[derive(Debug)]
@@ -29,6 +29,23 @@ impl MethodErrors {
                 rules.read || !rules.bisect_codes.is_empty() || errors.any(|e| e.bisect.is_some())
             });
         self.on_error.is_final() && !bisects
+    }
+
+    /// Whether the `first` calls must be answered before the `second` are sent, so that of two
+    /// writes on one key the later stays the later.
+    pub(super) fn orders(&self, (first, second): (&[Call], &[Call])) -> bool {
+        let keys = |calls: &[Call]| -> HashSet<u64> {
+            calls
+                .iter()
+                .flat_map(|call| call.piece.key_hashes())
+                .copied()
+                .collect()
+        };
+        self.plan.as_ref().is_none_or(|plan| match plan.keys() {
+            _ if plan.rules().read => false,
+            KeyUse::Ignore => !plan.entry_key().is_empty(),
+            KeyUse::Note | KeyUse::Distinct => !keys(first).is_disjoint(&keys(second)),
+        })
     }
 
     /// A status that ferry made itself, for a reply that it cannot read or a call that broke off,

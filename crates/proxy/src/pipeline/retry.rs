@@ -25,14 +25,14 @@ use ferry_layers::{
     clock::answered_by,
 };
 use ferry_policy::{Method, OnError, Retry};
-use futures_util::future::{BoxFuture, Either};
+use futures_util::future::{BoxFuture, Either, join};
 use prometheus::IntCounterVec;
 use tokio::{
     sync::Semaphore,
     time::{Instant, timeout_at},
 };
 use tonic::{Code, Status};
-use tower::{Layer, Service, ServiceExt};
+use tower::{Layer, Service};
 
 use super::{
     prune::{expand_reply, split_reply, still_waiting, subset},
@@ -189,8 +189,7 @@ where
                     // who come after it are never told that nothing was done for them.
                     let left = retries.end.saturating_duration_since(Instant::now());
                     retries.end -= left / 16;
-                    retries.obey(&status).await;
-                    let parts = retries.halve(&batch, end.unknown).await;
+                    let parts = retries.halve(&batch, all, status, end.unknown).await;
                     Ok(BatchReply::Each(parts))
                 }
                 Err(status) if retries.is_own(&status, end.sent, &end.unknown, &batch) => {
@@ -202,6 +201,9 @@ where
         }))
     }
 }
+
+/// An answer for each caller.
+type Parts = Vec<Result<Bytes, BatchError<Status>>>;
 
 /// An attempt that was made.
 struct Attempt {
@@ -292,10 +294,12 @@ where
         let made = |answer, sent| Some(Attempt { answer, sent });
         let mut below = self.below.clone();
         let place = timeout_at(self.end, self.place.acquire()).await;
-        let ready = match timeout_at(self.end, below.ready()).await.ok()? {
-            Ok(ready) => ready,
-            Err(status) => return made(Some(Err(status)), 0),
-        };
+        if let Err(status) = timeout_at(self.end, batch.until_ready(&mut below))
+            .await
+            .ok()?
+        {
+            return made(Some(Err(status)), 0);
+        }
         drop(place);
         let stay: Vec<usize> = still_waiting(batch, range).collect();
         if stay.is_empty() || Instant::now() >= self.end {
@@ -306,7 +310,7 @@ where
             session.mark(&mut attempt, range);
         }
         // In a task of its own it keeps its permit, even if nobody awaits its answer any more.
-        let sent = tokio::spawn(ready.call(attempt));
+        let sent = tokio::spawn(below.call(attempt));
         let sent = async move { sent.await.unwrap_or_else(|_| Err(unanswered())) };
         let sent = in_time(sent, &batch.handed_over, self.retry(batch));
         let answer = match answered_by(self.end, pin!(sent)).await {
@@ -435,43 +439,64 @@ where
     }
 
     /// Finds each caller's own answer by halving the batch: k entries at fault among n cost
-    /// about 2·k·log2(n) batches. The halves are sent one after the other and in the
-    /// batch's order, so that of two entries on one key the later one stays the later.
-    async fn halve(
+    /// about 2·k·log2(n) batches. `status` has rejected the calls of `range`.
+    fn halve<'a>(
+        &'a self,
+        batch: &'a Batch<Call>,
+        range: Range<usize>,
+        status: Status,
+        unknown: UnknownOutcome,
+    ) -> BoxFuture<'a, Parts> {
+        Box::pin(async move {
+            report_refused(batch, &range);
+            self.obey(&status).await;
+            let middle = range.start + range.len() / 2;
+            let halves = batch.requests[range.clone()].split_at(range.len() / 2);
+            let errors = &self.rules.errors[batch.requests[0].method];
+            // A write id covers all calls before its own.
+            let is_ordered = self.session.is_some() || errors.orders(halves);
+            let first = self.send_half(batch, range.start..middle, unknown.clone());
+            let second = self.send_half(batch, middle..range.end, unknown);
+            let (mut first, second) = match is_ordered {
+                true => (first.await, second.await),
+                false => join(first, second).await,
+            };
+            first.extend(second);
+            first
+        })
+    }
+
+    async fn send_half(
         &self,
         batch: &Batch<Call>,
+        range: Range<usize>,
         unknown: UnknownOutcome,
-    ) -> Vec<Result<Bytes, BatchError<Status>>> {
-        let failed = |status| Err(BatchError::Upstream(status));
-        let mut parts = Vec::with_capacity(batch.requests.len());
-        let mut left = Vec::new();
-        split(&mut left, 0..batch.requests.len(), &unknown);
-        while let Some((range, unknown)) = left.pop() {
-            // Whoever has an answer by now does not wait for the halves that are still to be sent.
-            answer_early(batch, &parts);
-            let made = match Instant::now() < self.end {
-                true => self.send_when_allowed("bisect", batch, &range).await,
-                false => None,
-            };
-            let Some(made) = made else {
-                // What was said of the whole batch may be true of other callers alone.
-                let status = unknown.unwrap_or_else(not_sent_again);
-                parts.extend(vec![failed(status); range.len()]);
-                continue;
-            };
-            let end = self.until_final(batch, &range, made, unknown).await;
-            match end.answer {
-                Ok(reply) => parts.extend(split_reply(reply, range.len())),
-                Err(status) if self.bisects(&status, end.sent, batch, &range) => {
-                    self.obey(&status).await;
-                    split(&mut left, range, &end.unknown);
-                }
-                Err(status) if self.is_own(&status, end.sent, &end.unknown, batch) => {
-                    parts.extend(vec![Err(BatchError::Own(status)); range.len()]);
-                }
-                Err(status) => parts.extend(vec![failed(status); range.len()]),
+    ) -> Parts {
+        let for_all = |error| vec![Err(error); range.len()];
+        let made = match Instant::now() < self.end {
+            true => self.send_when_allowed("bisect", batch, &range).await,
+            false => None,
+        };
+        let Some(made) = made else {
+            // What was said of the whole batch may be true of other callers alone.
+            return for_all(BatchError::Upstream(unknown.unwrap_or_else(not_sent_again)));
+        };
+        let end = self.until_final(batch, &range, made, unknown).await;
+        let parts = match end.answer {
+            Ok(reply) => split_reply(reply, range.len()),
+            Err(status) if self.bisects(&status, end.sent, batch, &range) => {
+                return self.halve(batch, range, status, end.unknown).await;
             }
+            Err(status) if self.is_own(&status, end.sent, &end.unknown, batch) => {
+                for_all(BatchError::Own(status))
+            }
+            Err(status) => for_all(BatchError::Upstream(status)),
+        };
+        if let [Err(_)] = parts[..] {
+            report_refused(batch, &range);
         }
+        // These callers do not wait for the other halves.
+        answer_early(batch, range.start, &parts);
         parts
     }
 
@@ -511,11 +536,8 @@ fn not_sent_again() -> Status {
     )
 }
 
-/// Pushes both halves of `range` onto the stack, the first half on top.
-fn split<T: Clone>(left: &mut Vec<(Range<usize>, T)>, range: Range<usize>, known: &T) {
-    let middle = range.start + range.len() / 2;
-    left.push((middle..range.end, known.clone()));
-    left.push((range.start..middle, known.clone()));
+fn report_refused(batch: &Batch<Call>, range: &Range<usize>) {
+    subset(batch, &Vec::from_iter(range.clone())).report_taken(false);
 }
 
 #[cfg(test)]

@@ -17,8 +17,9 @@ use ferry_layers::{
         WindowSettings,
     },
     clock::now,
-    limit::{Classify as _, LimitLayer, Load, Patience, Permit},
+    limit::{Classify as _, Kind, LimitLayer, Load, Patience, Permit},
     lock::lock,
+    wire::Piece,
 };
 use ferry_policy::{Limited, Routes};
 use http::Response;
@@ -30,7 +31,8 @@ use tokio::{
 use tonic::{Code, Status};
 use tower::ServiceBuilder;
 
-use crate::call::ByStatus;
+use super::caller::Caller;
+use crate::{call::ByStatus, pipeline::Partition};
 
 /// The limit and the queue of one upstream.
 #[derive(Clone, Debug)]
@@ -97,8 +99,8 @@ enum Holder {
     Ticket(oneshot::Sender<Code>, Box<Answer<(), Status>>),
 }
 
-/// A call as the limit sees it: its entries and its deadline.
-struct Lone(u32, Option<Instant>);
+/// A call as the limit sees it: its entries, its deadline and its kind.
+struct Lone(u32, Option<Instant>, Kind);
 
 impl Admission {
     /// Puts single calls behind `limit`, in the same `queue` as batched ones. `counter` counts those
@@ -155,17 +157,30 @@ impl Admission {
         self.methods.0[method].1.passed.inc();
     }
 
-    /// A permit for a call with so many `entries`, if one is free and nobody waits.
-    pub(crate) fn take(&self, entries: u32, deadline: Option<Instant>) -> Option<Turn> {
-        (self.queue.entries() == 0).then_some(())?;
-        let permit = self.limit.try_unmerged(&Lone(entries, deadline))?;
-        Some(self.turn(Holder::Own(permit), deadline))
+    /// A permit for a call of a batched `method`, if one is free and nobody waits.
+    pub(crate) fn take(
+        &self,
+        method: usize,
+        (piece, caller): &(Piece, Caller),
+        deadline: Option<Instant>,
+    ) -> Option<Turn> {
+        let (identity, host) = (caller.identity.as_deref(), caller.authority.clone());
+        let partition = Partition::of(method, 0, identity, host, piece.partition().clone());
+        let kind = self.queue.limit_kind(method, &partition);
+        self.take_free(&Lone(piece.entries(), deadline, kind))
     }
 
     /// The same for a call of a limited method.
-    pub(super) fn take_for(&self, method: usize, deadline: Option<Instant>) -> Option<Turn> {
-        self.take(1, deadline)
-            .inspect(|_| self.methods.0[method].1.sent.inc())
+    pub(super) fn take_for(&self, ticket: &Ticket) -> Option<Turn> {
+        let partition = self.methods.partition(ticket);
+        let kind = self.tickets.queue().limit_kind(ticket.method, &partition);
+        self.take_free(&Lone(1, ticket.deadline, kind))
+            .inspect(|_| self.methods.0[ticket.method].1.sent.inc())
+    }
+
+    fn take_free(&self, call: &Lone) -> Option<Turn> {
+        (self.queue.entries() == 0).then_some(())?;
+        Some(self.turn(Holder::Own(self.limit.try_unmerged(call)?), call.1))
     }
 
     const fn turn(&self, holder: Holder, deadline: Option<Instant>) -> Turn {
@@ -294,6 +309,10 @@ impl Drop for Turn {
 impl Load for Lone {
     fn entries(&self) -> u32 {
         self.0
+    }
+
+    fn limit_kind(&self) -> Option<Kind> {
+        Some(self.2)
     }
 
     fn patience(&self) -> Option<Patience> {

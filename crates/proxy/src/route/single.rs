@@ -54,12 +54,10 @@ impl MethodRoute {
             return Admit::Free;
         };
         let is_due = deadline.is_none_or(|at| now() < at) && !self.is_in_outage();
-        match is_due
-            .then(|| admission.take_for(method, deadline))
-            .flatten()
-        {
+        let ticket = Ticket::new(method, size(), deadline);
+        match is_due.then(|| admission.take_for(&ticket)).flatten() {
             Some(turn) => Admit::Limited(turn),
-            None => Admit::Queued(Box::new(Ticket::new(method, size(), deadline))),
+            None => Admit::Queued(Box::new(ticket)),
         }
     }
 

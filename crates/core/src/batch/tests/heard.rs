@@ -142,7 +142,7 @@ async fn the_limit_hears_that_callers_are_turned_away() {
     let heard = heard.lock().expect("no test panics under it");
     let heard = heard.iter().skip(3).map(|of| (of.entries, of.waited()));
     let answered = [(1, false), (1, false), (2, true)];
-    let later = [(1, true), (1, true), (1, false)];
+    let later = [(1, true), (1, false), (1, false)];
     assert_eq!(heard.collect::<Vec<_>>(), [answered, later].concat());
 }
 

@@ -12,6 +12,15 @@ fn fixed(max: u32) -> Limiter {
     })
 }
 
+/// A limit of one, past which late batches let others up to `max`.
+pub(crate) fn one_of(max: u32) -> Limiter {
+    let settings = LimitSettings {
+        max,
+        ..LimitSettings::default()
+    };
+    Limiter::with_rule(settings, Box::new(Fixed::new(1, 1)))
+}
+
 #[test]
 fn no_more_batches_are_in_flight_than_the_limit_allows() {
     let mut limiter = fixed(2);
@@ -25,11 +34,7 @@ fn no_more_batches_are_in_flight_than_the_limit_allows() {
 
 #[test]
 fn a_batch_that_hangs_holds_no_place_for_longer_than_batches_take() {
-    let little = LimitSettings {
-        max: 3,
-        ..LimitSettings::default()
-    };
-    let mut limiter = Limiter::new(little);
+    let mut limiter = one_of(3);
     let mut now = Instant::now();
     let send = |limiter: &mut Limiter, now| limiter.sent(now, 1, HeldBack::Nothing, 0);
     assert!(limiter.try_admit());
@@ -56,7 +61,7 @@ fn a_batch_that_hangs_holds_no_place_for_longer_than_batches_take() {
     assert_eq!((limiter.in_flight(), limiter.passes_at()), (3, None), "max");
     limiter.answered(now, hangs, Outcome::TimedOut);
     limiter.lost(second);
-    assert_eq!((limiter.in_flight(), limiter.counted()), (1, 1));
+    assert_eq!((limiter.in_flight(), limiter.class().counted()), (1, 1));
 }
 
 #[test]
@@ -250,7 +255,7 @@ fn answers_in_no_time_at_all_leave_every_rule_able_to_learn() {
 
 #[test]
 fn refusals_that_come_at_once_make_no_batch_at_work_late() {
-    let mut limiter = Limiter::new(LimitSettings::default());
+    let mut limiter = one_of(256);
     let mut now = Instant::now();
     let refusals = [Outcome::Exhausted, Outcome::Unavailable].repeat(50);
     for outcome in std::iter::once(Outcome::Success).chain(refusals) {
@@ -393,7 +398,7 @@ fn a_paced_batch_waits_for_its_gap_unless_nothing_is_in_flight() {
 #[test]
 fn calls_that_cannot_merge_pass_a_limit_that_is_not_reported_at_its_bound() {
     let mut limiter = Limiter::new(LimitSettings::default());
-    limiter.asks_unmerged(true);
+    limiter.class_mut().want.is_unmerged = true;
     let admitted = (0..1_000).filter(|_| limiter.try_admit()).count();
-    assert_eq!((admitted, limiter.limit()), (256, 1));
+    assert_eq!((admitted, limiter.limit()), (256, 32));
 }

@@ -18,6 +18,8 @@ const ALONE_HOLDS: Duration = Duration::from_secs(60);
 /// The limit is cut when errors beyond accidents exceed this number plus the same share of
 /// what is in flight.
 const CUT_ERRORS: f64 = 2.0;
+/// The part of the most that succeeded in flight that is remembered with each answer.
+const CARRIED_FADES: f64 = 0.999;
 /// A silence longer than this many smoothed latencies, plus this many seconds, is a stall.
 const STALL_LATENCIES: f64 = 4.0;
 const STALL_SECONDS: f64 = 0.002;
@@ -31,6 +33,8 @@ pub(super) struct Faults {
     alone: f64,
     /// When the last of those errors came.
     alone_at: Option<Instant>,
+    /// The most batches that were lately in flight beside one that succeeded.
+    carried: f64,
     /// When the limit was last cut.
     cut: Option<Instant>,
     last: Option<Instant>,
@@ -52,8 +56,14 @@ impl Faults {
         if self.cut.is_some_and(|cut| sample.sent < cut) {
             return false;
         }
+        let in_flight = f64::from(sample.in_flight);
+        self.carried *= CARRIED_FADES;
+        if sample.outcome == Outcome::Success {
+            self.carried = self.carried.max(in_flight);
+        }
         let is_error = match sample.outcome {
-            Outcome::Exhausted => true,
+            // With permits to spare and no more in flight than succeed, it is a quota.
+            Outcome::Exhausted => sample.waited() || in_flight > self.carried.ceil(),
             Outcome::TimedOut => sample.rtt().as_secs_f64() >= srtt,
             Outcome::Success => sample.is_too_late() && sample.rtt().as_secs_f64() >= srtt,
             _ => false,
@@ -71,7 +81,7 @@ impl Faults {
         }
         let accidents = (TIMES_ALONE * self.alone).clamp(ACCIDENTS, MAX_ACCIDENTS);
         self.errors = (self.errors + error - accidents).max(0.0);
-        let congested = self.errors > CUT_ERRORS + accidents * f64::from(sample.in_flight);
+        let congested = self.errors > CUT_ERRORS + accidents * in_flight;
         if congested {
             (self.errors, self.cut) = (0.0, Some(sample.now));
         }

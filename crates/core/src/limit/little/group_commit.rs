@@ -72,6 +72,7 @@ pub(super) struct GroupCommit {
     before: Option<Instant>,
     /// For the line through the groups' sizes k and seconds t: Σ1, Σk, Σt, Σk², Σkt and Σt².
     sums: [f64; 6],
+    /// How many full batches all callers together could fill at most.
     demand: f64,
 }
 
@@ -137,11 +138,6 @@ impl GroupCommit {
     pub(super) fn gap(&self, usual: f64) -> Option<Duration> {
         let paces = self.together >= SUSPECTED && PACE * usual >= MIN_PACE;
         paces.then(|| Duration::from_secs_f64(PACE * usual))
-    }
-
-    /// How many full batches all callers together could fill at most.
-    pub(super) const fn demand(&self) -> f64 {
-        self.demand
     }
 
     /// The limit that a group commit needs, but no more than callers can fill; `None` while that is

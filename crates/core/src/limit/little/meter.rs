@@ -116,11 +116,6 @@ impl Meter {
         rate(self.work_timed, self.elapsed)
     }
 
-    /// Batches a second.
-    pub(super) fn batches(&self) -> f64 {
-        rate(self.gaps, self.elapsed)
-    }
-
     /// W = Σrtt / Στ(n); `None` while τ is unknown.
     pub(super) fn slowdown(&self) -> Option<f64> {
         (self.work > 0.0).then(|| self.rtt / self.work)
@@ -138,34 +133,4 @@ fn variance_of_log(count: f64, sum: f64, squares: f64) -> f64 {
     }
     let squared_variation = count * squares / (sum * sum) - 1.0;
     squared_variation.max(0.0) / count
-}
-
-#[cfg(test)]
-pub(crate) mod tests {
-    use std::time::Duration;
-
-    use super::*;
-    use crate::limit::{HeldBack, Outcome};
-
-    /// 33 answers, by turns soon and late after one another, at so many batches a second.
-    pub(crate) fn uneven(throughput: f64) -> Meter {
-        let (mut meter, mut now) = (Meter::default(), Instant::now());
-        for part in [0.2, 1.8].into_iter().cycle().take(33) {
-            now += Duration::from_secs_f64(part / throughput);
-            meter.add(
-                &Sample {
-                    sent: now,
-                    now,
-                    entries: 100,
-                    in_flight: 10,
-                    held_back: HeldBack::Batch,
-                    backlog: 1_000,
-                    patience: None,
-                    outcome: Outcome::Success,
-                },
-                None,
-            );
-        }
-        meter
-    }
 }

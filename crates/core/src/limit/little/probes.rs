@@ -100,6 +100,10 @@ impl Probes {
         self.made < PROBES_IN_DOUBT
     }
 
+    pub(super) const fn is_under_way(&self) -> bool {
+        self.probe.is_some()
+    }
+
     /// The limit, while a probe sets it.
     pub(super) fn limit(&self) -> Option<f64> {
         let probe = self.probe.as_ref().filter(|probe| probe.holds);
@@ -204,6 +208,9 @@ impl Probes {
         }
         let (size, jump) = (f64::from(probe.size), probe.jump.take());
         let ratio = probe.meter.slowdown()?;
+        if probe.before.may_explain(probe.meter.mean_entries(), ratio) {
+            return None;
+        }
         // The deviation of the probe's mean. Two of them are chance, and one is not believed.
         let error = probe.before.deviation() / size.sqrt();
         // A queue makes all batches slow, so the geometric mean judges: it discounts one outlier.

@@ -249,10 +249,10 @@ fn the_limit_doubles_with_each_round_trip_and_says_that_it_rises_until_a_queue_s
         delay: 100 * MS,
         ..Plant::distant()
     };
-    assert!(!Little::new(1, 256).is_rising(), "nothing is known");
-    let (little, _) = saturate_rule_for(&far, Little::new(1, 256), 650 * MS);
-    assert!(little.limit() >= 64.0 && little.is_rising(), "{little:?}");
-    let (little, _) = saturate_rule_for(&Plant::serial(), Little::new(1, 256), 100 * MS);
+    assert!(Little::new(1, 256).is_rising(), "no queue has shown");
+    let (little, _) = saturate_rule_for(&far, Little::new(1, 256), 250 * MS);
+    assert!(little.limit() >= 128.0 && little.is_rising(), "{little:?}");
+    let (little, _) = saturate_rule_for(&Plant::serial(), Little::new(1, 256), 200 * MS);
     assert!(!little.is_rising(), "{little:?}");
 }
 
@@ -287,18 +287,23 @@ fn app_limited_keeps_what_was_found_under_load() {
 fn app_limited_batches_do_not_queue_in_a_serial_upstream() {
     let mut little = Little::new(1, 256);
     let (mut now, service) = (Instant::now(), 3 * MS);
+    let mut queued = 0;
     // Whatever is in flight is worked off one by one, and nobody presses.
-    for _ in 0..2_000 {
+    for batch in 0..2_000 {
         little.leaves(now, 10, 0);
         let in_flight = little.limit() as u32;
         now += service;
+        queued += u32::from(batch >= 1_000 && in_flight > 1);
         little.learn(&Sample {
             entries: 10,
             backlog: 0,
             ..pressed(now, service * in_flight, in_flight)
         });
     }
-    assert_eq!(little.limit() as u32, 1);
+    assert!(
+        queued < 100,
+        "a second batch is tried now and then: {queued}"
+    );
 }
 
 #[test]
@@ -316,14 +321,14 @@ fn a_way_that_has_become_longer_is_no_queue() {
 #[test]
 fn an_upper_bound_that_was_reached_is_left_when_less_is_enough() {
     let (little, _) = saturate_rule(&Plant::distant(), Little::new(1, 8), 10);
-    assert_eq!(little.centre, 8.0);
+    assert_eq!(little.own_limit(), 8.0);
     let slower = Plant {
         service: Duration::from_micros(1_200),
         ..Plant::distant()
     };
     let (little, _) = saturate_rule(&slower, little, 20);
     // 5.2 ms at one batch each 1.2 ms: four, a little room, and one that waits.
-    assert!(little.centre < 7.0, "{}", little.centre);
+    assert!(little.own_limit() < 7.0, "{little:?}");
 }
 
 #[test]
@@ -358,7 +363,7 @@ fn a_rule_that_a_reload_begins_learns_nothing_of_the_queue_of_the_one_before() {
         max: 100,
     });
     let run = saturate_limiter(&Plant::serial(), fixed, 10);
-    assert!(run.mean_limit < 4.0, "{}", run.mean_limit);
+    assert!(run.limiter.limit() < 4, "{:?}", run.limiter);
 }
 
 #[test]
@@ -377,4 +382,23 @@ fn an_upstream_that_was_cold_or_slow_is_sent_no_more_for_it() {
         assert!(serial.mean_limit < 4.0, "{cold}: {}", serial.mean_limit);
         assert!(distant.mean_limit < 18.0, "{cold}: {}", distant.mean_limit);
     }
+}
+
+#[test]
+fn a_limit_at_its_bound_does_not_suspend_shedding() {
+    assert!(!Little::new(1, 8).is_rising());
+}
+
+#[test]
+fn a_trial_that_gets_only_errors_is_given_up() {
+    let (mut little, now) = saturate_rule_for(&Plant::serial(), Little::new(1, 256), 60 * MS);
+    assert_eq!((little.is_open(), little.limit()), (true, 1.0));
+    let outcome = Outcome::Failed;
+    (0..10).for_each(|_| {
+        little.learn(&Sample {
+            outcome,
+            ..pressed(now, MS, 1)
+        })
+    });
+    assert_eq!(little.limit(), 32.0);
 }

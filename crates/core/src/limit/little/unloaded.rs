@@ -16,6 +16,10 @@ const KEEP: f64 = 0.98;
 const KNOWN: f64 = 2.0;
 /// With fewer remembered samples than this nothing is known.
 const ENOUGH: f64 = 2.5;
+/// Entries are cheap while they add less than this fraction of α.
+const CHEAP: f64 = 0.5;
+/// A call waits for about so many batches: up to two here, two upstream, and its own.
+const TURNS: f64 = 5.0;
 
 /// The fitted line, in seconds over entries.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,6 +35,8 @@ pub(super) struct Unloaded {
     level: Option<f64>,
     /// The largest batch remembered, fading with the memory.
     largest: f64,
+    /// α/β, as it was when sizes last differed enough to show it; 0 before.
+    break_even: f64,
 }
 
 impl Unloaded {
@@ -46,6 +52,9 @@ impl Unloaded {
         self.n_n = KEEP * self.n_n + entries * entries;
         self.n_rtt = KEEP * self.n_rtt + entries * rtt;
         self.largest = (KEEP * self.largest).max(entries);
+        if let Some(slope) = self.slope() {
+            self.break_even = (self.rtt / slope - self.n) / self.weight;
+        }
     }
 
     /// A probe has shown that τ is `factor` times what it was.
@@ -72,6 +81,11 @@ impl Unloaded {
         !self.is_new() && entries <= self.largest * KNOWN
     }
 
+    /// Whether batches of an unknown size may take `ratio` times τ(n) because of their `entries`.
+    pub(super) fn may_explain(&self, entries: f64, ratio: f64) -> bool {
+        !self.knows(entries) && ratio * self.n < KNOWN * entries * self.weight
+    }
+
     /// c, the coefficient of variation of one clean latency.
     pub(super) fn deviation(&self) -> f64 {
         match self.weight > 0.0 {
@@ -80,22 +94,49 @@ impl Unloaded {
         }
     }
 
+    /// Whether so many `entries` are known to cost less than their batch itself.
+    pub(super) fn is_cheap(&self, entries: f64) -> bool {
+        entries <= self.break_even
+    }
+
+    /// How many entries are known to add little to the latency of a batch.
+    pub(super) fn cheap_entries(&self) -> f64 {
+        (CHEAP * self.break_even).min(KNOWN * self.largest)
+    }
+
+    /// The most entries whose batch is likely to be answered within `timeout` seconds. Beyond the
+    /// sizes that were `answered` in time, all of the latency may be the entries' cost.
+    pub(super) fn max_entries(&self, timeout: f64, answered: f64) -> f64 {
+        let (Some(fixed), Some(known)) = (self.latency(0.0), self.latency(self.largest)) else {
+            return 1.0;
+        };
+        // If no batch can be in time, smaller ones would only lower the throughput.
+        let time = ((timeout - fixed) / TURNS).max(fixed);
+        let by_line = time / (known - fixed) * self.largest;
+        by_line
+            .min((self.largest * time / known).max(KNOWN * answered))
+            .max(1.0)
+    }
+
     /// τ(n) in seconds; `None` before the first clean sample.
     pub(super) fn latency(&self, entries: f64) -> Option<f64> {
         if self.weight == 0.0 {
             return None;
         }
+        Some(
+            (self.rtt + self.slope().unwrap_or(0.0) * (entries * self.weight - self.n))
+                / self.weight,
+        )
+    }
+
+    /// β; `None` if the sizes hardly differ.
+    fn slope(&self) -> Option<f64> {
         let (mean_n, mean_rtt) = (self.n / self.weight, self.rtt / self.weight);
         let variance = self.n_n / self.weight - mean_n * mean_n;
-        // Sizes that hardly differ say nothing about a slope.
-        let slope = if variance > 0.01 * mean_n * mean_n {
-            let covariance = self.n_rtt / self.weight - mean_n * mean_rtt;
-            // Neither part of a latency is negative: 0 ≤ β, and α = τ(0) ≥ 0.
-            (covariance / variance).clamp(0.0, mean_rtt / mean_n)
-        } else {
-            0.0
-        };
-        Some(mean_rtt + slope * (entries - mean_n))
+        let covariance = self.n_rtt / self.weight - mean_n * mean_rtt;
+        // Neither part of a latency is negative: 0 ≤ β, and α = τ(0) ≥ 0.
+        let slope = || (covariance / variance).clamp(0.0, mean_rtt / mean_n);
+        (variance > 0.01 * mean_n * mean_n).then(slope)
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tower::{ServiceExt, service_fn};
 
-use super::{super::Algorithm, *};
+use super::*;
 
 struct One;
 
@@ -18,17 +18,31 @@ impl Load for One {
     }
 }
 
+/// Its limit is the last latency, in milliseconds.
+#[derive(Debug)]
+struct LastLatency(f64);
+
+impl Rule for LastLatency {
+    fn learn(&mut self, sample: &crate::limit::Sample) {
+        self.0 = sample.rtt().as_millis() as f64;
+    }
+
+    fn limit(&self) -> f64 {
+        self.0
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn latency_is_measured_from_send_to_reply_and_never_with_the_wait_before() {
     let work = async |One| {
         tokio::time::sleep(Duration::from_millis(10)).await;
         Ok::<(), ()>(())
     };
-    let layer = LimitLayer::new(LimitSettings {
-        algorithm: Algorithm::Little,
-        min: 1,
-        max: 1,
-    });
+    let layer = LimitLayer::with_rule(
+        LimitSettings::default(),
+        Box::new(LastLatency(0.0)),
+        OkOrFailed,
+    );
     let view = layer.view();
     let mut limited = layer.layer(service_fn(work));
     for _ in 0..100 {
@@ -37,10 +51,7 @@ async fn latency_is_measured_from_send_to_reply_and_never_with_the_wait_before()
         tokio::time::sleep(Duration::from_secs(1)).await;
         ready.call(One).await.expect("the service never fails");
     }
-    // There are 10 ms of work in each second. With the wait included it would be the
-    // whole second.
-    let busy = view.bdp();
-    assert!(busy > 0.0 && busy < 0.05, "{busy}");
+    assert_eq!(view.limit(), 10);
 }
 
 #[tokio::test(start_paused = true)]

@@ -217,17 +217,17 @@ impl<S: Submit> Dispatcher<S> {
         let idle = route.admission.as_ref().filter(|it| it.are_windows_idle());
         let idle = idle.filter(|_| !route.is_in_outage());
         let windows = idle.map_or(Windows::InUse, |_| Windows::Idle);
-        let (mut decision, mut turn) = (decide(&route.spec, finding, windows), None);
-        if decision == Decision::Single(Some(Reason::Unmerged)) {
-            turn = idle.and_then(|admission| admission.take(inspected.entries, deadline));
-            if turn.is_none() {
-                decision = decide(&route.spec, finding, Windows::InUse);
-            }
-        }
         let method = match route.spec.merge {
             Merge::Batch(method) => Some((method, &self.methods[method])),
             Merge::No | Merge::Observe(_) => None,
         };
+        let (mut decision, mut turn) = (decide(&route.spec, finding, windows), None);
+        if decision == Decision::Single(Some(Reason::Unmerged)) {
+            turn = idle.and_then(|it| it.take(method?.0, inspected.call.as_ref()?, deadline));
+            if turn.is_none() {
+                decision = decide(&route.spec, finding, Windows::InUse);
+            }
+        }
         let lifted = || inspected.lifted(&method?.1.plan);
         match (decision, method) {
             (Decision::Batch, Some((method, rules))) => {

@@ -19,7 +19,7 @@ use futures_util::FutureExt;
 use prometheus::Opts;
 use prost::Message;
 use tokio::sync::Notify;
-use tower::service_fn;
+use tower::{ServiceExt, service_fn};
 
 use super::{
     super::{grpc::remote_upstream, record_calls::RecordCallsLayer},
@@ -34,6 +34,7 @@ use crate::{
     },
 };
 
+mod halves;
 mod leavers;
 mod throttling;
 

@@ -34,7 +34,7 @@ fn a_shorter_path_is_not_left_with_a_queue() {
 #[test]
 fn a_start_that_went_too_far_ends() {
     let (mut little, _) = settled();
-    little.ramp_from(100.0, 256.0);
+    little.set_centre(200.0);
     let slow = Plant {
         service: 10 * MS,
         ..Plant::serial()

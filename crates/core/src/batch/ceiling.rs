@@ -1,0 +1,167 @@
+//! The largest batch that the upstream takes for one partition, learned from its refusals. PURE.
+//!
+//! A refusal is proven to be about size if all parts of the batch then succeed. A batch that may not
+//! be resent proves nothing, so the next ones shrink on suspicion. Either bound is probed upwards.
+
+use std::time::{Duration, Instant};
+
+/// How long a bound holds before it is probed. Each probe that fails lengthens that by the factor.
+const FIRST_HOLD: Duration = Duration::from_secs(2);
+const MAX_HOLD: Duration = Duration::from_secs(64);
+const BACKOFF: u32 = 4;
+/// A probe is larger than the batch before by one part in so many.
+const GROWTH: u64 = 4;
+/// A size that the upstream has taken before is suspected after so many refusals in a row.
+const STRIKES: u32 = 3;
+
+/// Entries and bytes.
+type Size = [u64; 2];
+
+/// What the upstream said to a batch and to its parts.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Verdicts {
+    /// The largest that it took.
+    taken: Option<Size>,
+    /// The smallest of several calls that it refused.
+    refused: Option<Size>,
+    /// It refused a single call.
+    has_invalid: bool,
+}
+
+impl Verdicts {
+    pub(super) fn add(&mut self, size: Size, calls: usize, is_taken: bool) {
+        match (is_taken, calls) {
+            (true, _) => self.taken = self.taken.max(Some(size)),
+            (false, 1) => self.has_invalid = true,
+            (false, _) => self.refused = Some(self.refused.map_or(size, |it| it.min(size))),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Bound {
+    most: u64,
+    refused: u64,
+    since: Instant,
+    hold: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ceiling {
+    taken: Size,
+    bounds: [Option<Bound>; 2],
+    /// Refusals since a batch was taken that was as large as the last of them, and its entries.
+    strikes: u32,
+    struck: u64,
+}
+
+impl Ceiling {
+    pub(super) fn most(&self) -> Size {
+        self.bounds
+            .map(|bound| bound.map_or(u64::MAX, |it| it.most))
+    }
+
+    pub(super) fn learn(&mut self, now: Instant, verdicts: Verdicts) {
+        if let Some(size) = verdicts.taken {
+            self.on_taken(now, size);
+        }
+        let Some(size) = verdicts.refused.filter(|_| !verdicts.has_invalid) else {
+            return;
+        };
+        (self.strikes, self.struck) = (self.strikes + 1, size[0]);
+        let beyond = (0..size.len()).find(|at| size[*at] > self.taken[*at]);
+        if beyond.is_none() {
+            if verdicts.taken.is_none() && self.strikes < STRIKES {
+                return;
+            }
+            // The upstream's limit has fallen.
+            self.taken = verdicts.taken.unwrap_or_default();
+        }
+        let at = beyond.unwrap_or(0);
+        let before = self.bounds[at];
+        let refused = before.map_or(size[at], |it| it.refused.min(size[at]));
+        self.bounds[at] = Some(Bound {
+            most: self.taken[at].max(refused / 2).max(1),
+            refused,
+            since: now,
+            hold: before.map_or(FIRST_HOLD, |it| match now - it.since < it.hold {
+                true => it.hold,
+                false => (it.hold * BACKOFF).min(MAX_HOLD),
+            }),
+        });
+    }
+
+    fn on_taken(&mut self, now: Instant, size: Size) {
+        if size[0] >= self.struck {
+            self.strikes = 0;
+        }
+        for ((taken, bound), size) in self.taken.iter_mut().zip(&mut self.bounds).zip(size) {
+            *taken = size.max(*taken);
+            bound.take_if(|bound| size >= bound.refused);
+            if let Some(bound) = bound
+                && now - bound.since >= bound.hold
+                && size * 2 > bound.most
+            {
+                bound.most += bound.most.div_ceil(GROWTH);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sends ten batches a second, of up to 100 entries with `bytes` each, none of which is resent.
+    /// Returns how many were refused, and the entries of the last.
+    fn send(
+        (ceiling, now): &mut (Ceiling, Instant),
+        seconds: u32,
+        bytes: u64,
+        takes: impl Fn(Size) -> bool,
+    ) -> (u32, u64) {
+        let (mut refused, mut entries) = (0, 0);
+        for _ in 0..10 * seconds {
+            *now += Duration::from_millis(100);
+            entries = ceiling.most()[0]
+                .min(ceiling.most()[1] / bytes)
+                .clamp(1, 100);
+            let (size, mut verdicts) = ([entries, entries * bytes], Verdicts::default());
+            verdicts.add(size, entries as usize, takes(size));
+            refused += u32::from(!takes(size));
+            ceiling.learn(*now, verdicts);
+        }
+        (refused, entries)
+    }
+
+    #[test]
+    fn a_limit_on_entries_is_followed_down_and_up() {
+        let mut state = (Ceiling::default(), Instant::now());
+        assert_eq!(send(&mut state, 60, 1, |it| it[0] <= 8), (7, 8));
+        assert_eq!(send(&mut state, 70, 1, |_| true), (0, 100));
+        assert_eq!(send(&mut state, 1, 1, |it| it[0] <= 50), (3, 50));
+    }
+
+    #[test]
+    fn a_limit_on_bytes_does_not_bound_small_entries() {
+        let (mut state, takes) = ((Ceiling::default(), Instant::now()), |it: Size| {
+            it[1] <= 3_000
+        });
+        assert_eq!(send(&mut state, 1, 10, takes), (0, 100));
+        assert_eq!(send(&mut state, 1, 100, takes), (2, 25));
+        assert_eq!(send(&mut state, 1, 10, takes), (0, 100));
+    }
+
+    #[test]
+    fn an_invalid_entry_lowers_the_bound_briefly_or_not_at_all() {
+        let (mut state, mut verdicts) = ((Ceiling::default(), Instant::now()), Verdicts::default());
+        verdicts.add([100, 100], 100, false);
+        state.0.learn(state.1, verdicts);
+        assert_eq!(send(&mut state, 1, 1, |_| true), (0, 50));
+        assert_eq!(send(&mut state, 2, 1, |_| true), (0, 100));
+        verdicts.add([50, 50], 50, true);
+        verdicts.add([1, 1], 1, false);
+        state.0.learn(state.1, verdicts);
+        assert_eq!(state.0.most(), [u64::MAX; 2]);
+    }
+}

@@ -1,0 +1,75 @@
+//! One class of calls: its rule, and what it has in flight. PURE.
+
+use std::time::{Duration, Instant};
+
+use super::{ask::Want, rule::Rule, stragglers::Stragglers};
+
+/// The bounds of the next batch, in entries.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchSize {
+    /// Its share of the entries that wait or are in flight.
+    pub(crate) share: u32,
+    /// The most that would be answered in time.
+    pub(crate) most: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct Class {
+    pub(super) rule: Box<dyn Rule>,
+    /// Batches that hold a permit, and the entries of those that have left.
+    pub(super) in_flight: u32,
+    pub(super) entries: u64,
+    pub(super) stragglers: Stragglers,
+    /// No batch leaves before this moment, if the rule paces them.
+    pub(super) paced: Option<Instant>,
+    /// The batch that asked last.
+    pub(super) want: Want,
+}
+
+impl Class {
+    pub(super) fn new(rule: Box<dyn Rule>) -> Self {
+        Self {
+            rule,
+            in_flight: 0,
+            entries: 0,
+            stragglers: Stragglers::default(),
+            paced: None,
+            want: Want::default(),
+        }
+    }
+
+    /// Batches in flight that are not late.
+    pub(super) const fn counted(&self) -> u32 {
+        self.in_flight - self.stragglers.passed()
+    }
+
+    pub(super) fn limit(&self) -> f64 {
+        match self.want.is_full {
+            true => self.rule.limit_if_full(),
+            false => self.rule.limit(),
+        }
+    }
+
+    /// The limit, or the higher one for calls that cannot merge. That one is often `max`, which in
+    /// the metrics would look like a limit at its bound.
+    pub(super) fn permits(&self) -> f64 {
+        match self.want.is_unmerged {
+            true => self.rule.limit_if_unmerged(),
+            false => self.limit(),
+        }
+    }
+
+    /// For a batch that has its permit, while so many entries are `waiting`.
+    pub(super) fn batch_size(&self, waiting: u64, timeout: Option<Duration>) -> Option<BatchSize> {
+        let width = (self.rule.spread()? as u64).max(1);
+        let free = width.saturating_sub(self.counted().into()) + 1;
+        let share = (waiting + self.entries).div_ceil(width);
+        let (cheap, most) = self.rule.entries(timeout).into_inner();
+        Some(BatchSize {
+            share: u32::try_from(share.min(waiting.div_ceil(free)))
+                .unwrap_or(u32::MAX)
+                .max(cheap),
+            most,
+        })
+    }
+}
