@@ -89,14 +89,15 @@ test-install: setup-bench $(REAL)-etcd/.done $(if $(wildcard dist/SHA256SUMS-*),
 test-etcd: setup-test
 	scripts/dev test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
 
-##: test-real    BuildGrid, etcd, Milvus, MLServer and gRPC's interop suite, directly and through ferry; installs 2 GB
+##: test-real    BuildGrid, etcd, Milvus, MLServer, Triton and gRPC's interop suite, directly and through ferry; installs 2 GB
 .PHONY: test-real
-test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done recipes/.done)
+test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done)
 	$(ISOLATED) $(call real-test,etcd) tests/real/test_interop.py
 	$(ISOLATED) MILVUS_SERVER="$(REAL)-milvus-server/bin/milvus-server" \
 	  $(call real-test,milvus) tests/real/test_milvus_server.py
 	$(call real-test,milvus) tests/real/test_milvus.py
 	$(call real-test,kserve) tests/real/test_kserve.py tests/real/test_otlp.py
+	$(ISOLATED) TRITON_VENV="$(REAL)-triton" $(call real-test,kserve) tests/real/test_triton.py
 	$(call real-test,recipes) tests/real/test_recipes.py
 
 ##: bench-real   those servers directly, through ferry and batched by hand (BENCH_ARGS='--rounds 5')
@@ -114,6 +115,12 @@ bench-unbatched: setup-bench $(REAL)-etcd/.done $(VENV)/.bench
 	cargo build $(CARGO_FLAGS) $(SIDECAR)
 	FERRY="$(CARGO_TARGET_DIR)/release/ferry" FERRY_ENVOY="$(VENV)/bin/envoy" \
 	  "$(REAL)-etcd/bin/python" -B tests/real/bench_unbatched.py $(BENCH_ARGS)
+
+##: bench-direct  upstreams that batching cannot help, and one that it can: directly and through ferry
+.PHONY: bench-direct
+bench-direct: $(REAL)-etcd/.done
+	cargo build $(CARGO_FLAGS) $(SIDECAR)
+	FERRY="$(CARGO_TARGET_DIR)/release/ferry" "$(REAL)-etcd/bin/python" -B tests/real/bench_direct.py $(BENCH_ARGS)
 
 SUITE := scripts/dev bench --locked --bench suite --
 

@@ -126,18 +126,23 @@ class KServe:
 
 SERVICES = {"buildgrid": BuildGrid, "etcd": Etcd, "milvus": Milvus, "kserve": KServe}
 LEGS = {"direct": 1, "through ferry": 1, "by hand": ROWS_BY_HAND}
+# Another build of ferry, to be measured in the same rounds.
+RELEASED = os.environ.get("FERRY_RELEASED")
+if RELEASED:
+    LEGS["through the release"] = 1
 
 
 def measure(kind, leg, seconds):
     """One leg on a fresh server, since a server that holds more rows is slower."""
-    rows = LEGS[leg]
+    rows, policy = LEGS[leg], harness.shipped(kind.policy)
+    binary = RELEASED if leg == "through the release" else None
     with tempfile.TemporaryDirectory() as folder:
         home = Path(folder)
         with (
             kind.server(home) as server,
-            harness.Ferry(home, harness.shipped(kind.policy), server.address) as ferry,
+            harness.Ferry(home, policy, server.address, binary=binary) as ferry,
         ):
-            port = ferry.port if leg == "through ferry" else server.port
+            port = ferry.port if leg.startswith("through") else server.port
             calls = kind(server.address).calls(rows)
             load.run(port, *calls, ROWS_IN_FLIGHT // rows, seconds / 4)
             before = server.cpu_seconds(), ferry.cpu_seconds(), time.process_time()

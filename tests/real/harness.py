@@ -209,10 +209,10 @@ def ferry_binary():
 
 
 class Ferry(HttpReady):
-    def __init__(self, home, policy, *upstreams):
+    def __init__(self, home, policy, *upstreams, binary=None):
         port, admin = free_ports(2)
         self.admin = f"http://{HOST}:{admin}"
-        command = [ferry_binary(), "proxy", "--policy", policy]
+        command = [binary or ferry_binary(), "proxy", "--policy", policy]
         command += [f"--upstream=http://{upstream}" for upstream in upstreams]
         command += ["--listen", f"{HOST}:{port}", "--admin", f"{HOST}:{admin}"]
         super().__init__(command, home, port, f"{self.admin}/ready")
