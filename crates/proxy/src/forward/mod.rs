@@ -61,10 +61,6 @@ pub enum Forward {
 }
 
 /// The body of a forwarded call's reply.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost each call an allocation"
-)]
 #[derive(Debug, Default)]
 pub(crate) enum ForwardedBody {
     /// The status is in the headers.
@@ -183,7 +179,7 @@ impl Forwarder {
     /// Passes on one call that comes `from` this client, and its answer back as it comes.
     pub(crate) async fn forward<B>(
         &self,
-        request: Request<B>,
+        request: Box<Request<B>>,
         sending: Sending,
         from: Arc<ClientConnection>,
     ) -> Response<ForwardedBody>
@@ -276,7 +272,7 @@ fn remote_reply(
         count.on_status(response.headers());
     }
     response.map(|body| {
-        ForwardedBody::Remote(RemoteBody {
+        ForwardedBody::Remote(RemoteBody(Box::new(Relay {
             body,
             count,
             leader_call,
@@ -286,13 +282,44 @@ fn remote_reply(
             timeout,
             idle: IdleStream::Active(from),
             ended,
-        })
+        })))
     })
 }
 
 /// The body of a remote upstream's reply, passed on as it comes.
 #[derive(Debug)]
-pub struct RemoteBody {
+pub struct RemoteBody(Box<Relay>);
+
+impl RemoteBody {
+    /// Takes in what the upstream sends while nobody reads it.
+    pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
+        self.0.body.park(cx);
+    }
+}
+
+impl HttpBody for RemoteBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        self.0.poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.ended
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.body.size_hint()
+    }
+}
+
+/// Boxed, because a response is moved many times on its way to the client.
+#[derive(Debug)]
+struct Relay {
     body: ReplyBody,
     count: Count,
     leader_call: Option<LeaderCall>,
@@ -305,12 +332,7 @@ pub struct RemoteBody {
     ended: bool,
 }
 
-impl RemoteBody {
-    /// Takes in what the upstream sends while nobody reads it.
-    pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
-        self.body.park(cx);
-    }
-
+impl Relay {
     /// Passes a reset on as a reset. If the connection to the upstream was lost, the caller's
     /// own connection is still there, so the caller gets a status that says what is known.
     fn broken(&mut self, status: Status) -> Result<Frame<Bytes>, Status> {
@@ -325,16 +347,8 @@ impl RemoteBody {
         status.add_header(&mut trailers)?;
         Ok(Frame::trailers(trailers))
     }
-}
 
-impl HttpBody for RemoteBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.ended {
             return Poll::Ready(None);
         }
@@ -376,14 +390,6 @@ impl HttpBody for RemoteBody {
             Some(Err(status)) => Some(self.broken(status)),
             frame => frame,
         })
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.ended
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }
 
@@ -459,7 +465,7 @@ mod tests {
             let mut request = Request::new(Body::empty());
             *request.uri_mut() = http::Uri::from_static(path);
             forwarder.forward(
-                request,
+                Box::new(request),
                 Sending::default(),
                 ClientConnection::of_a_test(Guards::default()),
             )

@@ -80,7 +80,7 @@ impl MethodRoute {
     /// If it is not admitted.
     pub(crate) async fn send<B>(
         self: Arc<Self>,
-        request: Request<B>,
+        request: Box<Request<B>>,
         deadline: Option<Instant>,
         admit: Admit,
         from: Arc<ClientConnection>,

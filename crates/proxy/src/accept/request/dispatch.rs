@@ -345,13 +345,15 @@ impl<S: Submit> Dispatcher<S> {
             explanation.then(|| caller::explained(&self.metadata, &head.headers, reason));
         let is_queued = matches!(admit, Admit::Queued(_));
         let shed = is_queued.then(|| Box::new((self.table().shed.clone(), Arc::clone(&from))));
+        // Boxed, or each future that it passes through would hold a copy.
+        let request = Box::new(Request::from_parts(head, body));
         let response = Box::pin(async move {
             // Lets the connection notice that the call has been reset. Sent and reset at once, it
             // is work for the upstream, which may then close a connection that others share.
             if from.is_suspect() {
                 tokio::task::yield_now().await;
             }
-            let sent = route.send(Request::from_parts(head, body), deadline, admit, from);
+            let sent = route.send(request, deadline, admit, from);
             let (mut response, explanation) = match sent.await {
                 Ok(response) => {
                     observed.inspect(|((it, method), at)| it.answered(*method, now() - *at));

@@ -321,7 +321,11 @@ fn forward(
     *request.uri_mut() = http::Uri::from_static(path);
     let from = ClientConnection::of_a_test(Guards::default());
     let forwarder = forwarder.clone();
-    let forwarded = async move { forwarder.forward(request, Sending::default(), from).await };
+    let forwarded = async move {
+        forwarder
+            .forward(Box::new(request), Sending::default(), from)
+            .await
+    };
     forwarded.map(|response| response.map(Into::into))
 }
 
