@@ -24,10 +24,12 @@ def server(tmp_path_factory):
     version = sysconfig.get_python_version()
     packages = Path(os.environ["TRITON_VENV"]) / f"lib/python{version}/site-packages"
     installed = packages / "pytriton/tritonserver"
+    # The backend needs the stub for this version of Python beside it.
+    backend = shutil.copytree(installed / "backends/python", home / "backends/python")
+    shutil.copy(installed / f"python_backend_stubs/{version}/triton_python_backend_stub", backend)
     for name, size in MAX_BATCH_SIZES.items():
-        # The backend takes a model's own stub, which must match this Python.
-        model = shutil.copytree(installed / "python_backend_stubs" / version, home / "all" / name)
-        (model / "1").mkdir()
+        model = home / "all" / name
+        (model / "1").mkdir(parents=True)
         shutil.copy(harness.HERE / "triton_model.py", model / "1/model.py")
         (model / "config.pbtxt").write_text(
             f'backend: "python" max_batch_size: {size} '
@@ -41,7 +43,7 @@ def server(tmp_path_factory):
         f"PYTHONPATH={packages}",
         "AWS_EC2_METADATA_DISABLED=true",
         installed / "bin/tritonserver",
-        f"--backend-directory={installed}/backends",
+        f"--backend-directory={home}/backends",
         f"--model-repository={home}/all",
         "--allow-metrics=false",
         f"--grpc-address={harness.HOST}",
