@@ -27,6 +27,8 @@ def server(tmp_path_factory):
     # The backend needs the stub for this version of Python beside it.
     backend = shutil.copytree(installed / "backends/python", home / "backends/python")
     shutil.copy(installed / f"python_backend_stubs/{version}/triton_python_backend_stub", backend)
+    # It ignores PYTHONPATH, and imports from its own folder.
+    (backend / "numpy").symlink_to(packages / "numpy")
     for name, size in MAX_BATCH_SIZES.items():
         model = home / "all" / name
         (model / "1").mkdir(parents=True)
@@ -40,7 +42,6 @@ def server(tmp_path_factory):
         "env",
         f"LD_LIBRARY_PATH={packages}/nvidia_pytriton.libs:{sysconfig.get_config_var('LIBDIR')}",
         f"PYTHONHOME={sys.base_prefix}",
-        f"PYTHONPATH={packages}",
         "AWS_EC2_METADATA_DISABLED=true",
         installed / "bin/tritonserver",
         f"--backend-directory={home}/backends",
@@ -94,7 +95,7 @@ def test_each_models_largest_batch_is_learned(server, tmp_path):
         direct = infer(server.address, "small", rows)
         harness.assert_same(rows, direct, infer(ferry.address, "small", rows))
         # Each of the ten batches of 32 would take 14 halves.
-        assert 0 < ferry.metric("ferry_retries_total", "bisect") < 70
+        assert 0 < ferry.metric("ferry_batches_again_total", "bisect") < 70
         before = ferry.metric("ferry_batches_total")
         harness.assert_same(rows, direct, infer(ferry.address, "large", rows))
         assert ferry.metric("ferry_batches_total") - before < len(rows) / 8
