@@ -406,7 +406,10 @@ async fn compressed_calls_and_plain_ones_share_a_batch() {
     }
     let batches = upstream.batches();
     assert_eq!(batches.len(), 2);
-    assert_eq!(batches[1].clients, ["old", "plain", "a", "b", "need not"]);
+    // Concurrent calls have no order.
+    let mut clients = batches[1].clients.clone();
+    clients.sort();
+    assert_eq!(clients, ["a", "b", "need not", "old", "plain"]);
     assert_eq!(batches[1].headers.get("grpc-encoding"), None);
     let alone = admin::metric(served.admin(), "ferry_entries_alone_total", "").await;
     assert_eq!(alone, 0.0);
