@@ -9,7 +9,6 @@ use std::{
 };
 
 use self::{
-    app_limited::AppLimited,
     elasticity::{Dither, MIN_THETA},
     faults::Faults,
     group_commit::GroupCommit,
@@ -20,7 +19,6 @@ use self::{
 };
 use super::rule::{Bounds, HeldBack, Outcome, Rule, Sample, is_pressing};
 
-mod app_limited;
 mod baseline;
 mod elasticity;
 mod faults;
@@ -33,8 +31,9 @@ mod unloaded;
 
 /// δ: the batches that wait upstream, so that the upstream never has to.
 const WAITING: f64 = 0.9;
-/// What replaces δ while callers do not press.
+/// What replaces δ while callers do not press, and if entries are cheap too.
 const WAITING_IF_LIGHT: f64 = 0.5;
+const WAITING_IF_CHEAP: f64 = 0.25;
 /// z: the room for scatter, in deviations of a latency.
 const SCATTER: f64 = 3.0;
 /// A light load that waits here would miss a group commit's next sync, so its limit is higher by
@@ -118,6 +117,8 @@ pub struct Little {
     bdp: f64,
     /// The highest BDP since the last probe or cut.
     peak_bdp: f64,
+    /// Further permits for a light load, which shows no BDP. They grow while nothing queues.
+    spare: f64,
     /// The smoothed latency and the last one, in seconds.
     srtt: f64,
     last_rtt: f64,
@@ -144,7 +145,6 @@ pub struct Little {
     probes: Probes,
     dither: Dither,
     faults: Faults,
-    light: AppLimited,
     group: GroupCommit,
     /// For how many unloaded latencies a call that cannot merge may wait upstream.
     unmerged_wait: f64,
@@ -162,9 +162,9 @@ impl Little {
             centre: bounds.min(),
             rounding: 0.0,
             theta: MIN_THETA,
-
             bdp: 0.0,
             peak_bdp: 0.0,
+            spare: 0.0,
             srtt: 0.0,
             last_rtt: 0.0,
             slowdown: 0.0,
@@ -182,7 +182,6 @@ impl Little {
             probes: Probes::default(),
             dither: Dither::default(),
             faults: Faults::default(),
-            light: AppLimited::new(1.0, bounds.max()),
             group: GroupCommit::default(),
             unmerged_wait: 0.0,
         }
@@ -200,12 +199,12 @@ impl Little {
         (self.held() + WAITING).max(group.unwrap_or(0.0))
     }
 
-    /// The least that the limit is while they do not.
-    fn light_floor(&self) -> f64 {
+    /// The limit while they do not.
+    fn light_limit(&self) -> f64 {
         let floor = self.held() + WAITING_IF_LIGHT;
-        // Cheap entries need no spreading, so the queue alone decides.
+        // Cheap entries need no spreading, and had better wait here, where others can join them.
         match (!self.is_cheap || self.bound, self.group.is_seen()) {
-            (false, _) => 0.0,
+            (false, _) => self.bdp / self.usual_slowdown.max(1.0) + WAITING_IF_CHEAP,
             (true, false) => floor,
             (true, true) => floor + (NEXT_SYNC * floor).min(MAX_NEXT_SYNC),
         }
@@ -223,12 +222,12 @@ impl Little {
 
     /// The limit outside outages and probes.
     fn own_limit(&self) -> f64 {
-        let light = self.light.limit(self.light_floor());
+        let light = self.light_limit() + self.spare;
         // A group commit's callers come back together, and the last of their batches leaves little
         // behind, although on the whole they press.
         let grouped = self.group.is_seen() && (self.bound || self.presses());
         self.bounds.clamp(match &self.open {
-            Some(open) => open.limit(),
+            Some(open) => open.limit,
             None if self.bound && self.pressed || grouped => self.pressed_limit(),
             None if self.pressed => light.max(self.pressed_limit()),
             None => light,
@@ -254,9 +253,8 @@ impl Little {
 
     fn close(&mut self, now: Instant, Queueing { bdp, unloaded }: Queueing) {
         (self.open, self.round, self.held_at) = (None, None, Some(now));
-        (self.bdp, self.peak_bdp, self.unloaded) = (bdp, 0.0, unloaded);
+        (self.bdp, self.peak_bdp, self.spare, self.unloaded) = (bdp, 0.0, 0.0, unloaded);
         (self.slowdown, self.usual_slowdown, self.unqueued) = (1.0, 0.0, 0);
-        self.light = AppLimited::new(bdp.max(1.0), self.bounds.max());
         self.set_centre(self.target());
         self.probes.doubt();
     }
@@ -284,8 +282,7 @@ impl Little {
             }
             self.set_centre(CUT * self.centre);
             (self.bdp, self.peak_bdp, self.unqueued) = (CUT * self.bdp, 0.0, 0);
-            self.light.cut(CUT);
-            self.unmerged_wait = 0.0;
+            (self.unmerged_wait, self.spare) = (0.0, 0.0);
         }
         // A timeout shows that the latency is at least as long.
         let is_slow = sample.outcome == Outcome::TimedOut
@@ -315,8 +312,7 @@ impl Little {
         let limit = (is_steady && self.bound && sample.is_pressed()).then(|| self.pressed_limit());
         let slot = self.probes.slots.latest(sample.now);
         if self.dither.learn(sample, slot, self.srtt, limit) {
-            let scatter = self.unloaded.deviation();
-            self.theta = self.dither.trim(self.theta, self.usual_slowdown, scatter);
+            self.theta = self.dither.trim(self.theta, self.usual_slowdown);
         }
     }
 
@@ -344,16 +340,14 @@ impl Little {
             // A part of what is in flight is a queue, and what θ gained may be other proxies' loss.
             Some(Finding::Shorter(factor)) => {
                 self.theta = MIN_THETA.max(self.theta * factor);
-                self.bdp *= factor;
+                (self.bdp, self.spare) = (self.bdp * factor, 0.0);
                 self.usual_slowdown /= factor;
                 self.set_centre(self.centre.min(self.target()));
-                self.light.cut(factor);
                 // More of the queue may be left. Other proxies have found the same, and probe too.
                 self.begin_probe(sample.now);
             }
             Some(Finding::Longer(f)) if self.group.is_seen() && f <= FAR_LONGER => {}
             Some(Finding::Longer(factor)) => {
-                self.light.forget_hold();
                 (self.slowdown, self.usual_slowdown, self.round) = (1.0, 0.0, None);
                 if factor > FAR_LONGER || self.bdp > CROWDED_BDP {
                     // The limit doubles until a queue shows.
@@ -361,7 +355,7 @@ impl Little {
                 }
             }
             Some(Finding::Queue(slowdown)) => self.usual_slowdown = slowdown,
-            _ => {}
+            None => {}
         }
     }
 
@@ -382,12 +376,16 @@ impl Little {
             self.held_at = Some(sample.now);
         }
         let is_doubling = f64::from(self.unqueued) > ROUND_SAMPLES + 2.0 * self.centre;
-        let queues = self.slowdown > if is_doubling { SHORT_QUEUE } else { NO_QUEUE };
+        // Costly entries that had to merge wait for each other, which is worse than a short queue.
+        let is_costly = sample.entries > 1 && self.bdp > CROWDED_BDP && self.unloaded.is_costly();
+        let wants_more = sample.is_pressed() || is_costly;
+        let tolerated = if is_doubling { SHORT_QUEUE } else { NO_QUEUE };
+        let queues = self.slowdown > if is_costly { QUEUE } else { tolerated };
         self.unqueued = match queues || self.centre >= self.bounds.max() {
             true => 0,
-            false => self.unqueued.saturating_add(sample.is_pressed().into()),
+            false => self.unqueued.saturating_add(wants_more.into()),
         };
-        if is_doubling && sample.is_pressed() {
+        if is_doubling && wants_more || is_costly && self.slowdown < NO_QUEUE {
             self.bdp = self
                 .bdp
                 .max(f64::from(sample.in_flight) / self.slowdown.max(1.0));
@@ -403,14 +401,13 @@ impl Little {
         let round = self.round.get_or_insert_with(|| Meter::since(sample.now));
         round.add(sample, Some(unloaded));
         let is_over =
-            |round: &mut Meter| f64::from(round.samples()) > needed && round.spans(ROUND_LATENCIES);
+            |round: &mut Meter| f64::from(round.samples) > needed && round.spans(ROUND_LATENCIES);
         let Some(round) = self.round.take_if(is_over) else {
             return;
         };
         self.bound = round.pressed() >= BOUND;
         self.rounding = (self.rounding + ROUNDING).fract();
-        let slowdown = round.slowdown().unwrap_or(1.0);
-        self.end_round(sample.now, &round, slowdown);
+        self.end_round(sample.now, &round, round.slowdown().unwrap_or(1.0));
     }
 
     fn end_round(&mut self, now: Instant, round: &Meter, slowdown: f64) {
@@ -425,12 +422,17 @@ impl Little {
         if has_fallen && self.bound && !is_crowded && !self.group.is_seen() {
             return self.begin_probe(now);
         }
+        if round.pressed() >= SOMETIMES || slowdown > NO_QUEUE {
+            self.spare = (self.spare / 2.0).floor();
+        } else if round.has_waited && self.usual_slowdown < NO_QUEUE {
+            self.spare = (MAX_STEP * self.spare + GAIN * GAIN).min(self.bounds.max());
+        }
         // A load below the limit shows what the upstream can carry only if it queues there.
         let queues = round.pressed() >= SOMETIMES && slowdown > self.theta
             || self.usual_slowdown.min(slowdown) > QUEUE;
         if self.bound || queues {
             self.bdp += GAIN * (round.work_rate() - self.bdp);
-            if round.bound() == 0.0 {
+            if !round.has_waited {
                 // Nothing else corrects a θ that lets all callers wait upstream.
                 self.theta += GAIN * (MIN_THETA - self.theta);
             }
@@ -499,10 +501,6 @@ impl Rule for Little {
         if has_jumped || is_unknown && !self.probes.is_under_way() {
             self.begin_probe(sample.now);
         }
-        if !sample.is_pressed() && !self.probes.suspects_jump() {
-            let floor = self.light_floor();
-            self.light.learn(sample, &self.unloaded, floor);
-        }
         if self.probes.limit().is_some() {
             return self.group.pause();
         }
@@ -534,8 +532,7 @@ impl Rule for Little {
 
     fn limit_if_full(&self) -> f64 {
         let limit = self.limit();
-        let is_loaded = self.pressed && (self.bound || !self.light.has_learnt());
-        if is_loaded || self.is_open() || self.imposed_limit().is_some() {
+        if self.pressed && self.bound || self.is_open() || self.imposed_limit().is_some() {
             return limit;
         }
         let more = (1.0 + IF_FULL * (limit - 1.0)).min(MAX_IF_FULL);

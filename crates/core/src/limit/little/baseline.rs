@@ -49,14 +49,15 @@ impl Level {
         self.deviation / self.count.min(2.0 * self.memory()).sqrt()
     }
 
-    /// The latency from which on a reply is slow, and the unloaded one, for so many `entries`. A
-    /// larger batch may take longer in proportion.
+    /// The logarithms of the latency from which on a reply is slow, and of the unloaded one, for so
+    /// many `entries`. A larger batch may take longer in proportion.
     fn bounds(&self, entries: f64, deviation: f64) -> (f64, f64) {
-        let unloaded = self.typical() * (entries / self.entries).max(1.0);
+        let larger = (entries > self.entries).then(|| (entries / self.entries).ln());
+        let unloaded = self.mean + larger.unwrap_or(0.0);
         // A level of few replies may have been lucky.
         let deviations = DEVIATIONS * (1.0 + 1.0 / self.count.min(MEMORY).sqrt());
-        let scatter = (deviations * self.deviation.max(deviation)).exp();
-        (SLOW * scatter * unloaded, unloaded)
+        let scatter = deviations * self.deviation.max(deviation);
+        (SLOW.ln() + scatter + unloaded, unloaded)
     }
 }
 
@@ -73,13 +74,13 @@ impl Baseline {
     }
 
     fn of_size(&mut self, entries: f64) -> &mut (Level, Option<Level>) {
-        &mut self.0[(entries.log2() as usize).min(SIZES - 1)]
+        &mut self.0[((entries as u32).max(1).ilog2() as usize).min(SIZES - 1)]
     }
 
     /// How much slower than unloaded this `level` is; 0 while unknown.
     pub(super) fn slowdown(&self, level: &Level) -> f64 {
         let bounds = self.bounds(level.entries, level.deviation);
-        bounds.map_or(0.0, |(_, unloaded)| level.typical() / unloaded)
+        bounds.map_or(0.0, |(_, unloaded)| (level.mean - unloaded).exp())
     }
 
     fn bounds(&self, entries: f64, deviation: f64) -> Option<(f64, f64)> {
@@ -93,13 +94,13 @@ impl Baseline {
         let entries = f64::from(sample.entries);
         let (level, lowest) = self.of_size(entries);
         level.learn(sample);
-        let (usual, deviation) = (level.entries, level.deviation);
+        let (usual, deviation, latency) = (level.entries, level.deviation, level.last?);
         if lowest
             .is_none_or(|lowest| level.bounds(usual, deviation) < lowest.bounds(usual, deviation))
         {
             *lowest = Some(*level);
         }
         let (slow, unloaded) = self.bounds(entries, deviation)?;
-        (sample.rtt().as_secs_f64() > slow).then_some(unloaded)
+        (latency > slow).then(|| unloaded.exp())
     }
 }

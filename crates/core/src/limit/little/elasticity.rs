@@ -41,12 +41,8 @@ const ABOVE: f64 = 1.3;
 const SETTLES: f64 = 1.2;
 /// e*, the elasticity at which one more batch in flight is no longer worth its wait.
 const KNEE: f64 = 0.05;
-/// θ rises only if e exceeds e* by this many of its own deviations …
+/// θ rises only if e exceeds e* by this many of its own deviations.
 const SURE: f64 = 1.0;
-/// … and by more of them where service times scatter by more than the first number: so many for each
-/// unit beyond it. A few very slow batches then decide which limit seems to carry more.
-const HEAVY_TAIL: f64 = 0.6;
-const SURE_PER_TAIL: f64 = 1.5;
 /// It rises by the part of e that surely exceeds e*, times the slowdown W, and at most by this much (in its
 /// logarithm). With `R = A + B·L`, `e = 1/W`: the steps would otherwise shrink long before the knee.
 const MOST: f64 = 0.5;
@@ -156,13 +152,11 @@ impl Dither {
     }
 
     /// The θ that follows from the elasticity seen so far, at the slowdown W of our own making.
-    /// Service times deviate by the part `scatter`.
-    pub(super) fn trim(&mut self, theta: f64, slowdown: f64, scatter: f64) -> f64 {
+    pub(super) fn trim(&mut self, theta: f64, slowdown: f64) -> f64 {
         let Some((elasticity, deviation)) = self.elasticity() else {
             return theta;
         };
-        let sure = SURE + SURE_PER_TAIL * (scatter - HEAVY_TAIL).max(0.0);
-        let more = elasticity - sure * deviation - KNEE;
+        let more = elasticity - SURE * deviation - KNEE;
         let less = elasticity + SURE * deviation - KNEE;
         let step = match more > 0.0 {
             true => (more * slowdown.clamp(1.0, GAIN)).min(MOST),
@@ -210,8 +204,6 @@ mod tests {
         latency: Option<fn(f64) -> f64>,
         /// Until when callers press, in ms.
         pressed: f64,
-        /// By what part its service times are said to deviate.
-        scatter: f64,
     }
 
     impl Upstream {
@@ -220,7 +212,6 @@ mod tests {
                 gap: Box::new(gap),
                 latency: None,
                 pressed: f64::INFINITY,
-                scatter: 0.0,
             }
         }
 
@@ -244,7 +235,7 @@ mod tests {
                 };
                 let slot = (past.as_secs(), past.as_secs_f64().fract());
                 if dither.learn(&sample, slot, 0.01, (ms < self.pressed).then_some(limit)) {
-                    theta = dither.trim(theta, 1.0, self.scatter);
+                    theta = dither.trim(theta, 1.0);
                 }
             }
             theta
@@ -264,20 +255,6 @@ mod tests {
         };
         assert!(upstream.theta(4.0) > 2.5);
         assert_eq!(upstream.theta(20.0), upstream.theta(4.0));
-    }
-
-    #[test]
-    fn theta_rises_more_warily_where_a_few_batches_are_very_slow() {
-        let theta = |scatter| {
-            let upstream = Upstream::new(|limit, _| limit.powf(-0.2));
-            Upstream {
-                scatter,
-                ..upstream
-            }
-            .theta(4.0)
-        };
-        assert_eq!(theta(0.5), theta(0.0));
-        assert!(theta(1.2) < theta(0.0), "{} {}", theta(1.2), theta(0.0));
     }
 
     #[test]

@@ -16,8 +16,9 @@ pub(super) struct Meter {
     /// The gaps between answers: their number, and the sum of their squares in s².
     gaps: f64,
     gaps_squared: f64,
-    samples: u32,
-    waited: u32,
+    pub(super) samples: u32,
+    /// Whether any batch had to wait for its permit.
+    pub(super) has_waited: bool,
     pressed: u32,
     entries: f64,
     /// Entries and unloaded work that finished after the first answer.
@@ -48,7 +49,7 @@ impl Meter {
         }
         self.last = Some(sample.now);
         self.samples += 1;
-        self.waited += u32::from(sample.waited());
+        self.has_waited |= sample.waited();
         self.pressed += u32::from(sample.is_pressed());
         self.entries += entries;
         self.work += work;
@@ -72,17 +73,8 @@ impl Meter {
         self.entries_timed *= keep;
     }
 
-    pub(super) fn samples(&self) -> u32 {
-        self.samples
-    }
-
     pub(super) fn mean_entries(&self) -> f64 {
         self.entries / f64::from(self.samples.max(1))
-    }
-
-    /// The share of batches that had to wait for their permit.
-    pub(super) fn bound(&self) -> f64 {
-        f64::from(self.waited) / f64::from(self.samples.max(1))
     }
 
     /// The share of batches behind which at least as much waited as was in them.
@@ -92,7 +84,7 @@ impl Meter {
 
     /// Whether it has lasted for at least this part of a latency.
     pub(super) fn spans(&self, part: f64) -> bool {
-        self.elapsed >= part * self.latency()
+        self.elapsed * f64::from(self.samples) >= part * self.rtt
     }
 
     /// The throughput X in entries a second; 0 if no time has passed.
@@ -100,14 +92,9 @@ impl Meter {
         rate(self.entries_timed, self.elapsed)
     }
 
-    /// The mean latency R in seconds; 0 without samples.
-    pub(super) fn latency(&self) -> f64 {
-        self.rtt / f64::from(self.samples.max(1))
-    }
-
-    /// The variance of lnX, as if the gaps were independent.
+    /// The variance of lnX: `c²/m` for m independent gaps with the coefficient of variation c.
     pub(super) fn throughput_variance(&self) -> f64 {
-        variance_of_log(self.gaps, self.elapsed, self.gaps_squared)
+        (rate(self.gaps_squared, self.elapsed.powi(2)) - rate(1.0, self.gaps)).max(0.0)
     }
 
     /// The unloaded work that finishes in a second: how many batches the upstream has in work
@@ -124,13 +111,4 @@ impl Meter {
 
 fn rate(amount: f64, seconds: f64) -> f64 {
     if seconds > 0.0 { amount / seconds } else { 0.0 }
-}
-
-/// `c²/m`: for the mean of m values with the coefficient of variation c.
-fn variance_of_log(count: f64, sum: f64, squares: f64) -> f64 {
-    if sum <= 0.0 {
-        return 0.0;
-    }
-    let squared_variation = count * squares / (sum * sum) - 1.0;
-    squared_variation.max(0.0) / count
 }

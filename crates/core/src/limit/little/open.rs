@@ -77,7 +77,7 @@ struct Step {
 #[derive(Debug)]
 pub(super) struct Open {
     bounds: Bounds,
-    limit: f64,
+    pub(super) limit: f64,
     baseline: Baseline,
     /// The latest replies outside trials.
     usual: Level,
@@ -115,10 +115,6 @@ impl Open {
             rose: None,
             keeps_rising: false,
         }
-    }
-
-    pub(super) const fn limit(&self) -> f64 {
-        self.limit
     }
 
     pub(super) fn slowdown(&self) -> f64 {

@@ -74,7 +74,6 @@ struct Jump {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Finding {
     Shorter(f64),
-    Same,
     Longer(f64),
     /// τ is the same, so the jump to this slowdown was a queue.
     Queue(f64),
@@ -155,7 +154,6 @@ impl Probes {
             holds_until: after(HOLDS_FOR),
             expires: after(EXPIRES_AFTER),
             holds: true,
-            #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
             size: (limit as u32).clamp(MIN_SIZE, MAX_SIZE),
             sent: 0,
             first: None,
@@ -174,7 +172,7 @@ impl Probes {
 
     /// A batch leaves, perhaps as one of a probe.
     pub(super) fn leaves(&mut self, now: Instant) {
-        let is_done = |probe: &Probe| !probe.holds && probe.meter.samples() >= probe.size;
+        let is_done = |probe: &Probe| !probe.holds && probe.meter.samples >= probe.size;
         (self.probe).take_if(|probe| now >= probe.expires || is_done(probe));
         if let Some(probe) = self.probe.as_mut().filter(|it| now >= it.counts_from) {
             probe.first.get_or_insert(now);
@@ -203,7 +201,7 @@ impl Probes {
         let before = probe.before.latency(entries).unwrap_or(rtt);
         probe.meter.add(sample, Some(before));
         probe.logarithms += (rtt / before).ln();
-        if probe.meter.samples() != probe.size {
+        if probe.meter.samples != probe.size {
             return None;
         }
         let (size, jump) = (f64::from(probe.size), probe.jump.take());
@@ -222,7 +220,7 @@ impl Probes {
             (ratio / (1.0 + error), Finding::Longer)
         } else {
             let queue = jump.map(|jump| jump.slowdowns / f64::from(jump.samples));
-            return Some(queue.map_or(Finding::Same, Finding::Queue));
+            return queue.map(Finding::Queue);
         };
         *unloaded = probe.before;
         unloaded.scale(factor);

@@ -99,6 +99,11 @@ impl Unloaded {
         entries <= self.break_even
     }
 
+    /// Whether one entry is known to cost more than its batch itself.
+    pub(super) fn is_costly(&self) -> bool {
+        self.break_even < 1.0 && self.slope().is_some()
+    }
+
     /// How many entries are known to add little to the latency of a batch.
     pub(super) fn cheap_entries(&self) -> f64 {
         (CHEAP * self.break_even).min(KNOWN * self.largest)
