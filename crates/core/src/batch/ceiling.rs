@@ -26,6 +26,8 @@ pub(super) struct Verdicts {
     refused: Option<Size>,
     /// It refused a single call.
     has_invalid: bool,
+    /// Which of the two sizes its error blames, if the policy knows that.
+    pub(super) blamed: Option<usize>,
 }
 
 impl Verdicts {
@@ -69,15 +71,16 @@ impl Ceiling {
             return;
         };
         (self.strikes, self.struck) = (self.strikes + 1, size[0]);
-        let beyond = (0..size.len()).find(|at| size[*at] > self.taken[*at]);
+        let mut suspects = (0..size.len()).filter(|at| verdicts.blamed.is_none_or(|it| it == *at));
+        let beyond = suspects.find(|at| size[*at] > self.taken[*at]);
         if beyond.is_none() {
-            if verdicts.taken.is_none() && self.strikes < STRIKES {
+            if verdicts.taken.is_none() && verdicts.blamed.is_none() && self.strikes < STRIKES {
                 return;
             }
             // The upstream's limit has fallen.
             self.taken = verdicts.taken.unwrap_or_default();
         }
-        let at = beyond.unwrap_or(0);
+        let at = beyond.or(verdicts.blamed).unwrap_or(0);
         let before = self.bounds[at];
         let refused = before.map_or(size[at], |it| it.refused.min(size[at]));
         self.bounds[at] = Some(Bound {

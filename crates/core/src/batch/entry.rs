@@ -223,6 +223,13 @@ impl<Req> Batch<Req> {
         lock(&self.handed_over.0.verdicts).add(size, self.requests.len(), is_taken);
     }
 
+    /// Reports that the upstream has refused it for its bytes, or else for its entries.
+    #[doc(hidden)]
+    pub fn report_too_large(&self, in_bytes: bool) {
+        self.report_taken(false);
+        lock(&self.handed_over.0.verdicts).blamed = Some(in_bytes.into());
+    }
+
     /// Waits until `below` is ready to send a part of this batch again, under the limit of its kind.
     #[doc(hidden)]
     pub async fn until_ready<S: Service<Self>>(&self, below: &mut S) -> Result<(), S::Error> {

@@ -48,8 +48,8 @@ static UNBATCH: Keys = Keys::new(&[
     key("lower", OneOf(&names(&BOUNDS)))
         .example("max_entries")
         .help(
-            "The window's bound that is lowered to half of the refused batch, until the next \
-             reload.",
+            "The window's bound that the error is about. ferry lowers it, and tries larger batches \
+             again later.",
         ),
 ]);
 

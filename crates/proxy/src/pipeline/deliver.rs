@@ -8,7 +8,7 @@ use ferry_layers::{
     batch::{Batch, BatchError},
     wire::{
         SplitError,
-        rules::{Divided, Failure},
+        rules::{Bound, Divided, Failure},
     },
 };
 use tonic::{Code, Status, metadata::MetadataMap};
@@ -161,9 +161,8 @@ impl Delivery<'_> {
         let mut unbatch_on = self.method.plan.rules().unbatch_on.iter();
         let rule = unbatch_on.find(|rule| status.message().contains(&rule.message));
         if let Some(rule) = rule.filter(|_| !self.is_direct()) {
-            let size = self.batch.requests[0].piece.learned_size();
-            if let (Some(size), Some(bound)) = (size, rule.lower) {
-                size.on_refused(bound, self.batch.entries, self.batch.bytes);
+            if let Some(bound) = rule.lower {
+                self.batch.report_too_large(bound == Bound::Bytes);
             }
             return Ok(self.for_all(send_alone()));
         }

@@ -166,11 +166,6 @@ impl Coalesce<Call> for CallRules {
         size.map_or(u32::MAX, |size| size.max_entries())
     }
 
-    fn max_bytes(&self, call: &Call) -> usize {
-        let size = call.piece.learned_size();
-        size.map_or(usize::MAX, |size| size.max_bytes())
-    }
-
     fn deadline(&self, call: &Call) -> Option<Instant> {
         call.deadline
     }

@@ -1,8 +1,8 @@
 //! What ferry learns about a method while it runs. All else in a plan is fixed once it is checked.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
-use super::rules::{Bound, Clue, Matching};
+use super::rules::{Clue, Matching};
 use crate::wire::encoding::ValueType;
 
 /// A reply is meant to fill one part in this many of its bound, since parts vary.
@@ -41,23 +41,17 @@ impl Learned {
     }
 }
 
-/// How large a batch may be for its reply to be read, and for the upstream to take its request.
+/// How large a batch may be for its reply to be read.
 #[derive(Debug)]
 pub struct LearnedSize {
     /// The most entries whose reply is likely to fit.
     replied: AtomicU32,
-    /// Half of the smallest request that the upstream has refused for its entries.
-    entries: AtomicU32,
-    /// The same for bytes.
-    bytes: AtomicUsize,
 }
 
 impl Default for LearnedSize {
     fn default() -> Self {
         Self {
             replied: AtomicU32::new(u32::MAX),
-            entries: AtomicU32::new(u32::MAX),
-            bytes: AtomicUsize::new(usize::MAX),
         }
     }
 }
@@ -66,22 +60,7 @@ impl LearnedSize {
     /// The most entries of a batch.
     #[must_use]
     pub fn max_entries(&self) -> u32 {
-        self.replied.load(Relaxed).min(self.entries.load(Relaxed))
-    }
-
-    /// The most bytes of a batch.
-    #[must_use]
-    pub fn max_bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
-    }
-
-    /// Notes that the upstream refused a request with `entries` and `bytes` for this `bound`.
-    /// Whatever was refused is above its limit, so batches keep at least half of that limit.
-    pub fn on_refused(&self, bound: Bound, entries: u32, bytes: usize) {
-        match bound {
-            Bound::Entries => _ = self.entries.fetch_min((entries / 2).max(1), Relaxed),
-            Bound::Bytes => _ = self.bytes.fetch_min((bytes / 2).max(1), Relaxed),
-        }
+        self.replied.load(Relaxed)
     }
 
     /// Notes that the reply to `entries` had `bytes`, where `bound` is allowed.
@@ -106,17 +85,6 @@ impl LearnedSize {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_refused_request_halves_its_own_bound_and_replies_do_not_lift_it() {
-        let size = LearnedSize::default();
-        size.on_refused(Bound::Entries, 64, 1_000);
-        size.on_refused(Bound::Entries, 128, 2_000);
-        size.on_reply(32, 32, 64 << 10);
-        assert_eq!((size.max_entries(), size.max_bytes()), (32, usize::MAX));
-        size.on_refused(Bound::Bytes, 2, 1_000);
-        assert_eq!((size.max_entries(), size.max_bytes()), (32, 500));
-    }
 
     #[test]
     fn large_parts_bound_the_next_batch_at_once_and_small_ones_lift_the_bound_slowly() {

@@ -53,7 +53,7 @@ pub struct Plan {
     pub(super) reply: ReplyShape,
     pub(super) rules: Rules,
     pub(super) learned: Arc<Learned>,
-    /// Whether replies have parts, or refusals lower the size of batches.
+    /// Whether replies have parts, whose size bounds that of batches.
     pub(super) learns_size: bool,
     lift: Option<Lift>,
     key_names: Vec<String>,
@@ -193,7 +193,7 @@ impl Plan {
             maps,
             reply: shape.reply,
             learned: Arc::new(Learned::new(&rules.matching)),
-            learns_size: has_parts || !rules.unbatch_on.is_empty(),
+            learns_size: has_parts,
             rules,
             lift: shape.lift,
             key_names: marked.key_names,
