@@ -101,6 +101,7 @@ struct Seen {
 #[derive(Debug, Default)]
 pub(super) struct Kinds {
     pub(super) sorting: Sorting,
+    first: Option<Kind>,
     seen: BTreeMap<Kind, Seen>,
     sums: [Sum; CLASSES],
     /// The two latest latencies of each class.
@@ -119,6 +120,14 @@ impl Kinds {
         rtt: Duration,
         outcome: Outcome,
     ) -> Outcome {
+        // The only kind there is has none to be compared with.
+        if *self.first.get_or_insert(kind) == kind
+            && self.seen.is_empty()
+            && outcome == Outcome::Success
+        {
+            (self.spared[class], self.latest[class]) = (Some(now), [rtt, self.latest[class][0]]);
+            return outcome;
+        }
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now - at < RECENT);
         let seen = self.seen(kind, now);
         let was_exhausted = is_recent(seen.exhausted);

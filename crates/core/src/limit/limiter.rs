@@ -365,7 +365,7 @@ impl Limiter {
             return;
         }
         // The time of a late batch tells only about that batch: others went past it.
-        let outcome = match self.learn_kind(now, &sent, outcome) {
+        let outcome = match self.learn_kind((now, rtt), &sent, outcome) {
             Outcome::Success if late && !self.rule().is_open() => Outcome::Failed,
             outcome => outcome,
         };
@@ -382,12 +382,17 @@ impl Limiter {
     }
 
     /// Judges the kind of a batch, and adds the class that it moves to.
-    fn learn_kind(&mut self, now: Instant, sent: &Sent, outcome: Outcome) -> Outcome {
+    fn learn_kind(
+        &mut self,
+        (now, rtt): (Instant, Duration),
+        sent: &Sent,
+        outcome: Outcome,
+    ) -> Outcome {
         let (Some(kinds), Some(kind)) = (&mut self.kinds, sent.kind) else {
             return outcome;
         };
         let before = kinds.sorting.class_of(kind);
-        let outcome = kinds.learn((kind, sent.class), now, now - sent.at, outcome);
+        let outcome = kinds.learn((kind, sent.class), now, rtt, outcome);
         if (self.classes()..CLASSES).contains(&self.class_of(kind))
             && let Some(mut rule) = self.rule().for_other_kinds()
         {

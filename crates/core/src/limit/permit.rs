@@ -242,6 +242,9 @@ impl State {
 
     /// Wakes whoever is first for each class.
     fn wake_first(&mut self) {
+        if self.line.is_empty() {
+            return;
+        }
         let last = self.limiter.classes() - 1;
         for class in 0..=last {
             // Under two limits, a waiter may name classes that only the other one has.

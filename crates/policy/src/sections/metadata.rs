@@ -292,7 +292,9 @@ pub fn application_baggage<'a>(
 /// By length first. The keys of each call are looked up here, and few names have the same
 /// length as one of them, so few are compared.
 fn order(a: &str, b: &str) -> Ordering {
-    a.len().cmp(&b.len()).then_with(|| a.cmp(b))
+    // Most names differ in their length or their last byte, which costs less than a comparison.
+    let brief = |name: &str| (name.len(), name.as_bytes().last().copied());
+    brief(a).cmp(&brief(b)).then_with(|| a.cmp(b))
 }
 
 /// Whether `name` is `pattern`, or begins with what stands before its `*`.

@@ -71,7 +71,7 @@ impl Count {
 
     /// Counts the call by the status in `headers`, without reading its message.
     pub(super) fn on_status(&mut self, headers: &HeaderMap) {
-        let status = headers.get(Status::GRPC_STATUS);
+        let status = crate::http2::field(headers, &Status::GRPC_STATUS);
         let code = status.and_then(|status| status.to_str().ok()?.parse().ok());
         self.on(code.unwrap_or(NONE));
     }

@@ -158,3 +158,13 @@ pub(super) fn repair(block: &Decoder, coded: Option<&[u8]>, to: &mut Vec<u8>) ->
     }
     fault
 }
+
+/// The first value of the field `name`. A head has so few fields that comparing their names costs
+/// less than a look-up, which hashes the name.
+#[inline]
+pub(crate) fn field<'a>(
+    headers: &'a http::HeaderMap,
+    name: &HeaderName,
+) -> Option<&'a http::HeaderValue> {
+    headers.iter().find(|it| it.0 == name).map(|it| it.1)
+}

@@ -15,7 +15,7 @@ mod inbox;
 pub(crate) mod long_path;
 mod windows;
 
-pub(crate) use fields::{MALFORMED, escaped_authority};
+pub(crate) use fields::{MALFORMED, escaped_authority, field};
 pub(crate) use filter::{FrameFilter, GoAway, Received};
 pub(crate) use inbox::{Inbox, Unread};
 pub(crate) use windows::Windows;

@@ -32,7 +32,7 @@ use tonic::{Code, Status};
 use tower::ServiceBuilder;
 
 use super::caller::Caller;
-use crate::{call::ByStatus, pipeline::Partition};
+use crate::{call::ByStatus, http2::field, pipeline::Partition};
 
 /// The limit and the queue of one upstream.
 #[derive(Clone, Debug)]
@@ -277,7 +277,7 @@ impl Turn {
             self.end(Code::DeadlineExceeded);
             return response.await;
         };
-        let code = response.headers().get(Status::GRPC_STATUS);
+        let code = field(response.headers(), &Status::GRPC_STATUS);
         self.end(code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes())));
         response
     }

@@ -150,14 +150,15 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
 
 /// The flow of a call that is in no batch, by the same identity as a batched call's.
 pub(crate) fn flow(rules: &MetadataRules, head: &Parts) -> u8 {
-    let headers = head.headers.iter();
-    let own = headers.filter(|(name, _)| rules.role(name.as_str()) == Role::Identity);
-    let own: HeaderMap = own.map(|(name, it)| (name.clone(), it.clone())).collect();
+    let is_own = |name: &HeaderName| rules.role(name.as_str()) == Role::Identity;
     let peer = head.extensions.get::<ClientCertificate>();
-    match peer.filter(|_| rules.by_certificate()) {
-        None if own.is_empty() => 0,
-        peer => Identity::new(own, peer.map_or(&[], ClientCertificate::digest)).flow(),
+    let peer = peer.filter(|_| rules.by_certificate());
+    if peer.is_none() && !head.headers.keys().any(is_own) {
+        return 0;
     }
+    let own = head.headers.iter().filter(|(name, _)| is_own(name));
+    let own = own.map(|(name, it)| (name.clone(), it.clone())).collect();
+    Identity::new(own, peer.map_or(&[], ClientCertificate::digest)).flow()
 }
 
 /// What a caller that asks is told of a call that was in no batch: that it was forwarded, or

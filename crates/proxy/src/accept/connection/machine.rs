@@ -23,7 +23,7 @@ use crate::{
         guard::FrameMonitor,
         request::{IncomingBody, Requests, response::ResponseBody},
     },
-    http2::{MALFORMED, Received, Windows},
+    http2::{MALFORMED, Received, Windows, field},
 };
 
 /// The first receive window of a connection: large enough that a burst of small calls never waits
@@ -127,7 +127,7 @@ where
                 Poll::Ready(None) => break Poll::Ready(Ok(())),
                 Poll::Pending => break Poll::Pending,
             };
-            if request.headers().contains_key(MALFORMED) {
+            if field(request.headers(), &MALFORMED).is_some() {
                 respond.send_reset(Reason::PROTOCOL_ERROR);
                 around.streams.execute(async {});
                 continue;

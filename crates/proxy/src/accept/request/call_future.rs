@@ -37,7 +37,7 @@ use crate::{
 /// before it goes on. It is sent as it is, unless its route needs its message.
 const UNARY_WITHIN: Duration = Duration::from_millis(100);
 
-/// A call about which nothing is decided yet.
+/// A call about which nothing is decided yet. It is boxed, since it is large and passed on often.
 pub(super) struct Arrived {
     pub(super) route: Arc<MethodRoute>,
     pub(super) head: Parts,
@@ -62,7 +62,7 @@ pin_project! {
     #[project = StepProjection]
     pub(super) enum Step<A> {
         Reading {
-            call: Option<Arrived>,
+            call: Option<Box<Arrived>>,
             needs_message: bool,
             patience: Option<Pin<Box<Sleep>>>,
         },
@@ -70,7 +70,7 @@ pin_project! {
             method: usize,
             entries: u32,
             record: Option<Arc<CallRecord>>,
-            kept: Option<Box<(Arrived, Bytes)>>,
+            kept: Option<(Box<Arrived>, Bytes)>,
             #[pin]
             answer: A,
         },
@@ -80,7 +80,7 @@ pin_project! {
 }
 
 impl<A> Step<A> {
-    pub(super) const fn reading(call: Arrived, needs_message: bool) -> Self {
+    pub(super) const fn reading(call: Box<Arrived>, needs_message: bool) -> Self {
         Self::Reading {
             call: Some(call),
             needs_message,
@@ -117,7 +117,7 @@ impl<S: Submit> Future for CallFuture<S> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
         loop {
-            let response = match this.step.as_mut().project() {
+            let mut response = match this.step.as_mut().project() {
                 StepProjection::Waiting {
                     method,
                     entries,
@@ -130,7 +130,7 @@ impl<S: Submit> Future for CallFuture<S> {
                     let origin = outcome.as_ref().err().and_then(origin_of);
                     if let Some(kept) = kept.take_if(|_| matches!(origin, Some(Origin::SendAlone)))
                     {
-                        let ((call, body), reason) = (*kept, Reason::Unanswered);
+                        let ((call, body), reason) = (kept, Reason::Unanswered);
                         dispatcher.methods[*method]
                             .metrics
                             .on_alone(reason.label(), *entries);
@@ -145,7 +145,8 @@ impl<S: Submit> Future for CallFuture<S> {
                     needs_message,
                     patience,
                 } => {
-                    let Arrived { head, body, .. } = call.as_mut().expect("a body is read once");
+                    let Arrived { head, body, .. } =
+                        call.as_deref_mut().expect("a body is read once");
                     let read = match body.poll_whole(cx, &head.headers) {
                         Poll::Ready(read) => Some(read),
                         Poll::Pending if *needs_message => return Poll::Pending,
@@ -168,8 +169,11 @@ impl<S: Submit> Future for CallFuture<S> {
                     response.take().expect("a call is answered once")
                 }
             };
-            let response = response::count_unread(response, this.from);
-            return Poll::Ready(response::logged(this.access.take(), response));
+            response::count_unread(&mut response, this.from);
+            return Poll::Ready(match this.access.take() {
+                Some(line) => response::logged(line, response),
+                None => response,
+            });
         }
     }
 }

@@ -163,12 +163,12 @@ impl<S: Submit> Dispatcher<S> {
         };
         let body = BodyReader::new(body, HEADER + bound, deadline);
         let route = Arc::clone(route);
-        let call = Arrived {
+        let call = Box::new(Arrived {
             route,
             head,
             body,
             finding,
-        };
+        });
         match needs_message || spec.admit.is_some() {
             true => Step::reading(call, needs_message),
             false => self.next(call, None, access),
@@ -208,7 +208,7 @@ impl<S: Submit> Dispatcher<S> {
     #[inline]
     pub(super) fn next(
         &self,
-        call: Arrived,
+        call: Box<Arrived>,
         read: Option<Result<Bytes, ReadError>>,
         access: &mut Option<Box<AccessLine>>,
     ) -> Step<S::Answer> {
@@ -267,7 +267,7 @@ impl<S: Submit> Dispatcher<S> {
     fn submit(
         &self,
         method: usize,
-        call: Arrived,
+        call: Box<Arrived>,
         inspected: Inspected,
         body: Option<Bytes>,
         access: &mut Option<Box<AccessLine>>,
@@ -297,7 +297,7 @@ impl<S: Submit> Dispatcher<S> {
             method,
             entries: inspected.entries,
             record,
-            kept: body.map(|body| Box::new((call, body))),
+            kept: body.map(|body| (call, body)),
             answer,
         }
     }
@@ -306,7 +306,7 @@ impl<S: Submit> Dispatcher<S> {
     /// why, if its method batches. The future is boxed, since it is large.
     pub(super) fn single(
         &self,
-        call: Arrived,
+        call: Box<Arrived>,
         whole: Option<Bytes>,
         reason: Option<Reason>,
         admit: Option<Admit>,
@@ -316,7 +316,7 @@ impl<S: Submit> Dispatcher<S> {
             mut head,
             body,
             ..
-        } = call;
+        } = *call;
         let deadline = body.deadline;
         let admit = admit.unwrap_or_else(|| {
             let unary = whole

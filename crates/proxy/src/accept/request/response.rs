@@ -112,15 +112,11 @@ pub(super) fn not_grpc(head: &Parts) -> Response<ResponseBody> {
 
 /// Counts the large parts of an answer until `to` has taken them. No upstream's flow control
 /// holds back the head of an answer, or a message that was made here.
-pub(super) fn count_unread(
-    mut response: Response<ResponseBody>,
-    to: &Arc<ClientConnection>,
-) -> Response<ResponseBody> {
+pub(super) fn count_unread(response: &mut Response<ResponseBody>, to: &Arc<ClientConnection>) {
     hold_large(response.headers_mut(), to);
-    response.map(|body| match body {
-        ResponseBody::Message(message) => ResponseBody::Message(to.hold_unread(message)),
-        other => other,
-    })
+    if let ResponseBody::Message(message) = response.body_mut() {
+        *message = to.hold_unread(std::mem::take(message));
+    }
 }
 
 /// Counts the large values of `headers` until `to` has taken them.
@@ -137,15 +133,12 @@ pub(super) fn hold_large(headers: &mut HeaderMap, to: &Arc<ClientConnection>) {
     }
 }
 
-/// Notes how the call of `line` was answered, if it has one, or arranges for its end to be
+/// Notes how the call of `line` was answered, or arranges for its end to be
 /// noted: the status of a forwarded call may come in its trailers.
 pub(super) fn logged(
-    line: Option<Box<AccessLine>>,
+    mut line: Box<AccessLine>,
     response: Response<ResponseBody>,
 ) -> Response<ResponseBody> {
-    let Some(mut line) = line else {
-        return response;
-    };
     line.on_head(response.status().as_u16());
     if let Some(status) = status_in(response.headers()) {
         line.on_status(status);
@@ -256,7 +249,11 @@ mod tests {
             max_unfinished_bytes: 2 * SMALL,
             ..Guards::default()
         });
-        let of = |length: usize| count_unread(status(Status::unknown("x".repeat(length))), &from);
+        let of = |length: usize| {
+            let mut response = status(Status::unknown("x".repeat(length)));
+            count_unread(&mut response, &from);
+            response
+        };
         let short = [of(SMALL - 1), of(SMALL - 1), of(SMALL - 1)];
         assert!(!from.exceeds_byte_share());
         let long = of(2 * SMALL);

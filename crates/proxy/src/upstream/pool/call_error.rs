@@ -15,7 +15,10 @@ use percent_encoding::percent_decode;
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::connection::ConnectionState;
-use crate::{call::Origin, http2::MALFORMED};
+use crate::{
+    call::Origin,
+    http2::{MALFORMED, field},
+};
 
 /// Why a call has no answer, or only part of one.
 #[derive(Clone, Debug)]
@@ -67,7 +70,7 @@ impl CallError {
 
     /// The `headers` or trailers of its reply had an illegal field, if they say so.
     pub(crate) fn malformed(upstream: &str, headers: &HeaderMap) -> Option<Self> {
-        let why = String::from_utf8_lossy(headers.get(MALFORMED)?.as_bytes());
+        let why = String::from_utf8_lossy(field(headers, &MALFORMED)?.as_bytes());
         let what = format!("upstream {upstream} sent illegal metadata: {why}");
         Some(Self {
             status: Status::internal(what),

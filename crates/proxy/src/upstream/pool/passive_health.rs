@@ -104,7 +104,7 @@ impl PickedEndpoint {
 
 /// `None` if the head is not gRPC's, or if its status is still to come in the trailers.
 fn signal_of(status: StatusCode, headers: &HeaderMap) -> Option<HealthSignal> {
-    let Some(code) = headers.get(Status::GRPC_STATUS) else {
+    let Some(code) = crate::http2::field(headers, &Status::GRPC_STATUS) else {
         // This is how a proxy says that the service behind it is gone or full.
         return (of_http(status) == Code::Unavailable).then_some(HealthSignal::Unavailable);
     };
