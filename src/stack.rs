@@ -162,7 +162,9 @@ impl Stack {
         metrics: Metrics,
     ) -> Result<Self, StackError> {
         let upstreams = move |_: &Policy| Ok((Lanes::single(upstream.clone()), forward.clone()));
-        Self::assemble(policy, None, Box::new(upstreams), None, metrics).await
+        // ferry does not see that upstream's replies, so it has no evidence for a breaker.
+        let policy = policy.clone().always_merging();
+        Self::assemble(&policy, None, Box::new(upstreams), None, metrics).await
     }
 
     /// `groups` are the groups that `/ready` waits for, if there are any.

@@ -2,7 +2,7 @@
 //! and what batching would have done for observed methods. It answers with JSON, or in words
 //! with `?format=text`.
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 
 use axum::{
     Json,
@@ -12,7 +12,10 @@ use axum::{
 };
 use ferry_layers::batch::NotMerging;
 use ferry_policy::{self as policy, Mode};
-use ferry_proxy::telemetry::{Forecast, ObservedCounts, SeparatingKey, reasons};
+use ferry_proxy::{
+    breaker::Breakers,
+    telemetry::{Forecast, ObservedCounts, SeparatingKey, reasons},
+};
 use serde::{Serialize, Serializer};
 
 use super::controls::{Controls, Shared};
@@ -22,6 +25,8 @@ use super::controls::{Controls, Shared};
 pub(crate) struct MethodCounts {
     #[serde(skip)]
     pub(crate) not_merging: Option<NotMerging>,
+    #[serde(skip)]
+    pub(crate) breakers: Option<Arc<Breakers>>,
     /// Entries that went alone, by reason.
     pub(crate) alone: BTreeMap<String, u64>,
     /// The metadata key because of which the last one went alone.
@@ -41,7 +46,10 @@ struct MethodPlan {
     mode: &'static str,
     /// Whether its latest batches merged calls, and if not, why.
     merging: bool,
-    why_not_merging: Option<&'static str>,
+    /// A method that merges has this too, if some of its models do not.
+    why_not_merging: Option<String>,
+    /// Audits by their result.
+    audits: Option<BTreeMap<&'static str, u64>>,
     /// What is done with it, in the words of `ferry check`.
     #[serde(serialize_with = "as_map")]
     plan: Vec<(&'static str, String)>,
@@ -62,8 +70,19 @@ impl MethodPlan {
             writeln!(text, "  {name:<11}{what}").expect("a String takes all that is written");
         };
         self.plan.iter().for_each(|(name, what)| line(name, what));
-        let why_not = self.why_not_merging.map(|why| format!("no: {why}"));
+        let verdict = if self.merging { "in part" } else { "no" };
+        let why_not = self
+            .why_not_merging
+            .as_ref()
+            .map(|why| format!("{verdict}: {why}"));
         line("merging", why_not.as_deref().unwrap_or("yes"));
+        if let Some(audits) = &self.audits {
+            let all: Vec<_> = audits
+                .iter()
+                .map(|(result, n)| format!("{n} {result}"))
+                .collect();
+            line("audits", &all.join(", "));
+        }
         let counts = &self.counts;
         if !counts.alone.is_empty() {
             let reasons = reasons(&counts.alone, counts.last_key.as_deref());
@@ -142,12 +161,16 @@ fn plans(controls: &Controls) -> Plans {
     let methods = policy.methods.iter().map(|method| {
         let counts = (controls.counts)(&method.path);
         let why_not_merging = why_not_merging(method.mode, &counts);
+        let breakers = counts.breakers.as_ref();
+        let held = breakers.and_then(|it| it.why_not_merging());
+        let may_merge = held.is_none() || breakers.is_some_and(|it| it.has_merging_model());
         MethodPlan {
             method: method.path[1..].to_owned(),
             mode: method.mode.name(),
             plan: policy::plan(&policy, method),
-            merging: why_not_merging.is_none(),
-            why_not_merging,
+            merging: may_merge && why_not_merging.is_none(),
+            why_not_merging: held.or(why_not_merging.map(Into::into)),
+            audits: breakers.and_then(|it| it.audits()),
             counts,
         }
     });

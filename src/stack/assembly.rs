@@ -20,6 +20,7 @@ use ferry_layers::{
 use ferry_policy::{CollectorSettings, Health, Method, Mode, Policy, Routes, Upstream};
 use ferry_proxy::{
     accept::request::{DispatchMethod, Dispatcher, Observer},
+    breaker::BreakerMetrics,
     call::{BarrierRule, Barriers, ByStatus},
     forward::{Broadcast, Forward, Forwarder},
     health,
@@ -27,7 +28,10 @@ use ferry_proxy::{
         BarrierWait, BatchTimeout, CallRules, MethodRules, RecordCallsLayer, RetryLayer, Sharded,
         WaitForReady, Waiting,
     },
-    route::{Admission, router::Router},
+    route::{
+        Admission,
+        router::{Guarded, Router},
+    },
     telemetry::{
         AccessLog, CallRecords, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
         ObservedMetrics, Recent, SeparatingKey, SeparatingKeys, Traces,
@@ -40,7 +44,7 @@ use super::{
     StackError,
     readiness::Readiness,
     time_of_day::{common_origin, keep_aligned},
-    upstreams::Lanes,
+    upstreams::{self, Lanes},
 };
 use crate::admin::MethodCounts;
 
@@ -57,6 +61,9 @@ pub(super) struct Assembly {
     retries: IntCounterVec,
     validation_failures: IntCounterVec,
     limited_calls: IntCounterVec,
+    breaker_metrics: BreakerMetrics,
+    /// Those of the policy in force, by method.
+    breakers: Mutex<HashMap<String, Guarded>>,
     readiness: Arc<Readiness>,
     /// The services that the policy in force knows, for those who watch their health.
     services: health::Services,
@@ -111,6 +118,8 @@ impl Assembly {
             retries: metrics.retries()?,
             validation_failures: metrics.validation_failures()?,
             limited_calls: metrics.limited_calls()?,
+            breaker_metrics: metrics.breakers()?,
+            breakers: Mutex::default(),
             readiness: Arc::clone(readiness),
             services: health::Services::default(),
             records: CallRecords::default(),
@@ -136,6 +145,8 @@ impl Assembly {
         let exporter = self.exporter(policy)?;
         let (lanes, forward) = (self.upstreams)(policy)?;
         let broadcast = Broadcast::of(policy, &forward)?;
+        let breakers = upstreams::breakers(policy, &forward, &self.breaker_metrics);
+        lock(&self.breakers).clone_from(&breakers);
         let Lanes { services, keys, .. } = lanes;
         let timeout = BatchTimeout::from(policy);
         let retry = RetryLayer::of_methods(&methods, timeout, self.retries.clone());
@@ -206,6 +217,7 @@ impl Assembly {
         Ok(Dispatcher {
             router: Router::of(routes, &self.validation_failures)
                 .limiting(admission)
+                .guarded(breakers.into_values().collect())
                 .watching(self.separating(policy)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),
@@ -289,7 +301,10 @@ impl Assembly {
         let reasons = queues.map(|queue| queue.why_not_merging(path));
         // The group that has most to say stands for all.
         let reason = reasons.min_by_key(|it| it.map(|it| it == NotMerging::NoCalls));
-        self.counters.counts(path, reason.flatten())
+        MethodCounts {
+            breakers: lock(&self.breakers).get(path).map(|it| Arc::clone(&it.0)),
+            ..self.counters.counts(path, reason.flatten())
+        }
     }
 
     /// The exporter for the spans that `policy` asks for: the present one, if that is for the
@@ -394,6 +409,7 @@ impl MethodCounters {
         let observed = lock(&self.observed).get(path).cloned();
         MethodCounts {
             not_merging,
+            breakers: None,
             last_key: counters.as_ref().and_then(|counters| counters.last_key()),
             alone: counters
                 .map(|counters| counters.alone())

@@ -1,15 +1,18 @@
 //! Where a policy's batches and its other calls go: to the Raft groups in this process, or to a
 //! service elsewhere.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
-use ferry_policy::{Method, Mode, Policy, Upstream};
+use ferry_policy::{Method, Mode, Policy, Routes, Upstream};
 use ferry_proxy::{
+    breaker::{BreakerMetrics, Breakers},
     call::BatchMethod,
     forward::Forward,
-    pipeline::{DroppedKeys, GroupKey, RemoteBatches},
+    pipeline::{DroppedKeys, GroupKey, RemoteBatches, Sampler},
+    route::router::Guarded,
     upstream::{LeaderTracker, RemoteClient},
 };
+use tonic::Code;
 
 use super::{
     Batches, StackError,
@@ -96,15 +99,59 @@ fn remote(
     methods: &[&Method],
     policy: &Policy,
 ) -> (Lanes, Forward) {
-    let batches = RemoteBatches {
+    let routes = Routes::of(policy);
+    // A policy that retries UNKNOWN expects that after a lost connection.
+    let is_idempotent = |place: &usize| {
+        let retry = methods[*place].on_error.retry.as_ref();
+        routes.get(&methods[*place].path).idempotent
+            && retry.is_none_or(|it| !it.on.contains(&Code::Unknown))
+    };
+    let idempotent = (0..methods.len()).filter(is_idempotent).collect();
+    let upstream =
+        batches(&client, tracker.as_ref(), methods, policy).into_service_with(idempotent);
+    (Lanes::single(upstream), Forward::Remote(client, tracker))
+}
+
+fn batches(
+    client: &RemoteClient,
+    tracker: Option<&LeaderTracker>,
+    methods: &[&Method],
+    policy: &Policy,
+) -> RemoteBatches {
+    RemoteBatches {
         client: client.clone(),
-        tracker: tracker.clone(),
+        tracker: tracker.cloned(),
         methods: methods.iter().map(|method| batch_method(method)).collect(),
         timeout: policy.into(),
         dropped: DroppedKeys(policy.extensions().dropped.clone()),
+    }
+}
+
+/// The breakers of each method of `policy`, by its path.
+pub(super) fn breakers(
+    policy: &Policy,
+    forward: &Forward,
+    metrics: &BreakerMetrics,
+) -> HashMap<String, Guarded> {
+    let (Forward::Remote(client, tracker), false) = (forward, policy.extensions().always_merges)
+    else {
+        return HashMap::new();
     };
-    let upstream = batches.into_service();
-    (Lanes::single(upstream), Forward::Remote(client, tracker))
+    let all = policy.methods.iter().filter_map(|method| {
+        let is_sampled = method.mode == Mode::Observe && method.plan.rules().audit.is_some();
+        let sampler = is_sampled.then(|| {
+            Arc::new(Sampler::new(batches(
+                client,
+                tracker.as_ref(),
+                &[method],
+                policy,
+            )))
+        });
+        let breakers = (is_sampled || method.mode == Mode::Enforce)
+            .then(|| Breakers::new(policy, method, metrics))?;
+        Some((method.path.clone(), (Arc::new(breakers), sampler)))
+    });
+    all.collect()
 }
 
 pub(super) fn batch_method(method: &Method) -> BatchMethod {

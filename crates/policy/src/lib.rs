@@ -12,6 +12,8 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+#[doc(hidden)]
+pub mod compare;
 mod describe;
 mod infer;
 mod load;
@@ -40,6 +42,6 @@ pub use {
     method::Descriptors,
     routes::{Fallback, Merge, RouteSpec, Routes, Target},
     sections::{Layout, Limited, Role, application_baggage},
-    services::{Check, OnFailure},
+    services::{Check, OnFailure, kserve},
     yaml::spelling::{address, endpoint, selector},
 };

@@ -228,6 +228,14 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
         }
     }
     let methods = method::check_all(file.methods, &descriptors, embedded, found);
+    let audited = methods.iter().filter(|it| it.plan.rules().audit.is_some());
+    let audited = audited.filter_map(|it| {
+        Some((
+            it.path.clone(),
+            descriptors.method(&it.path[1..]).ok()?.output(),
+        ))
+    });
+    metadata.extensions.audited = audited.collect();
     metadata.extensions.broadcast = broadcast::check(&broadcast, &methods, &descriptors, found);
     metadata.extensions.limited = limited::check(file.limited, &descriptors, embedded, found);
     metadata.extensions.lacks_health = file.health.is_none();

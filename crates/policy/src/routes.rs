@@ -6,7 +6,7 @@ use ferry_layers::wire::Plan;
 
 use crate::{
     sections::{Health, Idempotent, Limited, MetadataRules, Method, Mode, Policy, Upstream},
-    services::Check,
+    services::{Check, stepwise_method},
 };
 
 const HEALTH: &str = "/grpc.health.v1.Health/";
@@ -32,6 +32,10 @@ pub struct RouteSpec {
     pub oversized: Fallback,
     /// Sending a call singly does all that a batch of one would.
     pub may_skip_window: bool,
+    /// A barrier orders its calls, so they pass the windows even while they do not merge.
+    pub is_ordered: bool,
+    /// An error that names another leader may follow a first write.
+    pub is_stepwise: bool,
     /// A lost connection gives UNAVAILABLE, on which clients call again.
     pub idempotent: bool,
     /// Calls wait through an outage.
@@ -141,13 +145,17 @@ impl Routes {
             routes.edit(&method.path, |spec| {
                 spec.merge = merge;
                 spec.set_plan(&method.plan, method.max_message_bytes);
-                spec.may_skip_window = may_skip_window(policy, method);
+                spec.is_ordered = is_ordered(policy, method);
+                spec.may_skip_window = !spec.is_ordered && may_skip_window(policy, method);
                 let is_bound = spec.may_skip_window && !policy.keeps_deadlines();
                 spec.timeout = is_bound.then_some(policy.batch_timeout);
             });
         }
         for (path, check) in Check::of_policy(policy) {
             routes.edit(path, |spec| spec.check = Some(check));
+        }
+        if let Some(path) = stepwise_method(policy) {
+            routes.edit(path, |spec| spec.is_stepwise = true);
         }
         for limited in &extensions.limited {
             routes.edit(&limited.path, |spec| spec.admit = Some(limited.clone()));
@@ -240,11 +248,13 @@ impl RouteSpec {
 }
 
 fn may_skip_window(policy: &Policy, method: &Method) -> bool {
-    let mut batched = policy.methods.iter().filter(|it| it.mode == Mode::Enforce);
     method.mode == Mode::Enforce
         && matches!(policy.upstream, Upstream::Remote { .. })
         && (method.path == method.target || method.plan.rules().lone_path.is_some())
         && method.on_error.retry.is_none()
-        && method.barrier.is_empty()
-        && !batched.any(|other| other.barrier.contains(&method.path))
+}
+
+fn is_ordered(policy: &Policy, method: &Method) -> bool {
+    let mut batched = policy.methods.iter().filter(|it| it.mode == Mode::Enforce);
+    !method.barrier.is_empty() || batched.any(|other| other.barrier.contains(&method.path))
 }

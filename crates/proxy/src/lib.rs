@@ -1,7 +1,7 @@
 //! ferry's proxy. Its modules follow a call, and imports run one way:
 //!
 //! ```text
-//! accept ─► route ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► telemetry
+//! accept ─► route ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► telemetry ─► breaker
 //! ```
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
@@ -9,6 +9,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod accept;
+pub mod breaker;
 pub mod call;
 pub mod clients;
 pub mod forward;

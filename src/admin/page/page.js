@@ -347,6 +347,9 @@
     unbatchable_if: "they meet an unbatchable_if condition",
     partitions: "more kinds of call waited than queue.max_partitions allows",
     unanswered: "the batch's reply had nothing for them, so they were sent again",
+    doubt: "their parts of a reply may have been others', so they were sent again",
+    suspended: "merging was suspended",
+    sequence: "they belong to a model's sequence",
     unreadable: "they do not parse as the descriptors say",
     too_large: "they exceed max_message_bytes",
     duplicate_key: "one call has the same key twice",
@@ -368,7 +371,9 @@
     say("assumption", forecasts.length ? forecasts[0].forecast.assumption : "");
     const reasons = told.methods.flatMap((one) => Object.entries((one.mode === "observe" && one.observed ? one.observed : one).alone)
       .map(([reason, count]) => ({ method: one.method, reason, count }))).sort((a, b) => b.count - a.count);
-    list("merging", told.methods.map((one) => item(short(one.method), one.merging ? "merging." : `not merging: ${one.why_not_merging}.`)));
+    const merging = (one) => one.why_not_merging ? `${one.merging ? "merging in part" : "not merging"}: ${one.why_not_merging}.` : "merging.";
+    const audits = (one) => one.audits ? ` Audits: ${number(one.audits.same)} same, ${number(one.audits.different)} different.` : "";
+    list("merging", told.methods.map((one) => item(short(one.method), merging(one) + audits(one))));
     list("unbatched", [
       ...told.separating_keys.map((one) => item(one.key, `${one.effect}. ${one.advice}`, one.yaml)),
       ...reasons.map(({ method, reason, count }) => item(short(method), `${number(count)} entries since start, because ${REASONS[reason] || "of their encoding or content"} (${reason}).`)),

@@ -1,12 +1,10 @@
 //! Turns answers into JSON, and finds the fields in which two of them differ.
 
-use std::collections::BTreeSet;
-
-use ferry_layers::wire::frame::STATUS_NAMES;
+use ferry_layers::wire::{frame::STATUS_NAMES, rules::Audit};
+use ferry_policy::compare::{Difference, differences, in_json};
 use ferry_proxy::{telemetry::EXPLAIN, upstream::Replies};
 use http::HeaderMap;
-use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
-use serde::Serialize;
+use prost_reflect::MessageDescriptor;
 use serde_json::{Value, json};
 use tonic::Status;
 
@@ -19,14 +17,6 @@ pub(super) struct Answer {
     fields: Value,
     /// What ferry says that it did with the call.
     pub(super) explained: String,
-}
-
-/// A field whose value depends on batching.
-#[derive(Debug, PartialEq, Serialize)]
-pub(super) struct Difference {
-    pub(super) field: String,
-    pub(super) single: Value,
-    pub(super) batched: Value,
 }
 
 impl Answer {
@@ -73,46 +63,23 @@ impl Answer {
         (text("code"), text("message"))
     }
 
-    /// How the `batched` answer differs from this one, apart from the `ignored` fields.
-    pub(super) fn differences(&self, batched: &Self, ignored: &[String]) -> Vec<Difference> {
-        let mut all = Vec::new();
-        if self.status().0 == batched.status().0 {
-            walk("", &self.fields, &batched.fields, &mut all);
-        } else {
-            // All else follows from that.
-            let whole = |(code, message): (&str, &str)| json!(format!("{code} {message}").trim());
-            let (single, batched) = (whole(self.status()), whole(batched.status()));
-            walk("status.code", &single, &batched, &mut all);
+    /// How the `batched` answer differs from this one, beyond what is `allowed`.
+    pub(super) fn differences(&self, batched: &Self, allowed: &Audit) -> Vec<Difference> {
+        if batched.explained.contains("reason=doubt") {
+            let (single, batched) = (json!("its own part"), json!("in doubt, and sent again"));
+            return vec![Difference {
+                field: "reply".into(),
+                single,
+                batched,
+            }];
         }
-        all.retain(|it| !ignored.iter().any(|pattern| is_within(&it.field, pattern)));
-        all
+        if self.status().0 == batched.status().0 {
+            return differences(&self.fields, &batched.fields, allowed);
+        }
+        // All else follows from that.
+        let whole = |(code, text): (&str, &str)| json!({"status": {"code": format!("{code} {text}").trim()}});
+        differences(&whole(self.status()), &whole(batched.status()), allowed)
     }
-}
-
-impl Difference {
-    /// Whether programs rarely depend on it: the text and details of an error, or metadata.
-    pub(super) fn is_minor(&self) -> bool {
-        !self.field.starts_with("reply") && self.field != "status.code"
-    }
-}
-
-/// The message in JSON, or its bytes if the descriptors do not suffice.
-fn in_json(bytes: &[u8], kind: &MessageDescriptor) -> Value {
-    let options = SerializeOptions::new().use_proto_field_name(true);
-    let raw = |bytes: &[u8]| json!(bytes.escape_ascii().to_string());
-    let Ok(message) = DynamicMessage::decode(kind.clone(), bytes) else {
-        return raw(bytes);
-    };
-    let json = message.serialize_with_options(serde_json::value::Serializer, &options);
-    let mut json = json.unwrap_or_else(|_| raw(bytes));
-    let mut unknown = Vec::new();
-    message
-        .unknown_fields()
-        .for_each(|it| it.encode(&mut unknown));
-    if let (Some(fields), false) = (json.as_object_mut(), unknown.is_empty()) {
-        fields.insert("(unknown fields)".into(), raw(&unknown));
-    }
-    json
 }
 
 fn own(metadata: &HeaderMap) -> Value {
@@ -129,48 +96,6 @@ fn own(metadata: &HeaderMap) -> Value {
     own.map(|name| (name.to_string(), values(name))).collect()
 }
 
-fn walk(path: &str, single: &Value, batched: &Value, all: &mut Vec<Difference>) {
-    match (single, batched) {
-        (Value::Object(one), Value::Object(other)) => {
-            for key in one.keys().chain(other.keys()).collect::<BTreeSet<_>>() {
-                let path = format!("{path}.{key}");
-                walk(
-                    path.trim_start_matches('.'),
-                    &single[key],
-                    &batched[key],
-                    all,
-                );
-            }
-        }
-        (Value::Array(one), Value::Array(other)) => {
-            for i in 0..one.len().max(other.len()) {
-                walk(&format!("{path}[{i}]"), &single[i], &batched[i], all);
-            }
-        }
-        _ if single == batched => {}
-        _ => all.push(Difference {
-            field: path.to_owned(),
-            single: single.clone(),
-            batched: batched.clone(),
-        }),
-    }
-}
-
-/// Whether the names of `pattern` follow each other somewhere in `path`. Indexes do not count, and
-/// `createTime` is `create_time`.
-fn is_within(path: &str, pattern: &str) -> bool {
-    let names = |path: &str| -> Vec<String> {
-        let names = path
-            .split('.')
-            .map(|step| step.split('[').next().unwrap_or(step));
-        names
-            .map(|name| name.replace('_', "").to_lowercase())
-            .collect()
-    };
-    let (path, pattern) = (names(path), names(pattern));
-    path.windows(pattern.len()).any(|steps| steps == pattern)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -185,7 +110,15 @@ mod tests {
         let batched = answer(json!({"books": [{"name": "b", "create_time": 2}, {}]}));
         let fields = |ignored: &[&str]| {
             let ignored: Vec<_> = ignored.iter().map(ToString::to_string).collect();
-            let all = single.differences(&batched, &ignored).into_iter();
+            let all = single
+                .differences(
+                    &batched,
+                    &Audit {
+                        ignore: ignored,
+                        tolerance: 0.0,
+                    },
+                )
+                .into_iter();
             all.map(|it| it.field).collect::<Vec<_>>()
         };
         assert_eq!(

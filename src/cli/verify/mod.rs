@@ -154,10 +154,18 @@ impl Verify {
             let single = self.send(&direct, &pass, 1).await?;
             let batched = self.send(&through, &pass, AT_ONCE).await?;
             let mut answers = single.iter().zip(&batched);
-            for ((_, samples), findings) in pass.iter().zip(&mut findings) {
+            for ((group, samples), findings) in pass.iter().zip(&mut findings) {
+                let listed = policy
+                    .methods
+                    .iter()
+                    .find(|it| it.path[1..] == group.selector);
+                let mut allowed = listed
+                    .and_then(|it| it.plan.rules().audit.clone())
+                    .unwrap_or_default();
+                allowed.ignore.extend_from_slice(&self.ignore);
                 for (sample, (single, batched)) in samples.iter().zip(&mut answers) {
                     findings.count(single, batched);
-                    for difference in single.differences(batched, &self.ignore) {
+                    for difference in single.differences(batched, &allowed) {
                         findings.add((sample.line, order), difference, self.strict);
                     }
                 }
@@ -226,7 +234,7 @@ impl Verify {
 
 /// `policy` on the loopback, with every method batched, one batch at a time.
 fn waiting(policy: &Policy) -> Policy {
-    let mut policy = policy.clone();
+    let mut policy = policy.clone().always_merging();
     policy.listen = vec![Listen::from(std::net::SocketAddr::from((
         Ipv4Addr::LOCALHOST,
         0,

@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeSet, fmt};
 
+use ferry_policy::compare::Difference;
 use serde::Serialize;
 
-use super::compare::{Answer, Difference};
+use super::compare::Answer;
 
 /// The most characters of a value that a line shows.
 const SHOWN_CHARS: usize = 120;

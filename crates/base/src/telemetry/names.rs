@@ -33,6 +33,11 @@ names! {
         "Entries forwarded unbatched, by reason.";
     ENTRIES_UNMATCHED = "ferry_entries_unmatched_total",
         "Entries whose callers got an error because the upstream's reply fit no rule.";
+    /// `cause` is doubt, guess, failures, conflict, audit or model.
+    MERGING_SUSPENDED = "ferry_merging_suspended_calls_total",
+        "Calls that were not merged because their breaker was open, by cause.";
+    /// `result` is same, different or inconclusive.
+    AUDITS = "ferry_audits_total", "Batched answers that were compared with single ones, by result.";
     /// `action` is refused, or forwarded in observe mode.
     VALIDATION_FAILURES = "ferry_validation_failures_total",
         "Calls that failed the checks of upstream.validate, by what ferry did.";

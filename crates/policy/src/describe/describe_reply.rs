@@ -41,6 +41,15 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
                     whose part is in doubt is sent again by itself";
         lines.push(("read", format!("{once}{what}")));
     }
+    if let Some(audit) = &rules.audit {
+        let ignored: String = audit
+            .ignore
+            .iter()
+            .map(|it| format!("; {it} is ignored"))
+            .collect();
+        let what = "some batched answers are compared with single ones; floats may differ by";
+        lines.push(("audit", format!("{what} {}{ignored}", audit.tolerance)));
+    }
     lines
 }
 

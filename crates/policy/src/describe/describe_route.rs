@@ -54,6 +54,7 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
             ),
         );
     }
+    step(spec.is_stepwise, "a leader hint gives UNKNOWN");
     step(is_remote && spec.waits_for_ready, "an outage is waited out");
     step(
         is_remote && !spec.waits_for_ready,

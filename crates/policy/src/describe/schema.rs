@@ -75,6 +75,7 @@ fn of_value(takes: &Takes) -> Value {
         Takes::Version => json!({"const": 1}),
         Takes::Text => json!({"type": "string"}),
         Takes::Count(most) => json!({"type": "integer", "minimum": 1, "maximum": most}),
+        Takes::Fraction => json!({"type": "number", "minimum": 0, "maximum": 1}),
         Takes::Flag => json!({"type": "boolean"}),
         Takes::Size(least, most) => json!({
             "type": ["string", "integer"],

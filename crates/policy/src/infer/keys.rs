@@ -36,8 +36,9 @@ fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
 
 fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
     let all: Vec<_> = pairs.iter().map(|(a, b)| format!("{a}: {b}")).collect();
+    let inferred = if how == "key" { ", inferred: true" } else { "" };
     Match {
-        yaml: format!("{{{how}: {{{}}}}}", all.join(", ")),
+        yaml: format!("{{{how}: {{{}}}{inferred}}}", all.join(", ")),
         field: match (how, pairs) {
             ("key", [(field, _)]) if *field != "." => Some((*field).to_owned()),
             _ => None,

@@ -128,6 +128,9 @@ impl Pairing<'_> {
                 false => "By its name it changes nothing; remove this if it does.",
             };
             draft = draft.comment(why).key("read", "true");
+            if is_declared {
+                draft = draft.key("audit", "true");
+            }
         }
         draft = draft.key("reply.subresponse_field", &parts.field);
         if let Some(matched) = matched {

@@ -15,6 +15,9 @@ pub(super) static COLUMNS: Keys = Keys::new(&[
         .unset("every row has a value")
         .example("[columns.valid_data]")
         .help("A column's lists of flags, one for each row: it has values only for the true ones."),
+    key("largest", Texts)
+        .example("[columns.sparse.dim]")
+        .help("Integers that may differ within a batch, which carries the largest."),
 ]);
 
 pub(super) static REPLY_COLUMNS: Keys = Keys::new(&[
@@ -53,6 +56,7 @@ pub(crate) struct ColumnsFile {
     pub(crate) count: Vec<At<String>>,
     pub(crate) values: Vec<ValuesFile>,
     pub(crate) valid: Vec<At<String>>,
+    pub(crate) largest: Vec<At<String>>,
     pub(crate) indexes: Vec<At<String>>,
 }
 
@@ -76,11 +80,13 @@ pub(super) fn read(holder: &Section<'_>, found: &mut Found) -> Option<ColumnsFil
         })
     });
     let valid = has("valid").then(|| columns.texts("valid", found));
+    let largest = has("largest").then(|| columns.texts("largest", found));
     let indexes = has("indexes").then(|| columns.texts("indexes", found));
     Some(ColumnsFile {
         count: columns.texts("count", found).unwrap_or_default(),
         values,
         valid: valid.flatten().unwrap_or_default(),
+        largest: largest.flatten().unwrap_or_default(),
         indexes: indexes.flatten().unwrap_or_default(),
         at: columns.at,
         path: columns.path,

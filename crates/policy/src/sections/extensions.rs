@@ -39,6 +39,10 @@ pub struct Extensions {
     pub descriptors: Vec<PathBuf>,
     /// `descriptors: reflection`.
     pub reflection: Reflection,
+    /// The paths of the methods that have `audit`, each with the type of its reply.
+    pub audited: Vec<(String, prost_reflect::MessageDescriptor)>,
+    /// Methods merge from their first call, and go on whatever their replies show.
+    pub always_merges: bool,
     /// `limited`.
     pub limited: Vec<Limited>,
     /// The paths of the batched methods that have a `priority`, with it.
@@ -66,6 +70,17 @@ impl Policy {
         self.text = text.into();
         let own = Arc::new(self.metadata.extensions.clone());
         self.idempotent.extensions = Some((Arc::clone(&self.text), own));
+        self
+    }
+
+    /// The same policy without the tests and breakers that keep calls from merging.
+    #[doc(hidden)]
+    pub fn always_merging(mut self) -> Self {
+        self.metadata.extensions = Extensions {
+            always_merges: true,
+            ..self.extensions().clone()
+        };
+        self.idempotent.extensions = None;
         self
     }
 

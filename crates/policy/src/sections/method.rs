@@ -5,10 +5,11 @@ use std::{sync::Arc, time::Duration};
 use ferry_base::command::Kind;
 use ferry_layers::{
     batch::{QueueSettings, WindowSettings},
-    wire::{FieldState, KeyUse, Plan},
+    wire::{FieldState, KeyUse, Plan, rules::Audit},
 };
 
 use super::{
+    audit,
     bounds::{self, MethodBounds},
     columns::{self, ColumnsFile},
     on_error::{self, OnError, Rejections},
@@ -64,6 +65,13 @@ pub(super) static METHOD: Keys = Keys::new(&[
         "true: the method changes nothing. Equal entries are sent once, and ferry may send a call \
          again, alone or in a smaller batch.",
     ),
+    key("audit", Either(&[Flag, Map(&audit::AUDIT)]))
+        .default("false")
+        .example("{ignore: [read_time]}")
+        .help(
+            "Also send one batched read in 100 singly, and stop merging if the answers differ. In \
+         observe mode, also send a few reads as a batch.",
+        ),
     key("wrap", Text).example("request_put").help(
         "The field of an entry that holds a caller's whole request, if call names another method.",
     ),
@@ -273,6 +281,7 @@ pub(crate) struct FormFile {
     pub(crate) max_field_bytes: Vec<(At<String>, usize)>,
     /// Where the file says that the method is a read.
     pub(crate) read: Option<Position>,
+    pub(crate) audit: Option<Audit>,
     pub(crate) columns: Option<ColumnsFile>,
     pub(crate) tensors: Option<Position>,
     pub(crate) reply: ReplyFile,
@@ -319,6 +328,7 @@ impl FormFile {
         let tensors = method.choice("tensors", &[("kserve", ())], found);
         Self {
             read: read.then(|| method.place_of("read")),
+            audit: audit::read(method, read, found),
             columns: columns::read(method, found),
             tensors: tensors.map(|tensors| tensors.at),
             call: method.text("call", found),

@@ -3,6 +3,7 @@
 //!
 //! What needs nothing but its own section, such as a number, is checked as it is read.
 
+mod audit;
 mod bounds;
 mod client_tls;
 mod columns;

@@ -44,7 +44,7 @@ static UNBATCH: Keys = Keys::new(&[
     key("message", Text)
         .required("write a part of the error's message")
         .example("too many operations")
-        .help("A part of the error's message."),
+        .help("A part of the error's message, in the status or under reply.errors."),
     key("lower", OneOf(&names(&BOUNDS)))
         .example("max_entries")
         .help(

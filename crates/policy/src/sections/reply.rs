@@ -92,6 +92,9 @@ static MATCH: Keys = Keys::new(&[
     key("id", Pairs).example("{correlation_id: key}").help(
         "The entry's field that ferry fills with an id, then the part's field that repeats it.",
     ),
+    key("inferred", Flag).default("false").example("true").help(
+        "true: key is a guess. ferry merges only after single calls have shown that parts repeat it.",
+    ),
 ])
 .one_of(&["key", "index", "id"]);
 
@@ -208,7 +211,8 @@ pub(crate) struct HeldFile {
 #[derive(Debug)]
 pub(crate) enum MatchFile {
     Position,
-    Key(Vec<(At<String>, At<String>)>),
+    /// With whether it is inferred.
+    Key(Vec<(At<String>, At<String>)>, bool),
     Index(At<String>),
     Id(At<String>, At<String>),
 }
@@ -298,12 +302,13 @@ fn matching(reply: &Section<'_>, found: &mut Found) -> Option<At<MatchFile>> {
     };
     let by = reply.section("match", found)?;
     let (key, id) = (by.pairs("key", found), by.pairs("id", found));
+    let is_inferred = by.flag("inferred", found);
     let value = match (key, by.text("index", found), id.as_deref()) {
-        (Some(key), None, None) if !key.is_empty() => MatchFile::Key(key),
+        (Some(key), None, None) if !key.is_empty() => MatchFile::Key(key, is_inferred),
         (None, Some(index), None) => MatchFile::Index(index),
         (None, None, Some([(entry, part)])) => MatchFile::Id(entry.clone(), part.clone()),
         // What is wrong with its one key has been reported.
-        (None, None, None) if keys.len() == 1 => return None,
+        (None, None, None) if keys.len() == 1 && by.node("inferred").is_none() => return None,
         _ => {
             let what = "must be one of {key: {FIELD: FIELD}}, {index: FIELD}, {id: {FIELD: FIELD}}";
             return found.add(at, format!("{}: {what}", by.path));

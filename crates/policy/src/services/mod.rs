@@ -1,13 +1,17 @@
-//! All that ferry knows of particular services. The proxy sees it only as a route's [`Check`].
+//! All that ferry knows of particular services. The proxy sees it as a part of a route, such as its
+//! [`Check`].
 
 mod etcd;
+pub mod kserve;
 mod robustmq;
 
 use ferry_base::command::{Expansion, Kind};
 use ferry_layers::wire::Plan;
 
 use self::robustmq::{METHODS, Values};
-use crate::sections::{Layout, Mode, Policy};
+use crate::sections::{Layout, Method, Mode, Policy};
+
+const MILVUS_UPSERT: &str = "/milvus.proto.milvus.MilvusService/Upsert";
 
 /// What the messages of a method are checked for, beyond what its descriptors say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +27,8 @@ enum Subject {
     Values(Values, Layout),
     /// The store must not refuse them, since that would fail a whole batch.
     Offsets,
+    /// A model keeps state between the calls of a sequence.
+    Sequence,
 }
 
 /// What becomes of a call that fails its check.
@@ -60,10 +66,23 @@ impl Check {
 
     /// The check that the batches of a method with this `plan` need.
     pub(crate) fn of_plan(plan: &Plan) -> Option<Self> {
-        plan.rules().saves_offsets.then_some(Self {
-            subject: Subject::Offsets,
+        let subject = match plan.rules() {
+            rules if rules.saves_offsets => Subject::Offsets,
+            rules if rules.has_models => Subject::Sequence,
+            _ => return None,
+        };
+        Some(Self {
+            subject,
             on_failure: OnFailure::KeepApart,
         })
+    }
+
+    /// The reason in metrics for a call that it keeps apart.
+    pub const fn label(self) -> &'static str {
+        match self.subject {
+            Subject::Sequence => "sequence",
+            Subject::Values(..) | Subject::Offsets => "too_large",
+        }
     }
 
     /// Checks one `message`.
@@ -73,6 +92,10 @@ impl Check {
     pub fn examine(self, message: &[u8]) -> Result<(), String> {
         match self.subject {
             Subject::Values(values, layout) => values.check(message, layout),
+            Subject::Sequence if kserve::is_of_sequence(message) => {
+                Err("it is part of a sequence".to_owned())
+            }
+            Subject::Sequence => Ok(()),
             Subject::Offsets => match Expansion::of(Kind::SaveOffsetData, message).oversized {
                 Some(_) => Err("its offsets expand too much".to_owned()),
                 None => Ok(()),
@@ -83,6 +106,7 @@ impl Check {
     pub(crate) fn describe(self) -> String {
         let what = match self.subject {
             Subject::Values(_, layout) => format!("what {} cannot decode", layout.versions()),
+            Subject::Sequence => "a call of a sequence".to_owned(),
             Subject::Offsets => "what expands more than a hundredfold".to_owned(),
         };
         let fate = match self.on_failure {
@@ -96,5 +120,19 @@ impl Check {
 
 /// What the service that `policy` is for makes of it, if that may surprise.
 pub(crate) fn warning(policy: &Policy) -> Option<String> {
-    etcd::user(policy)
+    let upserts = |it: &Method| it.mode != Mode::Off && it.path == MILVUS_UPSERT;
+    let why = "Milvus stores both rows if one batch has a primary key twice; remove this method \
+               unless concurrent upserts never share a key";
+    let milvus = policy
+        .methods
+        .iter()
+        .any(upserts)
+        .then(|| format!("{}: {why}", &MILVUS_UPSERT[1..]));
+    etcd::user(policy).or(milvus)
+}
+
+/// The method that writes to two Raft groups in turn, if `policy` is for RobustMQ.
+pub(crate) fn stepwise_method(policy: &Policy) -> Option<&'static str> {
+    let is_robustmq = policy.extensions().validate.is_some() && policy.leader_hint.is_some();
+    is_robustmq.then_some("/meta.service.mqtt.MqttService/DeleteSession")
 }

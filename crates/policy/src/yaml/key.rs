@@ -34,6 +34,8 @@ pub(crate) enum Takes {
     Text,
     /// A whole number, from 1 to this.
     Count(u64),
+    /// A number from 0 to 1.
+    Fraction,
     Flag,
     /// A number of bytes, within these bounds.
     Size(&'static str, &'static str),

@@ -8,6 +8,21 @@ const LEAVE_OUT: &str = "leave the key out for the default";
 const BOUND: &str = "a declared bound is valid";
 
 impl Section<'_> {
+    /// A number from 0 to 1, or the key's default.
+    pub(crate) fn fraction(&self, key: &str, found: &mut Found) -> f64 {
+        let declared = self.asks(key, |takes| matches!(takes, Takes::Fraction));
+        let written = self.read(key, "a number from 0 to 1", found, |value| {
+            let number = match value {
+                Value::Fraction(number) => Some(*number),
+                Value::Whole(number) => u8::try_from(*number).ok().map(f64::from),
+                Value::Text(text) => text.parse().ok(),
+                _ => None,
+            };
+            number.filter(|number| (0.0..=1.0).contains(number))
+        });
+        written.map_or_else(|| declared.default_by(|it| it.parse().ok()), |it| it.value)
+    }
+
     /// Reads a whole number; the default if it is absent or invalid.
     pub(crate) fn count<T: TryFrom<u64>>(&self, key: &str, found: &mut Found) -> T {
         let default = self.keys.key(key).default_by(|it| it.parse().ok());

@@ -26,7 +26,10 @@ use http::{HeaderMap, uri::Authority};
 use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 
-use crate::telemetry::CallRecord;
+use crate::{
+    breaker::{Breaker, Phase},
+    telemetry::CallRecord,
+};
 pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
 pub(crate) use decoders::DECODERS;
 pub use grpc_timeout::timeout;
@@ -62,6 +65,24 @@ pub struct Call {
     pub is_unrecorded: bool,
     /// Its place in the order of calls on its keys, if other methods wait for this one.
     pub barrier_guard: Option<BarrierGuard>,
+}
+
+impl Call {
+    pub(crate) fn breaker(&self) -> Option<&Arc<Breaker>> {
+        self.record.as_ref()?.breaker.as_ref()
+    }
+
+    pub(crate) fn is_scout(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| record.is_scout)
+    }
+
+    /// Whether it may merge, if it leaves now.
+    pub(crate) fn phase(&self) -> Phase {
+        match self.is_scout() {
+            true => Phase::Unproven,
+            false => self.breaker().map_or(Phase::Merging, |it| it.phase()),
+        }
+    }
 }
 
 /// The metadata that identifies a caller.

@@ -36,6 +36,9 @@ pub(crate) enum Origin {
     /// The call has had no effect, and is to be forwarded as it came.
     #[error("the call is to be sent alone")]
     SendAlone,
+    /// The same for a read whose part may be another's.
+    #[error("the reply is in doubt")]
+    InDoubt,
 }
 
 impl Origin {

@@ -88,6 +88,7 @@ pub(crate) struct Sending {
     pub(crate) deadline: Option<Instant>,
     /// After this time ferry ends it.
     pub(crate) timeout: Option<Duration>,
+    pub(crate) is_stepwise: bool,
     pub(crate) idempotent: bool,
     pub(crate) waits_for_ready: bool,
 }
@@ -193,7 +194,11 @@ impl Forwarder {
             Forward::Remote(client, tracker) => {
                 let deadline = deadline.map(Into::into);
                 let tracker = tracker.as_ref();
-                let leader_call = tracker.map(|tracker| tracker.pick(request.uri().path()));
+                let leader_call = tracker.map(|tracker| {
+                    tracker
+                        .pick(request.uri().path())
+                        .stepwise(sending.is_stepwise)
+                });
                 let unanswered = Unanswered::default();
                 let mut request = request.map(|body| unanswered.count(body));
                 if sending.waits_for_ready {

@@ -8,7 +8,7 @@ use ferry_layers::{
     batch::{Batch, BatchError},
     wire::{
         SplitError,
-        rules::{Bound, Divided, Failure},
+        rules::{Bound, Divided, Doubt, Failure},
     },
 };
 use tonic::{Code, Status, metadata::MetadataMap};
@@ -17,7 +17,10 @@ use super::{
     received::{Received, Unread},
     relay::{self, DroppedKeys},
 };
-use crate::call::{BatchMethod, BatchReply, Call, Origin, of_entry, of_split, status::PUSHBACK};
+use crate::{
+    breaker::{Breaker, Phase},
+    call::{BatchMethod, BatchReply, Call, Origin, of_entry, of_split, status::PUSHBACK},
+};
 
 /// What gRPC clients accept by default. Unless the policy bounds a batch's reply, each of its
 /// calls may have this much, as it may directly.
@@ -26,6 +29,8 @@ const CALL_REPLY_BYTES: usize = 4 << 20;
 const MAX_REPLY_BYTES: usize = 512 << 20;
 /// How servers in C++, Go, Java and Rust say that they will not send a message because of its size.
 const TOO_LARGE: [&str; 3] = ["larger than max", "too large", "exceeds maximum size"];
+
+const MAY_BE_APPLIED: &str = "; the call may have taken effect";
 
 fn has_parts(method: &BatchMethod) -> bool {
     method.plan.reply().split.is_some() || method.plan.rules().table.is_some()
@@ -56,9 +61,19 @@ pub(super) const fn blames_entries(code: Code) -> bool {
 }
 
 /// The path of the caller's own method, if `batch` is one call that is sent there unchanged.
-pub(super) fn lone_path<'a>(method: &'a BatchMethod, batch: &Batch<Call>) -> Option<&'a str> {
-    let path = method.plan.rules().lone_path.as_deref();
-    path.filter(|_| batch.requests.len() == 1)
+pub(super) fn lone_path<'a>(method: &'a BatchMethod, batch: &'a Batch<Call>) -> Option<&'a str> {
+    let [call] = &batch.requests[..] else {
+        return None;
+    };
+    match call.phase() {
+        Phase::Unproven => None,
+        Phase::Merging => method.plan.rules().lone_path.as_deref(),
+        Phase::Suspended(_) => method
+            .plan
+            .wrap()
+            .and(call.breaker())
+            .map(|it| &*it.subject.path),
+    }
 }
 
 /// The calls that were sent as one batch.
@@ -67,8 +82,8 @@ pub(super) struct Delivery<'a> {
     pub(super) method: &'a BatchMethod,
     pub(super) batch: &'a Batch<Call>,
     pub(super) dropped: &'a DroppedKeys,
-    /// Whether it went to its [`lone_path`].
-    pub(super) is_unchanged: bool,
+    /// The caller's own method, if it is one call that went there unchanged.
+    pub(super) unchanged: Option<&'a str>,
 }
 
 impl Delivery<'_> {
@@ -86,6 +101,11 @@ impl Delivery<'_> {
         relay::keep_own(&mut metadata, is_shared.then_some(self.dropped));
         let Some(mut status) = failure else {
             self.learn(message.len());
+            if !self.agrees(&message) && !self.is_direct() {
+                return Ok(
+                    self.for_all(self.unmatched(Doubt::Rows.to_string() + MAY_BE_APPLIED, true))
+                );
+            }
             let reply = self.split(&message, None)?;
             self.batch.report_taken(true);
             self.record(metadata);
@@ -113,13 +133,70 @@ impl Delivery<'_> {
         }
     }
 
+    fn breaker(&self) -> Option<&Breaker> {
+        self.batch.requests[0]
+            .breaker()
+            .filter(|_| self.unchanged.is_none())
+            .map(Arc::as_ref)
+    }
+
+    /// Shows the breaker an OK `reply`. Returns `false` if it has rows that must not be split.
+    fn agrees(&self, reply: &[u8]) -> bool {
+        let Some(breaker) = self.breaker() else {
+            return true;
+        };
+        let (first, is_shared) = (&self.batch.requests[0], self.batch.requests.len() > 1);
+        breaker.on_success(is_shared);
+        let agrees = breaker.check_rows(&first.piece, self.batch.entries, reply);
+        if !is_shared && first.phase() == Phase::Unproven {
+            breaker.test(&first.piece, reply);
+        }
+        agrees
+    }
+
+    /// The answer for a call whose part is unknown for the reason `why`.
+    fn unmatched(&self, why: String, is_in_doubt: bool) -> BatchError<Status> {
+        match (self.is_read(), is_in_doubt) {
+            (true, true) => BatchError::Own(Origin::InDoubt.of(Status::unavailable(why))),
+            (true, false) => send_alone(),
+            (false, _) => BatchError::Upstream(Origin::Unmatched.of(Status::internal(why))),
+        }
+    }
+
+    /// Reports a reply that is in `doubt`, or that leaves a write without its answer.
+    fn report(&self, divided: &Result<Divided, SplitError>, doubt: &mut Option<Doubt>) {
+        let calls = self.batch.requests.len();
+        let concerned = match divided {
+            Ok(Divided::Each(parts)) => {
+                let reasons = parts.iter().filter_map(|part| match part {
+                    Err(Failure::Unmatched(why)) => Some(why),
+                    _ => None,
+                });
+                if let Some(why) = reasons.clone().next().filter(|_| !self.is_read()) {
+                    doubt.get_or_insert_with(|| Doubt::Unmatched(why.clone()));
+                }
+                reasons.count()
+            }
+            Ok(_) | Err(SplitError::NotHeld { .. }) => return,
+            // A lone read of an absent key is no reason to doubt.
+            Err(_) if calls == 1 && self.is_read() => return,
+            Err(error) => {
+                *doubt = Some(Doubt::Unmatched(error.to_string()));
+                calls
+            }
+        };
+        if let Some((breaker, doubt)) = self.breaker().zip(doubt.as_ref()) {
+            breaker.on_doubt(doubt, concerned, calls);
+        }
+    }
+
     fn is_read(&self) -> bool {
         self.method.plan.rules().read
     }
 
     /// Whether the batch is one caller's own call, so that its answer is that of a direct call.
     fn is_direct(&self) -> bool {
-        self.is_unchanged
+        self.unchanged.is_some()
             || matches!(&self.batch.requests[..], [call] if self.method.plan.is_direct(&[&call.piece]))
     }
 
@@ -183,8 +260,13 @@ impl Delivery<'_> {
         match (is_shared, is_too_large) {
             (true, true) => Err(Origin::Rejected.of(status)),
             // The caller's own method may exist, or word the error differently.
-            _ if code == Code::Unimplemented => Ok(self.for_all(send_alone())),
-            (false, _) if is_too_large || blames_entries(code) => Ok(self.for_all(send_alone())),
+            _ if code == Code::Unimplemented
+                || !is_shared && (is_too_large || blames_entries(code)) =>
+            {
+                self.breaker()
+                    .inspect(|it| it.on_failure(&status, is_shared));
+                Ok(self.for_all(send_alone()))
+            }
             _ => Err(status),
         }
     }
@@ -194,21 +276,25 @@ impl Delivery<'_> {
         let (plan, calls) = (&self.method.plan, &self.batch.requests);
         let rules = plan.rules();
         let is_copied = !has_parts(self.method) && rules.errors.is_empty();
-        if self.is_unchanged || plan.reply().require.is_empty() && (is_copied || self.is_direct()) {
+        if self.unchanged.is_some()
+            || plan.reply().require.is_empty() && (is_copied || self.is_direct())
+        {
             return Ok(BatchReply::Same(reply.clone()));
         }
         let pieces: Vec<_> = calls.iter().map(|call| &call.piece).collect();
+        let mut doubt = None;
+        let divided = plan.divide_or_doubt(reply, &pieces, ended.is_none(), &mut doubt);
+        if ended.is_none() {
+            self.report(&divided, &mut doubt);
+        }
         let failed = |failure| match (failure, ended) {
             (Failure::Status(status), _) => BatchError::Own(of_entry(status)),
             _ if rules.read && ended.is_some() => send_alone(),
             (_, Some(status)) => BatchError::Upstream(status.clone()),
             (Failure::Alone, None) => send_alone(),
-            (Failure::Unmatched(_), None) if rules.read => send_alone(),
-            (Failure::Unmatched(why), None) => {
-                BatchError::Upstream(Origin::Unmatched.of(Status::internal(why)))
-            }
+            (Failure::Unmatched(why), None) => self.unmatched(why, doubt.is_some()),
         };
-        match plan.divide(reply, &pieces, ended.is_none()) {
+        match divided {
             Ok(Divided::Same(reply)) => Ok(BatchReply::Same(reply)),
             Ok(Divided::Each(parts)) => {
                 let parts = parts.into_iter().map(|part| part.map_err(failed));
@@ -216,7 +302,9 @@ impl Delivery<'_> {
             }
             Ok(Divided::Rejected(status)) => Err(Origin::Rejected.of(of_entry(status))),
             Err(error @ SplitError::NotHeld { .. }) => Err(of_split(&error)),
-            Err(_) if rules.read => Ok(self.for_all(send_alone())),
+            Err(error) if rules.read => {
+                Ok(self.for_all(self.unmatched(error.to_string(), doubt.is_some())))
+            }
             Err(error) => Err(match ended {
                 Some(status) => status.clone(),
                 None => Origin::Unmatched.of(of_split(&error)),

@@ -19,7 +19,9 @@ use tonic::{Code, Status};
 use tower::service_fn;
 
 use super::{
+    audit,
     deliver::{Delivery, lone_path, reply_bound},
+    model_config,
     prune::Pruned,
     received,
     record_calls::traceparent,
@@ -79,25 +81,61 @@ pub struct RemoteBatches {
 impl RemoteBatches {
     /// The service that sends batches.
     pub fn into_service(self) -> Batches {
-        let remote = Arc::new(self);
-        // Always ready: the limiter decides how much may be in flight.
-        Batches::new(service_fn(move |batch| Arc::clone(&remote).answer(batch)))
+        self.into_service_with(Vec::new())
     }
 
-    async fn answer(self: Arc<Self>, batch: Batch<Call>) -> Result<BatchReply, Status> {
+    /// The same, where the methods at these places are `idempotent`: a lost connection gives their
+    /// batches UNAVAILABLE, as it does a forwarded call.
+    #[doc(hidden)]
+    pub fn into_service_with(self, idempotent: Vec<usize>) -> Batches {
+        let remote = Arc::new(self);
+        // Always ready: the limiter decides how much may be in flight.
+        Batches::new(service_fn(move |batch: Batch<Call>| {
+            let is_idempotent = idempotent.contains(&batch.requests[0].method);
+            Arc::clone(&remote).answer(batch, is_idempotent)
+        }))
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        batch: Batch<Call>,
+        is_idempotent: bool,
+    ) -> Result<BatchReply, Status> {
+        let method = &self.methods[batch.requests[0].method];
+        match self.send(&batch, lone_path(method, &batch)).await {
+            Ok(reply) => {
+                model_config::ask_once(&self.client, &batch.requests[0]);
+                audit::sample(&self, &batch, &reply);
+                Ok(reply)
+            }
+            Err(lost)
+                if (is_idempotent || method.plan.rules().read) && is_connection_lost(&lost) =>
+            {
+                Err(Status::unavailable(lost.message()))
+            }
+            failed => failed,
+        }
+    }
+
+    /// Sends `batch`, or its one call `unchanged` to that path.
+    pub(super) async fn send(
+        &self,
+        batch: &Batch<Call>,
+        unchanged: Option<&str>,
+    ) -> Result<BatchReply, Status> {
         let method = &self.methods[batch.requests[0].method];
         // The upstream is told when the last caller stops waiting; whether it can
         // stop working then is its own business.
         let begun = Instant::now();
-        let given_up = begun + self.timeout.of(&batch, begun);
+        let given_up = begun + self.timeout.of(batch, begun);
         let deadline = batch
             .deadline
             .map_or(given_up, |at| given_up.min(at.into()));
         let all = Delivery {
             method,
-            batch: &batch,
+            batch,
             dropped: &self.dropped,
-            is_unchanged: lone_path(method, &batch).is_some(),
+            unchanged,
         };
         let answer = async {
             match &self.tracker {
@@ -114,14 +152,8 @@ impl RemoteBatches {
                 None => send(&self.client, all, deadline).await,
             }
         };
-        let reply = self.timeout.wait(&batch, answer).await;
-        reply.map_err(|status| match unless_expired(status, deadline) {
-            // As for a forwarded idempotent method: the client may call again.
-            lost if method.plan.rules().read && is_connection_lost(&lost) => {
-                Status::unavailable(lost.message())
-            }
-            status => status,
-        })
+        let reply = self.timeout.wait(batch, answer).await;
+        reply.map_err(|status| unless_expired(status, deadline))
     }
 }
 
@@ -155,13 +187,17 @@ async fn send(
         batch.handed_over.on(now());
         Ok(())
     };
-    let request = request(method, batch);
+    let request = request(method, batch, all.unchanged);
     let sent = client.send_as(request, Some(deadline), before_send, |_| false);
     let mut response = sent.await?;
     let sent = pruned.as_ref().map_or(batch, |pruned| &pruned.calls);
     let (bound, stream) = (
         reply_bound(method, &sent.requests),
-        method.plan.rules().stream.filter(|_| !all.is_unchanged),
+        method
+            .plan
+            .rules()
+            .stream
+            .filter(|_| all.unchanged.is_none()),
     );
     let reply = received::read(&mut response, bound, stream).await;
     // Its end wakes the connection's task.
@@ -218,8 +254,12 @@ fn merged(method: &BatchMethod, batch: &Batch<Call>) -> Bytes {
     framed.freeze()
 }
 
-fn request(method: &BatchMethod, batch: &Batch<Call>) -> Request<Full<Bytes>> {
-    let (path, body) = match lone_path(method, batch) {
+fn request(
+    method: &BatchMethod,
+    batch: &Batch<Call>,
+    unchanged: Option<&str>,
+) -> Request<Full<Bytes>> {
+    let (path, body) = match unchanged {
         Some(path) => (path, framed(batch.requests[0].piece.message())),
         None => (&*method.path, merged(method, batch)),
     };

@@ -1,9 +1,11 @@
 //! The way of a batched call: barriers, groups, windows, retries, and the batch that is sent.
 
+mod audit;
 mod barrier;
 mod deliver;
 mod direct;
 mod grpc;
+mod model_config;
 mod partition;
 mod prune;
 mod received;
@@ -14,10 +16,12 @@ pub(crate) mod retry;
 mod retry_budget;
 mod rpc_status;
 mod shard;
+mod shared_error;
 mod timeout;
 mod wait_for_ready;
 mod write_session;
 
+pub use audit::Sampler;
 pub use barrier::BarrierWait;
 pub use direct::Direct;
 pub use grpc::{RemoteBatches, remote_upstream};

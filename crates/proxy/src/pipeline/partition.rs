@@ -39,7 +39,7 @@ pub struct Partition {
     /// The message's top-level fields other than its entries. `None` if there are none, since
     /// comparing empty `Bytes` costs more than comparing many bytes.
     other: Option<Bytes>,
-    /// Stands for all of a flow's partitions past the bound. Their entries go alone.
+    /// Its entries go alone: it stands for a scout, or for all of a flow's partitions past the bound.
     overflow: bool,
 }
 
@@ -118,7 +118,10 @@ impl Coalesce<Call> for CallRules {
     fn partition(&self, call: &Call) -> Partition {
         let other = call.piece.partition().clone();
         let (identity, host) = (call.identity.as_deref(), call.authority.clone());
-        Partition::of(call.method, call.group, identity, host, other)
+        Partition {
+            overflow: call.is_scout(),
+            ..Partition::of(call.method, call.group, identity, host, other)
+        }
     }
 
     fn detached(&self, partition: &Partition) -> Partition {
@@ -163,7 +166,8 @@ impl Coalesce<Call> for CallRules {
 
     fn max_entries(&self, call: &Call) -> u32 {
         let size = call.piece.learned_size();
-        size.map_or(u32::MAX, |size| size.max_entries())
+        let allowed = call.breaker().map_or(u32::MAX, |it| it.max_entries());
+        size.map_or(allowed, |size| size.max_entries().min(allowed))
     }
 
     fn deadline(&self, call: &Call) -> Option<Instant> {

@@ -25,7 +25,7 @@ use ferry_layers::{
     clock::answered_by,
 };
 use ferry_policy::{Method, OnError, Retry};
-use futures_util::future::{BoxFuture, Either, join};
+use futures_util::future::{BoxFuture, Either, TryFutureExt as _, join};
 use prometheus::IntCounterVec;
 use tokio::{
     sync::Semaphore,
@@ -40,6 +40,7 @@ use super::{
     rejection::MethodErrors,
     retry_budget::RetryBudget,
     rpc_status::Throttle,
+    shared_error::for_callers,
     timeout::{BatchTimeout, given_up, unanswered},
     write_session::WriteSession,
 };
@@ -148,7 +149,14 @@ where
 
     fn call(&mut self, mut batch: Batch<Call>) -> Self::Future {
         if self.rules.errors[batch.requests[0].method].is_final() {
-            return Either::Left(self.below.call(batch));
+            let breaker = batch.requests[0].breaker().cloned();
+            let answer = self.below.call(batch);
+            if breaker.is_none() {
+                return Either::Left(answer);
+            }
+            return Either::Right(Box::pin(
+                answer.map_err(move |it| for_callers(it, breaker.as_ref())),
+            ));
         }
         let now = Instant::now();
         let end = now + self.rules.timeout.of(&batch, now);
@@ -189,14 +197,24 @@ where
                     // who come after it are never told that nothing was done for them.
                     let left = retries.end.saturating_duration_since(Instant::now());
                     retries.end -= left / 16;
-                    let parts = retries.halve(&batch, all, status, end.unknown).await;
+                    let parts = retries
+                        .halve(&batch, all, status.clone(), end.unknown)
+                        .await;
+                    if let Some(breaker) = batch.requests[0].breaker()
+                        && parts.iter().all(Result::is_ok)
+                    {
+                        breaker.on_failure(&status, true);
+                    }
                     Ok(BatchReply::Each(parts))
                 }
                 Err(status) if retries.is_own(&status, end.sent, &end.unknown, &batch) => {
-                    let own = Err(BatchError::Own(status));
+                    let own = Err(BatchError::Own(for_callers(
+                        status,
+                        batch.requests[0].breaker(),
+                    )));
                     Ok(BatchReply::Each(vec![own; all.len()]))
                 }
-                answer => answer,
+                answer => answer.map_err(|it| for_callers(it, batch.requests[0].breaker())),
             }
         }))
     }
@@ -490,7 +508,10 @@ where
             Err(status) if self.is_own(&status, end.sent, &end.unknown, batch) => {
                 for_all(BatchError::Own(status))
             }
-            Err(status) => for_all(BatchError::Upstream(status)),
+            Err(status) => for_all(BatchError::Upstream(for_callers(
+                status,
+                batch.requests[0].breaker(),
+            ))),
         };
         if let [Err(_)] = parts[..] {
             report_refused(batch, &range);

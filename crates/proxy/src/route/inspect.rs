@@ -1,6 +1,8 @@
 //! Finds out what a call is: takes its message out of the frame, decodes it if it is compressed,
 //! checks it, and scans it by its method's plan.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ferry_layers::{
     clock::now,
@@ -19,6 +21,7 @@ use super::{
     table::MethodRoute,
 };
 use crate::{
+    breaker::{Breaker, Breakers, Phase},
     call::{
         DECODERS,
         inflate::{Encoding, InflateError},
@@ -36,6 +39,7 @@ const SHORT: usize = 8 << 10;
 pub(crate) struct Inspected {
     /// Its scanned message and its caller, if it is mergeable.
     pub(crate) call: Option<(Piece, Caller)>,
+    pub(crate) breaker: Option<Arc<Breaker>>,
     /// Its message, if that has the single form and it is not mergeable.
     pub(crate) single_form: Option<Bytes>,
     /// How many entries it has; one if they were not read.
@@ -87,7 +91,7 @@ pub(crate) fn of_head(head: &Parts) -> Option<Finding> {
 /// What is decoded counts towards the `budget` of its client.
 #[inline]
 pub(crate) fn inspect(
-    (route, plan): (&RouteSpec, &Plan),
+    (route, plan, breakers): (&RouteSpec, &Plan, Option<&Breakers>),
     rules: &MetadataRules,
     (head, body): (&Parts, &Bytes),
     budget: &ReadBudget,
@@ -100,19 +104,24 @@ pub(crate) fn inspect(
         Err(Unread::TooLarge(status)) => return Inspected::only(Finding::Oversized, Some(status)),
         Err(Unread::Broken(status)) => return Inspected::only(Finding::Unreadable, Some(status)),
     };
-    let parts =
-        |check: Check| check.on_failure == OnFailure::KeepApart && check.examine(&message).is_err();
+    let parts = |check: &Check| {
+        check.on_failure == OnFailure::KeepApart && check.examine(&message).is_err()
+    };
     let (reason, form, entries, key) = match plan.scan(&message) {
         Err(error) => return Inspected::only(Finding::Unreadable, Some(status::of_scan(&error))),
         Ok(Scan::Alone(reason, form)) => (Reason::Message(plan.label(reason)), form, 1, None),
-        Ok(Scan::Merge(_)) if route.check.is_some_and(parts) => return apart(Reason::TooLarge),
+        Ok(Scan::Merge(_)) if let Some(check) = route.check.filter(parts) => {
+            return apart(Reason::Message(check.label()));
+        }
         Ok(Scan::Merge(piece)) => match caller::caller(rules, head) {
             Err(AloneKey(key)) => (Reason::Metadata, piece.form(), piece.entries(), Some(key)),
             Ok(caller) => {
+                let breaker = breakers.map(|it| it.of(&piece));
                 let (entries, call) = (piece.entries(), Some((piece, caller)));
                 return (
-                    Finding::Mergeable,
+                    Finding::Mergeable(breaker.as_ref().map_or(Phase::Merging, |it| it.phase())),
                     Inspected {
+                        breaker,
                         call,
                         entries,
                         ..Inspected::default()

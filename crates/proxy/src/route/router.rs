@@ -6,7 +6,10 @@ use ferry_policy::{Merge, Routes};
 use prometheus::{IntCounter, IntCounterVec};
 
 use super::{Admission, table::Table};
-use crate::telemetry::SeparatingKeys;
+use crate::{breaker::Breakers, pipeline::Sampler, telemetry::SeparatingKeys};
+
+/// The breakers of a method, and what audits it in observe mode.
+pub type Guarded = (Arc<Breakers>, Option<Arc<Sampler>>);
 
 /// Where a call goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +28,7 @@ pub struct Router {
     pub(super) routes: Routes,
     pub(super) validators: Vec<Validator>,
     pub(super) admission: Option<Admission>,
+    pub(super) breakers: Vec<Guarded>,
     pub(crate) separating: Option<Arc<SeparatingKeys>>,
     /// Made for the first call, when the dispatcher is complete.
     pub(crate) table: OnceLock<Table>,
@@ -44,6 +48,7 @@ impl Clone for Router {
             routes: self.routes.clone(),
             validators: self.validators.clone(),
             admission: self.admission.clone(),
+            breakers: self.breakers.clone(),
             separating: self.separating.clone(),
             table: OnceLock::new(),
         }
@@ -103,6 +108,12 @@ impl Router {
     pub fn watching(self, separating: Arc<SeparatingKeys>) -> Self {
         let separating = Some(separating);
         Self { separating, ..self }
+    }
+
+    /// Has methods merge only while their `breakers` allow it.
+    #[doc(hidden)]
+    pub fn guarded(self, breakers: Vec<Guarded>) -> Self {
+        Self { breakers, ..self }
     }
 
     /// Whether HTTP/1 is passed on.

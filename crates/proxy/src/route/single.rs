@@ -99,6 +99,7 @@ impl MethodRoute {
         let sending = Sending {
             deadline,
             timeout,
+            is_stepwise: self.spec.is_stepwise,
             idempotent: self.spec.idempotent,
             waits_for_ready: self.spec.waits_for_ready,
         };

@@ -7,7 +7,7 @@ use ferry_policy::{Merge, MetadataRules, RouteSpec, Target};
 use prometheus::IntCounter;
 
 use super::{Admission, inspect, router::Router};
-use crate::{call::status::ShedAnswer, forward::Forwarder};
+use crate::{breaker::Breakers, call::status::ShedAnswer, forward::Forwarder, pipeline::Sampler};
 
 /// One method's route.
 #[derive(Debug)]
@@ -18,6 +18,9 @@ pub(crate) struct MethodRoute {
     /// Where they take permits, and its place among the limited methods.
     pub(crate) admission: Option<Admission>,
     pub(super) limited: Option<usize>,
+    /// Whether its calls may merge now, and what audits them if they are observed.
+    pub(crate) breakers: Option<Arc<Breakers>>,
+    pub(crate) sampler: Option<Arc<Sampler>>,
     /// Counts the calls that fail its check.
     pub(super) failures: Option<IntCounter>,
 }
@@ -68,7 +71,10 @@ impl Table {
                 .validators
                 .iter()
                 .find(|it| Some(it.refuses) == refuses);
+            let guarded = router.breakers.iter().find(|it| it.0.subject().path == key);
             let route = MethodRoute {
+                breakers: guarded.map(|it| Arc::clone(&it.0)),
+                sampler: guarded.and_then(|it| it.1.clone()),
                 spec: spec.clone(),
                 to: Arc::new(to),
                 admission: router.admission.clone(),

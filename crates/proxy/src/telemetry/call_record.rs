@@ -18,6 +18,8 @@ use ferry_layers::batch::{ClosedBy, TraceContext};
 use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+use crate::breaker::Breaker;
+
 /// The header with which a caller asks what became of its call, and in which it gets the
 /// answer.
 pub const EXPLAIN: &str = "ferry-explain";
@@ -43,21 +45,26 @@ impl CallRecords {
         wants_explain: bool,
         trace: Option<TraceContext>,
     ) -> Arc<CallRecord> {
-        self.start_with(arrived, wants_explain, trace, OwnMetadata::new())
+        Arc::new(self.start_with(
+            arrived,
+            wants_explain,
+            trace,
+            CallRecord::unasked(OwnMetadata::new(), None),
+        ))
     }
 
-    /// The same for a call with its `own` metadata.
+    /// The same for a call that has a `record` for its batch.
     pub(crate) fn start_with(
         &self,
         arrived: Instant,
         wants_explain: bool,
         trace: Option<TraceContext>,
-        own: OwnMetadata,
-    ) -> Arc<CallRecord> {
+        record: CallRecord,
+    ) -> CallRecord {
         // Relaxed is enough: whatever reads the record gets it through a channel, which orders
         // this.
         self.0.fetch_add(1, Ordering::Relaxed);
-        Arc::new(CallRecord {
+        CallRecord {
             asked: Some(Box::new(Asked {
                 arrived,
                 wants_explain,
@@ -66,9 +73,8 @@ impl CallRecords {
                 upstream: OnceLock::new(),
                 all: self.clone(),
             })),
-            own,
-            metadata: OnceLock::new(),
-        })
+            ..record
+        }
     }
 
     /// Whether any call has a record now.
@@ -102,6 +108,10 @@ pub struct CallRecord {
     /// `None` if nobody asked what becomes of the call.
     asked: Option<Box<Asked>>,
     pub(crate) own: OwnMetadata,
+    /// Where its batch reports what the reply shows.
+    pub(crate) breaker: Option<Arc<Breaker>>,
+    /// It leaves by itself, to test a guess.
+    pub(crate) is_scout: bool,
     metadata: OnceLock<Arc<ReplyMetadata>>,
 }
 
@@ -125,12 +135,14 @@ pub(crate) struct ReplyMetadata {
 
 impl CallRecord {
     /// The record of a call that nobody asks about.
-    pub(crate) fn unasked(own: OwnMetadata) -> Arc<Self> {
-        Arc::new(Self {
+    pub(crate) fn unasked(own: OwnMetadata, breaker: Option<Arc<Breaker>>) -> Self {
+        Self {
             asked: None,
             own,
+            is_scout: breaker.as_ref().is_some_and(|it| it.takes_scout()),
+            breaker,
             metadata: OnceLock::new(),
-        })
+        }
     }
 
     /// Records the metadata of the reply to the call's batch.

@@ -15,6 +15,7 @@ use ferry_layers::batch::{Answering, BatchError, Sealing, ShedReason};
 use tonic::{Code, Status};
 
 use super::{failure_log::FailureLog, last_event::LastEvent, observed::by_label, recent::Recent};
+use crate::breaker::BreakerMetrics;
 
 /// The most bytes of the upstream's words that it repeats.
 const REPEATED: usize = 200;
@@ -214,6 +215,19 @@ impl Metrics {
     pub fn limited_calls(&self) -> prometheus::Result<IntCounterVec> {
         let labels = ["method", "outcome"];
         self.keep(IntCounterVec::new(opts(names::LIMITED_CALLS), &labels)?)
+    }
+
+    /// Registers the counters of all methods' breakers.
+    ///
+    /// # Errors
+    /// If this registry already has them.
+    #[doc(hidden)]
+    pub fn breakers(&self) -> prometheus::Result<BreakerMetrics> {
+        let vec = |name, label| self.keep(IntCounterVec::new(opts(name), &["method", label])?);
+        Ok(BreakerMetrics {
+            suspended: vec(names::MERGING_SUSPENDED, "cause")?,
+            audits: vec(names::AUDITS, "result")?,
+        })
     }
 
     /// Registers the counter of policy reloads, by result, and the gauge that shows whether the

@@ -107,6 +107,7 @@ impl LeaderTracker {
             method: method.into(),
             tracker: self.clone(),
             activity: Activity::Calls,
+            is_stepwise: false,
         }
     }
 
@@ -134,9 +135,18 @@ pub struct LeaderCall {
     asked: Mutex<(usize, Instant)>,
     /// What shows that it is merely slow while its answer is awaited.
     activity: Activity,
+    is_stepwise: bool,
 }
 
 impl LeaderCall {
+    /// If the call writes to several groups in turn, a hint does not prove that nothing was done.
+    pub(crate) fn stepwise(self, is_stepwise: bool) -> Self {
+        Self {
+            is_stepwise,
+            ..self
+        }
+    }
+
     /// Forwards `request`. An endpoint that does not lead took nothing, so the request goes on to
     /// the leader that the refusal names. It does not if a part of it is still to come, or if the
     /// refusal is in trailers: by then the caller has the answer's head.
@@ -216,7 +226,7 @@ impl LeaderCall {
         let text = status.message();
         let named = self.tracker.0.hint.captures(text)?.get(1);
         let hint = self.follow(named.map(|named| named.as_str()));
-        Some(match text.contains(DISCARDED) {
+        Some(match self.is_stepwise || text.contains(DISCARDED) {
             true => LeaderHint::LostLead,
             false => hint,
         })

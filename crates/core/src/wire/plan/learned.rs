@@ -9,6 +9,8 @@ use crate::wire::encoding::ValueType;
 const HEADROOM: usize = 2;
 /// After a smaller reply the bound on entries grows by one part in this many, and by at least one.
 const GROWTH: u32 = 16;
+/// So many single calls without one echo show that a field is no key.
+const RESULTS: u32 = 16;
 
 /// What the upstream's replies have shown of a method.
 #[derive(Debug, Default)]
@@ -18,6 +20,29 @@ pub(crate) struct Learned {
     pub(crate) reorders: AtomicBool,
     /// For each clue, for how many more replies it is ignored.
     pub(crate) doubts: Vec<AtomicU32>,
+    /// Whether clues need the evidence of single calls, and for each what those have shown.
+    pub(crate) tests_clues: AtomicBool,
+    pub(crate) echoes: Vec<Echoes>,
+    /// For how many more replies an entry without a part may have been answered under another key.
+    pub(crate) rewrites: AtomicU32,
+}
+
+/// How many single calls found their key in their parts, and how many found another.
+#[derive(Debug, Default)]
+pub(crate) struct Echoes {
+    pub(crate) echoed: AtomicU32,
+    pub(crate) changed: AtomicU32,
+}
+
+impl Echoes {
+    pub(crate) fn is_key(&self) -> bool {
+        self.echoed.load(Relaxed) > 0 && self.changed.load(Relaxed) == 0
+    }
+
+    /// Whether the field holds a result, such as the id of another record.
+    pub(crate) fn is_result(&self) -> bool {
+        self.echoed.load(Relaxed) == 0 && self.changed.load(Relaxed) >= RESULTS
+    }
 }
 
 impl Learned {
@@ -29,9 +54,10 @@ impl Learned {
         let is_message = |clue: &Clue| matches!(clue.key.entry.value, ValueType::Message(_));
         let reorders = clues.iter().any(|clue| clue.identifies && is_message(clue));
         Self {
-            size: LearnedSize::default(),
             reorders: reorders.into(),
             doubts: clues.iter().map(|_| AtomicU32::default()).collect(),
+            echoes: clues.iter().map(|_| Echoes::default()).collect(),
+            ..Self::default()
         }
     }
 

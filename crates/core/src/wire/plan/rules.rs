@@ -14,6 +14,14 @@ pub struct Rules {
     pub read: bool,
     /// How parts are matched with entries.
     pub matching: Matching,
+    /// The key of `matching` is a guess, which single calls have to confirm.
+    pub is_inferred: bool,
+    /// The fields that the descriptors know, where converting a reply would drop any others.
+    pub known: KnownFields,
+    /// How some reads are compared with single calls, if they are.
+    pub audit: Option<Audit>,
+    /// The rows are those of a model's tensors.
+    pub has_models: bool,
     /// The entry's field that ferry fills with an id, and its wire type.
     pub generated_id: Option<(u32, WireType)>,
     /// What the caller of an entry without a part gets; `None` for the default.
@@ -48,6 +56,26 @@ pub struct Rules {
     pub lone_path: Option<String>,
     /// What `ferry check` warns of.
     pub warnings: Vec<String>,
+}
+
+/// Field numbers at the three levels of a reply; `None` where callers get all fields.
+#[derive(Clone, Debug, Default)]
+pub struct KnownFields {
+    /// Of the batch's reply.
+    pub reply: Option<Vec<u32>>,
+    /// Of the element from which a part is unwrapped.
+    pub element: Option<Vec<u32>>,
+    /// Of a part that is renumbered.
+    pub part: Option<Vec<u32>>,
+}
+
+/// What may differ between a batched answer and a single one.
+#[derive(Clone, Debug, Default)]
+pub struct Audit {
+    /// Fields that are not compared.
+    pub ignore: Vec<String>,
+    /// The relative difference of floats.
+    pub tolerance: f64,
 }
 
 /// An error with which the upstream refuses a batch, although it may take each of its calls.

@@ -24,6 +24,8 @@ pub enum Role {
     Datatype,
     /// How many values one row has in the fields beside and below this one.
     Width,
+    /// An upper bound of the rows' values. A batch has the largest of its calls'.
+    Largest,
     /// One flag for each row. The fields beside and below it have values for the true ones only.
     Valid,
     /// The values of all rows.

@@ -1,5 +1,7 @@
 //! From one reply to each caller's answer: open, pair, split.
 
+mod doubt;
+mod guess;
 mod opened;
 mod pairing;
 mod part;
@@ -8,3 +10,4 @@ mod split;
 mod status;
 
 pub use split::{Divided, EntryStatus, Failure, Parts};
+pub use {doubt::Doubt, guess::Guess};

@@ -1,11 +1,12 @@
 //! A reply taken apart: its lists of parts and statuses, and which entry each element belongs to.
 
-use std::{borrow::Cow, cell::OnceCell, ops::Range};
+use std::{borrow::Cow, cell::OnceCell, ops::Range, sync::atomic::Ordering::Relaxed};
 
 use bytes::BytesMut;
 
 use super::{
-    pairing::{Owned, by_clues, by_index, by_key},
+    doubt::Doubt,
+    pairing::{Owned, by_clues, by_index, by_key, mark_spellings},
     split::{EntryStatus, Failure, unclear},
 };
 use crate::wire::{
@@ -13,6 +14,9 @@ use crate::wire::{
     plan::{Matching, Plan, SplitError, SplitShape, StatusList},
     request::{Entries, Piece},
 };
+
+/// For so many replies after one that had a rewritten key, ferry expects another.
+const WARY_REPLIES: u32 = 256;
 
 /// A reply, and who owns what in it.
 pub(super) struct Opened<'a> {
@@ -49,6 +53,7 @@ impl<'a> Opened<'a> {
         reply: &'a [u8],
         pieces: &[&Piece],
         has_failed: bool,
+        doubt: &mut Option<Doubt>,
     ) -> Result<Self, SplitError> {
         let malformed = |why| plan.no_reply(why);
         let mut opened = Self::lists(plan, shape, reply)?;
@@ -67,7 +72,11 @@ impl<'a> Opened<'a> {
             Matching::Index(index) => Some(by_index(index, sent, parts).map_err(malformed)?),
             Matching::Key(key) => {
                 let may_fail = !plan.rules.statuses.is_empty();
-                Some(by_key(key, &all(), parts, may_fail).map_err(malformed)?)
+                let mut owned = by_key(key, &all(), parts, may_fail, doubt).map_err(malformed)?;
+                if plan.rules.read && !parts.is_empty() && owned.contains(&Owned::Nothing) {
+                    mark_spellings(key, &all(), &mut owned);
+                }
+                Some(owned)
             }
             Matching::Position(_) if has_failed && parts.is_empty() => {
                 Some(vec![Owned::Nothing; sent])
@@ -82,7 +91,8 @@ impl<'a> Opened<'a> {
                         survivors.iter().map(|entry| all[*entry]).collect()
                     }
                 };
-                let owned = by_clues(clues, &plan.learned, answered, parts).map_err(malformed)?;
+                let owned =
+                    by_clues(clues, &plan.learned, answered, parts, doubt).map_err(malformed)?;
                 match (survivors, owned) {
                     (None, None) if parts.len() != sent => {
                         return Err(SplitError::Count {
@@ -103,6 +113,7 @@ impl<'a> Opened<'a> {
                 }
             }
         };
+        opened.withhold(plan, doubt);
         for statuses in &mut opened.statuses {
             if let (Matching::Position(_), Some(owned)) = (&statuses.list.matching, &opened.owned)
                 && statuses.elements.len() == opened.parts.len()
@@ -116,6 +127,32 @@ impl<'a> Opened<'a> {
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
         opened.places = (rebuilt.into_inner()).and_then(|e| plan.rules.read.then_some(e.places));
         Ok(opened)
+    }
+
+    /// Withholds each part that may be another entry's.
+    fn withhold(&mut self, plan: &Plan, doubt: &mut Option<Doubt>) {
+        let Some(owned) = &mut self.owned else { return };
+        let (rewrites, is_read) = (&plan.learned.rewrites, plan.rules.read);
+        let is_wary = rewrites
+            .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
+            .is_ok();
+        if matches!(doubt, Some(Doubt::Repeated | Doubt::Unasked)) {
+            rewrites.store(WARY_REPLIES, Relaxed);
+        }
+        let one_each = owned.len() == self.parts.len();
+        let in_place = |(entry, owned): (usize, &Owned)| one_each && *owned == Owned::Part(entry);
+        if doubt.is_none() && !(is_wary && is_read && owned.contains(&Owned::Nothing)) {
+            return;
+        }
+        // Where key and position agree for all others, the one part that is left is certain too.
+        if owned.iter().enumerate().all(in_place) {
+            *doubt = None;
+        }
+        for (entry, owned) in owned.iter_mut().enumerate() {
+            if !in_place((entry, owned)) {
+                *owned = Owned::Unclear;
+            }
+        }
     }
 
     /// Sorts the top-level fields of `reply` into its lists.
@@ -256,7 +293,7 @@ impl Statuses<'_> {
         }
         self.owned = match &self.list.matching {
             Matching::Index(index) => by_index(index, sent, &self.elements)?,
-            Matching::Key(key) => by_key(key, &entries(), &self.elements, true)?,
+            Matching::Key(key) => by_key(key, &entries(), &self.elements, true, &mut None)?,
             Matching::Position(_) if self.elements.len() == sent => {
                 (0..sent).map(Owned::Part).collect()
             }

@@ -11,6 +11,7 @@ use std::{
     sync::atomic::{AtomicU32, Ordering::Relaxed},
 };
 
+use super::doubt::Doubt;
 use crate::wire::{
     encoding::{Malformed, Path, ValueType, composite},
     plan::{Clue, KeyPair, Learned},
@@ -61,12 +62,14 @@ pub(super) fn by_index(
 }
 
 /// The parts of each of `entries`, by the key that the policy names. `may_fail` says whether a
-/// part can report a failure, which must not be overlooked for lack of a key.
+/// part can report a failure, which must not be overlooked for lack of a key. Sets `doubt` if the
+/// keys do not add up.
 pub(super) fn by_key(
     key: &[KeyPair],
     entries: &[&[u8]],
     parts: &[&[u8]],
     may_fail: bool,
+    doubt: &mut Option<Doubt>,
 ) -> Result<Vec<Owned>, Malformed> {
     let column = match key {
         [pair] => Column::of(pair, entries, parts)?,
@@ -79,6 +82,7 @@ pub(super) fn by_key(
                 entries: of(|pair| &pair.entry, entries)?,
                 parts: of(|pair| &pair.part, parts)?,
                 value: &ValueType::Bytes,
+                is_key: true,
             }
         }
     };
@@ -92,10 +96,12 @@ pub(super) fn by_key(
         return Ok((0..entries.len()).map(Owned::Part).collect());
     }
     let keyless = |part: &usize| column.parts[*part].is_empty();
-    let parts_to_match = (0..parts.len()).filter(|part| may_fail || !keyless(part));
+    let needs_keyless = may_fail || column.entries.iter().any(|key| key.is_empty());
+    let parts_to_match = (0..parts.len()).filter(|part| needs_keyless || !keyless(part));
     let mut pairing = Pairing::new(entries, parts);
     let all = (0..entries.len()).collect();
     pairing.refine(all, parts_to_match.collect(), &[&column], false);
+    *doubt = pairing.doubt(&[&column]);
     // Of two entries with one key, an upstream may look at only one. Only reads can get here.
     let mut first = HashMap::new();
     for (entry, key) in column.entries.iter().enumerate() {
@@ -113,6 +119,7 @@ pub(super) fn by_clues<'a>(
     learned: &Learned,
     entries: impl FnOnce() -> Vec<&'a [u8]>,
     parts: &[&[u8]],
+    doubt: &mut Option<Doubt>,
 ) -> Result<Option<Vec<Owned>>, Malformed> {
     let mut has_clue = false;
     for (part, clue) in parts.iter().flat_map(|p| clues.iter().map(move |c| (p, c))) {
@@ -128,8 +135,12 @@ pub(super) fn by_clues<'a>(
     let entries = entries();
     let same_count = entries.len() == parts.len();
     let (mut columns, mut is_proven) = (Vec::new(), false);
-    for (clue, doubt) in clues.iter().zip(&learned.doubts) {
-        let column = Column::of(&clue.key, &entries, parts)?;
+    for ((clue, doubt), echoes) in clues.iter().zip(&learned.doubts).zip(&learned.echoes) {
+        if echoes.is_result() {
+            continue;
+        }
+        let mut column = Column::of(&clue.key, &entries, parts)?;
+        column.is_key = echoes.is_key() || !learned.tests_clues.load(Relaxed);
         let is_number = matches!(column.value, ValueType::Number(_));
         is_proven |= same_count
             && (clue.identifies || !is_number)
@@ -155,12 +166,51 @@ pub(super) fn by_clues<'a>(
     if moved.iter().any(|column| column.has_assigned_number()) {
         return Ok(Some(vec![Owned::Unclear; entries.len()]));
     }
+    columns.retain(|column| column.is_key);
+    if columns.is_empty() {
+        *doubt = Some(Doubt::Reordered);
+        return Ok(Some(vec![Owned::Unclear; entries.len()]));
+    }
     learned.reorders.store(true, Relaxed);
     let mut pairing = Pairing::new(&entries, parts);
     let all = |len| (0..len).collect();
     let columns: Vec<_> = columns.iter().collect();
     pairing.refine(all(entries.len()), all(parts.len()), &columns, false);
+    *doubt = pairing.doubt(&columns);
     Ok(Some(pairing.owned))
+}
+
+/// Whether all `parts` repeat this `key` of some of the `entries`; `None` if either side lacks it.
+pub(super) fn is_echoed(key: &KeyPair, entries: &[&[u8]], parts: &[&[u8]]) -> Option<bool> {
+    let column = Column::of(key, entries, parts).ok()?;
+    let matches = column.matches();
+    let has_keys = !matches.is_empty() && column.entries.iter().all(|key| !key.is_empty());
+    has_keys.then(|| matches.iter().all(|(_, matched)| *matched))
+}
+
+/// Marks the entries whose keys differ only in their spelling, if one of them has no part: the
+/// upstream may have answered them once.
+pub(super) fn mark_spellings(key: &[KeyPair], entries: &[&[u8]], owned: &mut [Owned]) {
+    let spelling = |entry: &[u8]| -> Vec<Vec<u8>> {
+        let values = key.iter().map(|pair| {
+            match (pair.entry.key(entry).unwrap_or_default(), &pair.entry.value) {
+                (text, ValueType::Text) => normalised(&text).into_owned(),
+                (value, _) => value.into_owned(),
+            }
+        });
+        values.collect()
+    };
+    let mut alike: HashMap<_, Vec<usize>> = HashMap::new();
+    for (place, entry) in entries.iter().enumerate() {
+        alike.entry(spelling(entry)).or_default().push(place);
+    }
+    for places in alike.into_values().filter(|places| places.len() > 1) {
+        if places.iter().any(|place| owned[*place] == Owned::Nothing) {
+            places
+                .iter()
+                .for_each(|place| owned[*place] = Owned::Unclear);
+        }
+    }
 }
 
 type Key<'a> = Cow<'a, [u8]>;
@@ -180,6 +230,8 @@ struct Column<'a> {
     entries: Vec<Key<'a>>,
     parts: Vec<Key<'a>>,
     value: &'a ValueType,
+    /// Whether it may reorder parts.
+    is_key: bool,
 }
 
 impl<'a> Column<'a> {
@@ -191,6 +243,7 @@ impl<'a> Column<'a> {
             entries: of(&key.entry, entries)?,
             parts: of(&key.part, parts)?,
             value: &key.entry.value,
+            is_key: true,
         })
     }
 
@@ -325,6 +378,31 @@ impl<'a> Pairing<'a> {
             parts,
             owned: vec![Owned::Unclear; entries.len()],
         }
+    }
+
+    /// Whether the keys in `columns` fail to add up. A part may then carry another entry's key.
+    fn doubt(&self, columns: &[&Column<'_>]) -> Option<Doubt> {
+        let is_exact = |(entry, owned): (usize, &Owned)| match owned {
+            Owned::Part(part) => columns
+                .iter()
+                .any(|it| it.entries[entry] == it.parts[*part]),
+            _ => false,
+        };
+        if self.owned.iter().enumerate().all(is_exact) {
+            return None;
+        }
+        if self.owned.iter().any(|owned| owned.parts().len() > 1) {
+            return Some(Doubt::Repeated);
+        }
+        let mut is_asked: Vec<_> = self.parts.iter().map(|part| part.is_empty()).collect();
+        for (part, matched) in columns.iter().flat_map(|column| column.matches()) {
+            is_asked[part] |= matched;
+        }
+        let has_none = |entry: usize| !self.owned[entry].parts().iter().any(|part| is_asked[*part]);
+        // The upstream may assign a key that an entry leaves empty.
+        let has_key = |entry: &usize| columns.iter().any(|it| !it.entries[*entry].is_empty());
+        let lacks = (0..self.entries.len()).filter(has_key).any(has_none);
+        (lacks && is_asked.contains(&false)).then_some(Doubt::Unasked)
     }
 
     /// Divides `parts` among `entries` by the first of `columns`, and what is left open by the

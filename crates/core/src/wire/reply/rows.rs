@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 
-use super::split::{Divided, Failure};
+use super::{
+    doubt::Doubt,
+    split::{Divided, Failure},
+};
 use crate::wire::{
     encoding::records,
     plan::{
@@ -23,6 +26,7 @@ impl Table {
         reply: &Bytes,
         pieces: &[&Piece],
         error: Option<&ErrorRule>,
+        doubt: &mut Option<Doubt>,
     ) -> Divided {
         let rows = rows_of(pieces);
         let Some((_, tree)) = read::tree(&self.reply, reply, Some(rows)) else {
@@ -31,6 +35,7 @@ impl Table {
                 let own: Vec<_> = own.map(|r| &reply[r.start..r.end]).collect();
                 return Divided::Same(own.concat().into());
             }
+            *doubt = Some(Doubt::Rows);
             let why = format!(
                 "the upstream's reply does not have one result for each of the batch's {rows} \
                  rows; the call may have taken effect"

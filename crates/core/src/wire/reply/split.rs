@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{opened::Opened, pairing::Owned};
+use super::{doubt::Doubt, opened::Opened, pairing::Owned};
 use crate::wire::{
     encoding::{Malformed, Step, ValueType, WireType, put_len, put_tag, records},
     plan::{ErrorRule, Expected, Missing, Plan, ReplyCheck, SplitError, SplitShape},
@@ -104,11 +104,34 @@ impl Plan {
         pieces: &[&Piece],
         is_whole: bool,
     ) -> Result<Divided, SplitError> {
+        self.divide_or_doubt(reply, pieces, is_whole, &mut None)
+    }
+
+    /// The same, and sets `doubt` if the reply contradicts the policy.
+    ///
+    /// # Errors
+    /// The same.
+    #[doc(hidden)]
+    pub fn divide_or_doubt(
+        &self,
+        reply: &Bytes,
+        pieces: &[&Piece],
+        is_whole: bool,
+        doubt: &mut Option<Doubt>,
+    ) -> Result<Divided, SplitError> {
         let failed = self.error_in(reply)?;
         if let Some((rule, code, status)) = &failed {
             let listed = |codes: &Vec<i64>| codes.is_empty() || codes.contains(code);
             if pieces.len() > 1 && (self.rules.read || rule.bisect.as_ref().is_some_and(listed)) {
                 return Ok(Divided::Rejected(status.clone()));
+            }
+            if self
+                .rules
+                .unbatch_on
+                .iter()
+                .any(|it| status.message.contains(&it.message))
+            {
+                return Ok(Divided::Each(vec![Err(Failure::Alone); pieces.len()]));
             }
             if !rule.is_copied {
                 let failure = match self.rules.read {
@@ -122,13 +145,16 @@ impl Plan {
             self.check(held, reply)?;
         }
         if let Some(table) = &self.rules.table {
-            return Ok(table.split(reply, pieces, failed.map(|(rule, ..)| rule)));
+            return Ok(table.split(reply, pieces, failed.map(|(rule, ..)| rule), doubt));
         }
         let Some(shape) = &self.reply.split else {
             return Ok(Divided::Same(reply.clone()));
         };
         let mut out = BytesMut::with_capacity(2 * reply.len());
-        let opened = Opened::of(self, shape, reply, pieces, failed.is_some())?;
+        let opened = Opened::of(self, shape, reply, pieces, failed.is_some(), doubt)?;
+        let mut unknown = opened.others.iter().find_map(|it| {
+            Doubt::of_fields(&reply[it.start..it.end], self.rules.known.reply.as_ref())
+        });
         let missing = match (failed, is_whole) {
             (_, false) => Err(()),
             (Some(_), true) => Ok(Some(Missing::Empty)),
@@ -142,12 +168,16 @@ impl Plan {
             let start = out.len();
             let written = match piece.form() {
                 Form::Whole | Form::Fields | Form::Value => {
-                    self.unwrapped(shape, &opened, own.start, missing, &mut out)?
+                    self.unwrapped(shape, &opened, own.start, missing, &mut unknown, &mut out)?
                 }
                 form => self.alike(&opened, form, own, missing, &mut out)?,
             };
             drafts.push(written.map(|()| start..out.len()));
         }
+        if unknown.is_some() && self.rules.read {
+            drafts.fill(Err(unclear()));
+        }
+        *doubt = doubt.take().or(unknown);
         let out = out.freeze();
         let part = |draft: Draft| draft.map(|range| out.slice(range));
         Ok(Divided::Each(drafts.into_iter().map(part).collect()))
@@ -197,6 +227,7 @@ impl Plan {
         opened: &Opened<'_>,
         entry: usize,
         missing: IfMissing,
+        unknown: &mut Option<Doubt>,
         out: &mut BytesMut,
     ) -> Result<Result<(), Failure>, SplitError> {
         if let Some(failure) = opened.failure(self, entry)? {
@@ -219,6 +250,12 @@ impl Plan {
             value = inner(MAP_VALUE, element)?.unwrap_or_default();
             part = Some(&value);
         }
+        let mut check = |message: Option<&[u8]>, known: &Option<Vec<u32>>| {
+            if let Some(doubt) = message.and_then(|it| Doubt::of_fields(it, known.as_ref())) {
+                *unknown = Some(doubt);
+            }
+        };
+        check(part, &self.rules.known.element);
         let unwrapped;
         if let (Some(element), Some((number, name))) = (part, &shape.unwrap) {
             unwrapped = inner(*number, element)?;
@@ -229,6 +266,7 @@ impl Plan {
                 ))));
             }
         }
+        check(part, &self.rules.known.part);
         let mut wrapped = Vec::new();
         let part = match (part, missing) {
             (Some(part), _) if let Some((number, _)) = &self.rules.part_field => {

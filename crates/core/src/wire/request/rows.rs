@@ -47,6 +47,7 @@ pub(crate) enum Node<'a> {
     MapEntry(&'a [u8]),
     CallId(u32, &'a [u8]),
     Count(u32),
+    Largest(u32, usize),
     /// The dimensions after the first.
     Shape(u32, Vec<usize>),
     Values {
@@ -109,7 +110,9 @@ fn skeleton(tree: &[Node<'_>], out: &mut Vec<u8>) {
                 out.put_u8(0);
                 out.extend_from_slice(record);
             }
-            Node::Count(number) | Node::Indexes(number, _) => mark(1, *number, &[]),
+            Node::Count(number) | Node::Largest(number, _) | Node::Indexes(number, _) => {
+                mark(1, *number, &[])
+            }
             Node::Shape(number, rest) => mark(2, *number, rest),
             Node::Values { number, width, .. } => mark(3, *number, &[*width]),
             Node::Message(number, within) => {
@@ -152,6 +155,15 @@ pub(crate) fn write(trees: &[&[Node<'_>]], rows: usize, out: &mut Vec<u8>) {
             Node::Count(number) => {
                 put_tag(out, *number, WireType::Varint);
                 put_len(out, rows);
+                continue;
+            }
+            Node::Largest(number, own) => {
+                let all = peers.iter().map(|peer| match peer {
+                    Node::Largest(_, value) => value,
+                    _ => own,
+                });
+                put_tag(out, *number, WireType::Varint);
+                put_len(out, *all.max().unwrap_or(own));
                 continue;
             }
             Node::CallId(number, id) => {

@@ -68,7 +68,8 @@ impl<'a> Sides<'a> {
                 let index = self.in_part(name, &format!("{at}.index"), found)?;
                 Matching::Index(index_of(&index, name, &format!("{at}.index"), found)?)
             }
-            Some((MatchFile::Key(pairs), _)) => {
+            Some((MatchFile::Key(pairs, is_inferred), _)) => {
+                rules.is_inferred = *is_inferred;
                 let at = format!("{at}.key");
                 let pairs = pairs.iter().map(|(entry, part)| {
                     let one = self.entry.resolve(entry, &at, found);
@@ -85,7 +86,10 @@ impl<'a> Sides<'a> {
                 rules.generated_id = Some(id);
                 Matching::Key(vec![key_pair((&one, entry), (&other, part), &at, found)?])
             }
-            None if self.parts.is_map() => Matching::Key(vec![self.map_key(&at, found)?]),
+            None if self.parts.is_map() => {
+                rules.is_inferred = true;
+                Matching::Key(vec![self.map_key(&at, found)?])
+            }
             None => {
                 let clues = self.clues();
                 if !clues.iter().any(|clue| clue.identifies) {
@@ -105,7 +109,9 @@ impl<'a> Sides<'a> {
     /// The entry's side of the key that `reply.match` names.
     pub(super) fn entry_key(&self, found: &mut Found) -> Option<Place> {
         match &self.file.form.reply.matching.as_ref()?.value {
-            MatchFile::Key(pairs) if pairs.len() == 1 => self.entry.resolve(&pairs[0].0, "", found),
+            MatchFile::Key(pairs, _) if pairs.len() == 1 => {
+                self.entry.resolve(&pairs[0].0, "", found)
+            }
             MatchFile::Id(entry, _) => self.element.resolve(entry, "", found),
             _ => None,
         }

@@ -48,6 +48,8 @@ pub(super) fn check(
         .collect();
     let mut rules = Rules {
         read: whole.form.read.is_some(),
+        audit: whole.form.audit.clone(),
+        has_models: whole.form.tensors.is_some(),
         missing: missing(whole, found)?,
         bisect_codes: whole.rejections.bisect_codes.clone(),
         unbatch_on: whole.rejections.unbatch_on.clone(),

@@ -147,6 +147,8 @@ impl Splitting<'_> {
             }
             return Some((split, Vec::new(), Vec::new()));
         }
+        let numbers = |of: &MessageDescriptor| of.fields().map(|field| field.number()).collect();
+        rules.known.reply = reply.map(numbers);
         if let (Some(name), None) = (&file.wrap, &file.unwrap) {
             let lacks = self.wrap(name, &parts.part.kind, method, rules, found)?;
             return self.filled(split, (lacks, Vec::new()), method, found);
@@ -183,6 +185,7 @@ impl Splitting<'_> {
             // They are beside the caller's reply, not in it.
             read.clear();
         }
+        rules.known.element = unwrap.as_ref().map(|_| numbers(element));
         split.unwrap = unwrap;
         if let Some(name) = &file.wrap {
             let lacks = self.wrap(name, &Kind::Message(part), method, rules, found)?;
@@ -202,6 +205,7 @@ impl Splitting<'_> {
                 return found.add(at, format!("{path}.reply: a part {what}"));
             }
         };
+        rules.known.part = renumber.as_ref().map(|_| numbers(&part));
         split.renumber = renumber;
         self.filled(split, (lacks, unread), method, found)
     }

@@ -150,6 +150,14 @@ fn layout(file: &ColumnsFile, message: &MessageDescriptor, found: &mut Found) ->
     for count in &file.count {
         add("count", count, "must be an integer", &integer(Role::Count));
     }
+    for largest in &file.largest {
+        add(
+            "largest",
+            largest,
+            "must be an integer",
+            &integer(Role::Largest),
+        );
+    }
     for ValuesFile { field, width, bits } in &file.values {
         let must = "must be a list, or a field of bytes with bits";
         add("values", field, must, &|values| {

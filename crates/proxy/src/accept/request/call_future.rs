@@ -24,6 +24,7 @@ use super::{
     response::{self, ResponseBody},
 };
 use crate::{
+    breaker::Breaker,
     call::{Origin, Submit},
     clients::ClientConnection,
     route::{
@@ -88,6 +89,20 @@ impl<A> Step<A> {
         }
     }
 
+    /// Has a forwarded call report to `breaker` whether it failed at once.
+    pub(super) fn reporting_to(self, breaker: Arc<Breaker>) -> Self {
+        let Self::Forwarding { response } = self else {
+            return self;
+        };
+        let response = response.inspect(move |response| {
+            let code = response.headers().get(tonic::Status::GRPC_STATUS);
+            breaker.on_single(code.is_some_and(|code| code != "0"));
+        });
+        Self::Forwarding {
+            response: response.boxed(),
+        }
+    }
+
     pub(super) const fn refused(response: Response<ResponseBody>) -> Self {
         let response = Some(response);
         Self::Refused { response }
@@ -127,10 +142,14 @@ impl<S: Submit> Future for CallFuture<S> {
                 } => {
                     let outcome = ready!(answer.poll(cx));
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
-                    let origin = outcome.as_ref().err().and_then(origin_of);
-                    if let Some(kept) = kept.take_if(|_| matches!(origin, Some(Origin::SendAlone)))
+                    let reason = match outcome.as_ref().err().and_then(origin_of) {
+                        Some(Origin::SendAlone) => Some(Reason::Unanswered),
+                        Some(Origin::InDoubt) => Some(Reason::Doubt),
+                        _ => None,
+                    };
+                    if let Some(reason) = reason
+                        && let Some((call, body)) = kept.take()
                     {
-                        let ((call, body), reason) = (kept, Reason::Unanswered);
                         dispatcher.methods[*method]
                             .metrics
                             .on_alone(reason.label(), *entries);

@@ -28,6 +28,7 @@ use super::{
     response::{self, HTTP_1, ResponseBody},
 };
 use crate::{
+    breaker::Phase,
     call::{
         Call, Origin, Submit, origin,
         status::{self, ShedAnswer},
@@ -43,8 +44,8 @@ use crate::{
         table::{self, MethodRoute, Table},
     },
     telemetry::{
-        AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, MethodMetrics, OwnMetadata,
-        explained, outcome_name,
+        AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, MethodMetrics, explained,
+        outcome_name,
     },
 };
 
@@ -193,7 +194,11 @@ impl<S: Submit> Dispatcher<S> {
         match (call.finding, read, route.spec.merge) {
             _ if refusal.is_some() => Inspected::only(Finding::Invalid, refusal),
             (None, Some(Ok(whole)), Merge::Batch(method)) => {
-                let method = (&route.spec, &*self.methods[method].plan);
+                let method = (
+                    &route.spec,
+                    &*self.methods[method].plan,
+                    route.breakers.as_deref(),
+                );
                 inspect::inspect(method, &self.metadata, (&call.head, whole), budget)
             }
             (None, Some(Err(error)), _) => Inspected::only(
@@ -228,6 +233,11 @@ impl<S: Submit> Dispatcher<S> {
                 decision = decide(&route.spec, finding, Windows::InUse);
             }
         }
+        if let (Finding::Mergeable(Phase::Suspended(trigger)), Some(breaker)) =
+            (finding, &inspected.breaker)
+        {
+            breaker.subject.count_suspended(trigger);
+        }
         let lifted = || inspected.lifted(&method?.1.plan);
         match (decision, method) {
             (Decision::Batch, Some((method, rules))) => {
@@ -244,7 +254,14 @@ impl<S: Submit> Dispatcher<S> {
                         .iter()
                         .for_each(|key| rules.metrics.on_alone_key(key.as_str()));
                 }
-                self.single(call, lifted().or(whole), reason, turn.map(Admit::Unmerged))
+                let step = self.single(call, lifted().or(whole), reason, turn.map(Admit::Unmerged));
+                match inspected
+                    .breaker
+                    .filter(|_| reason == Some(Reason::Suspended))
+                {
+                    Some(breaker) => step.reporting_to(breaker),
+                    None => step,
+                }
             }
             _ => Step::refused(match inspected.refusal {
                 None => response::not_grpc(&call.head),
@@ -276,7 +293,7 @@ impl<S: Submit> Dispatcher<S> {
         let record = self.record(
             caller.wants_explain,
             caller.trace,
-            caller.own,
+            CallRecord::unasked(caller.own, inspected.breaker),
             access.as_deref(),
         );
         if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {
@@ -416,16 +433,21 @@ impl<S: Submit> Dispatcher<S> {
         &self,
         wants_explain: bool,
         trace: Option<TraceContext>,
-        own: OwnMetadata,
+        record: CallRecord,
         access: Option<&AccessLine>,
     ) -> Option<Arc<CallRecord>> {
         let wants_explain = wants_explain && self.explain;
         let trace = trace.filter(|_| self.traced);
         if !wants_explain && trace.is_none() && access.is_none() {
-            return self.forward.remote().map(|_| CallRecord::unasked(own));
+            return self.forward.remote().map(|_| Arc::new(record));
         }
         let arrived = access.map_or_else(now, AccessLine::started);
-        Some(self.records.start_with(arrived, wants_explain, trace, own))
+        Some(Arc::new(self.records.start_with(
+            arrived,
+            wants_explain,
+            trace,
+            record,
+        )))
     }
 
     fn wants_explain(&self, headers: &HeaderMap) -> bool {

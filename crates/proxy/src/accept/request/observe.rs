@@ -36,6 +36,7 @@ use tokio::sync::mpsc;
 
 use super::{dispatch::DispatchMethod, incoming_body::IncomingBody, read_body::BodyBuffer};
 use crate::{
+    call::Call,
     clients::ReadBudget,
     pipeline::{CallRules, Partition},
     route::{
@@ -43,7 +44,7 @@ use crate::{
         inspect::{self, Inspected},
         table::MethodRoute,
     },
-    telemetry::ObservedMetrics,
+    telemetry::{CallRecord, ObservedMetrics},
 };
 
 /// How many calls the shadow's task may be behind.
@@ -140,7 +141,12 @@ impl Observer {
             None if frame::is_compressed(whole) && !budget.may_decode() => {
                 return metrics.on_unseen();
             }
-            None => inspect::inspect((&route.spec, plan), &self.metadata, (head, whole), budget),
+            None => inspect::inspect(
+                (&route.spec, plan, route.breakers.as_deref()),
+                &self.metadata,
+                (head, whole),
+                budget,
+            ),
         };
         let (piece, caller) = match (decide(&route.spec, finding, Windows::InUse), inspected.call) {
             (Decision::Batch, Some(call)) => call,
@@ -155,6 +161,19 @@ impl Observer {
                 return metrics.on_refused(why.unwrap_or("not a gRPC call"));
             }
         };
+        if let Some(sampler) = &route.sampler {
+            sampler.offer(Call {
+                method: 0,
+                group: 0,
+                piece: piece.clone(),
+                identity: caller.identity.clone(),
+                authority: caller.authority.clone(),
+                deadline: None,
+                record: Some(Arc::new(CallRecord::unasked(Vec::new(), inspected.breaker))),
+                is_unrecorded: false,
+                barrier_guard: None,
+            });
+        }
         let keys = match (piece.match_keys(), plan.keys()) {
             (Some(keys), _) => keys.into(),
             (None, KeyUse::Distinct) => piece.key_hashes().into(),

@@ -29,7 +29,7 @@ where
     B: Body<Data = Bytes, Error: Into<tower::BoxError>> + Unpin,
 {
     let delivery = Delivery {
-        is_unchanged: false,
+        unchanged: None,
         method: &BatchMethod {
             path: "/s.S/Set".into(),
             plan: Arc::clone(&Policy::embedded().methods[0].plan),

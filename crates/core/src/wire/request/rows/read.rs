@@ -79,6 +79,9 @@ impl Reader {
                 Role::Width | Role::Datatype => Node::Same(whole),
                 Role::Count if record.varint(message) == 0 => Node::Same(whole),
                 Role::Count => Node::Count(number),
+                Role::Largest => {
+                    Node::Largest(number, u32::try_from(record.varint(message)).ok()? as usize)
+                }
                 Role::CallId if is_len => Node::CallId(number, record.payload(message)),
                 Role::Shape => Node::Shape(number, numbers(&list(Element::Varint)?)?.split_off(1)),
                 Role::Indexes => {

@@ -1,0 +1,98 @@
+//! Tests what a plan only guesses against the replies to single calls, all of whose parts are
+//! certainly their caller's.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::pairing::is_echoed;
+use crate::wire::{
+    encoding::{key_hash, records},
+    plan::{Matching, Plan},
+    request::{
+        Piece,
+        rows::{Node, read},
+    },
+};
+
+/// What a plan assumes of its upstream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Guess {
+    /// If parts are reordered, the fields that they have in common with entries say how.
+    Clues,
+    /// Each part repeats the key of its entry.
+    Key,
+    /// A model has one output row of a fixed shape for each input row.
+    Rows,
+}
+
+#[doc(hidden)]
+impl Plan {
+    /// What the policy leaves to guess.
+    pub fn guess(&self) -> Option<Guess> {
+        match &self.rules.matching {
+            _ if self.rules.has_models => Some(Guess::Rows),
+            Matching::Key(_) if self.rules.is_inferred => Some(Guess::Key),
+            Matching::Position(clues) if !clues.is_empty() => Some(Guess::Clues),
+            _ => None,
+        }
+    }
+
+    /// From now on a clue reorders parts only after [`echoes_keys`](Self::echoes_keys) has seen it echoed.
+    pub fn distrust_clues(&self) {
+        self.learned.tests_clues.store(true, Relaxed);
+        for echoes in &self.learned.echoes {
+            echoes.echoed.store(0, Relaxed);
+            echoes.changed.store(0, Relaxed);
+        }
+    }
+
+    /// Learns from the `reply` to one `piece`. Returns `false` if it refutes the key to match by.
+    pub fn echoes_keys(&self, reply: &[u8], piece: &Piece) -> bool {
+        let list = self.reply.split.as_ref().map(|shape| shape.subresponse);
+        let parts = records(reply)
+            .flatten()
+            .filter(|it| Some(it.number) == list);
+        let parts: Vec<_> = parts.map(|record| record.payload(reply)).collect();
+        let entries = self.entries(&[piece]);
+        let entries: Vec<_> = entries.iter().collect();
+        match &self.rules.matching {
+            Matching::Key(key) => key
+                .iter()
+                .all(|it| is_echoed(it, &entries, &parts) != Some(false)),
+            Matching::Index(_) => true,
+            Matching::Position(clues) => {
+                for (clue, echoes) in clues.iter().zip(&self.learned.echoes) {
+                    match is_echoed(&clue.key, &entries, &parts) {
+                        Some(true) => echoes.echoed.fetch_add(1, Relaxed),
+                        Some(false) => echoes.changed.fetch_add(1, Relaxed),
+                        None => continue,
+                    };
+                }
+                true
+            }
+        }
+    }
+
+    /// A hash of the shapes that one row has in the tensors of `reply`; `None` unless it has so many
+    /// `rows`.
+    pub fn row_shapes(&self, reply: &[u8], rows: u32) -> Option<u64> {
+        let (_, tree) = read::tree(
+            &self.rules.table.as_ref()?.reply,
+            reply,
+            Some(rows as usize),
+        )?;
+        Some(shapes(&tree))
+    }
+}
+
+/// A sum, since servers list their outputs in any order.
+fn shapes(tree: &[Node<'_>]) -> u64 {
+    let hashes = tree.iter().map(|node| match node {
+        Node::Shape(_, sizes) => {
+            let sizes: Vec<u8> = sizes.iter().flat_map(|it| it.to_le_bytes()).collect();
+            key_hash([&sizes[..]])
+        }
+        Node::Message(_, within) => shapes(within),
+        _ => 0,
+    });
+    hashes.fold(0, u64::wrapping_add)
+}

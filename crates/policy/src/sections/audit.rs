@@ -1,0 +1,36 @@
+//! The `audit` key: what may differ between a batched read and a single one.
+
+use ferry_layers::wire::rules::Audit;
+
+use crate::yaml::{Found, Keys, Section, Takes::*, Value, key};
+
+pub(super) static AUDIT: Keys = Keys::new(&[
+    key("ignore", Texts)
+        .example("[header.revision]")
+        .help("Fields of the reply that are not compared, by name or dotted path."),
+    key("tolerance", Fraction)
+        .default("0.0001")
+        .example("0.01")
+        .help("By how much floats may differ, relative to the largest in their list."),
+]);
+
+/// Reads the key of a `method`, which needs calls that `may_be_repeated`.
+pub(super) fn read(
+    method: &Section<'_>,
+    may_be_repeated: bool,
+    found: &mut Found,
+) -> Option<Audit> {
+    let audit = match method.node("audit")?.value {
+        Value::Map(_) => method.section("audit", found)?,
+        _ => method
+            .flag("audit", found)
+            .then(|| Section::empty(&AUDIT))?,
+    };
+    let ignore = audit.texts("ignore", found).unwrap_or_default();
+    let tolerance = audit.fraction("tolerance", found);
+    if !may_be_repeated {
+        return method.fault("audit", "needs read: true, since it repeats calls", found);
+    }
+    let ignore = ignore.into_iter().map(|name| name.value).collect();
+    Some(Audit { ignore, tolerance })
+}
