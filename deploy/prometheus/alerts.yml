@@ -176,3 +176,11 @@ groups:
         annotations:
           summary: "the policy's file is not in force on {{ $labels.instance }}; the log says whether it has a fault or needs a restart"
           cure: "docs/operations.md#ferryreloadrefused"
+      # A model that cannot merge is normal, and needs no action.
+      - alert: FerryMergingSuspended
+        expr: sum by (method, cause) (rate(ferry_merging_suspended_calls_total{cause!="model"}[5m])) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "merging of {{ $labels.method }} is suspended ({{ $labels.cause }})"
+          cure: "docs/operations.md#ferrymergingsuspended"

@@ -374,3 +374,23 @@ tests:
             exp_annotations:
               summary: "the policy's file is not in force on a; the log says whether it has a fault or needs a restart"
               cure: "docs/operations.md#ferryreloadrefused"
+  - name: a lasting suspension alerts, but not a brief one or a model that cannot merge
+    interval: 30s
+    input_series:
+      - series: 'ferry_merging_suspended_calls_total{instance="a", method="/s/M", cause="audit"}'
+        values: '0+10x40'
+      - series: 'ferry_merging_suspended_calls_total{instance="a", method="/s/M", cause="model"}'
+        values: '0+10x40'
+      - series: 'ferry_merging_suspended_calls_total{instance="a", method="/s/M", cause="conflict"}'
+        values: '0 10x39'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: FerryMergingSuspended
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: FerryMergingSuspended
+        exp_alerts:
+          - exp_labels: {severity: ticket, method: /s/M, cause: audit}
+            exp_annotations:
+              summary: "merging of /s/M is suspended (audit)"
+              cure: "docs/operations.md#ferrymergingsuspended"
