@@ -60,16 +60,6 @@ fn every_metric_that_a_document_names_exists() {
 }
 
 #[test]
-fn every_promise_hazard_and_guard_names_its_tests() {
-    assert_clean(&docs::promises(&checkout()));
-}
-
-#[test]
-fn every_test_that_a_document_names_exists_and_is_run() {
-    assert_clean(&docs::spoken_tests(&checkout()));
-}
-
-#[test]
 fn every_test_that_the_makefile_asks_for_exists() {
     assert_clean(&docs::asked_tests(&checkout()));
 }

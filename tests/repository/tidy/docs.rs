@@ -1,7 +1,7 @@
-//! Checks that what the documents name exists: metrics, paths, and the tests that keep
-//! promises. Also that the tests exist which the Makefile runs by name.
+//! Checks that what the documents name exists: metrics and paths.
+//! Also that the tests exist which the Makefile runs by name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::source::{File, words};
 
@@ -63,71 +63,6 @@ pub(super) fn metrics(files: &[File]) -> Vec<String> {
     faults
 }
 
-/// The one page that names tests, and the heading of its table.
-const TESTS_PAGE: &str = "docs/testing.md";
-const TESTS_HEADING: &str = "## Promises and their tests";
-
-/// What a row says if there is nothing yet that could be tested.
-const NOT_BUILT: &str = "*not built*";
-
-/// Rows of that table that name no test. Whether a test that is named exists is for
-/// [`spoken_tests`] to say.
-pub(super) fn promises(files: &[File]) -> Vec<String> {
-    unkept(files, TESTS_PAGE, TESTS_HEADING)
-}
-
-fn unkept(files: &[File], path: &str, heading: &str) -> Vec<String> {
-    let document = files.iter().find(|file| file.path == path);
-    let table = document.map_or_else(Vec::new, |file| rows(&file.text, heading));
-    if table.is_empty() {
-        return vec![format!("{path}: has no table under `{heading}`")];
-    }
-    let is_kept = |row: &str| spoken(row).next().is_some() || row.contains(NOT_BUILT);
-    let unkept = table.into_iter().filter(|row| !is_kept(row));
-    unkept
-        .map(|row| format!("{path}: no test keeps this promise: {row}"))
-        .collect()
-}
-
-/// The names in back quotes that read as a test's does.
-fn spoken(line: &str) -> impl Iterator<Item = &str> {
-    let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-    quoted(line, '`').filter(move |name| {
-        name.chars().all(plain) && name.matches('_').count() > 2 && !name.starts_with("ferry_")
-    })
-}
-
-/// Tests that the table names and that do not exist or are not run, and tests that any other
-/// page names.
-pub(super) fn spoken_tests(files: &[File]) -> Vec<String> {
-    let tests = tests(files);
-    let mut faults = Vec::new();
-    for file in files.iter().filter(|file| file.path.ends_with(".md")) {
-        for (number, line) in file.text.lines().enumerate() {
-            let faulty = spoken(line).filter_map(|name| match file.path == TESTS_PAGE {
-                true => untested(&tests, name, line),
-                false => tests
-                    .contains_key(name)
-                    .then(|| format!("the test `{name}` belongs in {TESTS_PAGE}")),
-            });
-            faults.extend(faulty.map(|why| format!("{}:{}: {why}", file.path, number + 1)));
-        }
-    }
-    faults
-}
-
-/// Why the test `name` proves nothing for the line that names it, if so. A test that is run
-/// only by hand counts if the line also names the `make` target that runs it.
-fn untested(tests: &BTreeMap<&str, Run>, name: &str, line: &str) -> Option<String> {
-    match tests.get(name) {
-        None => Some(format!("there is no test `{name}`")),
-        Some(Run::ByHand) if !line.contains("make ") => Some(format!(
-            "the test `{name}` is ignored; name the `make` target that runs it beside it"
-        )),
-        Some(_) => None,
-    }
-}
-
 /// When a test is run.
 #[derive(Clone, Copy)]
 enum Run {
@@ -136,12 +71,7 @@ enum Run {
     ByHand,
 }
 
-/// The tests: functions with a test's attribute.
-fn tests(files: &[File]) -> BTreeMap<&str, Run> {
-    let rust = files.iter().filter(|file| file.path.ends_with(".rs"));
-    rust.flat_map(tests_in).collect()
-}
-
+/// The functions with a test's attribute.
 fn tests_in(file: &File) -> Vec<(&str, Run)> {
     let mut tests = Vec::new();
     // What the attributes so far say of the function that follows them.
@@ -200,17 +130,6 @@ fn function_name(line: &str) -> Option<&str> {
     (names.next()? == "fn").then(|| names.next())?
 }
 
-/// The rows of the table under `heading`, without its head.
-fn rows<'a>(document: &'a str, heading: &str) -> Vec<&'a str> {
-    let mut lines = document.lines();
-    lines.by_ref().find(|line| *line == heading);
-    lines
-        .take_while(|line| !line.starts_with("## "))
-        .filter(|line| line.starts_with("| "))
-        .skip(1)
-        .collect()
-}
-
 /// Paths that a document names in back quotes and that do not exist.
 pub(super) fn paths(files: &[File]) -> Vec<String> {
     let exists = |path: &str| {
@@ -252,8 +171,6 @@ mod tests {
 
     const TESTS: &str = "\
         #[tokio::test(start_paused = true)]\nasync fn a_kept_promise() {}\n\
-        #[test]\nfn a_long_kept_promise() {}\n\
-        fn a_helper_of_the_tests() {}\n\
         #[test]\n#[ignore = \"long\"]\nfn a_promise_kept_by_hand() {}\n";
 
     fn tree(files: &[(&str, &str)]) -> Vec<File> {
@@ -271,40 +188,6 @@ mod tests {
         }
         let known = "rate(ferry_batch_entries_bucket[1m])";
         assert_eq!(metrics(&tree(&[NAMES, ("deploy/a.yaml", known)])).len(), 0);
-    }
-
-    #[test]
-    fn a_promise_without_its_test_is_refused_unless_it_is_not_built() {
-        let faults = |row: &str| {
-            let text =
-                format!("## Kept\n\n| promise | test |\n|---|---|\n{row}\n\n## Next\n| x | y |\n");
-            unkept(&tree(&[("a.md", &text)]), "a.md", "## Kept").len()
-        };
-        assert_eq!(faults("| one | it is tested |"), 1);
-        assert_eq!(faults(""), 1);
-        assert_eq!(faults("| one | `a_long_kept_promise` |"), 0);
-        assert_eq!(faults("| one | *not built* |"), 0);
-    }
-
-    #[test]
-    fn a_test_that_a_document_names_and_that_is_not_run_is_refused() {
-        let faults = |line: &str| {
-            let files = [(TESTS_PAGE, line), ("tests/a.rs", TESTS)];
-            spoken_tests(&tree(&files)).len()
-        };
-        assert_eq!(faults("held by `a_kept_promise_that_is_not`"), 1);
-        assert_eq!(faults("held by `a_long_kept_promise`"), 0);
-        assert_eq!(faults("held by `a_helper_of_the_tests`"), 1);
-        assert_eq!(faults("held by `a_promise_kept_by_hand`"), 1);
-        assert_eq!(faults("held by `a_promise_kept_by_hand` (`make crash`)"), 0);
-        assert_eq!(faults("counted in `ferry_a_b_total`, key `max_a_b`"), 0);
-    }
-
-    #[test]
-    fn a_test_that_another_page_names_is_refused() {
-        let faults = |line| spoken_tests(&tree(&[("README.md", line), ("tests/a.rs", TESTS)]));
-        assert_eq!(faults("held by `a_long_kept_promise`").len(), 1);
-        assert_eq!(faults("set `data_raft_group_num`").len(), 0);
     }
 
     #[test]

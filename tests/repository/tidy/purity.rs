@@ -16,6 +16,7 @@ const PURE: &[&str] = &[
     "crates/policy/src/yaml/units.rs",
     "crates/proxy/src/accept/guard/abuse.rs",
     "crates/proxy/src/accept/guard/http2_frames.rs",
+    "crates/proxy/src/breaker/state.rs",
     "crates/proxy/src/clients/cooldown.rs",
     "crates/proxy/src/clients/read_budget.rs",
     "crates/proxy/src/clients/stream_table.rs",
