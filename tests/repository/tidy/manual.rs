@@ -6,7 +6,7 @@ use super::source::File;
 
 /// The README is read from top to bottom.
 const README_LINES: usize = 150;
-/// For ARCHITECTURE.md and `docs/`, without the generated reference.
+/// For all Markdown but the changelog and the generated reference, counted as `wc -w` does.
 const MANUAL_WORDS: usize = 25_000;
 
 fn pages(files: &[File]) -> impl Iterator<Item = &File> {
@@ -21,9 +21,8 @@ pub(super) fn lengths(files: &[File]) -> Vec<String> {
     if lines > README_LINES {
         faults.push(format!("README.md: {lines} lines: at most {README_LINES}"));
     }
-    let counted = pages(files).filter(|File { path, .. }| {
-        path == "ARCHITECTURE.md" || path.starts_with("docs/") && !path.contains("/reference/")
-    });
+    let counted = pages(files)
+        .filter(|file| file.path != "CHANGELOG.md" && !file.path.starts_with("docs/reference/"));
     let words: usize = counted.map(|f| f.text.split_whitespace().count()).sum();
     if words > MANUAL_WORDS {
         faults.push(format!("the manual: {words} words: at most {MANUAL_WORDS}"));
@@ -97,6 +96,8 @@ mod tests {
         assert_eq!(faults("README.md", "a\n".repeat(150)), 0);
         assert_eq!(faults("README.md", "a\n".repeat(151)), 1);
         assert_eq!(faults("docs/a.md", "a ".repeat(25_001)), 1);
+        assert_eq!(faults("benches/a.md", "a ".repeat(25_001)), 1);
+        assert_eq!(faults("CHANGELOG.md", "a ".repeat(25_001)), 0);
         assert_eq!(faults("docs/reference/a.md", "a ".repeat(25_001)), 0);
     }
 
