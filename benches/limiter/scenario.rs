@@ -1,5 +1,5 @@
 //! The scenario files: a plant, the loads on it, and the ranges that the default rule must
-//! stay within. README.md documents the format.
+//! stay within.
 
 use std::{
     collections::BTreeMap,

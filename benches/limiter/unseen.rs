@@ -1,5 +1,5 @@
 //! Draws plants and loads at random, so that a rule cannot be tuned to the files of
-//! `tests/scenarios`. README.md has a table of the ranges.
+//! `tests/scenarios`.
 //!
 //! `--random N --seed S` draws N scenarios; the i-th of a seed is always the same.
 //! `--write DIR` writes them as files, which replay like any other.

@@ -79,6 +79,7 @@ impl Sidecar {
             let next = builder
                 .dispatcher(policy)
                 .map_err(|error| error.to_string())?;
+            frontend.dispatcher.load().forward.hand_over(&next.forward);
             frontend.dispatcher.store(Arc::new(next));
             let files = open_files::per_connection(policy);
             open_files::raise_limit(files, &policy.guards);

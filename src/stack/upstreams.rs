@@ -20,7 +20,7 @@ use super::{
     embedded::{self, MetaService},
 };
 
-/// The service behind each lane (`accept/shard.rs`): one for each Raft group, or a single one if
+/// The service behind each lane (`pipeline/shard.rs`): one for each Raft group, or a single one if
 /// there are no groups.
 pub(super) struct Lanes {
     pub(super) services: Vec<Batches>,
@@ -133,6 +133,10 @@ pub(super) fn breakers(
     forward: &Forward,
     metrics: &BreakerMetrics,
 ) -> HashMap<String, Guarded> {
+    policy
+        .methods
+        .iter()
+        .for_each(|it| metrics.start_at_zero(&it.path));
     let (Forward::Remote(client, tracker), false) = (forward, policy.extensions().always_merges)
     else {
         return HashMap::new();

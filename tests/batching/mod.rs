@@ -3,6 +3,7 @@
 mod bad_input;
 mod barrier;
 mod cancellation;
+mod evidence;
 mod fairness;
 mod limiter;
 mod merging;

@@ -80,7 +80,7 @@ async fn init_calls_only_reflection_and_writes_a_careful_policy_that_passes_chec
         ran.told
     );
     assert_eq!(ran.out.matches("mode: observe").count(), 4, "{}", ran.out);
-    assert!(ran.out.contains("missing: NOT_FOUND"), "{}", ran.out);
+    assert!(ran.out.contains("missing: alone"), "{}", ran.out);
     let plan = desk.succeeds("check policy.yaml").await.out;
     assert!(
         plan.starts_with("policy.yaml: ok\npeople.v1.Users/GetUser\n"),
@@ -189,9 +189,18 @@ async fn a_policy_with_reflection_starts_while_its_upstream_is_away() {
 #[tokio::test]
 async fn verify_passes_the_inferred_policy_and_calls_writes_only_when_told_to() {
     let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
-    desk.init(&format!("--upstream {}", users.address)).await;
+    let written = desk.init(&format!("--upstream {}", users.address)).await;
     desk.write("samples.jsonl", &format!("{SAVES}{GETS}"));
     let verify = "verify --policy policy.yaml samples.jsonl";
+    let advice = desk.succeeds(verify).await.out;
+    assert!(
+        advice.contains("write: reply: {missing: NOT_FOUND}"),
+        "{advice}"
+    );
+    desk.write(
+        "policy.yaml",
+        &written.out.replace("missing: alone", "missing: NOT_FOUND"),
+    );
     let reads = desk.succeeds(verify).await.out;
     assert!(
         reads.contains("SaveUser: not called") && reads.contains("GetUser: same"),
@@ -243,7 +252,10 @@ async fn verify_fails_a_policy_that_swaps_answers_and_samples_that_prove_nothing
         wrong.contains("line 2") && wrong.contains("name"),
         "{wrong}"
     );
-    desk.write("policy.yaml", &policy.replace("{key: {.: id}}", "position"));
+    desk.write(
+        "policy.yaml",
+        &policy.replace("{key: {.: id}, inferred: true}", "position"),
+    );
     let swapped = verify(GETS).await;
     assert!(
         swapped.contains("line 1, order") && swapped.contains(r#"reply.user.id: single "c""#),

@@ -39,10 +39,12 @@ pub(crate) async fn serve(
                 let path = request.uri().path();
                 let name = path.rsplit('/').next().unwrap_or_default().to_owned();
                 let method = known.methods().find(|known| known.name() == name);
-                let method = method.expect("a method of the .proto");
                 let answer = answer.clone();
                 async move {
                     let body = request.into_body().collect().await.expect("it comes whole");
+                    let Some(method) = method else {
+                        return Ok(upstream::reply(None, &Status::unimplemented("")));
+                    };
                     let message = messages(body.to_bytes()).remove(0);
                     let asked = DynamicMessage::decode(method.input(), message);
                     let mut reply = DynamicMessage::new(method.output());

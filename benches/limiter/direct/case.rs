@@ -1,4 +1,4 @@
-//! A case as its file describes it. ../README.md documents the format.
+//! A case as its file describes it.
 
 use std::collections::BTreeMap;
 

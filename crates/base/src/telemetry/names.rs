@@ -33,17 +33,19 @@ names! {
         "Entries forwarded unbatched, by reason.";
     ENTRIES_UNMATCHED = "ferry_entries_unmatched_total",
         "Entries whose callers got an error because the upstream's reply fit no rule.";
-    /// `cause` is doubt, guess, failures, conflict, audit or model.
     MERGING_SUSPENDED = "ferry_merging_suspended_calls_total",
-        "Calls that were not merged because their breaker was open, by cause.";
-    /// `result` is same, different or inconclusive.
-    AUDITS = "ferry_audits_total", "Batched answers that were compared with single ones, by result.";
+        "Calls that were not merged because their breaker was open, by cause: doubt, guess, \
+         failures, conflict, audit or model.";
+    AUDITS = "ferry_audits_total",
+        "Batched answers that were compared with single ones, by result: same, different or \
+         inconclusive.";
     /// `action` is refused, or forwarded in observe mode.
     VALIDATION_FAILURES = "ferry_validation_failures_total",
-        "Calls that failed the checks of upstream.validate, by what ferry did.";
+        "Calls that failed the checks of upstream.validate, by action: refused or forwarded.";
     /// `outcome` is sent, shed, expired, left, or passed if the call did not wait.
     LIMITED_CALLS = "ferry_limited_calls_total",
-        "Forwarded calls of the methods under `limited`, by how their wait ended.";
+        "Forwarded calls of the methods under `limited`, by method (without a leading slash) and \
+         outcome: sent, shed, expired, left, or passed without a permit.";
     /// `verdict` is batched, alone, refused, expired or unseen.
     OBSERVED_CALLS = "ferry_observed_calls_total",
         "Calls of observed methods, by what batching would have done with them.";
@@ -92,8 +94,8 @@ names! {
     ACCEPT_ERRORS = "ferry_accept_errors_total",
         "Connections that could not be accepted, for example because too many files were open.";
     BATCHES_AGAIN = "ferry_batches_again_total",
-        "Batches and half batches resent after a failure, by reason (no_budget: delayed by the \
-         retry budget).";
+        "Batches and half batches resent after a failure, by reason: retry, bisect, isolate, or \
+         no_budget if the retry budget delayed them.";
     /// `result` is accepted or refused.
     POLICY_RELOADS = "ferry_policy_reloads_total",
         "Reloads of the policy, by whether it took effect.";

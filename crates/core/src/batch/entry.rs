@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use tokio::sync::SetOnce;
 use tower::Service;
 
 use super::{
@@ -81,6 +82,8 @@ struct Handed {
     again: Mutex<Option<Instant>>,
     /// Callers who had left before the batch was handed over.
     ghosts: AtomicUsize,
+    /// Set once all callers have left.
+    abandoned: SetOnce<()>,
     /// What is dropped only once the callers have been answered.
     kept: Mutex<Option<Box<dyn Any + Send>>>,
 }
@@ -139,6 +142,16 @@ impl HandedOver {
     /// Reports that the requests of callers who had left were taken out.
     pub fn clear_ghosts(&self) {
         self.set_ghosts(0);
+    }
+
+    /// Resolves once no caller of the batch waits for its answer any more.
+    #[doc(hidden)]
+    pub async fn abandoned(&self) {
+        self.0.abandoned.wait().await;
+    }
+
+    pub(super) fn abandon(&self) {
+        _ = self.0.abandoned.set(());
     }
 
     pub(super) fn verdicts(&self) -> Verdicts {

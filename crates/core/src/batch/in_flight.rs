@@ -6,9 +6,10 @@
 //! as it does, the permit that travels with the call stays taken. (A batch that is late
 //! lets others past it, but ever more slowly: `limit/stragglers.rs`.) Dropping the call
 //! would let the next batch in although nothing has become free, and that is how an
-//! overloaded upstream stays overloaded.
+//! overloaded upstream stays overloaded. The service below is told when all callers have left.
 
 use std::{
+    future::poll_fn,
     pin::pin,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
@@ -102,9 +103,26 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
             .count();
         self.handed_over.set_ghosts(left);
         let mut answer = pin!(answer);
+        // Only the first caller that still waits is watched.
+        let mut gone = 0;
+        let watched = poll_fn(|cx| {
+            let polled = answer.as_mut().poll(cx);
+            if polled.is_pending() {
+                let mut replies = lock(&self.replies);
+                let rest = replies[gone..].iter_mut();
+                gone += rest
+                    .map(|it| it.as_mut().is_none_or(|it| it.poll_left(cx).is_ready()))
+                    .take_while(|is_gone| *is_gone)
+                    .count();
+                if gone == replies.len() {
+                    self.handed_over.abandon();
+                }
+            }
+            polled
+        });
         let in_time = match self.deadline {
-            Some(deadline) => answered_by(deadline.into(), &mut answer).await,
-            None => Some((&mut answer).await),
+            Some(deadline) => answered_by(deadline.into(), watched).await,
+            None => Some(watched.await),
         };
         let answered = now();
         report.verdicts = self.handed_over.verdicts();

@@ -42,6 +42,10 @@ impl<P, E> Reply<P, E> {
         self.0.send(outcome.map_err(Box::new)).is_ok()
     }
 
+    pub(super) fn poll_left(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.0.poll_closed(cx)
+    }
+
     /// Whether the caller has left.
     #[must_use]
     pub fn has_left(&self) -> bool {

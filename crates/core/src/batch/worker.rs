@@ -60,6 +60,9 @@ type SubmittedOf<Req, C, S> = Submitted<
 
 /// Entries taken from the channel in one go.
 const TAKEN_AT_ONCE: usize = 256;
+/// A timer that is this late shows that the process did not run. That is no overload, so the
+/// entries' waits begin anew.
+const FROZEN: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// What the worker knows of one of the limit's classes of calls.
 #[derive(Debug, Default)]
@@ -157,15 +160,22 @@ where
 
     pub(super) async fn run(mut self) {
         let (queue, mut sleeps) = (Arc::clone(&self.queue), SleepHistory::default());
+        let mut timer: Option<Instant> = None;
         loop {
             self.take_arrivals();
             self.take_finished();
             let now = now();
+            if timer.is_some_and(|at| now.saturating_duration_since(at) >= FROZEN) {
+                self.classes
+                    .iter_mut()
+                    .for_each(|class| class.pace.waits_for_rise(now));
+            }
             let Next {
                 mut due,
                 ask,
                 sleep,
             } = self.next(now);
+            timer = sleep.timer;
             let first = due.iter().position(Option::is_some);
             self.due_since = first.map(|_| self.due_since.unwrap_or(now));
             if first.is_none() && std::mem::take(&mut self.awaits_permit) {

@@ -34,8 +34,8 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     }
     if rules.read {
         let once = match rules.table {
-            None => "equal entries are sent once; ",
-            Some(_) => "",
+            None if rules.deduplicates() => "equal entries are sent once; ",
+            _ => "",
         };
         let what = "a batch that is rejected, or whose reply is too large, is bisected; a call \
                     whose part is in doubt is sent again by itself";

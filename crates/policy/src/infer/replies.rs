@@ -122,15 +122,19 @@ impl Pairing<'_> {
         let is_declared = has_no_side_effects(self.single) || has_no_side_effects(self.batch);
         let is_read = is_declared || matched.is_some() && self.own_name().only_gets();
         let mut draft = self.entries.draft.clone();
-        if is_read {
-            let why = match is_declared {
-                true => "The descriptors declare that it changes nothing.",
-                false => "By its name it changes nothing; remove this if it does.",
-            };
-            draft = draft.comment(why).key("read", "true");
-            if is_declared {
-                draft = draft.key("audit", "true");
-            }
+        if is_declared {
+            let why = "The descriptors declare that it changes nothing.";
+            draft = draft.comment(why).key("read", "true").key("audit", "true");
+        } else if is_read {
+            let why =
+                "By its name it is a read, so ferry resends calls that a batch did not answer.";
+            let next = "Rate limiters and sequences have such names too. If it changes nothing, replace \
+                        this by `audit: true`; if it does, remove `read` as well.";
+            draft = draft
+                .comment(why)
+                .key("read", "true")
+                .comment(next)
+                .key("deduplicate", "false");
         }
         draft = draft.key("reply.subresponse_field", &parts.field);
         if let Some(matched) = matched {
@@ -195,11 +199,9 @@ impl Pairing<'_> {
         let beside = self.status_list(parts);
         let status = in_part.or(beside.as_ref()).map(FieldDescriptor::name);
         let status = status.or((is_status(&list) && parts.kind != reply).then_some("."));
-        let says_absent = own.iter().any(|it| name(it).has(&["found", "exists"]));
         let missing = match keyed_read {
             Some(_) if list.has(&FAILURES) => Some("empty"),
-            Some(true) if says_absent => Some("alone"),
-            Some(_) if self.own_name().verb() == Some(Verb::Get) => Some("NOT_FOUND"),
+            Some(true) => Some("alone"),
             _ => None,
         };
         if let Some(missing) = missing {

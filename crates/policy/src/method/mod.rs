@@ -131,7 +131,10 @@ fn check(
         max_message_bytes: file.bounds.max_message_bytes,
         max_reply_bytes: file.form.reply.max_bytes(is_split),
     };
-    Some((method, barrier::key_types(&form.entry, &file.entry_key)))
+    Some((
+        method,
+        barrier::key_types(&form.whole().unwrap_or(form.entry), &file.entry_key),
+    ))
 }
 
 /// Resolves the names in `file` into the plan for `method`. `write` is the method's write to
@@ -143,7 +146,8 @@ fn plan(
     (descriptors, write): (&Descriptors, Option<Write>),
     found: &mut Found,
 ) -> Option<Plan> {
-    let (request, entry) = (method.input(), &form.entry);
+    let whole = form.whole();
+    let (request, entry) = (method.input(), whole.as_ref().unwrap_or(&form.entry));
     if let Some(write) = write.filter(|write| write.batched_field() != form.batched.number()) {
         let At { value: name, at } = &file.batched_field;
         let what = format!(
@@ -222,7 +226,7 @@ fn plan(
             lift.fields.iter().any(|lifted| lifted.from == number)
         });
     }
-    let (entry_type, wrap) = form.entry_type(&mut types, request_type, lift.is_some())?;
+    let (mut entry_type, wrap) = form.entry_type(&mut types, request_type, lift.is_some())?;
     // With `call`, the caller's own method refuses a call without its required fields.
     let lifted = lift.iter().filter(|_| form.wrap.is_some());
     for field in lifted.flat_map(|lift| &lift.fields) {
@@ -230,6 +234,17 @@ fn plan(
         if own.is_some_and(|own| own.cardinality() == Cardinality::Required) {
             types.field_mut(entry_type, field.to)?.require = Require::Present;
         }
+    }
+    // The scan sees a whole entry as the one field of a message around it.
+    let around_entry = whole.as_ref().map(|_| form.batched.number());
+    if let Some(number) = around_entry {
+        let within = types.own(entry);
+        let holder = types.field_mut(entry_type, number)?;
+        holder.kind = ferry_layers::wire::Kind::Message(within);
+        if !required.is_empty() {
+            holder.require = Require::Present;
+        }
+        entry_type = within;
     }
     for field in &required {
         types.field_mut(entry_type, field.number())?.require = Require::Filled;
@@ -273,7 +288,10 @@ fn plan(
         around: form.around.iter().map(FieldDescriptor::number).collect(),
         lift,
         wrap,
-        entry_key: keys.iter().map(|steps| fields::numbers(steps)).collect(),
+        entry_key: keys
+            .iter()
+            .map(|steps| [around_entry.as_slice(), &fields::numbers(steps)].concat())
+            .collect(),
         keys: use_of_keys?,
         discriminators,
         alone_if,

@@ -20,16 +20,19 @@ pub(super) fn read(
     may_be_repeated: bool,
     found: &mut Found,
 ) -> Option<Audit> {
-    let audit = match method.node("audit")?.value {
-        Value::Map(_) => method.section("audit", found)?,
-        _ => method
-            .flag("audit", found)
-            .then(|| Section::empty(&AUDIT))?,
+    let (audit, is_on) = match method.node("audit").map(|node| &node.value) {
+        Some(Value::Map(_)) => (method.section("audit", found)?, true),
+        _ => (Section::empty(&AUDIT), method.flag("audit", found)),
     };
     let ignore = audit.texts("ignore", found).unwrap_or_default();
     let tolerance = audit.fraction("tolerance", found);
+    is_on.then_some(())?;
     if !may_be_repeated {
-        return method.fault("audit", "needs read: true, since it repeats calls", found);
+        return method.fault(
+            "audit",
+            "needs read: true without deduplicate: false, since it repeats calls",
+            found,
+        );
     }
     let ignore = ignore.into_iter().map(|name| name.value).collect();
     Some(Audit { ignore, tolerance })

@@ -65,6 +65,10 @@ pub(super) static METHOD: Keys = Keys::new(&[
         "true: the method changes nothing. Equal entries are sent once, and ferry may send a call \
          again, alone or in a smaller batch.",
     ),
+    key("deduplicate", Flag)
+        .default("true")
+        .example("false")
+        .help("false: equal entries of a read are all sent, since the upstream may count them."),
     key("audit", Either(&[Flag, Map(&audit::AUDIT)]))
         .default("false")
         .example("{ignore: [read_time]}")
@@ -281,6 +285,7 @@ pub(crate) struct FormFile {
     pub(crate) max_field_bytes: Vec<(At<String>, usize)>,
     /// Where the file says that the method is a read.
     pub(crate) read: Option<Position>,
+    pub(crate) deduplicates: bool,
     pub(crate) audit: Option<Audit>,
     pub(crate) columns: Option<ColumnsFile>,
     pub(crate) tensors: Option<Position>,
@@ -325,10 +330,12 @@ impl FormFile {
     /// Reads these keys from one of `methods`.
     fn read(method: &Section<'_>, found: &mut Found) -> Self {
         let read = method.flag("read", found);
+        let deduplicates = method.flag("deduplicate", found);
         let tensors = method.choice("tensors", &[("kserve", ())], found);
         Self {
             read: read.then(|| method.place_of("read")),
-            audit: audit::read(method, read, found),
+            deduplicates,
+            audit: audit::read(method, read && deduplicates, found),
             columns: columns::read(method, found),
             tensors: tensors.map(|tensors| tensors.at),
             call: method.text("call", found),

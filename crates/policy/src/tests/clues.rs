@@ -62,7 +62,6 @@ fn a_part_with_the_key_of_another_entry_goes_to_that_entry() {
         (["name: 'B'", "name: 'A'"], ["name: 'a'", "name: 'b'"]),
         (["name: 'a'", "name: 'A'"], ["name: 'A'", "name: 'a'"]),
         (["name: 'b'", "name: 'a'"], ["name: 's/a'", "name: 's/b'"]),
-        (["name: 'me'", "name: 'a'"], ["name: 'a'", "name: 'z'"]),
         (
             ["name: 'a' id: 2", "name: 'a' id: 1"],
             ["name: 'a' id: 1", "name: 'a' id: 2"],
@@ -77,10 +76,14 @@ fn a_part_with_the_key_of_another_entry_goes_to_that_entry() {
 }
 
 #[test]
-fn what_the_keys_leave_open_is_an_error_for_those_callers_alone() {
+fn what_the_keys_leave_open_is_an_error() {
     let calls = ["name: 'me'", "name: 'you'", "name: 'a'"];
     let parts = ["name: 'a'", "name: 'y'", "name: 'z'"];
-    assert_eq!(parts_of(&put(""), &calls, &parts), [None, None, Some(0)]);
+    assert_eq!(
+        parts_of(&put(""), &calls, &parts),
+        [None; 3],
+        "a may be the answer to me"
+    );
     let (calls, parts) = (["id: 5", "id: 1"], ["id: 1", "id: 2"]);
     assert_eq!(
         parts_of(&put(""), &calls, &parts),

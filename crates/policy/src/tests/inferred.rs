@@ -46,28 +46,28 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
             "rpc GetUser(Id) returns (User); rpc GetUsers(Ids) returns (Users);",
             "",
             "mode: enforce call: s.S/GetUsers batched_field: ids lift: {fields: {id: ids}} read: \
-             true reply: subresponse_field: users match: {key: {.: id}} missing: NOT_FOUND",
+             true deduplicate: false reply: subresponse_field: users match: {key: {.: id}, inferred: true} missing: alone",
         ),
         (
             "rpc FetchUser(One) returns (OneUser); rpc MultiGetUsers(Many) returns (Users);",
             "message One { string user_id = 1; } message Many { repeated string user_ids = 1; }",
-            "match: {key: {.: id}} missing: NOT_FOUND wrap: user",
+            "match: {key: {.: id}, inferred: true} missing: alone wrap: user",
         ),
         (
             "rpc Get(Id) returns (User); rpc MGet(Ids) returns (ById);",
             "message ById { map<string, User> users = 1; }",
-            "match: {key: {.: key}} missing: NOT_FOUND",
+            "match: {key: {.: key}, inferred: true} missing: alone",
         ),
         (
             "rpc GetUser(Id) returns (User); rpc BatchGetUsers(Ids) returns (stream User);",
             "",
-            "subresponse_field: . match: {key: {.: id}}",
+            "subresponse_field: . match: {key: {.: id}, inferred: true}",
         ),
         (
             "rpc UpdateUser(OneUser) returns (OneUser); rpc UpdateUsers(Users) returns (Users);",
             "",
             "lift: {fields: {user: users}} unbatchable_if: [{field: user.id, is: empty}] reply: \
-             subresponse_field: users match: {key: {id: id}} wrap: user",
+             subresponse_field: users match: {key: {id: id}, inferred: true} wrap: user",
         ),
         (
             // The service may choose the id, so the loader's check by position stays.
@@ -78,7 +78,7 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
         (
             "rpc Place(User) returns (Receipt); rpc PlaceAll(Users) returns (Receipts);",
             "message Receipt { string id = 1; int64 n = 2; } message Receipts { repeated Receipt all = 1; }",
-            "subresponse_field: all match: {key: {id: id}}",
+            "subresponse_field: all match: {key: {id: id}, inferred: true}",
         ),
         (
             "rpc Publish(Event) returns (None); rpc BulkPublishAlpha1(Events) returns (Failed);",

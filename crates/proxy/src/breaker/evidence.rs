@@ -163,8 +163,14 @@ impl Breaker {
         if self.subject.guess == Some(Guess::Clues) && lock(&self.state).is_untested() {
             plan.distrust_clues();
         }
-        if self.subject.guess == Some(Guess::Rows) || plan.echoes_keys(reply, piece) {
-            return self.with(State::agree);
+        let is_model = self.subject.guess == Some(Guess::Rows);
+        match is_model
+            .then_some(true)
+            .or_else(|| plan.echoes_keys(reply, piece))
+        {
+            Some(true) => return self.with(State::agree),
+            None => return,
+            Some(false) => {}
         }
         self.suspend(Cause {
             trigger: Trigger::Guess,

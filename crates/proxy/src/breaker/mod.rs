@@ -36,6 +36,15 @@ pub struct BreakerMetrics {
     pub(crate) audits: IntCounterVec,
 }
 
+impl BreakerMetrics {
+    /// Exports the series of the method with this `path` at zero, so that a first increase shows.
+    pub fn start_at_zero(&self, path: &str) {
+        self.suspended
+            .with_label_values(&[path, Trigger::Doubt.label()]);
+        self.audits.with_label_values(&[path, "different"]);
+    }
+}
+
 /// What the breakers of one method share.
 #[derive(Debug)]
 pub(crate) struct Subject {
@@ -82,12 +91,18 @@ impl Breakers {
             .audited
             .iter()
             .find(|it| it.0 == method.path);
+        let (rules, has_fixed_linger) = (method.plan.rules(), method.window.close == Close::Fixed);
+        // A write that returns its records has their own keys, so the batches asked for need not wait.
+        let is_trusted = has_fixed_linger && rules.returns_entries && !rules.read;
         let subject = Subject {
             path: method.path.clone(),
             plan: Arc::clone(&method.plan),
             audited: audited.map(|(_, reply)| reply.clone()),
-            guess: method.plan.guess().filter(|_| method.mode == Mode::Enforce),
-            has_fixed_linger: method.window.close == Close::Fixed,
+            guess: method
+                .plan
+                .guess()
+                .filter(|_| method.mode == Mode::Enforce && !is_trusted),
+            has_fixed_linger,
             metrics: metrics.clone(),
         };
         Self {

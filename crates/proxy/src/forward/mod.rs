@@ -28,7 +28,6 @@ use bytes::Bytes;
 use ferry_base::telemetry::CertificateExpiry;
 use ferry_layers::clock::now;
 use ferry_policy::Idempotent;
-use futures_util::future::Either;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
@@ -150,6 +149,19 @@ impl Forwarder {
         self.remote().cloned()
     }
 
+    /// Sends what has not been sent yet, and all retries, where `next` sends its calls.
+    #[doc(hidden)]
+    pub fn hand_over(&self, next: &Self) {
+        if let (Forward::Remote(client, tracker), Forward::Remote(to, leader)) =
+            (&self.to, &next.to)
+        {
+            client.hand_over(to);
+            tracker
+                .iter()
+                .for_each(|it| it.hand_over(to, leader.as_ref()));
+        }
+    }
+
     pub(crate) const fn remote(&self) -> Option<&RemoteClient> {
         match &self.to {
             Forward::Remote(client, _) => Some(client),
@@ -205,16 +217,15 @@ impl Forwarder {
                     request.extensions_mut().insert(WaitsForReady);
                 }
                 let mut timeout = sending.timeout.map(|time| Box::pin(sleep(time)));
-                let answer = {
-                    let mut answer = pin!(match &leader_call {
-                        Some(call) => Either::Left(call.forward(request, deadline)),
-                        None => Either::Right(client.send(request, deadline)),
-                    });
-                    poll_fn(|cx| match answer.as_mut().poll(cx) {
-                        Poll::Pending => expiry(&mut timeout, cx).map(Err),
-                        answer => answer,
-                    })
-                    .await
+                // Each arm pins its own future: they are large, and to unite them would copy them.
+                let answer = match &leader_call {
+                    Some(call) => {
+                        unless_expired(Box::pin(call.forward(request, deadline)), &mut timeout)
+                            .await
+                    }
+                    None => {
+                        unless_expired(pin!(client.send(request, deadline)), &mut timeout).await
+                    }
                 };
                 match answer {
                     Ok(response) => {
@@ -233,7 +244,7 @@ impl Forwarder {
                 let (head, body) = request.into_parts();
                 let body = LocalRequest::new(body, &head.headers, deadline, &from);
                 let request = Request::from_parts(head, Body::new(body));
-                let response = call_local(Routes::clone(routes), request).await;
+                let response = Box::pin(call_local(Routes::clone(routes), request)).await;
                 count.on_head(now() - arrived);
                 let in_head = response.headers().contains_key(Status::GRPC_STATUS);
                 if in_head || response.body().is_end_stream() {
@@ -246,6 +257,16 @@ impl Forwarder {
 }
 
 type Timeout = Option<Pin<Box<Sleep>>>;
+
+fn unless_expired<T>(
+    mut answer: impl Future<Output = Result<T, Status>> + Unpin,
+    timeout: &mut Timeout,
+) -> impl Future<Output = Result<T, Status>> {
+    poll_fn(move |cx| match Pin::new(&mut answer).poll(cx) {
+        Poll::Pending => expiry(timeout, cx).map(Err),
+        answer => answer,
+    })
+}
 
 /// Ready when `timeout` is over, with the status that a batch would end with.
 fn expiry(timeout: &mut Timeout, cx: &mut Context<'_>) -> Poll<Status> {

@@ -185,6 +185,11 @@ impl Delivery<'_> {
                 calls
             }
         };
+        if let (Some(Doubt::More(_)), Some(size)) =
+            (&doubt, self.batch.requests[0].piece.learned_size())
+        {
+            size.on_too_large(self.batch.entries);
+        }
         if let Some((breaker, doubt)) = self.breaker().zip(doubt.as_ref()) {
             breaker.on_doubt(doubt, concerned, calls);
         }

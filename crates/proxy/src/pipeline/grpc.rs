@@ -20,6 +20,7 @@ use tower::service_fn;
 
 use super::{
     audit,
+    cancel::UsualTime,
     deliver::{Delivery, lone_path, reply_bound},
     model_config,
     prune::Pruned,
@@ -88,21 +89,31 @@ impl RemoteBatches {
     /// batches UNAVAILABLE, as it does a forwarded call.
     #[doc(hidden)]
     pub fn into_service_with(self, idempotent: Vec<usize>) -> Batches {
-        let remote = Arc::new(self);
+        let usual: Vec<Arc<UsualTime>> = self.methods.iter().map(|_| Arc::default()).collect();
+        let (remote, of_methods) = (Arc::new(self), Arc::new((usual, idempotent)));
         // Always ready: the limiter decides how much may be in flight.
         Batches::new(service_fn(move |batch: Batch<Call>| {
-            let is_idempotent = idempotent.contains(&batch.requests[0].method);
-            Arc::clone(&remote).answer(batch, is_idempotent)
+            let ((usual, idempotent), method) = (&*of_methods, batch.requests[0].method);
+            Arc::clone(&remote).answer(
+                batch,
+                Arc::clone(&usual[method]),
+                idempotent.contains(&method),
+            )
         }))
     }
 
     async fn answer(
         self: Arc<Self>,
         batch: Batch<Call>,
+        usual: Arc<UsualTime>,
         is_idempotent: bool,
     ) -> Result<BatchReply, Status> {
         let method = &self.methods[batch.requests[0].method];
-        match self.send(&batch, lone_path(method, &batch)).await {
+        let sent = Box::pin(self.send(&batch, lone_path(method, &batch)));
+        match usual
+            .unless_abandoned(&batch, self.timeout.after, sent)
+            .await
+        {
             Ok(reply) => {
                 model_config::ask_once(&self.client, &batch.requests[0]);
                 audit::sample(&self, &batch, &reply);

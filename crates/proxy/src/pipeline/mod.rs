@@ -2,6 +2,7 @@
 
 mod audit;
 mod barrier;
+mod cancel;
 mod deliver;
 mod direct;
 mod grpc;

@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use ferry_policy::kserve;
 use tonic::Code;
 
-use crate::{call::Call, upstream::RemoteClient};
+use crate::{
+    call::Call,
+    upstream::{RemoteClient, pool::is_connection_lost},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after an attempt that may succeed later.
@@ -35,7 +38,14 @@ pub(super) fn ask_once(client: &RemoteClient, call: &Call) {
             kserve::config_request(&request).into(),
             TIMEOUT,
         );
-        let max_rows = match answer.await.map_err(|status| status.code()) {
+        let code = |status| {
+            if is_connection_lost(&status) {
+                Code::Unavailable
+            } else {
+                status.code()
+            }
+        };
+        let max_rows = match answer.await.map_err(code) {
             Ok(replies) => Some(kserve::max_rows(&replies.messages.concat(), &request)),
             Err(Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
                 tokio::time::sleep(RETRY_AFTER).await;

@@ -11,6 +11,8 @@
 //! An attempt that is not answered within its `attempt_timeout` keeps its own permit,
 //! because the upstream may still be at work on it.
 
+mod isolate;
+
 use std::{
     ops::Range,
     pin::pin,
@@ -34,6 +36,7 @@ use tokio::{
 use tonic::{Code, Status};
 use tower::{Layer, Service};
 
+use self::isolate::Allowance;
 use super::{
     prune::{expand_reply, split_reply, still_waiting, subset},
     record_calls::answer_early,
@@ -64,6 +67,7 @@ struct Rules {
     errors: Vec<MethodErrors>,
     /// By method too, since an upstream may serve one method and fail another.
     budgets: Vec<RetryBudget>,
+    allowances: Vec<Allowance>,
     /// By method: whether its attempts carry a write id.
     identified: Vec<bool>,
     /// No attempt begins later than this after the first.
@@ -104,6 +108,7 @@ impl RetryLayer {
         let new = |_| RetryBudget::new(methods, counted.clone());
         Self(Arc::new(Rules {
             budgets: errors.iter().map(new).collect(),
+            allowances: errors.iter().map(|_| Allowance::default()).collect(),
             errors,
             identified,
             timeout,
@@ -186,6 +191,8 @@ where
         };
         Either::Right(Box::pin(async move {
             retries.budget(&batch).sent();
+            let method = batch.requests[0].method;
+            retries.rules.allowances[method].earn(batch.entries.into());
             let first = Attempt {
                 answer: in_time(first, &batch.handed_over, retry.as_ref()).await,
                 sent: all.len(),
@@ -207,6 +214,9 @@ where
                     }
                     Ok(BatchReply::Each(parts))
                 }
+                Err(status) if retries.isolates(&status, end.sent, &batch) => Ok(BatchReply::Each(
+                    Box::pin(retries.isolate(&batch, all, status)).await,
+                )),
                 Err(status) if retries.is_own(&status, end.sent, &end.unknown, &batch) => {
                     let own = Err(BatchError::Own(for_callers(
                         status,
@@ -504,6 +514,9 @@ where
             Ok(reply) => split_reply(reply, range.len()),
             Err(status) if self.bisects(&status, end.sent, batch, &range) => {
                 return self.halve(batch, range, status, end.unknown).await;
+            }
+            Err(status) if self.isolates(&status, end.sent, batch) => {
+                self.isolate(batch, range.clone(), status).await
             }
             Err(status) if self.is_own(&status, end.sent, &end.unknown, batch) => {
                 for_all(BatchError::Own(status))

@@ -78,6 +78,10 @@ impl RetryBudget {
         self.budget.deposit();
     }
 
+    pub(super) fn count(&self, reason: &str) {
+        self.counted.with_label_values(&[reason]).inc();
+    }
+
     /// Waits until a batch of this many `bytes` may be sent again. `None` if that would be
     /// after `end`, if too much is waiting already, or if nobody `waits` for the batch any
     /// more.
@@ -91,15 +95,14 @@ impl RetryBudget {
         if !waits() {
             return None;
         }
-        let count = |reason: &str| self.counted.with_label_values(&[reason]).inc();
         if self.budget.withdraw() {
-            count(reason);
+            self.count(reason);
             return Some(RetryPermission {
                 of: self,
                 place: None,
             });
         }
-        count("no_budget");
+        self.count("no_budget");
         let _waits = Waits::beside(&self.waiting, bytes, self.room)?;
         let place = timeout_at(end, self.line.acquire()).await.ok()?.ok()?;
         if !waits() {
@@ -112,7 +115,7 @@ impl RetryBudget {
             }
             sleep(pause).await;
         }
-        count(reason);
+        self.count(reason);
         Some(RetryPermission {
             of: self,
             place: Some(place),

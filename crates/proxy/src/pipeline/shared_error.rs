@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::{
-    breaker::Breaker,
+    breaker::{Breaker, Trigger},
     call::{Origin, origin},
 };
 
@@ -15,6 +15,20 @@ pub(super) fn for_callers(status: Status, breaker: Option<&Arc<Breaker>>) -> Sta
     else {
         return status;
     };
+    if *is_shared && matches!(status.code(), Code::AlreadyExists | Code::NotFound) {
+        breaker.suspend_for(
+            Trigger::Conflict,
+            "a shared batch failed",
+            &status,
+            "on_error.bisect",
+        );
+        tracing::debug!(%status, "{}: a shared batch failed", breaker.subject.path);
+        // Clients take both for an answer about their own record, and often for success.
+        return Status::unknown(
+            "the upstream refused this call's batch because of one of its records, which may be \
+             another call's; whether this call took effect is unknown. Call again for an answer of its own",
+        );
+    }
     let plan = &breaker.subject.plan;
     if *is_shared || plan.wrap().is_some() && plan.rules().lone_path.is_none() {
         breaker.on_failure(&status, *is_shared);

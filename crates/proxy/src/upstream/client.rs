@@ -1,7 +1,12 @@
 //! Calls to the addresses of an upstream. `endpoint_picker.rs` chooses the pool for each; a call
 //! that certainly was not taken is sent again.
 
-use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use ferry_base::{
@@ -53,6 +58,8 @@ pub struct RemoteClient {
     proxy: Option<Arc<EgressProxy>>,
     /// The calls that wait for the end of an outage.
     line: Arc<tokio::sync::Mutex<()>>,
+    /// The client that a reload has put in its place.
+    successor: Arc<OnceLock<Self>>,
 }
 
 /// An extension of a request: it waits for a connection until its deadline.
@@ -128,6 +135,7 @@ impl RemoteClient {
             connections,
             proxy: proxy.map(Arc::new),
             line: Arc::default(),
+            successor: Arc::default(),
         })
     }
 
@@ -139,6 +147,19 @@ impl RemoteClient {
             self.picker.expect_connection();
         }
         self
+    }
+
+    /// Has `next` send the calls that this one has not sent yet, unless it is the same.
+    pub(crate) fn hand_over(&self, next: &Self) {
+        if !Arc::ptr_eq(&self.picker, &next.picker) {
+            _ = self.successor.set(next.clone());
+        }
+    }
+
+    /// What chooses the endpoint of a call that is sent now.
+    fn latest(&self) -> &Arc<EndpointPicker> {
+        let all = std::iter::successors(Some(self), |it| it.successor.get());
+        &all.last().unwrap_or(self).picker
     }
 
     /// Whether a new client of these settings would be the same as this one.
@@ -266,7 +287,7 @@ impl RemoteClient {
 
     /// Whether some endpoint has a connection now.
     pub(crate) fn is_connected(&self) -> bool {
-        self.picker.is_connected()
+        self.latest().is_connected()
     }
 
     /// Waits until some endpoint has a connection. Only the first in line looks, and the others
@@ -276,7 +297,7 @@ impl RemoteClient {
             tokio::time::sleep(RECONNECT_POLL).await;
         }
         let _first = self.line.lock().await;
-        while self.picker.connected("").await.is_err() {
+        while self.latest().connected("").await.is_err() {
             tokio::time::sleep(RECONNECT_POLL).await;
         }
     }
@@ -288,7 +309,7 @@ impl RemoteClient {
     ) -> Result<(PickedEndpoint, Arc<Connection>), CallError> {
         let waits = head.extensions.get::<WaitsForReady>().is_some();
         loop {
-            match self.picker.connected(head.uri.path()).await {
+            match self.latest().connected(head.uri.path()).await {
                 Err(_) if waits => self.until_connected(true).await,
                 connected => return connected,
             }
@@ -304,7 +325,7 @@ impl RemoteClient {
         request: Request<tonic::body::Body>,
     ) -> Result<Response<Incoming>, (StatusCode, String)> {
         let unsent = StatusCode::SERVICE_UNAVAILABLE;
-        let connected = self.picker.connected("").await;
+        let connected = self.latest().connected("").await;
         let (picked, _) = connected.map_err(|error| (unsent, error.status.message().into()))?;
         picked.pool.http1().send(request).await.map_err(|error| {
             let code = if error.is_connect() {
@@ -333,7 +354,7 @@ impl RemoteClient {
     ) -> Result<StartedCall, CallError> {
         let mut closed = 0;
         loop {
-            let ready = self.picker.ready(head.uri.path());
+            let ready = self.latest().ready(head.uri.path());
             let waits = ready.is_none();
             let (picked, mut connection) = match ready {
                 Some(ready) => ready,

@@ -10,7 +10,7 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
 };
 
 use bytes::Bytes;
@@ -50,6 +50,8 @@ struct Endpoints {
     hint: Regex,
     /// The leaders logged so far that are none of the endpoints.
     log: Mutex<LogOnChange>,
+    /// The tracker that a reload has put in its place.
+    successor: OnceLock<LeaderTracker>,
 }
 
 /// What an error that says who leads means for its call.
@@ -78,6 +80,7 @@ impl LeaderTracker {
             client: client.to_one()?,
             hint,
             log: Mutex::default(),
+            successor: OnceLock::new(),
         })))
     }
 
@@ -102,12 +105,25 @@ impl LeaderTracker {
     /// known.
     #[must_use]
     pub fn pick(&self, method: &str) -> LeaderCall {
+        if let Some(next) = self.0.successor.get() {
+            return next.pick(method);
+        }
         LeaderCall {
             asked: Mutex::new((self.0.client.picker().at(method), Instant::now())),
             method: method.into(),
             tracker: self.clone(),
             activity: Activity::Calls,
             is_stepwise: false,
+        }
+    }
+
+    /// Has the `next` tracker, or else `client`, send the calls that this one has not sent yet.
+    pub(crate) fn hand_over(&self, client: &RemoteClient, next: Option<&Self>) {
+        self.0
+            .client
+            .hand_over(next.map_or(client, |it| &it.0.client));
+        if let Some(next) = next.filter(|it| !Arc::ptr_eq(&it.0, &self.0)) {
+            _ = self.0.successor.set(next.clone());
         }
     }
 

@@ -1,6 +1,6 @@
 //! What ferry learns about a method while it runs. All else in a plan is fixed once it is checked.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
 use super::rules::{Clue, Matching};
 use crate::wire::encoding::ValueType;
@@ -25,6 +25,8 @@ pub(crate) struct Learned {
     pub(crate) echoes: Vec<Echoes>,
     /// For how many more replies an entry without a part may have been answered under another key.
     pub(crate) rewrites: AtomicU32,
+    /// A bit for each unexplained field that a complete reply has had.
+    pub(crate) in_complete: AtomicU64,
 }
 
 /// How many single calls found their key in their parts, and how many found another.

@@ -12,10 +12,18 @@ use crate::wire::encoding::{Kind, Path, ValueType, WireType, put_len, put_tag};
 pub struct Rules {
     /// The method changes nothing, so equal entries are sent once and a call may be sent again.
     pub read: bool,
+    /// Equal entries of a read are all sent, since the upstream may count them.
+    pub keeps_equal: bool,
+    /// Fields of the reply whose names say that there is more, such as the token of a next page.
+    pub more: Vec<Path>,
+    /// Its other fields that the policy does not account for.
+    pub unexplained: Vec<Path>,
     /// How parts are matched with entries.
     pub matching: Matching,
     /// The key of `matching` is a guess, which single calls have to confirm.
     pub is_inferred: bool,
+    /// A part is of the same type as its entry.
+    pub returns_entries: bool,
     /// The fields that the descriptors know, where converting a reply would drop any others.
     pub known: KnownFields,
     /// How some reads are compared with single calls, if they are.
@@ -56,6 +64,13 @@ pub struct Rules {
     pub lone_path: Option<String>,
     /// What `ferry check` warns of.
     pub warnings: Vec<String>,
+}
+
+impl Rules {
+    /// Whether equal entries of a batch are sent once.
+    pub const fn deduplicates(&self) -> bool {
+        self.read && !self.keeps_equal
+    }
 }
 
 /// Field numbers at the three levels of a reply; `None` where callers get all fields.

@@ -1,6 +1,11 @@
 //! The ways in which a reply shows that the policy does not describe its upstream.
 
-use crate::wire::encoding::records;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::wire::{
+    encoding::{Path, ValueType, records},
+    plan::Plan,
+};
 
 /// Why a reply may not give each caller what a direct call would.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -14,6 +19,9 @@ pub enum Doubt {
     /// The field may be a result, and no key.
     #[error("parts seem reordered, by a field that single calls have not shown to be their key")]
     Reordered,
+    /// The upstream may have paged, deferred or truncated its answer.
+    #[error("a reply lacks parts, and its {0} may mean that there are more")]
+    More(String),
     /// The upstream is newer than the descriptors.
     #[error("a reply has field {0}, which the descriptors lack and callers would not get")]
     UnknownField(u32),
@@ -30,9 +38,36 @@ impl Doubt {
     pub const fn key(&self) -> &'static str {
         match self {
             Self::UnknownField(_) => "descriptors",
+            Self::More(_) => "window.max_entries",
             Self::Rows => "unbatchable_if",
             Self::Repeated | Self::Unasked | Self::Reordered | Self::Unmatched(_) => "reply.match",
         }
+    }
+
+    /// For a `reply` that `has_gaps`. One that has none shows which fields mean nothing of the kind.
+    pub(super) fn of_silence(plan: &Plan, reply: &[u8], has_gaps: bool) -> Option<Self> {
+        let is_set = |path: &&Path| match path.value {
+            ValueType::Message(_) => path
+                .find(reply)
+                .is_ok_and(|value| value.is_some_and(|it| !it.is_empty())),
+            _ => path.key(reply).is_ok_and(|value| !value.is_empty()),
+        };
+        let usual = plan.learned.in_complete.load(Relaxed);
+        let others = (0..u64::BITS)
+            .map(|place| 1 << place)
+            .zip(&plan.rules.unexplained);
+        let mut unusual = others.filter(|(bit, path)| usual & bit == 0 && is_set(path));
+        if !has_gaps {
+            unusual.for_each(|(bit, _)| _ = plan.learned.in_complete.fetch_or(bit, Relaxed));
+            return None;
+        }
+        let sign = plan
+            .rules
+            .more
+            .iter()
+            .find(is_set)
+            .or_else(|| Some(unusual.next()?.1));
+        sign.map(|path| Self::More(path.name.clone()))
     }
 
     /// For a `message` of which only the `known` fields would be kept.

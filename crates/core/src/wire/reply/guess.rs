@@ -3,10 +3,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::pairing::is_echoed;
+use super::{doubt::Doubt, pairing::is_echoed};
 use crate::wire::{
     encoding::{key_hash, records},
-    plan::{Matching, Plan},
+    plan::{Matching, Missing, Plan},
     request::{
         Piece,
         rows::{Node, read},
@@ -45,8 +45,9 @@ impl Plan {
         }
     }
 
-    /// Learns from the `reply` to one `piece`. Returns `false` if it refutes the key to match by.
-    pub fn echoes_keys(&self, reply: &[u8], piece: &Piece) -> bool {
+    /// Learns from the `reply` to one `piece`. Returns whether it agrees with the key to match by;
+    /// `None` if it is a miss, where the policy expects a part.
+    pub fn echoes_keys(&self, reply: &[u8], piece: &Piece) -> Option<bool> {
         let list = self.reply.split.as_ref().map(|shape| shape.subresponse);
         let parts = records(reply)
             .flatten()
@@ -54,7 +55,13 @@ impl Plan {
         let parts: Vec<_> = parts.map(|record| record.payload(reply)).collect();
         let entries = self.entries(&[piece]);
         let entries: Vec<_> = entries.iter().collect();
-        match &self.rules.matching {
+        if parts.len() >= entries.len() {
+            Doubt::of_silence(self, reply, false);
+        }
+        Some(match &self.rules.matching {
+            Matching::Key(_) if parts.is_empty() && self.rules.missing == Some(Missing::Alone) => {
+                return None;
+            }
             Matching::Key(key) => key
                 .iter()
                 .all(|it| is_echoed(it, &entries, &parts) != Some(false)),
@@ -69,7 +76,7 @@ impl Plan {
                 }
                 true
             }
-        }
+        })
     }
 
     /// A hash of the shapes that one row has in the tensors of `reply`; `None` unless it has so many

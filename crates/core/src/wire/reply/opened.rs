@@ -59,7 +59,7 @@ impl<'a> Opened<'a> {
         let mut opened = Self::lists(plan, shape, reply)?;
         let rebuilt = OnceCell::new();
         let entries = || -> &Entries { rebuilt.get_or_init(|| plan.entries(pieces)) };
-        let sent = match plan.rules.read {
+        let sent = match plan.rules.deduplicates() {
             true => entries().len(),
             false => pieces.iter().map(|piece| piece.entries() as usize).sum(),
         };
@@ -113,6 +113,13 @@ impl<'a> Opened<'a> {
                 }
             }
         };
+        let has_gaps = opened
+            .owned
+            .as_ref()
+            .is_some_and(|it| it.contains(&Owned::Nothing));
+        if doubt.is_none() && !has_failed {
+            *doubt = Doubt::of_silence(plan, reply, has_gaps);
+        }
         opened.withhold(plan, doubt);
         for statuses in &mut opened.statuses {
             if let (Matching::Position(_), Some(owned)) = (&statuses.list.matching, &opened.owned)
@@ -125,7 +132,8 @@ impl<'a> Opened<'a> {
             statuses.keeps_order = keeps_order(&statuses.owned);
         }
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
-        opened.places = (rebuilt.into_inner()).and_then(|e| plan.rules.read.then_some(e.places));
+        opened.places =
+            (rebuilt.into_inner()).and_then(|e| plan.rules.deduplicates().then_some(e.places));
         Ok(opened)
     }
 
@@ -148,8 +156,10 @@ impl<'a> Opened<'a> {
         if owned.iter().enumerate().all(in_place) {
             *doubt = None;
         }
+        // A write cannot be resent, and the parts of a first page are right.
+        let keeps_parts = !is_read && matches!(doubt, Some(Doubt::More(_)));
         for (entry, owned) in owned.iter_mut().enumerate() {
-            if !in_place((entry, owned)) {
+            if *owned == Owned::Nothing || !keeps_parts && !in_place((entry, owned)) {
                 *owned = Owned::Unclear;
             }
         }

@@ -40,7 +40,7 @@ impl Plan {
     /// Whether a batch has other entries than those of its calls.
     #[inline]
     pub(crate) fn rewrites_entries(&self) -> bool {
-        self.rules.read || self.rules.generated_id.is_some()
+        self.rules.deduplicates() || self.rules.generated_id.is_some()
     }
 
     pub(crate) fn entries(&self, pieces: &[&Piece]) -> Entries {
@@ -53,7 +53,7 @@ impl Plan {
         let mut seen = HashMap::new();
         for record in records(&all).flatten() {
             let (entry, next) = (record.payload(&all), entries.len());
-            let place = match self.rules.read {
+            let place = match self.rules.deduplicates() {
                 true => *seen.entry(entry).or_insert(next),
                 false => next,
             };

@@ -4,6 +4,7 @@
 mod fit;
 mod matching;
 mod parts;
+mod silence;
 mod status_type;
 mod statuses;
 
@@ -48,6 +49,7 @@ pub(super) fn check(
         .collect();
     let mut rules = Rules {
         read: whole.form.read.is_some(),
+        keeps_equal: !whole.form.deduplicates,
         audit: whole.form.audit.clone(),
         has_models: whole.form.tensors.is_some(),
         missing: missing(whole, found)?,
@@ -156,6 +158,9 @@ pub(super) fn check(
             (false, false) => unread_of_reply.push(name),
             (false, true) => {}
         }
+    }
+    if let Some(split) = &split {
+        silence::add_signs(&reply, split, &mut rules);
     }
     warn(whole, &mut rules);
     let shape = ReplyShape {

@@ -2,6 +2,7 @@
 //! that some of its fields make, one message of a list, or one string or bytes of a list.
 
 use ferry_layers::wire::{Kind, Made, Wrap};
+use prost_reflect::MessageDescriptor;
 
 use super::form::Form;
 use crate::{
@@ -11,6 +12,15 @@ use crate::{
 };
 
 impl Form {
+    /// The type of an entry that `lift` takes whole, if that is a message.
+    pub(crate) fn whole(&self) -> Option<MessageDescriptor> {
+        self.batched
+            .kind()
+            .as_message()
+            .filter(|_| self.bare)
+            .cloned()
+    }
+
     /// Refuses keys that speak of an entry's fields if entries have none, and a single form
     /// beside a list that it cannot be written to.
     pub(crate) fn has_fields(&self, file: &MethodFile, found: &mut Found) -> Option<()> {
@@ -31,7 +41,7 @@ impl Form {
             ("max_field_bytes", sizes.map(|(name, _)| name)),
         ];
         let named = keys.into_iter().find_map(|(key, name)| Some((key, name?)));
-        match named.filter(|_| self.bare) {
+        match named.filter(|_| self.bare && self.whole().is_none()) {
             None => Some(()),
             Some((key, name)) => {
                 let what = format!("an entry of {list} is {of} and has no fields; leave it out");

@@ -154,7 +154,7 @@ impl<S: Submit> Future for CallFuture<S> {
                             .metrics
                             .on_alone(reason.label(), *entries);
                         this.step
-                            .set(dispatcher.single(call, Some(body), Some(reason), None));
+                            .set(dispatcher.single(*call, Some(body), Some(reason), None));
                         continue;
                     }
                     dispatcher.reply(*method, *entries, record.as_deref(), outcome, this.from)

@@ -164,15 +164,23 @@ impl<S: Submit> Dispatcher<S> {
         };
         let body = BodyReader::new(body, HEADER + bound, deadline);
         let route = Arc::clone(route);
-        let call = Box::new(Arrived {
+        let call = Arrived {
             route,
             head,
             body,
             finding,
-        });
+        };
         match needs_message || spec.admit.is_some() {
-            true => Step::reading(call, needs_message),
-            false => self.next(call, None, access),
+            true => Step::reading(Box::new(call), needs_message),
+            // Most calls of a proxy have nothing to inspect.
+            false
+                if finding.is_some_and(|it| {
+                    decide(spec, it, Windows::InUse) == Decision::Single(None)
+                }) =>
+            {
+                self.single(call, None, None, None)
+            }
+            false => self.next(Box::new(call), None, access),
         }
     }
 
@@ -254,7 +262,8 @@ impl<S: Submit> Dispatcher<S> {
                         .iter()
                         .for_each(|key| rules.metrics.on_alone_key(key.as_str()));
                 }
-                let step = self.single(call, lifted().or(whole), reason, turn.map(Admit::Unmerged));
+                let step =
+                    self.single(*call, lifted().or(whole), reason, turn.map(Admit::Unmerged));
                 match inspected
                     .breaker
                     .filter(|_| reason == Some(Reason::Suspended))
@@ -323,7 +332,7 @@ impl<S: Submit> Dispatcher<S> {
     /// why, if its method batches. The future is boxed, since it is large.
     pub(super) fn single(
         &self,
-        call: Box<Arrived>,
+        call: Arrived,
         whole: Option<Bytes>,
         reason: Option<Reason>,
         admit: Option<Admit>,
@@ -333,7 +342,7 @@ impl<S: Submit> Dispatcher<S> {
             mut head,
             body,
             ..
-        } = *call;
+        } = call;
         let deadline = body.deadline;
         let admit = admit.unwrap_or_else(|| {
             let unary = whole

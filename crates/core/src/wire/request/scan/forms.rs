@@ -85,11 +85,11 @@ impl Plan {
             piece.merged_len += ID_BYTES * piece.entries as usize;
         }
         // Equal reads become one entry, and a read whose part is in doubt is sent again.
-        if self.rules.read && piece.entries == 1 {
+        if self.rules.deduplicates() && piece.entries == 1 {
             return Scan::Merge(piece);
         }
         // Only the upstream knows how it answers a key that one call has twice.
-        if self.rules.read && self.entries(&[&piece]).len() < piece.entries as usize {
+        if self.rules.deduplicates() && self.entries(&[&piece]).len() < piece.entries as usize {
             return Scan::Alone(Reason::DuplicateKey, piece.form);
         }
         if let Some(mut keys) = self.match_keys(&piece) {
@@ -99,7 +99,7 @@ impl Plan {
             if self.keys == KeyUse::Distinct {
                 piece.key_hashes().iter().for_each(|key| keys.push(!*key));
             }
-            piece.apart = (!self.rules.read).then(|| Box::new(keys));
+            piece.apart = (!self.rules.deduplicates()).then(|| Box::new(keys));
         }
         Scan::Merge(piece)
     }

@@ -1,0 +1,174 @@
+//! Finds out whether a shared read is unavailable or throttled because of some of its keys.
+//!
+//! A few of its calls are sent apart, and the rest only if one of those succeeds. Batching is the
+//! remedy for overload, so all of that is paid from an allowance. It is paid back if the failures
+//! turn out to stick to their keys.
+
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ferry_layers::batch::{Batch, BatchError};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+use tower::Service;
+
+use super::{Parts, Retries};
+use crate::{
+    call::{BatchReply, Call, is_from_upstream},
+    pipeline::{
+        prune::{split_reply, still_waiting},
+        record_calls::answer_early,
+        rpc_status::Throttle,
+    },
+};
+
+/// One entry may be resent for so many that callers have sent.
+const COST: i64 = 7;
+/// The most calls that are tried before one has succeeded, and that the allowance saves up for.
+const TRIES: usize = 4;
+/// A failure sticks to its key if it repeats so often.
+const REPEATS: usize = 3;
+/// Callers get the error at once, rather than wait for a longer pushback.
+const MAX_PUSHBACK: Duration = Duration::from_secs(5);
+
+/// What the reads of one method have spent, in entries times [`COST`].
+#[derive(Debug, Default)]
+pub(super) struct Allowance(AtomicI64);
+
+impl Allowance {
+    pub(super) fn earn(&self, amount: i64) {
+        _ = self
+            .0
+            .fetch_update(Relaxed, Relaxed, |spent| Some((spent - amount).max(0)));
+    }
+
+    fn is_left(&self) -> bool {
+        self.0.load(Relaxed) < COST * TRIES as i64
+    }
+}
+
+/// Whether one key may have caused `status`, although its code is about the upstream.
+fn may_be_of_one_key(status: &Status) -> bool {
+    is_from_upstream(status) && matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
+}
+
+fn is_down(part: &Result<Bytes, BatchError<Status>>) -> bool {
+    match part {
+        Err(BatchError::Own(status)) => may_be_of_one_key(status),
+        part => part.is_err(),
+    }
+}
+
+impl<S> Retries<S>
+where
+    S: Service<Batch<Call>, Response = BatchReply, Error = Status> + Clone + Send + Sync,
+    S::Future: Send + 'static,
+{
+    /// Whether `status`, for so many `sent` calls of `batch`, is one to isolate.
+    pub(super) fn isolates(&self, status: &Status, sent: usize, batch: &Batch<Call>) -> bool {
+        let plan = self.rules.errors[batch.requests[0].method].plan.as_ref();
+        sent > 1 && plan.is_some_and(|it| it.rules().read) && may_be_of_one_key(status)
+    }
+
+    /// The answers for the reads in this `range` of `batch`, which have failed with `status`.
+    pub(super) async fn isolate(
+        &self,
+        batch: &Batch<Call>,
+        range: Range<usize>,
+        status: Status,
+    ) -> Parts {
+        let allowance = &self.rules.allowances[batch.requests[0].method];
+        let mut parts = vec![Err(BatchError::Upstream(status.clone())); range.len()];
+        let patience = MAX_PUSHBACK.min(self.end.saturating_duration_since(Instant::now()) / 2);
+        if !allowance.is_left()
+            || !matches!(Throttle::of(&status), Throttle::After(it) if it < patience)
+        {
+            return parts;
+        }
+        self.obey(&status).await;
+        let spent = AtomicI64::new(0);
+        let apart = |place: usize| {
+            let cost = COST * i64::from(batch.requests[place].piece.entries());
+            allowance.0.fetch_add(cost, Relaxed);
+            spent.fetch_add(cost, Relaxed);
+            self.send_apart(batch, place, &status)
+        };
+        let mut order: Vec<_> = still_waiting(batch, &range).collect();
+        fastrand::shuffle(&mut order);
+        let mut found = Parts::new();
+        while found.iter().all(is_down)
+            && found.len() < TRIES.min(order.len())
+            && allowance.is_left()
+        {
+            found.push(apart(order[found.len()]).await);
+        }
+        if !found.iter().all(is_down) {
+            let rest: Vec<_> = order[found.len()..]
+                .iter()
+                .map(|place| apart(*place))
+                .collect();
+            found.extend(join_all(rest).await);
+            if let Some(suspect) = suspect(&found) {
+                let mut repeats = 0;
+                while repeats < REPEATS
+                    && is_down(&found[suspect])
+                    && !asks_to_wait(&found[suspect])
+                {
+                    found[suspect] = apart(order[suspect]).await;
+                    repeats += 1;
+                }
+                if is_down(&found[suspect]) {
+                    allowance.earn(spent.load(Relaxed));
+                }
+            }
+        }
+        order
+            .into_iter()
+            .zip(found)
+            .for_each(|(place, part)| parts[place - range.start] = part);
+        parts
+    }
+
+    /// The answer to the call at `place` by itself, or the `shared` status if it cannot be sent.
+    async fn send_apart(
+        &self,
+        batch: &Batch<Call>,
+        place: usize,
+        shared: &Status,
+    ) -> Result<Bytes, BatchError<Status>> {
+        let Some(made) = self.send(batch, &(place..place + 1)).await else {
+            return Err(BatchError::Upstream(shared.clone()));
+        };
+        self.budget(batch).count("isolate");
+        let part = match made.answer() {
+            Ok(reply) => split_reply(reply, 1).swap_remove(0),
+            Err(own) if is_from_upstream(&own) => Err(BatchError::Own(own)),
+            Err(status) => Err(BatchError::Upstream(status)),
+        };
+        if !is_down(&part) {
+            answer_early(batch, place, std::slice::from_ref(&part));
+        }
+        part
+    }
+}
+
+fn asks_to_wait(part: &Result<Bytes, BatchError<Status>>) -> bool {
+    matches!(part, Err(BatchError::Own(status)) if Throttle::of(status) != Throttle::After(Duration::ZERO))
+}
+
+/// The first failure among answers in the order of their sending, unless they look like overload:
+/// most have failed, or all after some point, as when a quota runs out.
+fn suspect(found: &Parts) -> Option<usize> {
+    let (first, failed) = (
+        found.iter().position(is_down)?,
+        found.iter().filter(|it| is_down(it)).count(),
+    );
+    // A failure that must not be repeated cannot be confirmed, so it has to be rarer.
+    let one_in = if asks_to_wait(&found[first]) { 5 } else { 2 };
+    (failed == 1 || one_in * failed <= found.len() && first + failed < found.len()).then_some(first)
+}

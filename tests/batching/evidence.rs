@@ -1,0 +1,190 @@
+//! ferry checks its own merging: replies in doubt, tested guesses, breakers, audits, shared errors.
+
+mod audits;
+mod breakers;
+mod drawn;
+mod models;
+
+use std::{
+    net::SocketAddr,
+    path::Path,
+    sync::{Arc, Mutex},
+};
+
+use futures_util::future::join_all;
+use prost_reflect::{DynamicMessage, ReflectMessage, SerializeOptions, ServiceDescriptor};
+use serde_json::{Value, json};
+use tonic::Code;
+
+use crate::support::{
+    admin,
+    client::{Line, frame, grpc, messages},
+    described,
+    process::Sidecar,
+    root,
+};
+
+type Answer = Result<Value, Code>;
+
+const GET: &str = "selector: records.Records/Get, call: records.Records/GetAll, read: true, batched_field: ids, lift: {fields: {id: ids}}";
+const CREATE: &str = "selector: records.Records/Create, call: records.Records/CreateAll, batched_field: ids, lift: {fields: {id: ids}}";
+const BY_KEY: &str =
+    "reply: {subresponse_field: records, match: {key: {.: id}}, missing: NOT_FOUND}";
+const BY_POSITION: &str = "reply: {subresponse_field: records, match: position}";
+
+/// A server whose messages are JSON to the test.
+struct Server {
+    address: SocketAddr,
+    service: ServiceDescriptor,
+    descriptors: String,
+    seen: Arc<Mutex<Vec<Value>>>,
+}
+
+fn in_json(message: &DynamicMessage) -> Value {
+    let options = SerializeOptions::new().use_proto_field_name(true);
+    message
+        .serialize_with_options(serde_json::value::Serializer, &options)
+        .unwrap()
+}
+
+fn ids(request: &Value) -> Vec<String> {
+    serde_json::from_value(
+        request
+            .get("ids")
+            .cloned()
+            .unwrap_or(json!([request["id"]])),
+    )
+    .unwrap()
+}
+
+fn keys(prefix: &str, count: usize) -> Vec<Value> {
+    (0..count)
+        .map(|n| json!({"id": format!("{prefix}{n}")}))
+        .collect()
+}
+
+impl Server {
+    async fn start(
+        proto: &Path,
+        answer: impl FnMut(&str, &Value) -> Answer + Send + 'static,
+    ) -> Self {
+        let (pool, seen) = (
+            described::compiled(proto),
+            Arc::<Mutex<Vec<Value>>>::default(),
+        );
+        let (service, noted, answer) = (
+            pool.services().next().unwrap(),
+            Arc::clone(&seen),
+            Arc::new(Mutex::new(answer)),
+        );
+        let address = described::serve(&pool, service.full_name(), move |method, asked, reply| {
+            noted.lock().unwrap().push(in_json(asked));
+            let answer = answer.lock().unwrap()(method, &in_json(asked));
+            let filled = answer.map(|json| {
+                *reply = DynamicMessage::deserialize(reply.descriptor(), json).unwrap()
+            });
+            filled.err().unwrap_or(Code::Ok)
+        })
+        .await;
+        Self {
+            address,
+            service,
+            descriptors: proto.display().to_string(),
+            seen,
+        }
+    }
+
+    async fn of_records(answer: impl FnMut(&str, &Value) -> Answer + Send + 'static) -> Self {
+        Self::start(&root().join("tests/proto/records.proto"), answer).await
+    }
+
+    /// Answers each id with `record`, which is told whether it is in a batch. `order` gets the batch's.
+    async fn of_each(
+        mut record: impl FnMut(&str, bool) -> Answer + Send + 'static,
+        order: fn(&mut [Value]),
+    ) -> Self {
+        Self::of_records(move |method, asked| {
+            let is_batch = method.ends_with("All");
+            let mut all = ids(asked)
+                .iter()
+                .map(|id| record(id, is_batch))
+                .collect::<Result<Vec<_>, _>>()?;
+            order(&mut all);
+            Ok(if is_batch {
+                json!({"records": all})
+            } else {
+                all.remove(0)
+            })
+        })
+        .await
+    }
+
+    /// ferry in front of it, where calls that are made together share a batch.
+    async fn behind(&self, method: &[&str]) -> Sidecar {
+        Sidecar::with_policy(&format!(
+            "version: 1\nupstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 4}}}}\ndescriptors: [{}]\n\
+             methods: [{{{}, window: {{close: fixed, linger: 200ms}}, queue: {{max_wait: 1m}}}}]",
+            self.address, self.descriptors, method.join(", ")
+        )).await
+    }
+
+    async fn ask(&self, at: SocketAddr, name: &str, requests: &[Value]) -> Vec<Answer> {
+        let (line, method) = (
+            Line::open(at).await,
+            self.service.methods().find(|it| it.name() == name).unwrap(),
+        );
+        join_all(requests.iter().map(async |request| {
+            let request = frame(&DynamicMessage::deserialize(method.input(), request).unwrap());
+            let answer = line
+                .ask(
+                    grpc(&format!("/{}/{name}", self.service.full_name())),
+                    request,
+                )
+                .await;
+            match answer.status().code() {
+                Code::Ok => Ok(in_json(
+                    &DynamicMessage::decode(method.output(), messages(answer.body).remove(0))
+                        .unwrap(),
+                )),
+                code => Err(code),
+            }
+        }))
+        .await
+    }
+
+    /// Asserts that `requests` get the direct answers. Returns what the server got from `ferry`.
+    async fn same(&self, ferry: &Sidecar, name: &str, requests: &[Value]) -> Vec<Value> {
+        let direct = self.ask(self.address, name, requests).await;
+        self.take_seen();
+        assert_eq!(
+            self.ask(ferry.address, name, requests).await,
+            direct,
+            "{requests:?}"
+        );
+        self.take_seen()
+    }
+
+    fn take_seen(&self) -> Vec<Value> {
+        std::mem::take(&mut self.seen.lock().unwrap())
+    }
+}
+
+fn has_merged(seen: &[Value]) -> bool {
+    seen.iter().any(|request| ids(request).len() > 1)
+}
+
+fn echo(id: &str, _: bool) -> Answer {
+    Ok(json!({"id": id, "body": format!("for {id}")}))
+}
+
+async fn plan(ferry: &Sidecar) -> Value {
+    let (_, text) = admin::fetch(ferry.admin, "/plan").await.unwrap();
+    serde_json::from_str::<Value>(&text).unwrap()["methods"][0].take()
+}
+
+async fn why_not_merging(ferry: &Sidecar) -> String {
+    plan(ferry).await["why_not_merging"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned()
+}

@@ -1,0 +1,69 @@
+//! Some reads are sent both ways, and their answers compared.
+
+use super::*;
+use crate::support::until;
+
+/// The result of the first audit in front of `server`.
+async fn audit(server: &Server, keys_of_method: &str) -> (String, Sidecar) {
+    let ferry = server.behind(&[GET, BY_POSITION, keys_of_method]).await;
+    server.ask(ferry.address, "Get", &keys("k", 4)).await;
+    let mut result = None;
+    until("an audit", async || {
+        let audits = plan(&ferry).await["audits"].take();
+        result = audits
+            .as_object()
+            .unwrap()
+            .iter()
+            .find(|it| *it.1 == 1)
+            .map(|it| it.0.clone());
+        result.is_some()
+    })
+    .await;
+    (result.unwrap(), ferry)
+}
+
+#[tokio::test]
+async fn a_lasting_difference_opens_the_breaker() {
+    let labelled =
+        |_: &str, is_batch| Ok(json!({"labels": {"secret": format!("secret {is_batch}")}}));
+    let server = Server::of_each(labelled, |_| {}).await;
+    for mode in ["enforce", "observe"] {
+        let (result, ferry) = audit(&server, &format!("audit: true, mode: {mode}")).await;
+        let why = why_not_merging(&ferry).await;
+        assert!(
+            result == "different" && why.contains("differ in reply.labels;"),
+            "{result}: {why}"
+        );
+        assert!(!has_merged(
+            &server.same(&ferry, "Get", &keys("k", 4)).await
+        ));
+        assert!(!ferry.said().contains("secret"));
+        assert_eq!(
+            audit(
+                &server,
+                &format!("audit: {{ignore: [labels]}}, mode: {mode}")
+            )
+            .await
+            .0,
+            "same"
+        );
+    }
+}
+
+#[tokio::test]
+async fn concurrent_writes_do_not() {
+    let mut version = 0;
+    let server = Server::of_each(
+        move |_, _| {
+            version += 1;
+            Ok(json!({"body": version.to_string()}))
+        },
+        |_| {},
+    )
+    .await;
+    let (result, ferry) = audit(&server, "audit: true").await;
+    assert_eq!(
+        (&*result, &*why_not_merging(&ferry).await),
+        ("inconclusive", "")
+    );
+}

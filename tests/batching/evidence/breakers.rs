@@ -1,0 +1,188 @@
+//! When a method stops merging, and when it goes on.
+
+use super::*;
+use crate::support::until;
+
+const NO_MATCH: &str = "reply: {subresponse_field: records}";
+const INFERRED: &str = "reply: {subresponse_field: records, match: {key: {.: id}, inferred: true}}";
+
+/// The record of k0 is that of k1, and the reverse.
+fn partner(id: &str, _: bool) -> Answer {
+    Ok(json!({"id": format!("k{}", id[1..].parse::<u8>().unwrap() ^ 1)}))
+}
+
+#[tokio::test]
+async fn a_result_is_not_taken_for_a_key() {
+    for (reply, merges) in [(NO_MATCH, true), (INFERRED, false)] {
+        let server = Server::of_each(partner, |_| {}).await;
+        let ferry = server.behind(&[GET, reply]).await;
+        for _ in 0..2 {
+            server.same(&ferry, "Get", &keys("k", 40)).await;
+        }
+        assert_eq!(
+            has_merged(&server.same(&ferry, "Get", &keys("k", 40)).await),
+            merges
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_true_echo_reorders() {
+    for (name, method, reply) in [
+        ("Get", GET, INFERRED),
+        ("Create", CREATE, INFERRED),
+        ("Create", CREATE, NO_MATCH),
+    ] {
+        let server = Server::of_each(echo, <[Value]>::reverse).await;
+        let ferry = server.behind(&[method, reply]).await;
+        server.same(&ferry, name, &keys("k", 32)).await;
+        let seen = server.same(&ferry, name, &keys("k", 8)).await;
+        assert!(
+            has_merged(&seen) && seen.iter().flat_map(ids).count() == 8,
+            "{seen:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_write_in_doubt_is_not_resent() {
+    let server = Server::of_each(|_, _| echo("k0", true), |_| {}).await;
+    let ferry = server.behind(&[CREATE, BY_KEY]).await;
+    let answers = server.ask(ferry.address, "Create", &keys("k", 4)).await;
+    assert_eq!(
+        (answers, server.take_seen().len()),
+        (vec![Err(Code::Internal); 4], 1)
+    );
+    assert!(
+        why_not_merging(&ferry)
+            .await
+            .contains("until the policy is reloaded")
+    );
+    assert!(!has_merged(
+        &server.same(&ferry, "Create", &keys("k", 4)).await
+    ));
+    let suspended =
+        admin::metric(ferry.admin, "ferry_merging_suspended_calls_total", "doubt").await;
+    assert_eq!(suspended, 4.0);
+    ferry.hang_up().await;
+    until("a reload closes it", async || {
+        !why_not_merging(&ferry).await.contains("suspended")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_unknown_field_suspends_merging() {
+    let (folder, known) = (
+        tempfile::tempdir().unwrap(),
+        root().join("tests/proto/records.proto"),
+    );
+    let older = folder.path().join("records.proto");
+    std::fs::write(
+        &older,
+        std::fs::read_to_string(known)
+            .unwrap()
+            .replace("string served_by = 3;", ""),
+    )
+    .unwrap();
+    for (name, method, calls) in [("Get", GET, 5), ("Create", CREATE, 1)] {
+        let mut server = Server::of_records(|_, asked| {
+            Ok(match asked.get("ids") {
+                Some(_) => {
+                    json!({"records": vec![json!({}); ids(asked).len()], "served_by": "new"})
+                }
+                None => json!({}),
+            })
+        })
+        .await;
+        server.descriptors = older.display().to_string();
+        let ferry = server.behind(&[method, BY_POSITION]).await;
+        assert_eq!(server.same(&ferry, name, &keys("k", 4)).await.len(), calls);
+        ferry
+            .until_said("field 3, which the descriptors lack")
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_twin_costs_three_batches() {
+    let is_broken = Arc::new(Mutex::new(true));
+    let own = Arc::clone(&is_broken);
+    let record = move |id: &str, is_batch| {
+        if is_batch && *own.lock().unwrap() {
+            Err(Code::FailedPrecondition)
+        } else {
+            echo(id, false)
+        }
+    };
+    let server = Server::of_each(record, |_| {}).await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    for _ in 0..3 {
+        assert_eq!(
+            server.ask(ferry.address, "Create", &keys("k", 1)).await,
+            [Err(Code::FailedPrecondition)]
+        );
+    }
+    server.same(&ferry, "Create", &keys("k", 4)).await;
+    ferry.until_said("FAILED_PRECONDITION \"\"; see call").await;
+    *is_broken.lock().unwrap() = false;
+    until("it merges again", async || {
+        has_merged(&server.same(&ferry, "Create", &keys("k", 4)).await)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn overload_does_not_end_batching() {
+    // All calls fail, or only batches do.
+    for (code, largest) in [
+        (Code::Unavailable, 0),
+        (Code::ResourceExhausted, 0),
+        (Code::ResourceExhausted, 1),
+    ] {
+        let answer = move |_: &str, asked: &Value| {
+            if ids(asked).len() > largest {
+                Err(code)
+            } else {
+                Ok(json!({"records": [{}]}))
+            }
+        };
+        let server = Server::of_records(answer).await;
+        let ferry = server.behind(&[GET, BY_POSITION]).await;
+        for _ in 0..20 {
+            server.ask(ferry.address, "Get", &keys("k", 20)).await;
+        }
+        let entries = server.take_seen().iter().flat_map(ids).count();
+        assert!((400..=480).contains(&entries), "{entries}");
+        assert_eq!(why_not_merging(&ferry).await, "");
+    }
+}
+
+#[tokio::test]
+async fn keys_reach_into_a_whole_entry() {
+    let server = Server::of_records(|_, _| Ok(json!({}))).await;
+    let ferry = server.behind(&[
+        "selector: records.Records/Put, call: records.Records/PutAll, batched_field: records",
+        "lift: {fields: {record: records}}, entry_key: [id], on_duplicate_key: next_batch, require: [body]",
+    ]).await;
+    let asked = [("a", "x"), ("a", "y"), ("b", "x"), ("c", "")]
+        .map(|(id, body)| json!({"record": {"id": id, "body": body}}));
+    let answers = server.ask(ferry.address, "Put", &asked).await;
+    assert_eq!(
+        answers,
+        [
+            Ok(json!({})),
+            Ok(json!({})),
+            Ok(json!({})),
+            Err(Code::InvalidArgument)
+        ]
+    );
+    let seen = server.take_seen();
+    assert!(
+        seen.len() == 2
+            && seen
+                .iter()
+                .all(|it| it["records"][0]["id"] != it["records"][1]["id"]),
+        "{seen:?}"
+    );
+}
