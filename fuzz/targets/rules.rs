@@ -3,8 +3,8 @@
 use ferry::wire::{
     Field, Kind, Lift, LiftedField, Made, Plan, ReplyShape, Shape, SplitShape, WireType, Wrap,
     rules::{
-        Clue, Element, ErrorRule, Fails, KeyPair, Layout, Matching, Missing, Path, Role, Rules,
-        StatusList, StatusRule, Step, Table, ValueType,
+        CallId, Clue, Element, ErrorRule, Fails, KeyPair, Layout, Matching, Missing, Path, Role,
+        Rules, StatusList, StatusRule, Step, Table, ValueType,
     },
 };
 
@@ -86,7 +86,7 @@ pub(super) fn plans() -> Vec<Plan> {
         missing: Some(Missing::Empty),
         ..Rules::default()
     };
-    let tables = [columns(), tensors()].map(|layout| Rules {
+    let tables = [columns(), tensors(), mapped()].map(|layout| Rules {
         table: Some(Table {
             request: layout.clone(),
             reply: [layout, vec![(5, Role::Indexes)]].concat(),
@@ -99,6 +99,7 @@ pub(super) fn plans() -> Vec<Plan> {
         .flat_map(|rules| [(entries(), rules.clone()), (lifted(), rules)]);
     let all = listed.chain([(lifted(), by_id)]);
     let all = all.chain(tables.map(|rules| (rows(), rules)));
+    let all = all.chain([Kind::Varint, Kind::Fixed32].map(numbers));
     all.map(|(shape, rules)| Plan::with_rules(shape, rules).expect("sound"))
         .collect()
 }
@@ -144,6 +145,47 @@ fn lifted() -> Shape {
         ..Wrap::default()
     });
     shape
+}
+
+/// A list of numbers beside the id of its call, answered by some of them.
+fn numbers(kind: Kind) -> (Shape, Rules) {
+    let own = Path {
+        value: ValueType::Number(kind),
+        ..Path::default()
+    };
+    let mut shape = entries();
+    shape.messages[0].fields = vec![list(field(1, "ids", kind))];
+    shape.reply.split = Some(SplitShape {
+        subresponse: 1,
+        ..SplitShape::default()
+    });
+    let rules = Rules {
+        read: true,
+        entry_numbers: Some(own.value.wire()),
+        part_numbers: Some(own.value.wire()),
+        call_id: Some(CallId {
+            request: 2,
+            batch: Some(2),
+            reply: Some(2),
+        }),
+        matching: Matching::Key(vec![KeyPair {
+            entry: own.clone(),
+            part: own,
+        }]),
+        ..Rules::default()
+    };
+    (shape, rules)
+}
+
+/// Columns in a map, without a count.
+fn mapped() -> Layout {
+    let column = vec![
+        (1, Role::Key),
+        (2, Role::Largest),
+        (3, values(Element::Record, false)),
+        (5, values(Element::Record, false)),
+    ];
+    vec![(1, Role::Columns(column))]
 }
 
 fn values(element: Element, is_wide: bool) -> Role {

@@ -1,5 +1,7 @@
 //! `ferry init`: writes a first policy for a service, from its descriptors.
 
+mod presets;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -7,9 +9,11 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::{Context as _, Result};
-use ferry_policy::{Descriptors, Inferred};
+use anyhow::{Context as _, Result, bail};
+use clap::builder::PossibleValuesParser;
+use ferry_policy::{AddressOverrides, Descriptors, Inferred, Source};
 
+use self::presets::{PRESETS, Preset};
 use super::{
     service::{self, Header, quoted},
     stderr::say,
@@ -23,11 +27,15 @@ const PLACEHOLDER: &str = "http://127.0.0.1:50051";
 pub(super) struct Init {
     /// The service, such as http://127.0.0.1:50051. ferry calls only its server reflection, and not
     /// even that with --descriptors
-    #[arg(long, value_name = "URL", required_unless_present = "descriptors")]
+    #[arg(long, value_name = "URL", required_unless_present_any = ["descriptors", "preset"])]
     upstream: Option<String>,
     /// A .proto file, a descriptor set, or a folder of imports; repeat it for several
     #[arg(long, value_name = "PATH", num_args = 1..)]
     descriptors: Vec<PathBuf>,
+    /// Write the shipped policy or the recipe for this service, without calling it
+    #[arg(long, value_name = "NAME", conflicts_with = "save_descriptors")]
+    #[arg(value_parser = PossibleValuesParser::new(PRESETS.iter().map(|it| it.name)))]
+    preset: Option<String>,
     /// Write the methods switched on, except those in doubt. By default they are only observed
     #[arg(long)]
     enforce: bool,
@@ -65,17 +73,29 @@ impl Init {
                 .map(|it| format!("  proxy: {}\n", quoted(it))),
         );
         let bare = service::policy_for(&endpoint, &upstream)?;
-        let reflected = match self.descriptors.is_empty() {
+        let reflected = match self.descriptors.is_empty() && self.preset.is_none() {
             true => Some(
-                service::reflect(&bare, &self.header)
+                service::client(&bare)?
+                    .reflect_services(&service::headers(&self.header))
                     .await
                     .context(endpoint.clone())?,
             ),
             false => None,
         };
-        let descriptors = Descriptors::of(&self.descriptors, reflected.as_deref());
-        let inferred = ferry_policy::infer(&descriptors.map_err(anyhow::Error::msg)?, self.enforce);
-        if let Some((file, set)) = self.save_descriptors.as_ref().zip(reflected) {
+        let (reflected, served) = reflected.unzip();
+        let is_served = |name: &str| {
+            served
+                .as_ref()
+                .is_none_or(|all| all.iter().any(|it| it == name))
+        };
+        let described =
+            Descriptors::of(&self.descriptors, reflected.as_deref()).map_err(anyhow::Error::msg)?;
+        if let Some(name) = described.invalid_name() {
+            bail!(
+                "the descriptors have the name {name:?}: must be letters, digits and underscores"
+            );
+        }
+        if let Some((file, set)) = self.save_descriptors.as_ref().zip(reflected.as_ref()) {
             fs::write(file, set).with_context(|| format!("cannot write {}", file.display()))?;
         }
         let files = self.descriptors.iter().chain(&self.save_descriptors);
@@ -89,11 +109,44 @@ impl Init {
         if files.is_empty() {
             upstream += &self.reflection_headers();
         }
+        let named = PRESETS
+            .iter()
+            .find(|it| Some(it.name) == self.preset.as_deref());
+        if let Some(preset) = named.or_else(|| Preset::find(&described, is_served)) {
+            let is_other = |name: &str| named.is_none() && is_served(name) && !preset.has(name);
+            let others =
+                ferry_policy::infer_some(&described, self.enforce && !preset.is_recipe(), is_other)
+                    .methods;
+            let descriptors = (preset.is_recipe() || !others.is_empty()).then_some(&*descriptors);
+            let endpoint = self.upstream.as_ref().map(|_| quoted(&endpoint));
+            let text = preset.policy(self.enforce, endpoint.as_deref(), &upstream, descriptors)
+                + &others.concat();
+            match Source::new(preset.name.into(), AddressOverrides::default())
+                .with_reflected(reflected)
+                .load(&text)
+            {
+                Ok(_) => return self.print_preset(preset, &text),
+                Err(faults) if named.is_some() => return Err(faults.into()),
+                Err(faults) => say(format_args!("note: this preset does not fit: {faults}")),
+            }
+        }
+        let inferred = ferry_policy::infer_some(&described, self.enforce, is_served);
         super::print_result(
             self.policy(&endpoint, &upstream, &descriptors, &inferred)
                 .as_bytes(),
         )?;
         self.report(&inferred);
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn print_preset(&self, preset: &Preset, text: &str) -> Result<ExitCode> {
+        super::print_result(text.as_bytes())?;
+        let mode = match (preset.is_recipe(), self.enforce) {
+            (true, _) => "in observe mode: it has not been run against its server",
+            (false, false) => "in observe mode",
+            (false, true) => "switched on",
+        };
+        say(format_args!("This is the preset {}, {mode}.", preset.name));
         Ok(ExitCode::SUCCESS)
     }
 

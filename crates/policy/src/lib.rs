@@ -38,7 +38,7 @@ pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
     describe::{KeyRow, key_rows, other_routes, warnings},
-    infer::{Inferred, has_no_side_effects, infer},
+    infer::{Inferred, has_no_side_effects, infer, infer_some},
     method::Descriptors,
     routes::{Fallback, Merge, RouteSpec, Routes, Target},
     sections::{Layout, Limited, Role, application_baggage},

@@ -160,13 +160,14 @@
       return count > 0 ? (sum(after.series, name + "_sum", want) - sum(before.series, name + "_sum", want)) / count : NaN;
     };
     const out = rate(before, after, "ferry_batches_total", want);
+    const latency = want.method || out > 0 || entries("committed") > 0 ? "ferry_entry_seconds" : "ferry_forwarded_seconds";
     return {
       seconds, out,
       // Calls, not entries: a call that brings a hundred entries saves no proposal by that.
       carried: rate(before, after, "ferry_queue_seconds_count", want),
       size: mean("ferry_batch_entries"), upstream: mean("ferry_batch_seconds"),
-      p50: quantile(0.5, before, after, "ferry_entry_seconds", want),
-      p99: quantile(0.99, before, after, "ferry_entry_seconds", want),
+      p50: quantile(0.5, before, after, latency, want),
+      p99: quantile(0.99, before, after, latency, want),
       wait50: quantile(0.5, before, after, "ferry_queue_seconds", want),
       alone50: quantile(0.5, before, after, "ferry_batch_seconds", want),
       alone99: quantile(0.99, before, after, "ferry_batch_seconds", want),
@@ -204,15 +205,18 @@
     }
     if (now.failed > 0) sentence.append(element("em", ` ✕ ${rateText(now.failed)} calls a second fail.`));
     if (now.shed > 0) sentence.append(element("em", ` ✕ ${rateText(now.shed)} calls a second are refused for load.`));
-    const most = Math.max(now.carried, now.out, 1e-9);
-    byId("bar-in").style.width = `${(100 * now.carried) / most}%`;
-    byId("bar-out").style.width = `${(100 * now.out) / most}%`;
-    say("rate-in", rateText(now.carried) + "/s");
-    say("rate-out", rateText(now.out) + "/s");
-    byId("flow").setAttribute("aria-label", `${rateText(now.carried)} calls a second in, ${rateText(now.out)} batches a second out`);
+    // Without batches, as in observe mode, the forwarded calls are all there is to show.
+    const forwards = !(now.carried > 0) && now.forwarded > 0;
+    const [calls, out] = forwards ? [now.forwarded, now.forwarded] : [now.carried, now.out];
+    const most = Math.max(calls, out, 1e-9);
+    byId("bar-in").style.width = `${(100 * calls) / most}%`;
+    byId("bar-out").style.width = `${(100 * out) / most}%`;
+    say("rate-in", rateText(calls) + "/s");
+    say("rate-out", rateText(out) + "/s");
+    byId("flow").setAttribute("aria-label", `${rateText(calls)} calls a second in, ${rateText(out)} ${forwards ? "calls" : "batches"} a second out`);
 
-    say("p50", time(now.p50)); say("p50-note", unqueued(now.alone50));
-    say("p99", time(now.p99)); say("p99-note", unqueued(now.alone99));
+    say("p50", time(now.p50)); say("p50-note", forwards ? "of forwarded calls" : unqueued(now.alone50));
+    say("p99", time(now.p99)); say("p99-note", forwards ? "of forwarded calls" : unqueued(now.alone99));
     say("limit", number(limit)); say("limit-note", `batches allowed at once; ${number(flight)} in flight`);
     say("queued", number(sum(series, "ferry_queued_entries"))); say("queued-note", size(sum(series, "ferry_queued_bytes")));
     const perReason = values(series, "ferry_entries_shed_total", "reason")

@@ -19,8 +19,6 @@ use crate::cli::{
     stderr::say,
 };
 
-/// In the template, this stands for the call's number.
-const COUNTER: &str = "{{n}}";
 /// How long a load runs that has no other end.
 const DURATION: Duration = Duration::from_secs(10);
 /// The settings of a load that mean nothing for other calls than sessions.
@@ -160,10 +158,11 @@ impl Call {
     }
 
     fn calls(&self, selector: &str, method: &MethodDescriptor, template: &str) -> Result<Calls> {
-        let (template, request) = (template.replace(RUN, &service::fresh_run()), method.input());
-        let message = move |number: u64| {
-            service::encoded(&template.replace(COUNTER, &number.to_string()), &request)
-        };
+        let template = super::template::Template::new(
+            &template.replace(RUN, &service::fresh_run()),
+            method.input(),
+        );
+        let message = move |number: u64| template.message(number);
         // Every number that the load may reach must give a valid request.
         let last = self.count.map_or(i32::MAX as u64, |count| count - 1);
         for number in [0, 1, 10, 100, 1_000, last] {

@@ -20,6 +20,7 @@ use ferry_load::{CONNECT_TIMEOUT, Content, Values};
 
 mod call;
 mod running;
+mod template;
 #[cfg(test)]
 mod tests;
 

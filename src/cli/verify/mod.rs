@@ -5,6 +5,7 @@
 mod compare;
 mod report;
 mod samples;
+mod trials;
 
 use std::{
     net::Ipv4Addr,
@@ -17,8 +18,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use ferry_layers::{
     batch::Close,
     limit::{Algorithm, LimitSettings},
+    wire::rules::Audit,
 };
-use ferry_policy::{AddressOverrides, Descriptors, Listen, Mode, Policy, Source};
+use ferry_policy::{AddressOverrides, Descriptors, Listen, Method, Mode, Policy, Source};
 use ferry_proxy::{
     telemetry::{EXPLAIN, Metrics},
     upstream::RemoteClient,
@@ -31,6 +33,7 @@ use self::{
     compare::Answer,
     report::Findings,
     samples::{Group, Sample},
+    trials::Trials,
 };
 use super::{
     bench::{at_least_one, parse_duration},
@@ -44,6 +47,8 @@ use crate::stack::Stack;
 const LINGER: Duration = Duration::from_millis(100);
 /// The most calls that are sent at once.
 const AT_ONCE: usize = 100;
+/// More than all samples have, so that the proxy sheds none.
+const ROOM_BYTES: usize = usize::MAX >> 4;
 
 /// The flags of `ferry verify`.
 #[derive(Debug, clap::Args)]
@@ -61,7 +66,7 @@ pub(super) struct Verify {
     /// The method of samples that name none
     #[arg(long, value_name = "METHOD")]
     method: Option<String>,
-    /// Call methods that may write, too. Each sample is sent twice in each order
+    /// Call methods that may write, too. Each sample is sent twice in each order, and one many times
     #[arg(long)]
     allow_writes: bool,
     /// A shell command that restores the server's data; it runs before each pass
@@ -95,12 +100,8 @@ impl Verify {
         let (policy, descriptors) = self.load().await?;
         let groups = samples::read(&self.samples, self.method.as_deref(), &policy, &descriptors)?;
         let is_called = |group: &Group| {
-            let listed = policy
-                .methods
-                .iter()
-                .find(|it| it.path[1..] == group.selector);
             self.allow_writes
-                || listed.is_some_and(|it| it.plan.rules().read)
+                || listed(&policy, group).plan.rules().read
                 || ferry_policy::has_no_side_effects(&group.method)
         };
         let new = |it: &Group| Findings::new(&it.selector, it.samples.len(), !is_called(it));
@@ -155,14 +156,7 @@ impl Verify {
             let batched = self.send(&through, &pass, AT_ONCE).await?;
             let mut answers = single.iter().zip(&batched);
             for ((group, samples), findings) in pass.iter().zip(&mut findings) {
-                let listed = policy
-                    .methods
-                    .iter()
-                    .find(|it| it.path[1..] == group.selector);
-                let mut allowed = listed
-                    .and_then(|it| it.plan.rules().audit.clone())
-                    .unwrap_or_default();
-                allowed.ignore.extend_from_slice(&self.ignore);
+                let allowed = self.allowed(listed(policy, group));
                 for (sample, (single, batched)) in samples.iter().zip(&mut answers) {
                     findings.count(single, batched);
                     for difference in single.differences(batched, &allowed) {
@@ -174,6 +168,20 @@ impl Verify {
         for (group, findings) in groups.iter().zip(findings) {
             if has_merged(&metrics, &group.selector) {
                 findings.on_merged();
+                self.reset()?;
+                let (method, headers) = (listed(policy, group), service::headers(&self.header));
+                let allowed = &self.allowed(method);
+                findings.advice = Trials {
+                    to: &direct,
+                    method,
+                    group,
+                    allowed,
+                    headers,
+                    timeout: self.timeout,
+                }
+                .advice()
+                .await;
+                findings.advise_on_missing(method.plan.rules());
             }
         }
         Ok(())
@@ -186,12 +194,7 @@ impl Verify {
         pass: &Pass<'_>,
         at_once: usize,
     ) -> Result<Vec<Answer>> {
-        if let Some(reset) = &self.reset {
-            let mut shell = Command::new("sh");
-            let ended = shell.args(["-c", reset]).stdout(std::io::stderr()).status();
-            let ended = ended.context("--reset")?;
-            ensure!(ended.success(), "--reset: {ended}");
-        }
+        self.reset()?;
         let (run, mut answers) = (service::fresh_run(), Vec::new());
         let call = async |group: &Group, sample: &Sample| -> Result<Answer> {
             let mut headers = service::headers(&self.header);
@@ -221,6 +224,23 @@ impl Verify {
         Ok(answers)
     }
 
+    fn reset(&self) -> Result<()> {
+        if let Some(reset) = &self.reset {
+            let mut shell = Command::new("sh");
+            let ended = shell.args(["-c", reset]).stdout(std::io::stderr()).status();
+            let ended = ended.context("--reset")?;
+            ensure!(ended.success(), "--reset: {ended}");
+        }
+        Ok(())
+    }
+
+    /// What may differ in the answers of `method`.
+    fn allowed(&self, method: &Method) -> Audit {
+        let mut allowed = method.plan.rules().audit.clone().unwrap_or_default();
+        allowed.ignore.extend_from_slice(&self.ignore);
+        allowed
+    }
+
     fn hint(&self, groups: &[&Group]) {
         say("hint: leave out fields that change by themselves, such as times, with --ignore FIELD");
         let mut samples = groups.iter().flat_map(|group| &group.samples);
@@ -232,6 +252,14 @@ impl Verify {
     }
 }
 
+fn listed<'a>(policy: &'a Policy, group: &Group) -> &'a Method {
+    let found = policy
+        .methods
+        .iter()
+        .find(|it| it.path[1..] == group.selector);
+    found.expect("samples are of the policy's methods")
+}
+
 /// `policy` on the loopback, with every method batched, one batch at a time.
 fn waiting(policy: &Policy) -> Policy {
     let mut policy = policy.clone().always_merging();
@@ -240,6 +268,7 @@ fn waiting(policy: &Policy) -> Policy {
         0,
     )))];
     (policy.admin, policy.guards) = (None, ferry_policy::Guards::default());
+    policy.guards.max_unfinished_bytes = ROOM_BYTES;
     (policy.telemetry.explain, policy.telemetry.traces) = (true, None);
     policy.limit = LimitSettings {
         algorithm: Algorithm::Fixed,
@@ -250,6 +279,7 @@ fn waiting(policy: &Policy) -> Policy {
         method.mode = Mode::Enforce;
         (method.window.close, method.window.linger) = (Close::Fixed, LINGER);
         method.queue.max_wait = Duration::from_secs(3_600);
+        method.queue.max_bytes = ROOM_BYTES;
     }
     policy
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
+use ferry_layers::wire::rules::{Missing, Rules};
 use ferry_policy::compare::Difference;
 use serde::Serialize;
 
@@ -26,11 +27,35 @@ pub(super) struct Findings {
     /// Why calls were forwarded instead.
     unbatched: BTreeSet<String>,
     differences: Vec<Found>,
+    pub(super) advice: Vec<Advice>,
+    /// The statuses of the single calls for which a batch had no part.
+    #[serde(skip)]
+    of_unanswered: BTreeSet<String>,
     /// Whether calls have shared a batch. One call may have many entries.
     #[serde(skip)]
     has_merged: bool,
     #[serde(skip)]
     last_error: String,
+}
+
+/// A finding beyond the samples' own answers.
+#[derive(Debug, Serialize)]
+pub(super) struct Advice {
+    pub(super) why: String,
+    /// What to add to the method, in YAML.
+    pub(super) lines: Option<String>,
+    /// Whether valid calls fail without that.
+    pub(super) fails: bool,
+}
+
+impl Advice {
+    pub(super) const fn note(why: String, lines: Option<String>) -> Self {
+        Self {
+            why,
+            lines,
+            fails: false,
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -61,6 +86,9 @@ impl Findings {
         match single.status() {
             ("OK", _) => self.succeeded += 1,
             (code, message) => self.last_error = format!("{code} {message}"),
+        }
+        if batched.explained.contains("reason=unanswered") {
+            self.of_unanswered.insert(single.status().0.to_owned());
         }
         let items = batched.explained.split(", ");
         for item in items.filter_map(|item| item.split_once('=')) {
@@ -97,6 +125,24 @@ impl Findings {
         }
     }
 
+    /// Advises on what an entry without a part means, if `rules` have it asked again.
+    pub(super) fn advise_on_missing(&mut self, rules: &Rules) {
+        // Other errors are those of invalid samples, which a bisection has found.
+        let are_absent =
+            self.of_unanswered.contains("NOT_FOUND") && !self.of_unanswered.contains("OK");
+        if are_absent
+            && rules.missing == Some(Missing::Alone)
+            && rules.more.is_empty()
+            && !self.differs()
+        {
+            let why = "the keys that batches left out do not exist, and the reply has no pages, so NOT_FOUND is safe";
+            self.advice.push(Advice::note(
+                why.into(),
+                Some("reply: {missing: NOT_FOUND}".into()),
+            ));
+        }
+    }
+
     pub(super) fn differs(&self) -> bool {
         self.differences.iter().any(|it| it.fails)
     }
@@ -117,7 +163,8 @@ impl Findings {
     }
 
     pub(super) fn fails(&self) -> bool {
-        !self.skipped && (self.differs() || self.vacuous().is_some())
+        !self.skipped
+            && (self.differs() || self.advice.iter().any(|it| it.fails) || self.vacuous().is_some())
     }
 }
 
@@ -133,6 +180,7 @@ impl fmt::Display for Findings {
         let verdict = match self.vacuous() {
             _ if self.differs() => "DIFFERENT".into(),
             Some(why) => format!("NOT VERIFIED: {why}"),
+            None if self.fails() => "UNSAFE under load".into(),
             None => "same".into(),
         };
         let (compared, largest) = (self.compared, self.largest_batch);
@@ -152,6 +200,13 @@ impl fmt::Display for Findings {
                 to,
                 "  {note}line {line}, order {order}: {field}: single {single}, batched {batched}"
             )?;
+        }
+        for Advice { why, lines, .. } in &self.advice {
+            writeln!(to, "  advice: {why}")?;
+            lines
+                .iter()
+                .flat_map(|it| it.lines())
+                .try_for_each(|line| writeln!(to, "    write: {line}"))?;
         }
         Ok(())
     }

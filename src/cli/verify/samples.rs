@@ -12,6 +12,9 @@ use serde_json::Value;
 
 use crate::cli::service::{self, RUN};
 
+/// The first so many strings of a sample are spoiled, one at a time.
+const SPOILED_STRINGS: usize = 8;
+
 /// The samples of one method.
 pub(super) struct Group {
     pub(super) selector: String,
@@ -44,8 +47,41 @@ impl Sample {
         Ok(service::encoded(&self.json.replace(RUN, run), &method.input())?.into())
     }
 
+    /// Copies of it for `method`, in each of which one string is probably invalid.
+    pub(super) fn spoiled(&self, method: &str) -> Vec<Self> {
+        // To a delete, an empty string may mean everything.
+        let deletes = ["Del", "Remove", "Drop", "Purge", "Clear"]
+            .iter()
+            .any(|it| method.contains(it));
+        let request = serde_json::from_str(&self.json).unwrap_or_default();
+        let texts = ["\u{1} invalid"]
+            .into_iter()
+            .chain((!deletes).then_some(""));
+        let copies = texts.flat_map(|text| (0..SPOILED_STRINGS).map(move |place| (text, place)));
+        copies
+            .filter_map(|(text, place)| {
+                let mut copy = Value::clone(&request);
+                text.clone_into(strings(&mut copy).into_iter().nth(place)?);
+                Some(Self {
+                    line: self.line,
+                    json: copy.to_string(),
+                    metadata: HeaderMap::new(),
+                })
+            })
+            .collect()
+    }
+
     pub(super) fn differs_by_run(&self) -> bool {
         self.json.contains(RUN)
+    }
+}
+
+fn strings(value: &mut Value) -> Vec<&mut String> {
+    match value {
+        Value::String(text) => vec![text],
+        Value::Array(all) => all.iter_mut().flat_map(strings).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(strings).collect(),
+        _ => Vec::new(),
     }
 }
 

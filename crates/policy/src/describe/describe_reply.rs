@@ -41,6 +41,15 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
                     whose part is in doubt is sent again by itself";
         lines.push(("read", format!("{once}{what}")));
     }
+    if let Some(id) = rules.call_id {
+        lines.push((
+            "call id",
+            format!("field {} may differ within a batch", id.request),
+        ));
+    }
+    if rules.lone_path.is_some() {
+        lines.push(("lone call", "goes unchanged to its own method".into()));
+    }
     if let Some(audit) = &rules.audit {
         let ignored: String = audit
             .ignore

@@ -35,6 +35,21 @@ impl Draft {
         self
     }
 
+    /// Marks a read, which the descriptors declare or only its name suggests.
+    pub(super) fn read(self, is_declared: bool) -> Self {
+        if is_declared {
+            let why = "The descriptors declare that it changes nothing.";
+            return self.comment(why).key("read", "true").key("audit", "true");
+        }
+        let why = "By its name it is a read, so ferry resends calls that a batch did not answer.";
+        let next = "Rate limiters and sequences have such names too. If it changes nothing, remove this \
+                    line and switch `audit` on; if it does, remove `read`.";
+        self.comment(why)
+            .key("read", "true")
+            .comment(next)
+            .key("deduplicate", "false")
+    }
+
     /// Adds `unbatchable_if` for these fields and their states, unless there are none.
     pub(super) fn unbatchable_if(self, conditions: &[(String, &str)]) -> Self {
         let conditions = conditions.iter();

@@ -4,13 +4,14 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
     draft::Draft,
-    fields::{by_name, can_hold_entries, fits, is_call_id, name, names, selector, singles},
+    fields::{
+        by_name, can_hold_entries, fits, holds_keys, is_call_id, name, names, selector, singles,
+    },
     names::{Likeness, Name},
 };
 use crate::method::is_key_name;
 
-const NUMBERS: &str =
-    "its list holds numbers, and ferry joins lists of messages, strings and bytes";
+const NUMBERS: &str = "its list holds numbers that are no keys";
 /// Fields of a request that is answered as a whole.
 const OF_THE_WHOLE: [&str; 6] = ["page", "limit", "offset", "cursor", "etag", "transaction"];
 
@@ -18,6 +19,7 @@ const OF_THE_WHOLE: [&str; 6] = ["page", "limit", "offset", "cursor", "etag", "t
 #[derive(Clone, Debug)]
 pub(super) struct Entries {
     pub(super) draft: Draft,
+    pub(super) list: FieldDescriptor,
     /// The type of what a policy calls the entry.
     pub(super) kind: Kind,
     /// What callers and the batch call an entry.
@@ -38,6 +40,7 @@ impl Entries {
     fn of(list: &FieldDescriptor, draft: Draft) -> Self {
         Self {
             draft,
+            list: list.clone(),
             kind: list.kind(),
             names: vec![name(list)],
             fields: singles(&list.kind()),
@@ -76,7 +79,7 @@ impl Entries {
             lists.append(&mut numbers);
         }
         let list = match &lists[..] {
-            [list] if can_hold_entries(list) => list,
+            [list] if holds_keys(list) => list,
             _ if !is_named => return Ok(None),
             [] => return Err("it takes no list".into()),
             [_] => return Err(NUMBERS.into()),
@@ -158,7 +161,7 @@ impl Entries {
             let (request, list) = (request.name(), list.name());
             return Err(format!("no field of {request} makes an entry of {list}"));
         }
-        rest.retain(|field| !lifted.contains(field));
+        rest.retain(|field| !lifted.contains(field) && !is_call_id(field));
         if !rest.is_empty() {
             let comment = format!("A call that sets {} is forwarded unbatched.", names(&rest));
             self.draft = self.draft.comment(comment);
@@ -178,8 +181,14 @@ impl Entries {
             let qualifies = list.kind().as_enum().is_some() || name(list).is_qualifier();
             list.is_list() && (is_named(list) || !qualifies)
         };
-        let (lists, numbers): (Vec<_>, Vec<_>) =
+        let (mut lists, mut numbers): (Vec<_>, Vec<_>) =
             (request.fields().filter(is_subject)).partition(can_hold_entries);
+        let are_keys = |list: &FieldDescriptor| {
+            holds_keys(list) && (is_named(list) || name(list).has(&["id", "key"]))
+        };
+        if lists.is_empty() && numbers.iter().all(are_keys) {
+            lists.append(&mut numbers);
+        }
         let mut lists: Vec<_> = lists.into_iter().map(|it| (String::new(), it)).collect();
         if lists.is_empty() {
             for outer in singles(&Kind::Message(request.clone())) {

@@ -28,7 +28,12 @@ pub(super) fn singles(kind: &Kind) -> Vec<FieldDescriptor> {
     fields.filter(is_single).collect()
 }
 
-/// Whether it is a list that ferry can append to.
+/// Whether it is a list of numbers that may be keys. Floats and flags are values of one whole.
+pub(super) fn holds_keys(field: &FieldDescriptor) -> bool {
+    !matches!(field.kind(), Kind::Float | Kind::Double | Kind::Bool)
+}
+
+/// Whether it is a list of messages, strings or bytes.
 pub(super) fn can_hold_entries(field: &FieldDescriptor) -> bool {
     field.is_list() && matches!(field.kind(), Kind::Message(_) | Kind::String | Kind::Bytes)
 }
@@ -69,10 +74,14 @@ fn idempotency_level(method: &MethodDescriptor) -> Option<i32> {
 /// Whether the descriptors declare that `method` changes nothing: by its `idempotency_level`, or by
 /// mapping it to HTTP's GET.
 pub fn has_no_side_effects(method: &MethodDescriptor) -> bool {
+    idempotency_level(method) == Some(NO_SIDE_EFFECTS) || maps_to(method, "get")
+}
+
+/// Whether `method` is mapped to this `verb` of HTTP.
+pub(super) fn maps_to(method: &MethodDescriptor, verb: &str) -> bool {
     let http = extension(&method.options(), "google.api.http");
     let http = http.as_ref().and_then(|rule| rule.as_message());
-    idempotency_level(method) == Some(NO_SIDE_EFFECTS)
-        || http.is_some_and(|rule| rule.has_field_by_name("get"))
+    http.is_some_and(|rule| rule.has_field_by_name(verb))
 }
 
 pub(super) fn is_declared_idempotent(method: &MethodDescriptor) -> bool {

@@ -3,22 +3,24 @@
 //! Names and types suggest drafts, and the loader checks each. So whatever is written loads, and
 //! what the loader refuses becomes the reason for leaving a method out.
 
+mod columns;
 mod draft;
 mod entries;
 mod fields;
+mod hazards;
 mod keys;
 mod names;
 mod replies;
 
 use std::{cmp::Reverse, path::Path};
 
-use prost_reflect::MethodDescriptor;
+use prost_reflect::{FieldDescriptor, MethodDescriptor};
 
 pub use self::fields::has_no_side_effects;
 use self::{
     draft::Draft,
     entries::Entries,
-    fields::{is_declared_idempotent, is_required, selector},
+    fields::{is_call_id, is_declared_idempotent, is_required, selector},
     names::{Likeness, Name},
     replies::Pairing,
 };
@@ -32,7 +34,12 @@ use crate::{
 const NO_BATCH_FORM: &str = "no list and no batch form";
 const STREAM: &str = "streaming";
 /// Services that every server may have.
-const INFRASTRUCTURE: [&str; 3] = ["grpc.reflection.", "grpc.health.", "grpc.channelz."];
+const INFRASTRUCTURE: [&str; 4] = [
+    "google.longrunning.",
+    "grpc.reflection.",
+    "grpc.health.",
+    "grpc.channelz.",
+];
 
 /// What the descriptors suggest.
 #[derive(Debug, Default)]
@@ -56,12 +63,22 @@ struct Accepted {
 /// Finds the methods of `descriptors` that can batch. They are written in observe mode, unless they
 /// are to be enforced and nothing is in doubt.
 pub fn infer(descriptors: &Descriptors, enforce: bool) -> Inferred {
+    infer_some(descriptors, enforce, |_| true)
+}
+
+/// The same for the services that are `wanted`, by their full names.
+pub fn infer_some(
+    descriptors: &Descriptors,
+    enforce: bool,
+    wanted: impl Fn(&str) -> bool,
+) -> Inferred {
     let mut inferred = Inferred::default();
     let mut services = descriptors.own_services();
     services.retain(|it| {
-        !INFRASTRUCTURE
-            .iter()
-            .any(|own| it.full_name().starts_with(own))
+        wanted(it.full_name())
+            && !INFRASTRUCTURE
+                .iter()
+                .any(|own| it.full_name().starts_with(own))
     });
     for method in services.iter().flat_map(|service| service.methods()) {
         let selector = selector(&method);
@@ -116,6 +133,11 @@ fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted
         }
         return Ok(accepted);
     }
+    if let Some(draft) = columns::draft(method)
+        && let Ok(loaded) = load(&draft.yaml(&selector(method), "enforce", &[]), descriptors)
+    {
+        return Ok(reviewed(draft, &loaded, method, method));
+    }
     match Entries::for_list(method) {
         Ok(Some(entries)) => match first_accepted(method, method, &entries, descriptors) {
             Ok(accepted) => return Ok(accepted),
@@ -166,9 +188,12 @@ fn first_accepted(
         entries,
     };
     let (mut accepted, mut refusal) = (Vec::new(), None);
-    for draft in pairing.drafts() {
+    for mut draft in pairing.drafts() {
+        draft
+            .doubts
+            .extend(hazards::hazards(single, batch, &entries.list));
         match load(&draft.yaml(&selector(single), "enforce", &[]), descriptors) {
-            Ok(loaded) => accepted.push(reviewed(draft, &loaded, batch)),
+            Ok(loaded) => accepted.push(reviewed(draft, &loaded, single, batch)),
             // A key that does not fit is no reason yet: a later draft has none.
             Err(why) if why.starts_with("reply.match") => {}
             Err(why) => refusal = refusal.or(Some(why)),
@@ -197,7 +222,12 @@ fn load(item: &str, descriptors: &Descriptors) -> Result<Method, String> {
 }
 
 /// Adds to a `draft` what the loader has found out about it.
-fn reviewed(mut draft: Draft, loaded: &Method, batch: &MethodDescriptor) -> Accepted {
+fn reviewed(
+    mut draft: Draft,
+    loaded: &Method,
+    single: &MethodDescriptor,
+    batch: &MethodDescriptor,
+) -> Accepted {
     let (plan, mut notes) = (&loaded.plan, Vec::new());
     // Such a field is empty whenever a call succeeds.
     let is_of_failures = |field: &&String| Name::of(field).has(&["error", "not"]);
@@ -215,6 +245,11 @@ fn reviewed(mut draft: Draft, loaded: &Method, batch: &MethodDescriptor) -> Acce
                     on_error.bisect.";
         notes.push(note.into());
     }
+    let keeps_apart =
+        |id: &FieldDescriptor| is_call_id(id) && plan.alone_if().iter().any(|it| it.0 == id.name());
+    notes.extend(single.input().fields().filter(keeps_apart).map(|id| {
+        format!("Calls that set {} are not merged. Unless it is an idempotency key, make it the call_id.", id.name())
+    }));
     for warning in &plan.rules().warnings {
         // The remedy is a promise about the service, which only its owner can make.
         let (risk, _) = warning.split_once("; ").unwrap_or((warning, ""));

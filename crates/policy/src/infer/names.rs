@@ -177,7 +177,8 @@ impl Name {
 
     /// Whether it is a read, and nothing in it hints at a side effect.
     pub(super) fn only_gets(&self) -> bool {
-        self.verb() == Some(Verb::Get) && !self.has(&EFFECTS)
+        let checks = self.subject().next() == Some("check") && !self.has(&["in", "out"]);
+        (checks || self.verb() == Some(Verb::Get)) && !self.has(&EFFECTS)
     }
 
     pub(super) fn is_one_word(&self) -> bool {

@@ -6,7 +6,7 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use super::{
     draft::Draft,
     entries::Entries,
-    fields::{by_name, fits, has_no_side_effects, is_single, name, names, singles},
+    fields::{by_name, fits, has_no_side_effects, is_call_id, is_single, name, names, singles},
     keys::{self, Match},
     names::{Name, Verb},
 };
@@ -122,19 +122,22 @@ impl Pairing<'_> {
         let is_declared = has_no_side_effects(self.single) || has_no_side_effects(self.batch);
         let is_read = is_declared || matched.is_some() && self.own_name().only_gets();
         let mut draft = self.entries.draft.clone();
-        if is_declared {
-            let why = "The descriptors declare that it changes nothing.";
-            draft = draft.comment(why).key("read", "true").key("audit", "true");
-        } else if is_read {
-            let why =
-                "By its name it is a read, so ferry resends calls that a batch did not answer.";
-            let next = "Rate limiters and sequences have such names too. If it changes nothing, replace \
-                        this by `audit: true`; if it does, remove `read` as well.";
-            draft = draft
-                .comment(why)
-                .key("read", "true")
-                .comment(next)
-                .key("deduplicate", "false");
+        let mut conditions = self.entries.conditions.clone();
+        if is_read {
+            draft = draft.read(is_declared);
+        }
+        // An id that travels in the entry needs nothing.
+        let is_outside = |id: &FieldDescriptor| {
+            !self.is_twin() || self.entries.fields.iter().all(|it| it.name() != id.name())
+        };
+        let id = self
+            .single
+            .input()
+            .fields()
+            .find(|it| is_call_id(it) && it.kind() == Kind::String && is_outside(it));
+        if let Some(id) = id.filter(|it| is_read && !name(it).has(&["idempotency"])) {
+            conditions.retain(|it| it.0 != id.name());
+            draft = draft.key("call_id", id.name());
         }
         draft = draft.key("reply.subresponse_field", &parts.field);
         if let Some(matched) = matched {
@@ -149,7 +152,7 @@ impl Pairing<'_> {
             .and_then(|it| it.field.as_ref())
             .filter(|_| !is_read);
         let empty = key.map(|key| (format!("{}{key}", self.entries.path), "empty"));
-        let conditions = &self.entries.conditions;
+        let conditions = &conditions;
         let guarded = [&conditions[..], empty.as_slice()].concat();
         let plain = empty
             .is_some()
@@ -233,8 +236,9 @@ fn is_status(name: &Name) -> bool {
 fn shapes(draft: &Draft, list: &Name, part: &Kind, reply: &Kind) -> Vec<Draft> {
     let (of_part, own) = (singles(part), singles(reply));
     let holder = |fields: &[FieldDescriptor], held: &Kind| {
-        let is_named =
-            |field: &FieldDescriptor| held.as_message().is_some() || list.ends_in(&name(field));
+        let is_named = |field: &FieldDescriptor| {
+            held.as_message().is_some() || fields.len() == 1 || list.ends_in(&name(field))
+        };
         let mut holders = fields
             .iter()
             .filter(|it| it.kind() == *held && is_named(it));

@@ -17,7 +17,7 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, Metho
 use self::{
     descriptors::{Place, Types, field, fields, kind},
     request::{
-        barrier, columns,
+        barrier, call_id, columns,
         form::{self, Form},
         lift,
     },
@@ -273,7 +273,16 @@ fn plan(
         is: FieldState::Present,
     });
     alone_if.extend(condition.filter(|condition| !alone_if.contains(condition)));
-    let (reply, mut rules) = reply?;
+    let (mut reply, mut rules) = reply?;
+    rules.entry_numbers = Place::root(form.batched.kind()).number_wire();
+    call_id::resolve(file, (method, form), (&mut reply, &mut rules), found)?;
+    // A request that is an entry as a whole keeps its id.
+    if let Some(id) = rules
+        .call_id
+        .filter(|_| form.wrap.is_none() || lift.is_some())
+    {
+        types.forget(request_type, |number| number == id.request);
+    }
     alone_if.extend(columns::guard(form, &mut rules));
     // A check that the policy declares must not be passed by a call that it cannot read.
     let has_checks = !required.is_empty() || !file.form.max_field_bytes.is_empty();

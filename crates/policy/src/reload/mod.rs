@@ -239,7 +239,15 @@ impl ReloadablePolicy {
             Ok(seen) => *lock(&self.read) = seen,
             Err(error) => return Err(vec![format!("the policy loader failed: {error}")]),
         }
-        let read = tokio::task::spawn_blocking(move || source.read()).await;
+        let before = old.upstream.clone();
+        // The descriptors of the old upstream must not refuse a policy for another one.
+        let read = move || {
+            source.read().or_else(|faults| {
+                let pending = source.with_reflected(None).read().ok();
+                pending.filter(|new| new.upstream != before).ok_or(faults)
+            })
+        };
+        let read = tokio::task::spawn_blocking(read).await;
         let mut new = match read {
             Ok(Ok(new)) => new,
             Ok(Err(faults)) => return Err(faults.to_string().lines().map(String::from).collect()),
@@ -261,6 +269,9 @@ impl ReloadablePolicy {
             }
         }
         (self.install)(&new).map_err(|why| vec![why])?;
+        if !new.extensions().reflection.pending.is_empty() {
+            *lock(&self.reflected) = None;
+        }
         lock(&self.read).clone_from(&new.files);
         self.in_force.store(Arc::new(new));
         Ok(())

@@ -4,7 +4,7 @@ use crate::yaml::{At, Found, Keys, Position, Section, Takes::*, key};
 
 pub(super) static COLUMNS: Keys = Keys::new(&[
     key("count", Texts)
-        .required("name its fields by dotted path")
+        .unset("the length of the first column")
         .example("[num_rows]")
         .help("The fields that hold the number of rows."),
     key("values", Maps(&VALUES_OF))
@@ -36,7 +36,7 @@ static VALUES_OF: Keys = Keys::new(&[
     key("field", Text)
         .required("name the field by dotted path")
         .example("columns.data")
-        .help("A list or a field of bytes, by dotted path."),
+        .help("A list or a field of bytes, by dotted path. The path through a map has the step `value`."),
     key("width", Text)
         .unset("one value per row")
         .example("columns.dim")

@@ -52,7 +52,7 @@ pub(super) static METHOD: Keys = Keys::new(&[
         .example("orders")
         .help(
             "The repeated field that holds the entries in the request that ferry sends: messages, \
-             strings or bytes. A dotted path if it lies in another message.",
+             strings, bytes, numbers or enums. A dotted path if it lies in another message.",
         ),
     key("columns", Map(&columns::COLUMNS))
         .example("{count: [num_rows], values: [{field: columns.data}]}")
@@ -89,6 +89,10 @@ pub(super) static METHOD: Keys = Keys::new(&[
             "Converts a single-form request into an entry, either on the same method or for the \
              method named by call.",
         ),
+    key("call_id", Text).example("request_id").help(
+        "A string of the request that only names the call. It may differ within a batch, and each \
+         caller gets its own back. The upstream sees another, so it must not be an idempotency key.",
+    ),
     key("discriminator_fields", Texts)
         .example("[messages.ordering_key]")
         .help("Fields, by dotted path from the request, that must be equal within a batch."),
@@ -285,6 +289,7 @@ pub(crate) struct FormFile {
     pub(crate) max_field_bytes: Vec<(At<String>, usize)>,
     /// Where the file says that the method is a read.
     pub(crate) read: Option<Position>,
+    pub(crate) call_id: Option<At<String>>,
     pub(crate) deduplicates: bool,
     pub(crate) audit: Option<Audit>,
     pub(crate) columns: Option<ColumnsFile>,
@@ -335,6 +340,7 @@ impl FormFile {
         Self {
             read: read.then(|| method.place_of("read")),
             deduplicates,
+            call_id: method.text("call_id", found),
             audit: audit::read(method, read && deduplicates, found),
             columns: columns::read(method, found),
             tensors: tensors.map(|tensors| tensors.at),

@@ -15,7 +15,7 @@ fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("s.proto");
     let proto = format!(
-        "syntax = 'proto3'; package s; import 'google/rpc/status.proto';
+        "syntax = 'proto3'; package s; import 'google/rpc/status.proto'; import 'google/api/annotations.proto';
          service S {{ {methods} }} {TYPES} {types}"
     );
     std::fs::write(&file, proto).unwrap();
@@ -145,7 +145,7 @@ fn what_only_looks_like_a_batch_is_skipped_with_its_reason() {
         ),
         (
             "rpc GetRow(Row) returns (User); rpc GetRows(Rows) returns (Users);",
-            "message Row { int64 id = 1; } message Rows { repeated int64 ids = 1; }",
+            "message Row { double id = 1; } message Rows { repeated double ids = 1; }",
             "numbers",
         ),
         (
@@ -201,4 +201,98 @@ fn by_default_nothing_is_enforced_and_only_what_is_declared_is_idempotent() {
         !text.contains("atomic") && !text.contains("idempotent"),
         "{text}"
     );
+}
+
+#[test]
+fn dependent_entries_are_not_enforced() {
+    let put =
+        "rpc WriteUsers(Users) returns (None) { option (google.api.http) = {put: '/users'}; }";
+    let own = "rpc BatchWrite(Own) returns (None);";
+    for (methods, types, why) in [
+        (put, "", "HTTP PUT"),
+        (
+            own,
+            "message Own { repeated Op ops = 1; } message Op { oneof it { User add = 1; Id drop = 2; } }",
+            "alternatives",
+        ),
+        (
+            own,
+            "message Own { repeated User users = 1; bool atomic = 2; }",
+            "transaction",
+        ),
+        (
+            own,
+            "message Own { repeated User users = 1; Mode mode = 2; } enum Mode { ALL = 0; STOP_EARLY = 1; }",
+            "mode may relate",
+        ),
+        (
+            own,
+            "message Own { repeated Doc docs = 1; } message Doc { string etag = 1; }",
+            "etag",
+        ),
+    ] {
+        let inferred = inferred(methods, types, true);
+        assert!(
+            inferred.methods[0].contains("mode: observe") && inferred.doubtful[0].1.contains(why),
+            "{inferred:?}"
+        );
+    }
+}
+
+#[test]
+fn numbers_call_ids_and_columns_are_found() {
+    let numbers = "message One { int64 id = 1; } message Many { repeated int64 ids = 1; }
+        message Stock { int32 count = 1; } message Stocks { repeated int32 counts = 1; }";
+    let named = "message Named { repeated string ids = 1; string request_id = 2; }";
+    let columns =
+        "message Column { repeated int64 val = 1; } message Asked { map<string, Column> keys = 1; }
+        message Given { repeated Column results = 1; }";
+    for (methods, types, keys) in [
+        (
+            "rpc GetStock(One) returns (Stock); rpc GetStocks(Many) returns (Stocks);",
+            numbers,
+            "subresponse_field: counts wrap: count",
+        ),
+        (
+            "rpc GetStocks(Many) returns (Stocks);",
+            numbers,
+            "batched_field: ids",
+        ),
+        (
+            "rpc GetUsers(Named) returns (Users);",
+            named,
+            "call_id: request_id",
+        ),
+        (
+            "rpc DeleteUsers(Named) returns (Users);",
+            named,
+            "{field: request_id, is: present}",
+        ),
+        (
+            "rpc GetFeatures(Asked) returns (Given);",
+            columns,
+            "{field: keys.value.val}",
+        ),
+    ] {
+        let found = first(methods, types).unwrap();
+        assert!(
+            found.starts_with("mode: enforce") && found.contains(keys),
+            "{found}"
+        );
+    }
+}
+
+#[test]
+fn ordinary_files_are_read() {
+    load(&format!("---\n{SOUND}---\n# the end\n")).unwrap();
+    let home = tempfile::tempdir().unwrap();
+    let open = |name: &str, text: &[u8]| {
+        let file = home.path().join("api").join(name);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(&file, [b"syntax = 'proto3';", text].concat()).unwrap();
+        Descriptors::of(&[file], None)
+    };
+    open("a.proto", b"// caf\xe9\n").unwrap();
+    let why = open("b.proto", b"import 'api/a.proto'; import 'absent.proto';").unwrap_err();
+    assert!(why.contains("absent.proto"), "{why}");
 }

@@ -8,6 +8,7 @@ mod forms;
 mod hostile;
 mod inferred;
 mod loads;
+mod numbers;
 mod other_forms;
 mod poison;
 mod routes;

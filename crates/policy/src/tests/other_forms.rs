@@ -156,7 +156,7 @@ fn what_cannot_share_a_batch_is_refused_with_what_can_be_done() {
         ("Publish", "batched_field: messages, reply: replicate, share: {topic: topic}".into(), "share.topic: is shared in any case"),
         ("Publish", format!("batched_field: messages, reply: replicate, {lift}"), "lift: is for a list of messages in the request itself, and not for messages"),
         ("Publish", "batched_field: messages, reply: replicate, require: [id]".into(), "require: id: an entry of messages is string and has no fields; leave it out"),
-        ("Publish", "batched_field: topic, reply: replicate".into(), "batched_field: topic: must be a repeated message, string or bytes"),
+        ("Publish", "batched_field: topic, reply: replicate".into(), "batched_field: topic: must be a repeated field"),
         ("Delete", "call: shop.Orders/DeleteAll, batched_field: keys, lift: {fields: {key: keys, value: keys}}".into(), "lift.fields: must be one field, since an entry of keys is bytes"),
         ("Delete", "call: shop.Orders/DeleteAll, batched_field: keys, lift: {fields: {key: region}}".into(), "lift.fields.key: region: must be keys, of which it is an entry"),
         ("Delete", "call: shop.Orders/DeleteAll, batched_field: keys, lift: {fields: {cf: keys}}".into(), "lift.fields.cf: is string, an entry of keys is bytes; both must be the same"),

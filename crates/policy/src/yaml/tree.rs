@@ -107,10 +107,26 @@ pub(crate) fn parse(yaml: &str) -> Result<Node, Fault> {
         reject_unsupported_tags: true,
         with_snippet: false,
     };
-    serde_yaml::from_str_with_options::<Node>(yaml, options).map_err(|error| Fault {
-        at: error.location().map(position),
-        what: format!("not a policy in YAML: {}", plain(first_line(&error))),
+    serde_yaml::from_str_with_options::<Node>(without_empty_end(yaml), options).map_err(|error| {
+        Fault {
+            at: error.location().map(position),
+            what: format!("not a policy in YAML: {}", plain(first_line(&error))),
+        }
     })
+}
+
+/// `yaml` without the empty documents at its end, which templates leave there.
+fn without_empty_end(yaml: &str) -> &str {
+    let (mut end, mut at) = (yaml.len(), yaml.len());
+    for line in yaml.split_inclusive('\n').rev() {
+        at -= line.len();
+        match line.split('#').next().unwrap_or(line).trim_end() {
+            "---" => end = at,
+            "" | "..." => {}
+            _ => break,
+        }
+    }
+    &yaml[..end]
 }
 
 /// Reports every key that stands twice in one map.

@@ -52,6 +52,18 @@ impl RemoteClient {
     /// If the upstream cannot be reached, has no reflection, or describes no service.
     #[doc(hidden)]
     pub async fn reflect(&self, headers: &HeaderMap) -> Result<Arc<[u8]>, ReflectionError> {
+        Ok(self.reflect_services(headers).await?.0)
+    }
+
+    /// The same, and the names of those services. Their files may describe others too.
+    ///
+    /// # Errors
+    /// The same.
+    #[doc(hidden)]
+    pub async fn reflect_services(
+        &self,
+        headers: &HeaderMap,
+    ) -> Result<(Arc<[u8]>, Vec<String>), ReflectionError> {
         let list = || Question::ListServices(String::new());
         let (path, listed) = match self.ask(V1, headers, list()).await {
             Err(status) if status.code() != Code::DeadlineExceeded => {
@@ -69,8 +81,11 @@ impl RemoteClient {
             _ => Vec::new(),
         });
         let services = services.filter(|it| !it.name.starts_with("grpc.reflection."));
+        let services: Vec<_> = services.map(|it| it.name).collect();
         let mut questions: Vec<_> = services
-            .map(|it| Question::FileContainingSymbol(it.name))
+            .iter()
+            .cloned()
+            .map(Question::FileContainingSymbol)
             .collect();
         let (mut files, mut asked) = (BTreeMap::new(), BTreeSet::new());
         for _ in 0..MAX_ROUNDS {
@@ -97,7 +112,7 @@ impl RemoteClient {
         for file in files.values() {
             prost::encoding::bytes::encode(FILE, file, &mut set);
         }
-        Ok(set.into())
+        Ok((set.into(), services))
     }
 
     /// The files that answer `questions`. A service or an import that the server lacks is left out.

@@ -293,6 +293,41 @@ pub(crate) fn varint_len(value: u64) -> usize {
     ((63 - (value | 1).leading_zeros() as usize) * 9 + 73) / 64
 }
 
+/// Appends the `elements` that one `record` of a list has: several if they are packed numbers.
+pub(crate) fn elements_of<'a>(
+    record: &Record,
+    message: &'a [u8],
+    wire: WireType,
+    elements: &mut Vec<&'a [u8]>,
+) -> Result<(), Malformed> {
+    let payload = record.payload(message);
+    let size = match wire {
+        _ if record.wire == wire => {
+            elements.push(payload);
+            return Ok(());
+        }
+        WireType::Fixed32 => 4,
+        WireType::Fixed64 => 8,
+        _ => return unpack(payload, elements),
+    };
+    elements.extend(payload.chunks_exact(size));
+    payload
+        .len()
+        .is_multiple_of(size)
+        .then_some(())
+        .ok_or(Malformed::Truncated { at: record.start })
+}
+
+/// Writes a record with this `payload`.
+#[inline]
+pub(crate) fn put_record(out: &mut impl BufMut, number: u32, wire: WireType, payload: &[u8]) {
+    put_tag(out, number, wire);
+    if wire == WireType::Len {
+        put_len(out, payload.len());
+    }
+    out.put_slice(payload);
+}
+
 /// Appends the varints of a packed list to `elements`.
 pub(crate) fn unpack<'a>(packed: &'a [u8], elements: &mut Vec<&'a [u8]>) -> Result<(), Malformed> {
     let mut at = 0;

@@ -217,7 +217,7 @@ impl MarkBuilder {
         self.list = self.levels.iter().map(|level| level.inner).collect();
         match field.kind {
             Kind::Message(_) if field.repeated => self.enter(message, index),
-            Kind::Text | Kind::Bytes if field.repeated => {
+            kind if field.repeated && kind != Kind::Group => {
                 let name = field.name.clone();
                 Ok(self.add(Message {
                     name,

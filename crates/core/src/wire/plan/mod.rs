@@ -93,7 +93,7 @@ pub(super) enum Role {
     /// Holds entries. If `alone` is set, a request that has any goes alone, as the policy
     /// asks.
     Batched { alone: bool },
-    /// Holds entries that are strings or bytes. It is the request's field with this index.
+    /// Holds entries that are strings, bytes or numbers. It is the request's field with this index.
     Values(usize),
     /// A field of the single form. It becomes the entry's field with index `to`.
     Lifted {
@@ -314,11 +314,11 @@ fn top_level(
         .enumerate()
         .map(|(index, known)| match known.field.number {
             number if Some(number) == batched => match known.field.kind {
-                Kind::Text | Kind::Bytes => (number, Role::Values(index)),
-                _ => {
+                Kind::Message(_) => {
                     let alone = known.mark.alone;
                     (number, Role::Batched { alone })
                 }
+                _ => (number, Role::Values(index)),
             },
             number => (number, Role::Other(index)),
         })

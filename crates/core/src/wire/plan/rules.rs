@@ -22,6 +22,12 @@ pub struct Rules {
     pub matching: Matching,
     /// The key of `matching` is a guess, which single calls have to confirm.
     pub is_inferred: bool,
+    /// How entries and parts are encoded, if they are numbers.
+    pub entry_numbers: Option<WireType>,
+    /// See `entry_numbers`.
+    pub part_numbers: Option<WireType>,
+    /// A field that only names a call.
+    pub call_id: Option<CallId>,
     /// A part is of the same type as its entry.
     pub returns_entries: bool,
     /// The fields that the descriptors know, where converting a reply would drop any others.
@@ -66,7 +72,25 @@ pub struct Rules {
     pub warnings: Vec<String>,
 }
 
+/// The numbers of a string that only names a call, such as `request_id`.
+#[derive(Clone, Copy, Debug)]
+pub struct CallId {
+    /// In a caller's request.
+    pub request: u32,
+    /// In the request of a batch, if that has it.
+    pub batch: Option<u32>,
+    /// In a caller's reply, if that has it.
+    pub reply: Option<u32>,
+}
+
 impl Rules {
+    /// How an element of the list of parts is encoded.
+    pub(crate) fn part_wire(&self) -> WireType {
+        self.part_numbers
+            .filter(|_| !self.is_map)
+            .unwrap_or(WireType::Len)
+    }
+
     /// Whether equal entries of a batch are sent once.
     pub const fn deduplicates(&self) -> bool {
         self.read && !self.keeps_equal

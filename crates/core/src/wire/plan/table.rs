@@ -41,6 +41,8 @@ pub enum Role {
     Indexes,
     /// Names one call. It is not sent with others, and comes back in the reply's field of this role.
     CallId,
+    /// The key of a column that is an entry of a map.
+    Key,
     /// A map, whose order does not matter.
     Map,
     /// A list that may hold rows and that the policy does not describe.

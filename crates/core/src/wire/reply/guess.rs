@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{doubt::Doubt, pairing::is_echoed};
 use crate::wire::{
-    encoding::{key_hash, records},
+    encoding::{elements_of, key_hash, records},
     plan::{Matching, Missing, Plan},
     request::{
         Piece,
@@ -49,10 +49,13 @@ impl Plan {
     /// `None` if it is a miss, where the policy expects a part.
     pub fn echoes_keys(&self, reply: &[u8], piece: &Piece) -> Option<bool> {
         let list = self.reply.split.as_ref().map(|shape| shape.subresponse);
-        let parts = records(reply)
+        let mut parts = Vec::new();
+        for record in records(reply)
             .flatten()
-            .filter(|it| Some(it.number) == list);
-        let parts: Vec<_> = parts.map(|record| record.payload(reply)).collect();
+            .filter(|it| Some(it.number) == list)
+        {
+            elements_of(&record, reply, self.rules.part_wire(), &mut parts).ok()?;
+        }
         let entries = self.entries(&[piece]);
         let entries: Vec<_> = entries.iter().collect();
         if parts.len() >= entries.len() {

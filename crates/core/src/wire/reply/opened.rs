@@ -10,7 +10,9 @@ use super::{
     split::{EntryStatus, Failure, unclear},
 };
 use crate::wire::{
-    encoding::{Malformed, Record, WireType, put_len, put_tag, records, unpack},
+    encoding::{
+        Malformed, Record, WireType, elements_of, put_len, put_record, put_tag, records, unpack,
+    },
     plan::{Matching, Plan, SplitError, SplitShape, StatusList},
     request::{Entries, Piece},
 };
@@ -25,6 +27,7 @@ pub(super) struct Opened<'a> {
     /// The top-level fields that belong to no entry.
     pub(super) others: Vec<Record>,
     number: u32,
+    wire: WireType,
     matching: &'a Matching,
     /// The parts of each entry that was sent; `None` if they go by position.
     owned: Option<Vec<Owned>>,
@@ -179,6 +182,7 @@ impl<'a> Opened<'a> {
             parts: Vec::new(),
             others: Vec::new(),
             number: shape.subresponse,
+            wire: plan.rules.part_wire(),
             matching: &plan.rules.matching,
             owned: None,
             keeps_order: true,
@@ -192,10 +196,11 @@ impl<'a> Opened<'a> {
             let record = record.map_err(|why| plan.no_reply(why))?;
             let payload = record.payload(reply);
             if record.number == shape.subresponse {
-                if record.wire != WireType::Len {
+                if record.wire != WireType::Len && record.wire != opened.wire {
                     return Err(not_a_message(&shape.name));
                 }
-                opened.parts.push(payload);
+                elements_of(&record, reply, opened.wire, &mut opened.parts)
+                    .map_err(|why| plan.no_reply(why))?;
                 continue;
             }
             let mut lists = opened.statuses.iter_mut();
@@ -267,7 +272,7 @@ impl<'a> Opened<'a> {
         }
         let parts = List {
             number: self.number,
-            wire: WireType::Len,
+            wire: self.wire,
             matching: self.matching,
             elements: &self.parts,
             keeps_order: self.keeps_order,
@@ -368,11 +373,7 @@ impl List<'_> {
                 _ => reindexed(&[], 0, index),
             });
         }
-        put_tag(out, self.number, self.wire);
-        if self.wire == WireType::Len {
-            put_len(out, element.len());
-        }
-        out.extend_from_slice(&element);
+        put_record(out, self.number, self.wire, &element);
     }
 }
 

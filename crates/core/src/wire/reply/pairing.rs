@@ -236,8 +236,20 @@ struct Column<'a> {
 
 impl<'a> Column<'a> {
     fn of(key: &'a KeyPair, entries: &[&'a [u8]], parts: &[&'a [u8]]) -> Result<Self, Malformed> {
+        // In a list of numbers, 0 is a key like any other, and no placeholder.
+        let has_zero = key.part.steps.is_empty() && matches!(key.part.value, ValueType::Number(_));
         let of = |path: &Path, messages: &[&'a [u8]]| -> Result<_, _> {
-            messages.iter().map(|message| path.key(message)).collect()
+            let keys = messages.iter().map(|message| path.key(message));
+            keys.map(|it| {
+                it.map(|it| {
+                    if has_zero && it.is_empty() {
+                        Cow::Borrowed(&[0][..])
+                    } else {
+                        it
+                    }
+                })
+            })
+            .collect()
         };
         Ok(Self {
             entries: of(&key.entry, entries)?,

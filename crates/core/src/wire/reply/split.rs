@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{doubt::Doubt, opened::Opened, pairing::Owned};
 use crate::wire::{
-    encoding::{Malformed, Step, ValueType, WireType, put_len, put_tag, records},
+    encoding::{Kind, Malformed, Step, ValueType, WireType, put_record, records},
     plan::{ErrorRule, Expected, Missing, Plan, ReplyCheck, SplitError, SplitShape},
     request::{Form, Piece},
 };
@@ -113,6 +113,27 @@ impl Plan {
     /// The same.
     #[doc(hidden)]
     pub fn divide_or_doubt(
+        &self,
+        reply: &Bytes,
+        pieces: &[&Piece],
+        is_whole: bool,
+        doubt: &mut Option<Doubt>,
+    ) -> Result<Divided, SplitError> {
+        let divided = self.parts(reply, pieces, is_whole, doubt)?;
+        let (number, parts) = match (self.rules.call_id.and_then(|id| id.reply), divided) {
+            (Some(number), Divided::Same(reply)) => (number, vec![Ok(reply); pieces.len()]),
+            (Some(number), Divided::Each(parts)) => (number, parts),
+            (_, divided) => return Ok(divided),
+        };
+        let named = parts.into_iter().zip(pieces);
+        Ok(Divided::Each(
+            named
+                .map(|(part, piece)| Ok(self.with_call_id(&part?, number, piece)))
+                .collect(),
+        ))
+    }
+
+    fn parts(
         &self,
         reply: &Bytes,
         pieces: &[&Piece],
@@ -238,16 +259,21 @@ impl Plan {
             Owned::Nothing => None,
             Owned::Parts(_) | Owned::Unclear => return Ok(Err(unclear())),
         };
-        let message = ValueType::Message(Vec::new());
+        let (kind, absent_value) = match self.rules.part_numbers {
+            None => (ValueType::Message(Vec::new()), &[][..]),
+            Some(WireType::Fixed32) => (ValueType::Number(Kind::Fixed32), &[0; 4][..]),
+            Some(WireType::Fixed64) => (ValueType::Number(Kind::Fixed64), &[0; 8][..]),
+            Some(_) => (ValueType::Number(Kind::Varint), &[0][..]),
+        };
         let inner = |number, within| {
             let rivals = Vec::new();
-            let found = Step { number, rivals }.find(within, &message);
+            let found = Step { number, rivals }.find(within, &kind);
             found.map_err(|why| self.no_reply(why))
         };
         let value;
         let mut part = element;
         if let (Some(element), true) = (element, self.rules.is_map) {
-            value = inner(MAP_VALUE, element)?.unwrap_or_default();
+            value = inner(MAP_VALUE, element)?.unwrap_or(absent_value.into());
             part = Some(&value);
         }
         let mut check = |message: Option<&[u8]>, known: &Option<Vec<u32>>| {
@@ -270,9 +296,7 @@ impl Plan {
         let mut wrapped = Vec::new();
         let part = match (part, missing) {
             (Some(part), _) if let Some((number, _)) = &self.rules.part_field => {
-                put_tag(&mut wrapped, *number, WireType::Len);
-                put_len(&mut wrapped, part.len());
-                wrapped.extend_from_slice(part);
+                put_record(&mut wrapped, *number, kind.wire(), part);
                 &wrapped
             }
             (Some(part), _) => part,

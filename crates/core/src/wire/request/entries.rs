@@ -7,7 +7,7 @@ use bytes::BytesMut;
 
 use super::piece::Piece;
 use crate::wire::{
-    encoding::{Keys, WireType, composite, key_hash, put_len, put_tag, records},
+    encoding::{Keys, WireType, composite, elements_of, key_hash, put_len, put_tag, records},
     plan::{Matching, Plan},
 };
 
@@ -40,10 +40,16 @@ impl Plan {
     /// Whether a batch has other entries than those of its calls.
     #[inline]
     pub(crate) fn rewrites_entries(&self) -> bool {
-        self.rules.deduplicates() || self.rules.generated_id.is_some()
+        self.rules.deduplicates()
+            || self.rules.generated_id.is_some()
+            || self.rules.call_id.is_some()
     }
 
     pub(crate) fn entries(&self, pieces: &[&Piece]) -> Entries {
+        self.entries_of(pieces, self.rules.deduplicates())
+    }
+
+    pub(super) fn entries_of(&self, pieces: &[&Piece], deduplicates: bool) -> Entries {
         let len = pieces.iter().map(|piece| piece.merged_len).sum();
         let mut all = vec![0; len];
         let unused = self.write_entries(pieces.iter().copied(), &mut all);
@@ -51,17 +57,27 @@ impl Plan {
         let mut entries = Entries::default();
         entries.encoded.reserve(len);
         let mut seen = HashMap::new();
+        let (wire, mut elements) = (
+            self.rules.entry_numbers.unwrap_or(WireType::Len),
+            Vec::new(),
+        );
         for record in records(&all).flatten() {
-            let (entry, next) = (record.payload(&all), entries.len());
-            let place = match self.rules.deduplicates() {
+            // The scan has found it well-formed.
+            _ = elements_of(&record, &all, wire, &mut elements);
+        }
+        for entry in elements {
+            let next = entries.len();
+            let place = match deduplicates {
                 true => *seen.entry(entry).or_insert(next),
                 false => next,
             };
             entries.places.push(place);
             if place == next {
                 let (id, out) = (self.id_field(place), &mut entries.encoded);
-                put_tag(out, self.batched, WireType::Len);
-                put_len(out, entry.len() + id.len());
+                put_tag(out, self.batched, wire);
+                if wire == WireType::Len {
+                    put_len(out, entry.len() + id.len());
+                }
                 let start = out.len();
                 out.extend_from_slice(entry);
                 out.extend_from_slice(&id);

@@ -16,7 +16,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::piece::{Form, Piece};
 use crate::wire::{
-    encoding::{Record, WireType, put_len, put_tag, read, records, tag, varint_len},
+    encoding::{Record, WireType, put_len, put_record, put_tag, read, records, tag, varint_len},
     plan::{Plan, Role, Takes},
 };
 
@@ -30,7 +30,10 @@ impl Plan {
     pub fn merged_len<'a>(&self, pieces: impl IntoIterator<Item = &'a Piece>) -> usize {
         if self.rules.table.is_some() || self.rewrites_entries() {
             return self
-                .rewritten(&pieces.into_iter().collect::<Vec<_>>())
+                .rewritten(
+                    &pieces.into_iter().collect::<Vec<_>>(),
+                    self.rules.deduplicates(),
+                )
                 .len();
         }
         let mut pieces = pieces.into_iter().peekable();
@@ -53,7 +56,9 @@ impl Plan {
     {
         let pieces = pieces.into_iter();
         if self.rules.table.is_some() || self.rewrites_entries() {
-            return out.extend_from_slice(&self.rewritten(&pieces.collect::<Vec<_>>()));
+            return out.extend_from_slice(
+                &self.rewritten(&pieces.collect::<Vec<_>>(), self.rules.deduplicates()),
+            );
         }
         let start = out.len();
         let first = pieces
@@ -71,8 +76,12 @@ impl Plan {
     }
 
     /// The message of a batch that has rows, or other entries than its calls have.
+    ///
+    /// # Panics
+    /// If the pieces are of different partitions.
+    #[doc(hidden)]
     #[inline(never)]
-    fn rewritten(&self, pieces: &[&Piece]) -> Vec<u8> {
+    pub fn rewritten(&self, pieces: &[&Piece], deduplicates: bool) -> Vec<u8> {
         let Some(first) = pieces.first() else {
             return Vec::new();
         };
@@ -83,8 +92,13 @@ impl Plan {
             );
             return table.join(pieces);
         }
-        let entries = self.entries(pieces).encoded;
-        [&self.head(first.shared(), entries.len())[..], &entries].concat()
+        let entries = self.entries_of(pieces, deduplicates).encoded;
+        [
+            &self.head(first.shared(), entries.len())[..],
+            &entries,
+            &self.batch_id(pieces),
+        ]
+        .concat()
     }
 
     /// Writes the entries of `pieces` to `rest`, and returns how many of its bytes are left.
@@ -104,7 +118,9 @@ impl Plan {
             );
             match piece.form {
                 Form::Whole => self.merge_whole(&piece.message, &mut rest),
-                Form::Batch if piece.shared().is_empty() => rest.put_slice(&piece.message),
+                Form::Batch if piece.shared().is_empty() && self.rules.call_id.is_none() => {
+                    rest.put_slice(&piece.message)
+                }
                 Form::Batch => self.merge_scattered(&piece.message, &mut rest),
                 Form::Single | Form::Fields => self.merge_single(piece, &mut rest),
                 Form::Value => self.merge_value(&piece.message, &mut rest),
@@ -246,9 +262,7 @@ impl Plan {
     #[inline(never)]
     fn merge_value(&self, message: &[u8], rest: &mut &mut [u8]) {
         if let Some(value) = self.lone_value(message) {
-            put_tag(rest, self.batched, WireType::Len);
-            put_len(rest, value.end - value.payload);
-            rest.put_slice(value.payload(message));
+            put_record(rest, self.batched, value.wire, value.payload(message));
         }
     }
 

@@ -1,5 +1,6 @@
 //! From callers' messages to one request: scan, partition, merge.
 
+mod call_id;
 mod entries;
 mod merge;
 mod partition;

@@ -18,6 +18,17 @@ use crate::wire::{
 };
 
 impl Element {
+    /// How many values `encoded` has.
+    fn count(self, encoded: &[u8]) -> Option<usize> {
+        match self {
+            Self::Fixed(size) => encoded.len().checked_div(size),
+            Self::Bits(bits) => (8 * encoded.len()).checked_div(bits),
+            Self::Varint => Some(encoded.iter().filter(|byte| **byte < 0x80).count()),
+            Self::Record => Some(records(encoded).count()),
+            Self::Prefixed => None,
+        }
+    }
+
     /// Where the first `count` values of `encoded` end; `None` if it has fewer.
     pub(crate) fn end_of(self, encoded: &[u8], count: usize) -> Option<usize> {
         let end = match self {

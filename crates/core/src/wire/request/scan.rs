@@ -104,6 +104,10 @@ impl Plan {
         }
         let (entries, merged_len) = match form {
             Form::Batch | Form::Nested => (tally.entries, tally.batched_len),
+            // A number has no length.
+            Form::Value if self.rules.entry_numbers.is_some() => {
+                (1, self.entry_len(tally.lifted_len) - 1)
+            }
             Form::Single | Form::Fields | Form::Value => (1, self.entry_len(tally.lifted_len)),
             Form::Whole => (1, self.wrapped_len(buf.len())),
         };
@@ -199,6 +203,7 @@ impl Plan {
                     tally.alone(Reason::ManyFields);
                 }
             }
+            None if self.is_call_id(read) => {}
             None => tally.alone(unknown(read)),
         }
         Ok(())

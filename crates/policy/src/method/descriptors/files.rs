@@ -32,6 +32,8 @@ const MAX_BYTES: u64 = 32 << 20;
 /// The fault of a .proto file of an edition.
 const EDITION: &str = "editions are supported only in a compiled descriptor set: make one with protoc \
                        --include_imports --descriptor_set_out, and list that";
+/// grpc-js makes one file of each package. The imports of more than these are not guessed.
+const MAX_PACKAGES: usize = 256;
 /// How many folders above a .proto file are tried as the root of its imports.
 const MAX_ROOTS: usize = 16;
 
@@ -68,7 +70,28 @@ pub(super) fn pool(
 /// The pool of the files that a server has given. Servers often lack imports that only define
 /// options, so a missing one counts as empty.
 pub(super) fn reflected(set: &[u8]) -> Result<DescriptorPool, String> {
-    decode(set.to_vec(), true)
+    decode(set.to_vec(), true).or_else(|error| {
+        with_all_imports(set)
+            .and_then(|it| decode(it, true).ok())
+            .ok_or(error)
+    })
+}
+
+/// `set` with each file importing all others, if none lists its imports, as with grpc-js.
+fn with_all_imports(set: &[u8]) -> Option<Vec<u8>> {
+    let mut set = FileDescriptorSet::decode(set)
+        .ok()
+        .filter(|it| it.file.len() <= MAX_PACKAGES)?;
+    let names: Vec<_> = set.file.iter().map(|it| it.name().to_owned()).collect();
+    for file in &mut set.file {
+        file.dependency.is_empty().then_some(())?;
+        file.dependency = names
+            .iter()
+            .filter(|it| *it != file.name())
+            .cloned()
+            .collect();
+    }
+    Some(set.encode_to_vec())
 }
 
 /// The pool of a compiled descriptor set.
@@ -167,7 +190,8 @@ fn compile(
     let path = fs::canonicalize(path).map_err(|error| format!("cannot be read: {error}"))?;
     let named = folders.iter().filter(|folder| path.starts_with(folder));
     let above = path.ancestors().skip(1).take(MAX_ROOTS);
-    let mut first = None;
+    // The error of the root under which most files were found.
+    let mut best: Option<(usize, protox::Error)> = None;
     for root in named.map(PathBuf::as_path).chain(above) {
         let mut compiler = protox::Compiler::with_file_resolver(files(root, folders));
         let compiled = compiler.include_imports(true).open_file(&path);
@@ -185,15 +209,18 @@ fn compile(
                 return Ok(pool);
             }
             // Another root may have the import. Any other error would stay the same.
-            Err(error) if error.is_file_not_found() => first = first.or(Some(error)),
+            Err(error) if error.is_file_not_found() => {
+                let found = compiler.files().len();
+                best = best.filter(|it| it.0 >= found).or(Some((found, error)));
+            }
             Err(error) => return Err(at_its_place(&error)),
         }
     }
     let nowhere = "; imports are searched for in the file's folder, in the folders above it, and in \
                    folders that are listed under descriptors: list the one that has it";
-    Err(first.map_or_else(
+    Err(best.map_or_else(
         || "has no folder".into(),
-        |error| at_its_place(&error) + nowhere,
+        |(_, error)| at_its_place(&error) + nowhere,
     ))
 }
 

@@ -105,13 +105,36 @@ impl Descriptors {
     }
 
     /// The services that are not built in, each once.
-    pub(crate) fn own_services(&self) -> Vec<ServiceDescriptor> {
+    pub fn own_services(&self) -> Vec<ServiceDescriptor> {
         let mut seen = HashSet::new();
         let all = self.pools[..self.own]
             .iter()
             .flat_map(DescriptorPool::services);
         all.filter(|service| seen.insert(service.full_name().to_owned()))
             .collect()
+    }
+
+    /// A name in them that no .proto file could have. In a policy it might be read as YAML.
+    pub fn invalid_name(&self) -> Option<String> {
+        let pools = self.pools[..self.own].iter();
+        let messages: Vec<_> = pools.flat_map(DescriptorPool::all_messages).collect();
+        let fields = messages
+            .iter()
+            .flat_map(|it| it.fields())
+            .map(|it| it.full_name().to_owned());
+        let services = self.own_services();
+        let methods = services
+            .iter()
+            .flat_map(|it| it.methods())
+            .map(|it| it.full_name().to_owned());
+        let mut all = fields
+            .chain(methods)
+            .chain(messages.iter().map(|it| it.full_name().to_owned()));
+        all.find(|name| {
+            !name
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"._".contains(&it))
+        })
     }
 
     /// Whether a file that could not be read may describe the service of `selector`. The file

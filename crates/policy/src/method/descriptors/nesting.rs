@@ -39,9 +39,12 @@ impl FileResolver for ShallowFiles {
         if is_too_deep(&text) {
             return Err(Error::new(TooDeep(name.to_owned(), "messages or options")));
         }
-        // protoc accepts a byte order mark, and this compiler does not.
+        // protoc accepts a byte order mark and Latin-1 in comments, and this compiler does not.
         match text.strip_prefix(b"\xef\xbb\xbf") {
             Some(text) => File::from_source(name, &String::from_utf8_lossy(text)),
+            None if str::from_utf8(&text).is_err() => {
+                File::from_source(name, &String::from_utf8_lossy(&text))
+            }
             None => self.all().open_file(name),
         }
     }

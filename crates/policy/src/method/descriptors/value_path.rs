@@ -107,6 +107,12 @@ impl Place {
         Some(path)
     }
 
+    /// How it is encoded, if it is a number.
+    pub(crate) fn number_wire(&self) -> Option<ferry_layers::wire::WireType> {
+        let value = self.path().value;
+        matches!(value, ValueType::Number(_)).then(|| value.wire())
+    }
+
     /// Whether both are values of one type.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         type_name(&self.kind) == type_name(&other.kind)

@@ -239,7 +239,12 @@ impl<'a> Sides<'a> {
             let list = self.form.batched.name();
             let mut names = vec![list, list.strip_suffix('s').unwrap_or(list)];
             names.extend(lifted.map(|(from, _)| &*from.value));
-            pairs.push((&self.entry, part, false));
+            // A count may equal another entry's id by chance.
+            pairs.extend(
+                part.number_wire()
+                    .is_none()
+                    .then_some((&self.entry, part, false)),
+            );
             for part in near.iter().chain(&far) {
                 let is_named = names.contains(&part.name());
                 if is_named || is_key_name(part.name()) {

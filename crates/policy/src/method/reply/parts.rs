@@ -54,8 +54,7 @@ impl Parts {
         let meant = || fields::meant(&reply, &name.value).filter(FieldDescriptor::is_list);
         let list = named(&reply, name, &path, found).or_else(meant)?;
         let element = Place::root(list.kind());
-        let has_length = matches!(element.kind, Kind::Message(_) | Kind::String | Kind::Bytes);
-        if single(&list) || list.is_group() || !has_length {
+        if single(&list) || list.is_group() {
             return name.fault(path, NO_PARTS, found);
         }
         let value = element.children().pop().filter(|_| list.is_map());
@@ -98,6 +97,7 @@ impl Splitting<'_> {
     ) -> Option<(SplitShape, Vec<String>, Vec<String>)> {
         let (path, file, parts) = (&*self.whole.path, self.file(), &self.parts);
         (rules.is_map, rules.stream) = (parts.is_map(), parts.stream);
+        rules.part_numbers = parts.part.number_wire();
         let has_own_fields = parts.stream != Some(Stream::Parts);
         if !has_own_fields {
             let what = "is about fields beside the parts, and this stream has only parts";
@@ -238,8 +238,7 @@ impl Splitting<'_> {
     ) -> Option<Vec<String>> {
         let (path, reply) = (format!("{}.reply.wrap", self.whole.path), method.output());
         let field = named(&reply, name, &path, found)?;
-        let has_length = matches!(part, Kind::Message(_) | Kind::String | Kind::Bytes);
-        if !single(&field) || !has_length || type_name(&field.kind()) != type_name(part) {
+        if !single(&field) || type_name(&field.kind()) != type_name(part) {
             let what = format!("is {}: must be one {}", kind(&field), type_name(part));
             return name.fault(path, what, found);
         }

@@ -138,7 +138,7 @@ fn layout(file: &ColumnsFile, message: &MessageDescriptor, found: &mut Found) ->
         let added = fields::path(message, name, &at, found).and_then(|steps| {
             let role = role(steps.last()?).or_else(|| name.fault(&at, must, found))?;
             let added = insert(layout.as_mut()?, &steps, role);
-            added.or_else(|| name.fault(&at, "has two roles, or lies in a map", found))
+            added.or_else(|| name.fault(&at, "has two roles, or lies in a group", found))
         });
         layout = added.and(layout.take());
     };
@@ -193,7 +193,8 @@ fn insert(layout: &mut Layout, steps: &[FieldDescriptor], role: Role) -> Option<
     let (field, rest) = steps.split_first()?;
     let own = match (rest.is_empty(), field.cardinality()) {
         (true, _) => role.clone(),
-        _ if field.is_map() || field.is_group() => return None,
+        _ if field.is_group() => return None,
+        _ if field.is_map() => Role::Columns(vec![(1, Role::Key)]),
         (false, Cardinality::Repeated) => Role::Columns(Vec::new()),
         (false, _) => Role::Message(Vec::new()),
     };

@@ -162,13 +162,15 @@ fn batched(
         }
     }
     match batched.kind() {
-        Kind::Message(entry) if batched.is_list() && !batched.is_group() => {
+        Kind::Message(entry)
+            if batched.is_list() && !batched.is_group()
+                || batched.is_map() && file.form.columns.is_some() =>
+        {
             Some((around, batched, Some(entry)))
         }
-        Kind::String | Kind::Bytes if batched.is_list() => Some((around, batched, None)),
+        _ if batched.is_list() && !batched.is_group() => Some((around, batched, None)),
         _ => {
-            let what =
-                "must be a repeated message, string or bytes, since calls are appended to it";
+            let what = "must be a repeated field, since calls are appended to it";
             name.fault(at, what, found)
         }
     }

@@ -1,6 +1,7 @@
 //! Resolves the keys that say how requests become the entries of a batch.
 
 pub(super) mod barrier;
+pub(super) mod call_id;
 pub(super) mod columns;
 mod entry;
 pub(super) mod form;

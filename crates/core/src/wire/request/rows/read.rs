@@ -17,12 +17,20 @@ pub(crate) fn tree<'a>(
 ) -> Option<(usize, Vec<Node<'a>>)> {
     let mut reader = Reader {
         rows,
+        counts_values: !has_count(layout),
         filled: 0,
         unfilled: Vec::new(),
     };
     let mut tree = reader.message(layout, message, Scope::default())?;
     reader.raw(layout, message, &mut tree)?;
     Some((reader.rows.filter(|rows| *rows > 0)?, tree))
+}
+
+fn has_count(layout: &Layout) -> bool {
+    layout.iter().any(|(_, role)| match role {
+        Role::Message(within) | Role::Columns(within) => has_count(within),
+        _ => matches!(role, Role::Count | Role::Shape),
+    })
 }
 
 /// What the fields around a column say of it.
@@ -37,6 +45,8 @@ struct Scope {
 
 struct Reader {
     rows: Option<usize>,
+    /// No field has the number of rows, so the first column shows it.
+    counts_values: bool,
     /// How many fields of values have been read.
     filled: usize,
     /// The tensors that have no values of their own, and need raw contents.
@@ -50,7 +60,14 @@ impl Reader {
         message: &'a [u8],
         scope: Scope,
     ) -> Option<Vec<Node<'a>>> {
-        let fields: Vec<Record> = records(message).collect::<Result<_, _>>().ok()?;
+        let mut fields: Vec<Record> = records(message).collect::<Result<_, _>>().ok()?;
+        let is_map = |(_, role): &&(u32, Role)| matches!(role, Role::Columns(it) if it.contains(&(1, Role::Key)));
+        for (number, _) in layout.iter().filter(is_map) {
+            // Clients write a map in any order.
+            fields.sort_by_key(|it| {
+                (it.number == *number).then(|| super::map_key(&message[it.start..it.end]))
+            });
+        }
         let scope = self.scope(layout, message, &fields, scope)?;
         let (mut tree, mut seen) = (Vec::with_capacity(fields.len()), Vec::new());
         for record in &fields {
@@ -76,7 +93,7 @@ impl Reader {
                     continue;
                 }
                 _ if is_again => return None,
-                Role::Width | Role::Datatype => Node::Same(whole),
+                Role::Width | Role::Datatype | Role::Key => Node::Same(whole),
                 Role::Count if record.varint(message) == 0 => Node::Same(whole),
                 Role::Count => Node::Count(number),
                 Role::Largest => {
@@ -96,8 +113,11 @@ impl Reader {
                 Role::Values { element, is_wide } => {
                     self.filled += 1;
                     let width = if *is_wide { scope.width? } else { 1 };
-                    let rows = scope.valid.or(self.rows)?;
-                    values(number, *element, list(*element)?, rows, width)?
+                    let encoded = list(*element)?;
+                    if self.counts_values && self.rows.is_none() {
+                        self.rows = element.count(&encoded)?.checked_div(width);
+                    }
+                    values(number, *element, encoded, scope.valid.or(self.rows)?, width)?
                 }
                 Role::Message(layout) if is_len => Node::Message(
                     number,
@@ -131,6 +151,14 @@ impl Reader {
             0 if scope.valid == Some(0) => {}
             0 => self.unfilled.push(scope),
             1 => {}
+            // Lists side by side in the column, such as values and their statuses.
+            lists
+                if lists
+                    == tree
+                        .iter()
+                        .filter(|it| matches!(it, Node::Values { .. }))
+                        .count()
+                    && scope.valid.is_none() => {}
             _ => return None,
         }
         Some(tree)

@@ -133,7 +133,9 @@ impl Plan {
             let read = record::read(within, at).map_err(|why| self.malformed(index, why))?;
             at = read.end;
             let Some(&field) = message.by_number.at(read.number) else {
-                tally.alone(unknown(&read));
+                if level > 0 || !self.is_call_id(&read) {
+                    tally.alone(unknown(&read));
+                }
                 continue;
             };
             let known = &message.fields[field];
@@ -180,7 +182,7 @@ impl Plan {
         depth: u32,
         tally: &mut Tally,
     ) -> Result<(), Refusal> {
-        if let Kind::Text | Kind::Bytes = known.field.kind {
+        if !matches!(known.field.kind, Kind::Message(_)) {
             return self.one_value(known, buf, read, tally);
         }
         if known.mark.alone {
@@ -197,7 +199,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Checks an entry that is a string or bytes.
+    /// Checks an entry that is no message, or a packed list of such entries.
     #[inline(never)]
     pub(super) fn one_value(
         &self,
@@ -209,7 +211,15 @@ impl Plan {
         let place = tally.entries;
         self.value(known, "", buf, read, 1, tally)
             .map_err(|refusal| Box::new(refusal.under(&self.batched_name, Some(place))))?;
-        tally.entries += 1;
+        let packed = read.payload(buf);
+        tally.entries += match (known.field.kind, read.wire) {
+            (Kind::Fixed32, WireType::Len) => packed.len() / 4,
+            (Kind::Fixed64, WireType::Len) => packed.len() / 8,
+            (Kind::Varint | Kind::Varint32 | Kind::Flag, WireType::Len) => {
+                packed.iter().filter(|byte| **byte < 0x80).count()
+            }
+            _ => 1,
+        } as u32;
         tally.batched_len += read.end - read.start;
         Ok(())
     }

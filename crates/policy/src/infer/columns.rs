@@ -1,0 +1,58 @@
+//! Finds rows that lie in a map of columns, and are answered by columns.
+
+use prost_reflect::{FieldDescriptor, MethodDescriptor};
+
+use super::{
+    draft::Draft,
+    fields::{has_no_side_effects, is_single, name},
+    names::Name,
+};
+
+/// The items of `values` for a list or a map of messages that have nothing but lists.
+fn values(field: &FieldDescriptor) -> Option<String> {
+    let (mut column, mut path) = (field.kind().as_message()?.clone(), field.name().to_owned());
+    if field.is_map() {
+        (column, path) = (
+            column.map_entry_value_field().kind().as_message()?.clone(),
+            path + ".value",
+        );
+    }
+    let lists = column.fields().map(|it| {
+        it.is_list()
+            .then(|| format!("{{field: {path}.{}}}", it.name()))
+    });
+    lists
+        .collect::<Option<Vec<_>>>()
+        .filter(|all| !all.is_empty())
+        .map(|all| all.join(", "))
+}
+
+/// The draft for `method`, if it has that shape.
+pub(super) fn draft(method: &MethodDescriptor) -> Option<Draft> {
+    let (request, reply) = (method.input(), method.output());
+    let maps = request.fields().filter(|it| {
+        it.is_map() && !name(it).has(&["filter", "header", "metadata", "label", "tag"])
+    });
+    let (maps, asked): (Vec<_>, Vec<_>) = maps
+        .filter_map(|it| values(&it).map(|all| (it, all)))
+        .unzip();
+    let given = reply
+        .fields()
+        .filter(|it| !is_single(it))
+        .map(|it| values(&it));
+    let given = given
+        .collect::<Option<Vec<_>>>()
+        .filter(|all| !all.is_empty())?;
+    let draft = Draft::default()
+        .key("batched_field", maps.first()?.name())
+        .key("columns", format!("{{values: [{}]}}", asked.join(", ")))
+        .key(
+            "reply.columns",
+            format!("{{values: [{}]}}", given.join(", ")),
+        );
+    let is_declared = has_no_side_effects(method);
+    Some(match is_declared || Name::of(method.name()).only_gets() {
+        true => draft.read(is_declared),
+        false => draft.doubt("its rows must not affect each other's results"),
+    })
+}

@@ -1,0 +1,112 @@
+//! Shapes which suggest that the items of a list are not independent calls.
+
+use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
+
+use super::{
+    fields::{has_no_side_effects, maps_to, name, singles},
+    names::Name,
+};
+
+const TRANSACTION: [&str; 8] = [
+    "txn",
+    "transact",
+    "transaction",
+    "transactional",
+    "atomic",
+    "atomically",
+    "commit",
+    "nothing",
+];
+const REPLACES: [&str; 3] = ["replace", "sync", "prune"];
+/// Words of options by which one entry's result depends on the others.
+const RELATES: [&str; 13] = [
+    "first",
+    "stop",
+    "abort",
+    "halt",
+    "continue",
+    "fast",
+    "circuit",
+    "semantic",
+    "ordered",
+    "sequential",
+    "rollback",
+    "distinct",
+    "dedupe",
+];
+const ORDERS: [&str; 2] = ["etag", "ordering"];
+
+/// The fields of a value of this `kind`, and those of its single messages.
+fn two_levels(kind: &Kind) -> Vec<FieldDescriptor> {
+    let own = kind.as_message().into_iter().flat_map(|it| it.fields());
+    own.chain(singles(kind).iter().flat_map(|it| singles(&it.kind())))
+        .collect()
+}
+
+fn relates_entries(option: &FieldDescriptor) -> bool {
+    let kind = option.kind();
+    let mut choices = kind.as_enum().into_iter().flat_map(|it| it.values());
+    let is_untyped = option.is_map() || kind.as_message().is_some_and(|it| it.name() == "Struct");
+    name(option).has(&RELATES) && !name(option).has(&["name", "time"])
+        || is_untyped && name(option).has(&["option"])
+        || choices.any(|it| Name::of(it.name()).has(&[&RELATES[..], &TRANSACTION].concat()))
+}
+
+/// Why a person should look before calls of `single` are joined in this `list` of `batch`.
+pub(super) fn hazards(
+    single: &MethodDescriptor,
+    batch: &MethodDescriptor,
+    list: &FieldDescriptor,
+) -> Vec<String> {
+    let (mut found, own, element) = (Vec::new(), Name::of(batch.name()), list.kind());
+    let (options, items) = (two_levels(&Kind::Message(batch.input())), list.name());
+    let clue = |words: &[&str]| match own.has(words) {
+        true => Some("name"),
+        // The subject of CreateTransactions is no clue.
+        false => options
+            .iter()
+            .find(|it| *it != list && name(it).has(words))
+            .map(FieldDescriptor::name),
+    };
+    let is_record = Name::of(single.name()).has(&["transaction", "commit"]) && own.verb().is_some();
+    let is_own_request = element.as_message() == Some(&single.input());
+    let mut oneofs = element.as_message().into_iter().flat_map(|it| it.oneofs());
+    if !is_own_request
+        && oneofs.any(|it| {
+            it.fields().len() > 1 && it.fields().all(|it| it.kind().as_message().is_some())
+        })
+    {
+        found.push(format!(
+            "{items} lists alternatives, and may be one compound request"
+        ));
+    }
+    if let Some(clue) = clue(&TRANSACTION).filter(|it| !is_record || *it != "name") {
+        found.push(format!(
+            "by its {clue}, {} may be a transaction",
+            batch.name()
+        ));
+    }
+    if let Some(clue) = clue(&REPLACES).or(maps_to(batch, "put").then_some("HTTP PUT")) {
+        found.push(format!(
+            "by its {clue}, {} may replace all {items}",
+            batch.name()
+        ));
+    }
+    if let Some(option) = options.iter().find(|it| *it != list && relates_entries(it)) {
+        found.push(format!(
+            "{} may relate the entries to each other",
+            option.name()
+        ));
+    }
+    let writes = !own.only_gets() && !has_no_side_effects(batch);
+    if let Some(field) = two_levels(&element)
+        .iter()
+        .find(|it| writes && name(it).has(&ORDERS))
+    {
+        found.push(format!(
+            "one entry's {} may fail or order the others",
+            field.name()
+        ));
+    }
+    found
+}

@@ -1,0 +1,72 @@
+//! Resolves `call_id`: the field of a request that only names its call.
+
+use ferry_layers::wire::{
+    ReplyShape,
+    rules::{CallId, Role, Rules},
+};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::form::Form;
+use crate::{
+    method::descriptors::{field, is_choice, single},
+    sections::MethodFile,
+    yaml::Found,
+};
+
+/// Adds it to `rules`. Callers of `method` get it back in the field of their `reply` that has its name.
+pub(crate) fn resolve(
+    file: &MethodFile,
+    (method, form): (&MethodDescriptor, &Form),
+    (reply, rules): (&mut ReplyShape, &mut Rules),
+    found: &mut Found,
+) -> Option<()> {
+    let Some(name) = &file.form.call_id else {
+        return Some(());
+    };
+    let path = format!("{}.call_id", file.path);
+    let is_text = |it: &FieldDescriptor| {
+        single(it) && !is_choice(it) && matches!(it.kind(), Kind::String | Kind::Bytes)
+    };
+    let mut used = file
+        .lift
+        .iter()
+        .flat_map(|it| &it.fields)
+        .chain(&file.form.share)
+        .map(|it| &it.0)
+        .chain(&file.form.discriminators)
+        .chain(file.form.alone_if.iter().map(|it| &it.0));
+    let request = match field(&method.input(), &name.value) {
+        Err(why) => return name.fault(path, why, found),
+        Ok(own) if !is_text(&own) => {
+            return name.fault(path, "must be a string or bytes, outside any oneof", found);
+        }
+        Ok(_) if used.any(|it| it.value == name.value) => {
+            let what = "is named by lift, share, discriminator_fields or unbatchable_if too; remove it there";
+            return name.fault(path, what, found);
+        }
+        Ok(own) => own.number(),
+    };
+    let within = |of: MessageDescriptor| {
+        of.get_field_by_name(&name.value)
+            .filter(is_text)
+            .map(|it| it.number())
+    };
+    let id = CallId {
+        request,
+        batch: within(form.target.input()),
+        reply: within(method.output()),
+    };
+    match &mut rules.table {
+        None => rules.call_id = Some(id),
+        Some(table) => {
+            table.request.push((request, Role::CallId));
+            table
+                .reply
+                .extend(id.reply.map(|number| (number, Role::CallId)));
+        }
+    }
+    for names in [&mut reply.lacks, &mut reply.for_all, &mut reply.unread] {
+        names.retain(|it| *it != name.value);
+    }
+    Some(())
+}

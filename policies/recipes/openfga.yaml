@@ -1,0 +1,38 @@
+# A recipe for OpenFGA 1.8 and later, which have BatchCheck.
+# It has not been run against a server: try it with `ferry verify` before you enforce it.
+#
+# - OpenFGA's status codes start at 2000. `else: same` relays them, and `bisect_codes` names those
+#   for an invalid, repeated or existing tuple. A Write that conflicts with another is ABORTED.
+# - Keep `max_entries` within the server's limits for one `BatchCheck` and one `Write`.
+# - A check with `trace` is forwarded unbatched. `BatchCheck` returns no `resolution`.
+version: 1
+
+upstream:
+  endpoints: [http://127.0.0.1:50051]
+
+descriptors: reflection
+methods:
+  - selector: openfga.v1.OpenFGAService/Check
+    call: openfga.v1.OpenFGAService/BatchCheck
+    read: true
+    batched_field: checks
+    lift:
+      fields: {tuple_key: tuple_key, contextual_tuples: contextual_tuples, context: context}
+    share:
+      store_id: store_id
+      authorization_model_id: authorization_model_id
+      consistency: consistency
+    reply:
+      subresponse_field: result
+      match: {id: {correlation_id: key}}
+      status_field: error
+      status: {code: [input_error, internal_error], message: message, ok: [], else: same}
+    window: {max_entries: 50}
+  - selector: openfga.v1.OpenFGAService/Write
+    batched_field: writes.tuple_keys
+    entry_key: [user, relation, object]
+    on_duplicate_key: next_batch
+    unbatchable_if: [{field: deletes, is: present}]
+    reply: replicate
+    on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ABORTED], bisect_codes: [2000, 2004, 2017]}
+    window: {max_entries: 100}

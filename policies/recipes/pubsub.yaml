@@ -1,0 +1,25 @@
+# A recipe for Google Pub/Sub's API v1, as in google-cloud-pubsub 2.44.
+# It has not been run against a server: try it with `ferry verify` before you enforce it.
+#
+# - Ignoring `:authority` makes ferry address Google's host, and not the one that the client dialled.
+# - One invalid message fails all calls of its batch.
+# - Leave `Acknowledge` out for subscriptions with exactly-once delivery: their errors concern
+#   single ids, and every caller of the batch would get them.
+version: 1
+
+upstream:
+  endpoints: [http://127.0.0.1:50051]
+
+descriptors: reflection
+metadata:
+  identity: [authorization, x-goog-request-params, x-goog-user-project]
+  ignore: [x-goog-api-client, ":authority"]
+methods:
+  - selector: google.pubsub.v1.Publisher/Publish
+    batched_field: messages
+    discriminator_fields: [messages.ordering_key]
+    reply: {subresponse_field: message_ids, match: position}
+  - selector: google.pubsub.v1.Subscriber/Acknowledge
+    batched_field: ack_ids
+    reply: replicate
+    window: {max_bytes: 256KiB}

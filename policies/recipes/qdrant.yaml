@@ -1,0 +1,35 @@
+# A recipe for Qdrant 1.19 to 1.21.
+# It has not been run against a server: try it with `ferry verify` before you enforce it.
+#
+# - `time`, `usage` and an upsert's `operation_id` are those of the whole batch.
+# - From 1.21 on, a result may hold an `error`. Its caller gets UNKNOWN unless you add, under reply:
+#     status_field: error
+#     status: {ok: [], codes: {PointNotFound: NOT_FOUND, NotFound: NOT_FOUND, BadRequest: INVALID_ARGUMENT}, else: INTERNAL}
+# - A rejected upsert may have changed some shards. Bisecting is safe all the same, because it
+#   writes the same points again.
+version: 1
+
+upstream:
+  endpoints: [http://127.0.0.1:50051]
+
+descriptors: reflection
+metadata: {identity: [authorization, api-key]}
+methods:
+  - selector: qdrant.Points/Query
+    call: qdrant.Points/QueryBatch
+    read: true
+    batched_field: query_points
+    share: {collection_name: collection_name, read_consistency: read_consistency, timeout: timeout}
+    reply:
+      subresponse_field: result
+      match: position
+      fill: {time: time, usage: usage}
+  - selector: qdrant.Points/Upsert
+    batched_field: points
+    entry_key: [id.num, id.uuid]
+    on_duplicate_key: next_batch
+    unbatchable_if:
+      - {field: update_filter, is: present}
+      - {field: update_mode, is: present}
+    reply: replicate
+    on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}

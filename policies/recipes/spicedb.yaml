@@ -1,0 +1,18 @@
+# A recipe for SpiceDB's API as in authzed 1.25.
+# It has not been run against a server: try it with `ferry verify` before you enforce it.
+#
+# This joins small bulk checks, and forwards `CheckPermission`. Do not turn `CheckPermission` into
+# a bulk check: its reply has `optional_expires_at`, and a bulk result has no such field, so a
+# caller could cache a permission beyond its expiry. A client that does not need the expiry can
+# send a bulk check with one item.
+version: 1
+
+upstream:
+  endpoints: [http://127.0.0.1:50051]
+
+descriptors: reflection
+methods:
+  - selector: authzed.api.v1.PermissionsService/CheckBulkPermissions
+    read: true
+    batched_field: items
+    reply: {subresponse_field: pairs, match: position}

@@ -1,0 +1,48 @@
+# A recipe for TiKV's raw API, version 1.
+# It has not been run against a server: try it with `ferry verify` before you enforce it.
+#
+# - One oversized key fails a batch with `error` inside an OK reply, so ferry bisects on it.
+# - `RawBatchGet` leaves absent keys out. ferry forwards those calls, and TiKV sets `not_found`.
+# - `context` names the region, so only calls for one region share a batch.
+# - A put with a `ttl` is forwarded unbatched, because neither `lift` nor `share` names that field.
+# - Clients ask PD for the address of a store, so ferry must listen at the address that the store
+#   advertises.
+# - The Go client already batches in a stream of its own (`BatchCommands`), unless its
+#   `max-batch-size` is 0. ferry forwards that stream and gains nothing.
+version: 1
+
+upstream:
+  endpoints: [http://127.0.0.1:50051]
+
+descriptors: reflection
+methods:
+  - selector: tikvpb.Tikv/RawPut
+    call: tikvpb.Tikv/RawBatchPut
+    batched_field: pairs
+    lift: {fields: {key: key, value: value}}
+    share: {context: context, cf: cf, for_cas: for_cas}
+    entry_key: [key]
+    on_duplicate_key: next_batch
+    reply: &write
+      replicate: true
+      errors: [{field: region_error}, {field: error, bisect: true}]
+    on_error: {atomic: true}
+  - selector: tikvpb.Tikv/RawDelete
+    call: tikvpb.Tikv/RawBatchDelete
+    batched_field: keys
+    lift: {fields: {key: keys}}
+    share: {context: context, cf: cf, for_cas: for_cas}
+    reply: *write
+    on_error: {atomic: true}
+  - selector: tikvpb.Tikv/RawGet
+    call: tikvpb.Tikv/RawBatchGet
+    read: true
+    batched_field: keys
+    lift: {fields: {key: keys}}
+    share: {context: context, cf: cf}
+    reply:
+      subresponse_field: pairs
+      match: {key: {.: key}}
+      status_field: error
+      missing: alone
+      errors: [{field: region_error}]

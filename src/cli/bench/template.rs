@@ -1,0 +1,98 @@
+//! The request of `ferry bench call`, with the number of each call in it.
+
+use anyhow::Result;
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use prost_reflect::{Kind, MessageDescriptor};
+use serde_json::Value;
+
+use crate::cli::service;
+
+const COUNTER: &str = "{{n}}";
+/// Stands for the counter while the template is read as JSON, where it may be a number.
+const SOME_NUMBER: &str = "918273645";
+/// Encloses the text of a bytes field. It is one of Unicode's noncharacters.
+const MARK: char = '\u{fdd0}';
+
+/// A request in JSON. A bytes field that has the counter is text, and not base64.
+pub(super) struct Template {
+    json: String,
+    request: MessageDescriptor,
+}
+
+impl Template {
+    pub(super) fn new(json: &str, request: MessageDescriptor) -> Self {
+        let mut json = json.trim_start_matches('\u{feff}').to_owned();
+        if !json.contains(SOME_NUMBER)
+            && let Ok(mut value) = serde_json::from_str(&json.replace(COUNTER, SOME_NUMBER))
+        {
+            mark_bytes(&mut value, &Kind::Message(request.clone()));
+            json = Some(value.to_string().replace(SOME_NUMBER, COUNTER))
+                .filter(|it| it.contains(MARK))
+                .unwrap_or(json);
+        }
+        Self { json, request }
+    }
+
+    /// The message of the call with this `number`.
+    pub(super) fn message(&self, number: u64) -> Result<Vec<u8>> {
+        let mut json = String::new();
+        for (place, text) in self
+            .json
+            .replace(COUNTER, &number.to_string())
+            .split(MARK)
+            .enumerate()
+        {
+            match place % 2 {
+                0 => json += text,
+                _ => BASE64_STANDARD.encode_string(
+                    serde_json::from_str::<String>(&format!("\"{text}\""))?,
+                    &mut json,
+                ),
+            }
+        }
+        service::encoded(&json, &self.request)
+    }
+}
+
+fn mark_bytes(value: &mut Value, kind: &Kind) {
+    match (value, kind) {
+        (Value::String(text), Kind::Bytes) if text.contains(SOME_NUMBER) => {
+            *text = format!("{MARK}{text}{MARK}")
+        }
+        (Value::Array(all), _) => all.iter_mut().for_each(|it| mark_bytes(it, kind)),
+        (Value::Object(fields), Kind::Message(message)) => {
+            for (name, value) in fields {
+                let name = if message.is_map_entry() {
+                    "value"
+                } else {
+                    name
+                };
+                if let Some(field) = message
+                    .get_field_by_json_name(name)
+                    .or_else(|| message.get_field_by_name(name))
+                {
+                    mark_bytes(value, &field.kind());
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counter_fits_bytes_and_numbers() {
+        let put = ferry_policy::Descriptors::of(&[], None)
+            .unwrap()
+            .method("etcdserverpb.KV/Put")
+            .unwrap();
+        let json = "\u{feff}{\"key\": \"k/{{n}}\", \"value\": \"dg==\", \"lease\": {{n}}}";
+        assert_eq!(
+            Template::new(json, put.input()).message(12).unwrap(),
+            b"\x0a\x04k/12\x12\x01v\x18\x0c"
+        );
+    }
+}

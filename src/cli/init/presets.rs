@@ -1,0 +1,129 @@
+//! The shipped policies and recipes, as `ferry init` writes them.
+
+use ferry_policy::Descriptors;
+
+const SELECTOR: &str = "  - selector: ";
+
+/// A policy for a known service.
+#[derive(Debug)]
+pub(super) struct Preset {
+    pub(super) name: &'static str,
+    text: &'static str,
+}
+
+macro_rules! preset {
+    ($folder:literal, $name:literal) => {
+        Preset {
+            name: $name,
+            text: include_str!(concat!("../../../policies/", $folder, $name, ".yaml")),
+        }
+    };
+}
+
+/// Of two for one service, the first is the default.
+pub(super) static PRESETS: [Preset; 12] = [
+    preset!("", "bazel-cache"),
+    preset!("", "etcd"),
+    preset!("", "etcd-more"),
+    preset!("", "kserve"),
+    preset!("", "milvus"),
+    preset!("", "otlp"),
+    preset!("", "robustmq"),
+    preset!("recipes/", "openfga"),
+    preset!("recipes/", "pubsub"),
+    preset!("recipes/", "qdrant"),
+    preset!("recipes/", "spicedb"),
+    preset!("recipes/", "tikv"),
+];
+
+impl Preset {
+    /// The one for a server with these `descriptors`, which serves what `is_served`.
+    pub(super) fn find(
+        descriptors: &Descriptors,
+        is_served: impl Fn(&str) -> bool,
+    ) -> Option<&'static Self> {
+        let mut services = descriptors.own_services();
+        // ferry's own store speaks RobustMQ's protocol, and takes values that RobustMQ does not.
+        services.retain(|it| {
+            is_served(it.full_name())
+                && it
+                    .parent_pool()
+                    .get_message_by_name("meta.service.mqtt.OldCreateSession")
+                    .is_none()
+        });
+        PRESETS
+            .iter()
+            .find(|it| services.iter().any(|service| it.has(service.full_name())))
+    }
+
+    /// Whether it batches methods of this `service`.
+    pub(super) fn has(&self, service: &str) -> bool {
+        self.text.contains(&format!("{SELECTOR}{service}/"))
+    }
+
+    /// A recipe has not been run against its server, and ferry lacks its descriptors.
+    pub(super) fn is_recipe(&self) -> bool {
+        self.text.contains("\ndescriptors:")
+    }
+
+    /// Its text, which ends with its methods. `upstream` has further lines for that section.
+    pub(super) fn policy(
+        &self,
+        enforce: bool,
+        endpoint: Option<&str>,
+        upstream: &str,
+        descriptors: Option<&str>,
+    ) -> String {
+        let mode = if enforce && !self.is_recipe() {
+            "enforce"
+        } else {
+            "observe"
+        };
+        let dropped = ["# yaml-language-server", "    mode:", "descriptors:"];
+        let lines = self
+            .text
+            .lines()
+            .filter(|line| !dropped.iter().any(|it| line.starts_with(it)));
+        let lines = lines.map(|line| match (line, endpoint, descriptors) {
+            ("upstream:", ..) => format!("{line}\n{upstream}"),
+            ("version: 1", _, Some(all)) => format!("{line}\ndescriptors: {all}\n"),
+            (_, Some(own), _) if line.starts_with("  endpoints:") => {
+                format!("  endpoints: [{own}]\n")
+            }
+            _ if line.starts_with(SELECTOR) => format!("{line}\n    mode: {mode}\n"),
+            _ => format!("{line}\n"),
+        });
+        lines.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_policy::{Mode, Policy};
+
+    use super::*;
+
+    #[test]
+    fn presets_load_and_only_tested_ones_are_enforced() {
+        for (preset, enforce) in PRESETS.iter().flat_map(|it| [(it, false), (it, true)]) {
+            let text = preset.policy(
+                enforce,
+                Some("db:1"),
+                "",
+                preset.is_recipe().then_some("reflection"),
+            );
+            let policy = Policy::load(&text, "p.yaml".as_ref()).unwrap();
+            assert!(text.contains("endpoints: [db:1]"));
+            assert_eq!(
+                text.contains("mode: enforce"),
+                enforce && !preset.is_recipe()
+            );
+            assert!(
+                policy
+                    .methods
+                    .iter()
+                    .all(|it| (it.mode == Mode::Enforce) == enforce)
+            );
+        }
+    }
+}

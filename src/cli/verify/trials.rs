@@ -1,0 +1,241 @@
+//! Tries what production will bring and samples lack: a full window, a repeated key, and an invalid
+//! call among valid ones. These batches go straight to the server.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ferry_layers::wire::{
+    KeyUse, Piece, Scan,
+    frame::STATUS_NAMES,
+    rules::{Audit, Divided, Doubt, Matching},
+};
+use ferry_policy::{Method, compare::differing_fields};
+use ferry_proxy::upstream::RemoteClient;
+use http::HeaderMap;
+use tonic::Status;
+
+use super::{
+    report::Advice,
+    samples::{Group, Sample},
+};
+use crate::cli::service;
+
+/// The most calls of a batch that is tried.
+const MAX_CALLS: usize = 5_000;
+/// The most samples that are tried for a valid one, or spoiled for an invalid one.
+const MAX_TRIES: usize = 16;
+
+/// The trials of one method.
+pub(super) struct Trials<'a> {
+    pub(super) to: &'a RemoteClient,
+    pub(super) method: &'a Method,
+    pub(super) group: &'a Group,
+    pub(super) allowed: &'a Audit,
+    pub(super) headers: HeaderMap,
+    pub(super) timeout: Duration,
+}
+
+fn code(status: &Status) -> &'static str {
+    STATUS_NAMES[status.code() as usize]
+}
+
+impl Trials<'_> {
+    pub(super) async fn advice(mut self) -> Vec<Advice> {
+        let common = self.headers.clone();
+        for sample in self.group.samples.iter().take(MAX_TRIES) {
+            self.headers.clone_from(&common);
+            self.headers.extend(sample.metadata.clone());
+            if let Some(piece) = self.piece(sample)
+                && let Ok(first) = self.single(&piece).await
+            {
+                let all = [
+                    self.twice(&piece, &first).await,
+                    self.full_window(sample).await,
+                    self.invalid(sample).await,
+                ];
+                return all.into_iter().flatten().collect();
+            }
+        }
+        vec![Advice::note("no full window was tried: that needs a valid sample, for a write with {{run}} in its key".into(), None)]
+    }
+
+    /// A call of `sample` that can merge, with a new word for `{{run}}`.
+    fn piece(&self, sample: &Sample) -> Option<Piece> {
+        let message = sample
+            .message(&self.group.method, &service::fresh_run())
+            .ok()?;
+        match self.method.plan.scan(&message).ok()? {
+            Scan::Merge(piece) => Some(piece),
+            Scan::Alone(..) => None,
+        }
+    }
+
+    async fn call(&self, path: &str, message: Bytes) -> Result<Bytes, Status> {
+        let replies = self
+            .to
+            .exchange(path, self.headers.clone(), message, self.timeout)
+            .await?;
+        Ok(replies.messages.concat().into())
+    }
+
+    async fn single(&self, piece: &Piece) -> Result<Bytes, Status> {
+        self.call(&self.method.path, piece.message().clone()).await
+    }
+
+    /// Why the server does not take these `pieces` as one batch, if it does not.
+    async fn refusal(&self, pieces: &[Piece]) -> Option<Status> {
+        let (plan, first) = (&self.method.plan, pieces.first()?);
+        let pieces = pieces.iter().map(|it| {
+            if it.partition() == first.partition() {
+                it
+            } else {
+                first
+            }
+        });
+        let (pieces, mut doubt) = (Vec::from_iter(pieces), None);
+        let reply = match self
+            .call(&self.method.target, plan.rewritten(&pieces, false).into())
+            .await
+        {
+            Ok(reply) => reply,
+            Err(status) => return Some(status),
+        };
+        match (
+            plan.divide_or_doubt(&reply, &pieces, true, &mut doubt),
+            doubt,
+        ) {
+            (Ok(Divided::Rejected(error)), _) => {
+                Some(Status::new(error.code.into(), error.message))
+            }
+            (_, Some(more @ Doubt::More(_))) => Some(Status::ok(more.to_string())),
+            _ => None,
+        }
+    }
+
+    fn recovers_from(&self, status: &Status) -> bool {
+        let rules = self.method.plan.rules();
+        rules.read
+            || self.method.on_error.bisect.contains(&status.code())
+            || rules.errors.iter().any(|it| it.bisect.is_some())
+            || rules
+                .unbatch_on
+                .iter()
+                .any(|it| status.message().contains(&it.message))
+    }
+
+    /// Repeats the call of `piece`, which has had a `first` reply: singly, and then in a batch.
+    async fn twice(&self, piece: &Piece, first: &[u8]) -> Option<Advice> {
+        let (plan, second) = (&self.method.plan, self.single(piece).await);
+        let rules = plan.rules();
+        if rules.read {
+            let fields = match &second {
+                Ok(second) => {
+                    differing_fields([first, second], &self.group.method.output(), self.allowed)
+                }
+                Err(_) => ["status.code".to_owned()].into(),
+            };
+            if !fields.is_empty() {
+                let fields = Vec::from_iter(fields).join(", ");
+                let why = format!(
+                    "one sample was sent twice, and the answers differ in {fields}: it may be no read"
+                );
+                return Some(Advice::note(why, Some("read: false".into())));
+            }
+        }
+        let is_keyed = matches!(rules.matching, Matching::Key(_)) && rules.generated_id.is_none();
+        if rules.deduplicates() || is_keyed || plan.keys() == KeyUse::Distinct || second.is_err() {
+            return None;
+        }
+        let status = self.refusal(&[piece.clone(), piece.clone()]).await?;
+        let why = format!(
+            "a batch with a repeated key fails with {} {:?}",
+            code(&status),
+            status.message()
+        );
+        Some(Advice::note(
+            why,
+            Some("entry_key: [FIELD]\non_duplicate_key: next_batch".into()),
+        ))
+    }
+
+    /// Finds the largest batch that the server takes, by bisection.
+    async fn full_window(&self, sample: &Sample) -> Option<Advice> {
+        let (one, window) = (self.piece(sample)?, self.method.window);
+        let entries = one.entries() as usize;
+        let of = async |calls| {
+            self.refusal(&Vec::from_iter(
+                (0..calls).filter_map(|_| self.piece(sample)),
+            ))
+            .await
+        };
+        let by_bytes = window.max_bytes / one.merged_len().max(1);
+        let (mut taken, mut refused) = (
+            1,
+            (window.max_entries.get() as usize / entries)
+                .min(by_bytes)
+                .min(MAX_CALLS),
+        );
+        let mut status = of(refused).await?;
+        while taken + 1 < refused {
+            let calls = taken.midpoint(refused);
+            match of(calls).await {
+                Some(again) => (refused, status) = (calls, again),
+                None => taken = calls,
+            }
+        }
+        let why = format!(
+            "a batch of {} entries gets {} {:?}",
+            refused * entries,
+            code(&status),
+            status.message()
+        );
+        if taken == 1 {
+            return Some(Advice::note(
+                why + "; to try a full window, put {{run}} into the key of the first sample",
+                None,
+            ));
+        }
+        let lines = Some(format!("window: {{max_entries: {}}}", taken * entries));
+        Some(Advice {
+            fails: !self.recovers_from(&status),
+            ..Advice::note(why, lines)
+        })
+    }
+
+    /// Puts an invalid call between two of a `valid` sample.
+    async fn invalid(&self, valid: &Sample) -> Option<Advice> {
+        let first = self
+            .piece(valid)
+            .filter(|_| !self.method.plan.rules().read)?;
+        let others = self
+            .group
+            .samples
+            .iter()
+            .take(MAX_TRIES)
+            .filter_map(|it| self.piece(it));
+        let spoiled = valid
+            .spoiled(self.group.method.name())
+            .into_iter()
+            .take(MAX_TRIES)
+            .filter_map(|it| self.piece(&it));
+        for piece in others
+            .chain(spoiled)
+            .filter(|it| it.partition() == first.partition())
+        {
+            if self.single(&piece).await.is_err() {
+                let status = self
+                    .refusal(&[first.clone(), piece, self.piece(valid)?])
+                    .await;
+                let code = code(&status.filter(|it| !self.recovers_from(it))?);
+                let why = format!(
+                    "one invalid call fails its whole batch with {code}; bisect if the server then applies nothing"
+                );
+                return Some(Advice::note(
+                    why,
+                    Some(format!("on_error: {{atomic: true, bisect: [{code}]}}")),
+                ));
+            }
+        }
+        None
+    }
+}
