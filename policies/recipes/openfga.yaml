@@ -1,4 +1,4 @@
-# A recipe for OpenFGA 1.8 and later, which have BatchCheck.
+# A recipe for OpenFGA's API v1 with BatchCheck, checked against an excerpt and not a release.
 # It has not been run against a server: try it with `ferry verify` before you enforce it.
 #
 # - OpenFGA's status codes start at 2000. `else: same` relays them, and `bisect_codes` names those

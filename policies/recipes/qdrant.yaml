@@ -1,8 +1,8 @@
-# A recipe for Qdrant 1.19 to 1.21.
+# A recipe for Qdrant's API as in qdrant-client 1.19 and 1.21.
 # It has not been run against a server: try it with `ferry verify` before you enforce it.
 #
 # - `time`, `usage` and an upsert's `operation_id` are those of the whole batch.
-# - From 1.21 on, a result may hold an `error`. Its caller gets UNKNOWN unless you add, under reply:
+# - In 1.21, a result may hold an `error`. `ferry check` warns about it until you add, under reply:
 #     status_field: error
 #     status: {ok: [], codes: {PointNotFound: NOT_FOUND, NotFound: NOT_FOUND, BadRequest: INVALID_ARGUMENT}, else: INTERNAL}
 # - A rejected upsert may have changed some shards. Bisecting is safe all the same, because it

@@ -1,4 +1,4 @@
-# A recipe for TiKV's raw API, version 1.
+# A recipe for TiKV's raw API, checked against an excerpt and not a release.
 # It has not been run against a server: try it with `ferry verify` before you enforce it.
 #
 # - One oversized key fails a batch with `error` inside an OK reply, so ferry bisects on it.

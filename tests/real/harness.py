@@ -217,6 +217,9 @@ class Ferry(HttpReady):
         command += ["--listen", f"{HOST}:{port}", "--admin", f"{HOST}:{admin}"]
         super().__init__(command, home, port, f"{self.admin}/ready")
 
+    def plan(self):
+        return json.loads(get(f"{self.admin}/plan"))
+
     def metric(self, name, label=""):
         """The sum of the series of `name` whose labels contain `label`."""
         lines = get(f"{self.admin}/metrics").splitlines()
@@ -310,6 +313,13 @@ class Pair:
         print(seen)
         assert batches > 0, seen
         assert not self.lingers or batches + alone <= calls / 2, seen
+
+    @contextlib.contextmanager
+    def forwarding(self, method):
+        """Asserts that no call leaves in a batch."""
+        before = self.ferry.metric("ferry_batches_total", method)
+        yield
+        assert self.ferry.metric("ferry_batches_total", method) == before
 
 
 @contextlib.contextmanager

@@ -24,7 +24,7 @@ def pair(lingers, tmp_path_factory):
         yield started
 
 
-def compare(pair, method, requests, summary):
+def compare(pair, method, requests, summary, merges=True):
     def answers(server):
         with grpc.insecure_channel(server.address) as channel:
             stub = rpc.KVStub(channel)
@@ -39,7 +39,8 @@ def compare(pair, method, requests, summary):
             return harness.together(call, requests)
 
     direct = answers(pair.direct)
-    with pair.batching(f"KV/{method}", len(requests)):
+    label = f"KV/{method}"
+    with pair.batching(label, len(requests)) if merges else pair.forwarding(label):
         harness.assert_same(requests, direct, answers(pair.ferry))
     assert stored(pair.behind) == stored(pair.direct)
     return {status for status, _ in direct}
@@ -75,8 +76,9 @@ def test_each_read_gets_its_own_answer(pair, rng):
     assert statuses == {"OK", "INVALID_ARGUMENT", "OUT_OF_RANGE"}
 
 
-def test_each_leased_put_gets_its_own_answer(pair):
-    puts = [rpc.PutRequest(key=b"put/%d" % n, value=b"%d" % n, lease=LEASE) for n in range(CALLS)]
+def compare_leased_puts(pair, prefix, merges):
+    keys = [b"%s/%d" % (prefix, number) for number in range(CALLS)]
+    puts = [rpc.PutRequest(key=key, value=key, lease=LEASE) for key in keys]
     for put in puts[::100]:
         put.lease = ABSENT_LEASE
 
@@ -84,7 +86,21 @@ def test_each_leased_put_gets_its_own_answer(pair):
         (seen,) = stub.Range(rpc.RangeRequest(key=put.key, revision=reply.header.revision)).kvs
         return seen.value, seen.lease, seen.mod_revision == reply.header.revision
 
-    assert compare(pair, "Put", puts, summary) == {"OK", "NOT_FOUND"}
+    assert compare(pair, "Put", puts, summary, merges) == {"OK", "NOT_FOUND"}
+
+
+def test_leased_puts_are_forwarded(pair):
+    compare_leased_puts(pair, b"forwarded", merges=False)
+
+
+def test_leased_puts_batch_without_their_condition(pair, tmp_path):
+    """The policy's comment offers this for an etcd that checks leases in a Txn."""
+    policy, text = tmp_path / "leased.yaml", harness.shipped("etcd-more").read_text()
+    policy.write_text(text.replace("- {field: lease, is: present}", ""))
+    policy = harness.lingering(policy, tmp_path) if pair.lingers else policy
+    with harness.Ferry(tmp_path, policy, *(it.address for it in pair.behind.members)) as ferry:
+        edited = harness.Pair(pair.direct, pair.behind, ferry, pair.lingers)
+        compare_leased_puts(edited, b"merged", merges=True)
 
 
 def test_each_delete_gets_its_own_answer(pair):

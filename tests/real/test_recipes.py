@@ -1,26 +1,30 @@
-"""Each YAML block of docs/recipes.md passes `ferry check --strict`.
+"""Each recipe, in policies/recipes/ or in docs/recipes.md, passes `ferry check --strict`.
 
-The descriptors of Qdrant, SpiceDB and Pub/Sub come from their official clients.
+The descriptors of Qdrant, SpiceDB and Pub/Sub come from their official clients. Those are
+imported on use, since `-k qdrant` also runs where only an older client of Qdrant is installed.
 """
 
+import copy
 import re
 import subprocess
+from importlib import import_module, metadata
 
 import harness
 import pytest
 import yaml
-from authzed.api.v1 import permission_service_pb2
 from google.protobuf import empty_pb2
-from google.pubsub_v1.types import pubsub
-from qdrant_client.grpc import points_service_pb2
 
 TEXT = (harness.ROOT / "docs" / "recipes.md").read_text()
 RECIPES = [yaml.safe_load(block) for block in re.findall(r"```yaml\n(.*?)```", TEXT, re.DOTALL)]
+FILES = {it.stem: it.read_text() for it in sorted(harness.ROOT.glob("policies/recipes/*.yaml"))}
+RECIPES += [yaml.safe_load(text) for text in FILES.values()]
+CLIENTS = {"qdrant": "qdrant-client", "spicedb": "authzed", "pubsub": "google-cloud-pubsub"}
 OWN = {"example": "library.proto", "openfga": "openfga.proto", "tikvpb": "tikv.proto"}
 
 
 def pubsub_descriptors():
     """Google's client describes its messages, but not its services."""
+    pubsub = import_module("google.pubsub_v1.types.pubsub")
     files = harness.descriptor_set([empty_pb2.DESCRIPTOR, pubsub.Topic.pb().DESCRIPTOR.file])
     package = ".google.pubsub.v1"
     for service, method, reply in (
@@ -33,9 +37,13 @@ def pubsub_descriptors():
     return files
 
 
+def described(module):
+    return harness.descriptor_set([import_module(module).DESCRIPTOR])
+
+
 OFFICIAL = {
-    "qdrant": lambda: harness.descriptor_set([points_service_pb2.DESCRIPTOR]),
-    "authzed": lambda: harness.descriptor_set([permission_service_pb2.DESCRIPTOR]),
+    "qdrant": lambda: described("qdrant_client.grpc.points_service_pb2"),
+    "authzed": lambda: described("authzed.api.v1.permission_service_pb2"),
     "google": pubsub_descriptors,
 }
 
@@ -60,15 +68,26 @@ def check(policy):
     assert done.returncode == 0
 
 
+def for_installed_qdrant(recipe):
+    """Adds the lines that the recipe's comment gives for results with an `error`."""
+    recipe, result = copy.deepcopy(recipe), import_module("qdrant_client.grpc").BatchResult
+    if "error" in result.DESCRIPTOR.fields_by_name:
+        lines = re.findall(r"^# +(status\w*: .*)", FILES["qdrant"], re.MULTILINE)
+        recipe["methods"][0]["reply"] |= yaml.safe_load("\n".join(lines))
+    return recipe
+
+
 @pytest.mark.parametrize("recipe", RECIPES, ids=first_selector)
 def test_a_recipe_has_no_warning(recipe, tmp_path):
+    if first_selector(recipe).startswith("qdrant."):
+        recipe = for_installed_qdrant(recipe)
     rules = {
         "version": 1,
         "upstream": {"endpoints": ["http://127.0.0.1:50051"]},
         "descriptors": descriptors(recipe, tmp_path),
     }
     policy = tmp_path / "recipe.yaml"
-    policy.write_text(yaml.safe_dump(rules | recipe))
+    policy.write_text(yaml.safe_dump(recipe | rules))
     check(policy)
 
 
@@ -83,21 +102,43 @@ def test_a_shipped_policy_needs_no_file_beside_it(name, tmp_path):
     check(policy)
 
 
+@pytest.mark.parametrize("name", CLIENTS)
+def test_a_recipe_names_the_checked_version(name):
+    title, version = FILES[name].partition("\n")[0], metadata.version(CLIENTS[name])
+    assert CLIENTS[name] in title and version.rpartition(".")[0] in title
+
+
+def init(home, *flags):
+    command = [harness.ferry_binary(), "init", "--enforce", *flags]
+    policy = home / "policy.yaml"
+    policy.write_bytes(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
+    subprocess.run([harness.ferry_binary(), "check", policy], check=True)
+    return yaml.safe_load(policy.read_text())["methods"]
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_init_writes_the_recipe_in_observe_mode(name, tmp_path):
+    recipe = yaml.safe_load(FILES[name])
+    flags = ["--descriptors", *descriptors(recipe, tmp_path)]
+    observed = [method | {"mode": "observe"} for method in recipe["methods"]]
+    assert init(tmp_path, *flags) == observed
+    assert init(tmp_path, "--preset", name, *flags) == observed
+
+
 @pytest.mark.parametrize(
     ("package", "modes"),
     [
         ("qdrant", {"Query": "enforce", "Search": "enforce", "Upsert": "observe"}),
         ("authzed", {"CheckBulkPermissions": "enforce", "CheckPermission": "observe"}),
-        ("google", {"Publish": "enforce", "Acknowledge": "enforce"}),
+        ("google", {"Publish": "observe", "Acknowledge": "enforce"}),
     ],
 )
-def test_init_finds_what_the_recipes_batch(package, modes, tmp_path):
-    compiled = tmp_path / "client.binpb"
-    compiled.write_bytes(OFFICIAL[package]().SerializeToString())
-    command = [harness.ferry_binary(), "init", "--enforce", "--descriptors", compiled]
-    policy = tmp_path / "policy.yaml"
-    policy.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
-    subprocess.run([harness.ferry_binary(), "check", policy], check=True)
-    methods = yaml.safe_load(policy.read_text())["methods"]
+def test_init_infers_what_the_recipes_batch(package, modes, tmp_path):
+    """The services are renamed, so that no recipe applies."""
+    files, compiled = OFFICIAL[package](), tmp_path / "client.binpb"
+    for service in files.file[-1].service:
+        service.name += "Copy"
+    compiled.write_bytes(files.SerializeToString())
+    methods = init(tmp_path, "--descriptors", compiled)
     found = {method["selector"].partition("/")[2]: method["mode"] for method in methods}
-    assert modes.items() <= found.items()
+    assert {name: found.get(name) for name in modes} == modes

@@ -1,6 +1,5 @@
 """policies/kserve.yaml in front of Triton Inference Server, with Triton's own client."""
 
-import json
 import os
 import shutil
 import sys
@@ -15,6 +14,8 @@ import tritonclient.grpc as triton
 from tritonclient.utils import InferenceServerException
 
 MAX_BATCH_SIZES = {"small": 4, "large": 64}
+# So many single calls must agree before a model is merged.
+PROOF_CALLS = 32
 TENSOR = "data_type: TYPE_INT32, dims: [2]"
 
 
@@ -74,28 +75,32 @@ def infer(address, model, rows, callers=harness.CALLERS):
 
 
 def plan(ferry):
-    return json.loads(harness.get(f"{ferry.admin}/plan"))["methods"][0]
+    return ferry.plan()["methods"][0]
 
 
-def test_calls_merge_only_once_the_model_queues(server, tmp_path):
+def test_calls_merge_only_once_the_model_is_proven_and_queues(server, tmp_path):
     rows = [[n, -n] if n % 50 else [n] for n in range(400)]
     direct = infer(server.address, "large", rows)
     assert direct[1] == [[2, -2]]
     with harness.Ferry(tmp_path, harness.shipped("kserve"), server.address) as ferry:
-        assert infer(ferry.address, "large", rows[:5], callers=1) == direct[:5]
+        # The first row is invalid, and proves nothing.
+        assert infer(ferry.address, "large", rows[:PROOF_CALLS], callers=1) == direct[:PROOF_CALLS]
+        assert "yet to confirm" in plan(ferry)["why_not_merging"]
+        assert infer(ferry.address, "large", rows[1:2]) == direct[1:2]
         assert "no queue" in plan(ferry)["why_not_merging"]
         harness.assert_same(rows, direct, infer(ferry.address, "large", rows))
         assert plan(ferry)["merging"]
 
 
-def test_each_models_largest_batch_is_learned(server, tmp_path):
+def test_each_models_largest_batch_comes_from_its_config(server, tmp_path):
     rows = [[n, n] for n in range(320)]
     policy = harness.lingering(harness.shipped("kserve"), tmp_path)
     with harness.Ferry(tmp_path, policy, server.address) as ferry:
         direct = infer(server.address, "small", rows)
-        harness.assert_same(rows, direct, infer(ferry.address, "small", rows))
-        # Each of the ten batches of 32 would take 14 halves.
-        assert 0 < ferry.metric("ferry_batches_again_total", "bisect") < 70
-        before = ferry.metric("ferry_batches_total")
-        harness.assert_same(rows, direct, infer(ferry.address, "large", rows))
-        assert ferry.metric("ferry_batches_total") - before < len(rows) / 8
+        for model, most_batches in (("small", len(rows) / 3), ("large", len(rows) / 8)):
+            assert infer(ferry.address, model, rows[:PROOF_CALLS]) == direct[:PROOF_CALLS]
+            before = ferry.metric("ferry_batches_total")
+            harness.assert_same(rows, direct, infer(ferry.address, model, rows))
+            batches = ferry.metric("ferry_batches_total") - before
+            assert len(rows) / MAX_BATCH_SIZES[model] <= batches < most_batches
+        assert ferry.metric("ferry_batches_again_total") == 0
