@@ -61,9 +61,14 @@ def answers(server, method, calls):
         return harness.together(call, calls)
 
 
+def as_shipped(pair, method, calls):
+    """Upserts are forwarded, since a batch could have one primary key twice."""
+    return pair.forwarding(method) if method == "Upsert" else pair.batching(method, calls)
+
+
 def compare(pair, method, calls):
     direct = answers(pair.direct, method, calls)
-    with pair.batching(method, len(calls)):
+    with as_shipped(pair, method, len(calls)):
         harness.assert_same(calls, direct, answers(pair.ferry, method, calls))
     return [reply for _, reply in direct]
 
@@ -195,7 +200,8 @@ def test_sparse_and_nullable_vectors(pair, rng):
             client.create_collection("nullable", schema=schema)
 
     def sparse(number):
-        words = {rng.randrange(9): 0.5, 9: 1.0 + number}
+        # The column's `dim` follows the highest index, so it differs from call to call.
+        words = {rng.randrange(9): 0.5, 9 + number: 1.0 + number}
         return {"id": number, "vector": some_vector(rng), "words": words}
 
     def nullable(number):
@@ -297,7 +303,7 @@ def test_sizes_that_disagree_shift_no_rows(pair, rng, method):
             return harness.together(call, requests)
 
     direct = replies(pair.direct)
-    with pair.batching(method, len(requests)):
+    with as_shipped(pair, method, len(requests)):
         harness.assert_same(requests, direct, replies(pair.ferry))
     assert {reply.status.code for _, reply in direct} == {0, 6, 100}
     assert_same_rows(pair, name)
