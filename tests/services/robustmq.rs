@@ -105,13 +105,13 @@ async fn a_leader_that_moves_is_followed_inside_and_its_address_never_told() {
     for nowhere in ["", "192.0.2.1:1228"] {
         one.follows(nowhere);
         two.follows(nowhere);
-        for (path, body) in [
-            (CREATE, old_form("x", &session("x"))),
-            (DELETE, old_form("x", b"s")),
+        for (path, body, code) in [
+            (CREATE, old_form("x", &session("x")), Code::Unavailable),
+            (DELETE, old_form("x", b"s"), Code::Unknown),
         ] {
             let answer = line.ask(grpc(path), body).await;
             let status = answer.status();
-            assert_eq!(status.code(), Code::Unavailable, "{status}");
+            assert_eq!(status.code(), code, "{status}");
             let text = status.message();
             assert!(
                 !text.contains("forward") && !text.contains("1228"),

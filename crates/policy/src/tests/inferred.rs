@@ -254,7 +254,7 @@ fn numbers_call_ids_and_columns_are_found() {
             "subresponse_field: counts wrap: count",
         ),
         (
-            "rpc GetStocks(Many) returns (Stocks);",
+            "rpc BatchGetStocks(Many) returns (Stocks);",
             numbers,
             "batched_field: ids",
         ),

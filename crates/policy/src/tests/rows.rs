@@ -265,7 +265,7 @@ fn no_shipped_policy_has_a_warning() {
         .unwrap()
         .map(|file| file.unwrap().path());
     let files: Vec<_> = files
-        .filter(|path| path.extension().unwrap() == "yaml")
+        .filter(|path| path.extension().is_some_and(|it| it == "yaml"))
         .collect();
     assert!(files.len() >= 9);
     for path in files {

@@ -57,7 +57,13 @@ impl RemoteClient {
         let call = async {
             let (metadata, mut stream, _) = grpc.streaming(request, path, Raw).await?.into_parts();
             let (mut replies, mut bytes) = (Replies::default(), 0);
-            while let Some(message) = stream.message().await? {
+            let with_headers = |mut status: Status| {
+                let mut all = metadata.clone().into_headers();
+                all.extend(std::mem::take(status.metadata_mut()).into_headers());
+                *status.metadata_mut() = MetadataMap::from_headers(all);
+                status
+            };
+            while let Some(message) = stream.message().await.map_err(with_headers)? {
                 bytes += message.len() + size_of::<Bytes>();
                 if bytes > MAX_REPLY_BYTES {
                     return Err(Status::resource_exhausted("the replies are too large"));
