@@ -54,7 +54,7 @@ demo:
 
 ##: test         every check and every test, with real Python clients
 .PHONY: test
-test: lint-files lint-rust deny-fixed doc test-full test-real-quick demo
+test: lint-files lint-rust deny-fixed doc test-full test-real-quick test-readme
 
 ##: test-only    the integration tests whose names contain FILTER, such as FILTER=batching::
 .PHONY: test-only
@@ -287,7 +287,8 @@ debug-binary: setup-test
 .PHONY: test-core test-readme
 test-core:
 	cargo test --locked --package ferry-layers
-test-readme: demo
+test-readme: debug-binary
+	"$(CARGO_TARGET_DIR)/debug/ferry" demo $(DEMO_ARGS)
 
 .PHONY: lint-files
 lint-files: setup-lint $(VENV)/.lint $(ESLINT)/.done

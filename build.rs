@@ -1,9 +1,11 @@
-//! Lets the binaries find RocksDB, and compiles the services of the tests and the examples.
+//! Lets the binaries find RocksDB and name their commit, and compiles the services of the tests and
+//! the examples.
 
-use std::{env, error::Error};
+use std::{env, error::Error, path::Path, process::Command};
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
+    record_commit();
     if cfg!(feature = "store") {
         find_rocksdb_at_run_time();
     }
@@ -25,4 +27,18 @@ fn find_rocksdb_at_run_time() {
     if let (Ok(folder), None) = (env::var("ROCKSDB_LIB_DIR"), env::var_os("ROCKSDB_STATIC")) {
         println!("cargo:rustc-link-arg=-Wl,-rpath,{folder}");
     }
+}
+
+/// Sets `FERRY_COMMIT` for a release build of a checkout. Other builds would be repeated after each
+/// commit.
+fn record_commit() -> Option<()> {
+    println!("cargo:rerun-if-env-changed=FERRY_COMMIT");
+    let is_wanted = env::var("PROFILE").ok()? == "release" && env::var_os("FERRY_COMMIT").is_none();
+    (is_wanted && Path::new(".git").exists()).then_some(())?;
+    let asked = ["rev-parse", "--git-path", "logs/HEAD", "--short=8", "HEAD"];
+    let told = String::from_utf8(Command::new("git").args(asked).output().ok()?.stdout).ok()?;
+    let (log, commit) = told.trim().split_once('\n')?;
+    println!("cargo:rerun-if-changed={log}");
+    println!("cargo:rustc-env=FERRY_COMMIT={commit}");
+    Some(())
 }

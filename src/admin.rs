@@ -8,6 +8,7 @@ mod controls;
 mod host;
 mod page;
 mod plan;
+mod scrape;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -15,7 +16,7 @@ use axum::{Json, Router, extract::State, http::StatusCode, routing::get};
 use ferry_base::telemetry::Refusals;
 use ferry_layers::clock::now;
 use ferry_proxy::telemetry::{Recent, RecentBatch};
-use prometheus::{Registry, TextEncoder};
+use prometheus::Registry;
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::watch};
 
@@ -57,7 +58,7 @@ impl Admin {
         let (refusals, is_token) = (Arc::clone(&view.refusals), Arc::clone(&view.is_token));
         let saving = store.map(|pages| controls::guarded(pages, is_token.clone()));
         let pages = Router::new()
-            .route("/metrics", get(metrics))
+            .route("/metrics", get(scrape::metrics))
             .route("/live", get(|| async { "live\n" }))
             .route("/ready", get(ready))
             .route("/debug/recent", get(recent))
@@ -79,13 +80,6 @@ impl Admin {
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.address
     }
-}
-
-async fn metrics(State(view): State<Arc<AdminView>>) -> Result<String, (StatusCode, String)> {
-    (view.refresh)();
-    TextEncoder::new()
-        .encode_to_string(&view.registry.gather())
-        .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))
 }
 
 /// The answer of `/debug/recent`.

@@ -1,8 +1,8 @@
 //! ferry: merges concurrent gRPC calls into batches, and returns each caller's own reply.
 //!
-//! In a service that is built on Raft, a write costs one proposal, whether it carries one record
-//! or a hundred. ferry gathers the single calls of many clients into batches, and keeps only as
-//! many batches in flight as the service can use.
+//! Many calls have a high fixed cost, such as a disk sync, a Raft proposal or a model invocation.
+//! ferry gathers the single calls of many clients into batches, and keeps only as many batches in
+//! flight as the service can use.
 //!
 //! ```text
 //!  legacy client ─┐                                                        ┌─ embedded Raft group   openraft + RocksDB

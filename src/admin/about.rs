@@ -9,6 +9,7 @@ use serde::Serialize;
 #[derive(Debug, Serialize)]
 pub(crate) struct About {
     version: &'static str,
+    commit: Option<&'static str>,
     policy: String,
     listeners: Vec<String>,
     upstream: String,
@@ -26,6 +27,7 @@ impl About {
         };
         Self {
             version: env!("CARGO_PKG_VERSION"),
+            commit: option_env!("FERRY_COMMIT").filter(|it| !it.is_empty()),
             policy: file.map_or("built in".into(), |file| file.display().to_string()),
             listeners,
             upstream,
@@ -40,6 +42,8 @@ impl fmt::Display for About {
         write!(
             to,
             "ferry {version} starts; policy: {policy}; listeners: {listeners}; upstream: {upstream}"
-        )
+        )?;
+        self.commit
+            .map_or(Ok(()), |commit| write!(to, "; commit: {commit}"))
     }
 }

@@ -36,6 +36,7 @@ mod no_store;
 #[cfg(feature = "store")]
 mod node;
 mod proxy;
+mod resources;
 mod service;
 mod settings;
 mod signals;
@@ -202,14 +203,11 @@ impl Cli {
 /// counts those and logs a summary from time to time.
 const LOG: &str = "info,openraft=error,h2=error,rustls=error";
 
-/// The variable that says how many threads serve calls.
-const THREADS: &str = "TOKIO_WORKER_THREADS";
-
 /// How long ferry waits at its end for threads that are still blocked on a file. A
 /// thread that reads from a disk which is gone never returns.
 const LAST_THREADS: Duration = Duration::from_secs(1);
 
-/// Runs a server on all cores, with its log on stderr.
+/// Runs a server, with its log on stderr.
 fn serve(run: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
     serve_logging(None, run)
 }
@@ -219,14 +217,8 @@ fn serve_logging(
     filter: Option<String>,
     run: impl Future<Output = Result<ExitCode>>,
 ) -> Result<ExitCode> {
-    // The runtime reads it too, and panics.
-    if let Some(threads) = env::var_os(THREADS) {
-        let count = threads.to_str().and_then(|text| text.parse::<usize>().ok());
-        if count.is_none_or(|count| count == 0) {
-            let told = threads.display();
-            bail!("{THREADS} {told}: must be a number of threads; leave it out for all cores");
-        }
-    }
+    let threads = resources::threads()?;
+    resources::limit_memory()?;
     let filter = match filter.map_or_else(|| env::var("FERRY_LOG"), Ok) {
         Err(VarError::NotPresent) => LOG.into(),
         Err(error) => bail!("FERRY_LOG: {error}; write info, or warn,ferry=debug"),
@@ -259,6 +251,7 @@ fn serve_logging(
     });
     panic::set_hook(Box::new(log_panic));
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
         .enable_all()
         .build();
     let runtime = runtime.context("cannot start the runtime")?;

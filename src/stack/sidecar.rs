@@ -95,6 +95,12 @@ impl Sidecar {
             metrics.reloads()?,
         );
         let live = Arc::new(live);
+        let asked = Arc::downgrade(&live);
+        metrics.reflection(move || {
+            asked
+                .upgrade()
+                .is_some_and(|live| !live.policy().extensions().reflection.pending.is_empty())
+        })?;
         let (watched, aligned) = (Arc::clone(&live), Arc::clone(&assembly));
         Ok(Self {
             assembly,

@@ -653,6 +653,13 @@ fn a_flag_that_outranks_a_variable_is_not_taken_for_another() {
 }
 
 #[test]
+fn a_memory_limit_that_makes_no_sense_is_refused() {
+    for told in ["256", "much"] {
+        is_refused("FERRY_MEMORY_LIMIT", told, [told, "must be a size"]);
+    }
+}
+
+#[test]
 fn a_number_of_threads_that_makes_no_sense_is_refused() {
     for told in ["0", "abc"] {
         is_refused(

@@ -16,10 +16,10 @@ use tokio::{net::TcpStream, task::JoinHandle};
 use tonic::{Code, Status};
 
 use crate::support::{
-    client::{CREATE, Line, grpc, more, old_form},
+    client::{CREATE, Line, acknowledged, grpc, more, old_form},
     ports::Kept,
     process::Sidecar,
-    served::{ANY, Served, policy_file},
+    served::{ANY, Served, one_at_a_time, policy_file},
     until,
     upstream::Upstream,
 };
@@ -209,6 +209,28 @@ async fn an_open_stream_holds_up_no_restart_on_a_kept_socket() {
     assert_eq!(status.code(), Some(0));
     let _next = start().await;
     Line::open(listen).await.create("x", b"session").await;
+}
+
+#[tokio::test]
+async fn new_clients_are_served_while_a_call_holds_up_a_restart() {
+    let upstream = Upstream::holding().await;
+    let sockets = [(); 2].map(|()| StdListener::bind("127.0.0.1:0").expect("a free port"));
+    let listen = sockets[0].local_addr().expect("it is bound");
+    let policy = policy_file(listen, ANY, &one_at_a_time(upstream.address));
+    let running = Sidecar::on_sockets(sockets.each_ref(), &policy).await;
+    let (line, idle) = (Line::open(listen).await, Line::open(listen).await);
+    idle.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
+    let slow = line.send(grpc(CREATE), old_form("x", b"session")).await;
+    upstream.until_batches(1).await;
+
+    running.terminate().await;
+    idle.closed().await;
+    let newcomer = Line::open(listen).await;
+    let answer = newcomer.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
+    assert_eq!(answer.status().code(), Code::Ok);
+    upstream.answer_all();
+    acknowledged(slow).await;
+    assert_eq!(running.ended().await.0.code(), Some(0));
 }
 
 #[tokio::test]

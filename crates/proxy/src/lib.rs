@@ -1,7 +1,7 @@
 //! ferry's proxy. Its modules follow a call, and imports run one way:
 //!
 //! ```text
-//! accept ─► route ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► telemetry ─► breaker
+//! accept ─► route ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► telemetry ─► {breaker, memory}
 //! ```
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
@@ -15,6 +15,7 @@ pub mod clients;
 pub mod forward;
 pub mod health;
 mod http2;
+pub mod memory;
 pub mod pipeline;
 pub mod route;
 pub mod telemetry;

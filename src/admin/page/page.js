@@ -171,7 +171,7 @@
       wait50: quantile(0.5, before, after, "ferry_queue_seconds", want),
       alone50: quantile(0.5, before, after, "ferry_batch_seconds", want),
       alone99: quantile(0.99, before, after, "ferry_batch_seconds", want),
-      shed: rate(before, after, "ferry_entries_shed_total", want),
+      shed: rate(before, after, "ferry_entries_shed_total", want) + rate(before, after, "ferry_memory_shed_calls_total", want),
       committed: entries("committed"), forwarded: rate(before, after, "ferry_forwarded_total"),
       failed: ["refused", "unknown", "invalid"].reduce((total, outcome) => total + entries(outcome), 0),
       cancelled: rate(before, after, "ferry_entries_cancelled_total", want),
@@ -218,9 +218,13 @@
     say("p50", time(now.p50)); say("p50-note", forwards ? "of forwarded calls" : unqueued(now.alone50));
     say("p99", time(now.p99)); say("p99-note", forwards ? "of forwarded calls" : unqueued(now.alone99));
     say("limit", number(limit)); say("limit-note", `batches allowed at once; ${number(flight)} in flight`);
-    say("queued", number(sum(series, "ferry_queued_entries"))); say("queued-note", size(sum(series, "ferry_queued_bytes")));
+    say("queued", number(sum(series, "ferry_queued_entries")));
+    const budget = sum(series, "ferry_memory_limit_bytes");
+    const memory = budget > 0 ? `; memory ${size(sum(series, "ferry_memory_used_bytes"))} of ${size(budget)}` : "";
+    say("queued-note", size(sum(series, "ferry_queued_bytes")) + memory);
     const perReason = values(series, "ferry_entries_shed_total", "reason")
-      .map((reason) => [reason, rate(before, after, "ferry_entries_shed_total", { reason })]).filter(([, value]) => value > 0);
+      .map((reason) => [reason, rate(before, after, "ferry_entries_shed_total", { reason })])
+      .concat([["memory", rate(before, after, "ferry_memory_shed_calls_total")]]).filter(([, value]) => value > 0);
     say("shed", thousands(now.shed) + "/s");
     say("shed-note", perReason.map(([reason, value]) => `${reason} ${thousands(value)}/s`).join(", ") || "none refused for load");
     byId("tile-shed").dataset.state = now.shed > 0 ? "bad" : "";

@@ -65,6 +65,9 @@ fn default(arg: &Arg) -> String {
 fn meaning(arg: &Arg) -> String {
     let help = arg.get_long_help().or(arg.get_help());
     let mut meaning = sentence(&help.map(ToString::to_string).unwrap_or_default());
+    for alias in arg.get_visible_aliases().unwrap_or_default() {
+        meaning += &format!(" Alias: `--{alias}`.");
+    }
     if arg.get_action().takes_values() {
         let mut bare = Vec::new();
         for value in arg.get_possible_values() {

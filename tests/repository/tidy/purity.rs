@@ -20,6 +20,7 @@ const PURE: &[&str] = &[
     "crates/proxy/src/clients/cooldown.rs",
     "crates/proxy/src/clients/read_budget.rs",
     "crates/proxy/src/clients/stream_table.rs",
+    "crates/proxy/src/memory/rule.rs",
     "crates/proxy/src/http2/fields.rs",
     "crates/proxy/src/http2/frames.rs",
     "crates/proxy/src/http2/hpack.rs",

@@ -101,6 +101,11 @@ names! {
         "Reloads of the policy, by whether it took effect.";
     POLICY_REFUSED = "ferry_policy_refused",
         "1 while the policy file is not in force, because it is invalid or needs a restart.";
+    REFLECTION_PENDING = "ferry_reflection_pending",
+        "1 while all calls are forwarded because the upstream's descriptors have not been read.";
+    MEMORY_LIMIT = "ferry_memory_limit_bytes", "The memory budget; 0 if there is none.";
+    MEMORY_USED = "ferry_memory_used_bytes", "Resident memory that counts against the budget.";
+    MEMORY_SHED = "ferry_memory_shed_calls_total", "Calls refused because the memory budget was spent.";
     DISK_USED = "ferry_disk_used_bytes", "Bytes that the store's data directory takes.";
     DISK_FREE = "ferry_disk_free_bytes", "Bytes left on the file system of the data directory.";
     DISK_SIZE = "ferry_disk_size_bytes", "The size of that file system.";

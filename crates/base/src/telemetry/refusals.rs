@@ -43,7 +43,7 @@ macro_rules! refusals {
 
 refusals! {
     /// One connection too many.
-    Connections, "connections", Some("guards.max_connections, or the limit of open files");
+    Connections, "connections", Some("guards.max_connections, or the limit of open files or of memory");
     /// TLS or HTTP/2 did not come about in time, or the client does not speak HTTP/2 at all.
     Handshake, "handshake", Some("guards.handshake_timeout");
     /// More streams than the listener takes and than this client's share.

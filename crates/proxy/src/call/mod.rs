@@ -3,6 +3,7 @@
 mod barrier;
 mod decoders;
 mod grpc_timeout;
+mod identities;
 pub mod inflate;
 mod origin;
 pub(crate) mod own_metadata;
@@ -38,6 +39,8 @@ pub(crate) use origin::{Origin, is_from_upstream, origin};
 pub use reply::BatchReply;
 pub(crate) use reply::{of_entry, of_split};
 pub use submit::Submit;
+
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Any service that takes batches.
 pub type Batches = BoxCloneSyncService<Batch<Call>, BatchReply, Status>;
@@ -125,7 +128,6 @@ impl Identity {
     /// The flow in which its calls take turns with others. Callers cannot choose it, and it is
     /// never 0, the flow of calls without an identity.
     pub(crate) fn flow(&self) -> u8 {
-        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         HASHER.hash_one(&self.key).to_le_bytes()[0].max(1)
     }
 }

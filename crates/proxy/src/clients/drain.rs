@@ -38,3 +38,7 @@ pub(crate) async fn handshake_grace_ends(drain: &mut watch::Receiver<bool>) {
     drain_begins(drain).await;
     sleep(HANDSHAKE_GRACE).await;
 }
+
+/// How long streams and silent clients may hold up a drain on an inherited socket. The next process
+/// may start only when this one has ended.
+pub(crate) const HANDOVER_GRACE: Duration = Duration::from_millis(400);

@@ -16,7 +16,7 @@ use tokio::time::{Sleep, sleep_until};
 use tonic::Status;
 
 use super::{ClientConnection, Unfinished};
-use crate::call::status;
+use crate::{call::status, memory};
 
 /// One call whose message has not come whole.
 #[derive(Debug)]
@@ -56,6 +56,9 @@ impl IncompleteMessage {
         if !self.held.grow_to(self.head + body) {
             self.from.refuse(Refusal::UnfinishedBytes);
             return Poll::Ready(status::too_many_unfinished());
+        }
+        if let Some(status) = memory::refusal() {
+            return Poll::Ready(status);
         }
         ready!(self.timeout.as_mut().poll(cx));
         if self.deadline.is_none_or(|at| at > now()) {

@@ -12,6 +12,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -26,13 +27,14 @@ use tokio::{
     time::sleep_until,
 };
 
-pub(crate) use drain::{drain_begins, handshake_grace_ends, listener_closes};
+pub(crate) use drain::{HANDOVER_GRACE, drain_begins, handshake_grace_ends, listener_closes};
 pub(crate) use incomplete::{IncompleteMessage, header_bytes};
 pub(crate) use read_budget::ReadBudget;
 pub(crate) use stream_table::StreamTable;
 
 use self::cooldown::{Cooldown, Host};
 pub(super) use self::idle::Idle;
+use crate::memory;
 
 mod cooldown;
 mod drain;
@@ -45,7 +47,7 @@ mod stream_table;
 pub(crate) const SMALL: usize = 4 << 10;
 
 /// Any connection may keep room for so many streams: as many may arrive in one turn.
-const SPARE_STREAMS: usize = 256;
+pub(crate) const SPARE_STREAMS: usize = 256;
 
 /// What is counted for each connection, and for all of them together.
 #[derive(Debug, Default)]
@@ -75,6 +77,10 @@ pub(crate) struct Clients {
     refusals: Arc<Refusals>,
     /// Whether intake has ended.
     drain: watch::Receiver<bool>,
+    /// Whether its socket stays open for the next process.
+    is_inherited: AtomicBool,
+    /// When the listener last ran, and how long after the time before.
+    pulse: Mutex<Option<(Instant, Duration)>>,
 }
 
 impl Clients {
@@ -88,7 +94,27 @@ impl Clients {
             cooldown: Mutex::default(),
             refusals,
             drain,
+            is_inherited: AtomicBool::new(false),
+            pulse: Mutex::default(),
         })
+    }
+
+    pub(super) fn set_inherited(&self, is_inherited: bool) {
+        self.is_inherited.store(is_inherited, Relaxed);
+    }
+
+    pub(super) fn is_inherited(&self) -> bool {
+        self.is_inherited.load(Relaxed)
+    }
+
+    /// Notes that the process runs. Idle connections have no timer, and learn of a standstill here.
+    pub(super) fn beat(&self) {
+        let (now, mut pulse) = (now(), lock(&self.pulse));
+        *pulse = Some((now, pulse.map_or(Duration::ZERO, |(last, _)| now - last)));
+    }
+
+    pub(super) fn pulse(&self) -> Option<(Instant, Duration)> {
+        *lock(&self.pulse)
     }
 
     #[cfg(test)]
@@ -120,7 +146,8 @@ impl Clients {
     /// until it has left.
     pub(super) fn has_room(&self, open: usize, guards: &Guards) -> bool {
         let may_leave = guards.most_open() - guards.max_connections;
-        open < guards.max_connections || self.leaving.load(Relaxed) < may_leave && self.evict_idle()
+        open < guards.max_connections && memory::admits_connection(open)
+            || self.leaving.load(Relaxed) < may_leave && self.evict_idle()
     }
 
     /// Asks the connection that has been idle longest to leave. Returns whether there is one.
@@ -211,6 +238,11 @@ impl ClientConnection {
         self.guards.max_unfinished_bytes / self.clients.connections.load(Relaxed).max(1)
     }
 
+    /// The receive window that the memory budget affords a newcomer.
+    pub(super) fn share_of_memory(&self) -> Option<usize> {
+        Some(memory::limit()? / 16 / self.clients.connections.load(Relaxed).max(1))
+    }
+
     /// It was asked to make room. It counts as leaving until it is gone.
     pub(super) fn start_leaving(&self) {
         self.leaving.store(true, Relaxed);
@@ -247,6 +279,10 @@ impl ClientConnection {
     /// Notes how many streams are open on it now. This is called once a turn, not for each
     /// call, since all threads share the sum.
     pub(super) fn set_streams(&self, streams: usize) {
+        memory::recharge(
+            self.usage.streams.load(Relaxed) * memory::CALL,
+            streams * memory::CALL,
+        );
         self.set(streams, |usage| &usage.streams);
     }
 
@@ -365,6 +401,7 @@ impl Unfinished {
     pub(super) fn grow_to(&mut self, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         self.bytes += more;
+        memory::recharge(0, more);
         for usage in [&self.of.usage, &self.of.clients.usage] {
             usage.unfinished_bytes.fetch_add(more, Relaxed);
         }
@@ -374,6 +411,7 @@ impl Unfinished {
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
+        memory::recharge(self.bytes, 0);
         for usage in [&self.of.usage, &self.of.clients.usage] {
             usage.unfinished_bytes.fetch_sub(self.bytes, Relaxed);
         }

@@ -9,6 +9,8 @@
 //!
 //! The upstream may still be at work on an answer if fewer messages have come back than the
 //! client has sent, or none since its last one. Then it is waited for.
+//!
+//! On an inherited socket, a stream ends soon after the drain begins, silent or not.
 
 use std::{
     fmt,
@@ -28,7 +30,7 @@ use http_body::{Body, Frame};
 use http_body_util::{BodyExt, combinators::InspectFrame};
 use tokio::time::{Sleep, sleep};
 
-use crate::clients::ClientConnection;
+use crate::clients::{ClientConnection, HANDOVER_GRACE};
 
 /// How long a reply may be silent once intake has ended.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -120,7 +122,10 @@ pub(super) enum IdleStream {
     /// It has not been silent yet, like most replies, which come at once.
     Active(Arc<ClientConnection>),
     /// It may be silent until the drain begins.
-    UntilDrain(BoxFuture<'static, ()>),
+    /// The flag says whether the socket is inherited.
+    UntilDrain(BoxFuture<'static, ()>, bool),
+    /// It has this much time, counted from the end of a message: a unary reply's status comes sooner.
+    HandingOver(Option<Pin<Box<Sleep>>>),
     /// It may be silent for this much longer; `None` if it is not silent.
     Timed(Option<Pin<Box<Sleep>>>),
 }
@@ -134,13 +139,29 @@ impl IdleStream {
     }
 
     /// The reply says nothing. Ready once that has lasted too long.
-    pub(super) fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_timeout(
+        &mut self,
+        cx: &mut Context<'_>,
+        reply: &MessageCounter,
+    ) -> Poll<()> {
         loop {
             match self {
-                Self::Active(from) => *self = Self::UntilDrain(from.drain_begins().boxed()),
-                Self::UntilDrain(drain) => {
+                Self::Active(from) => {
+                    *self =
+                        Self::UntilDrain(from.drain_begins().boxed(), from.clients().is_inherited())
+                }
+                Self::UntilDrain(drain, is_inherited) => {
                     ready!(drain.poll_unpin(cx));
-                    *self = Self::Timed(None);
+                    *self = if *is_inherited {
+                        Self::HandingOver(None)
+                    } else {
+                        Self::Timed(None)
+                    };
+                }
+                Self::HandingOver(_) if reply.header > 0 || reply.rest > 0 => return Poll::Pending,
+                Self::HandingOver(rest) => {
+                    let rest = rest.get_or_insert_with(|| Box::pin(sleep(HANDOVER_GRACE)));
+                    return rest.as_mut().poll(cx);
                 }
                 Self::Timed(rest) => {
                     let rest = rest.get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT)));
@@ -195,7 +216,7 @@ mod tests {
     }
 
     async fn ends_within(idle: &mut IdleStream, silence: Duration) -> bool {
-        let end = poll_fn(|cx| idle.poll_timeout(cx));
+        let end = poll_fn(|cx| idle.poll_timeout(cx, &MessageCounter::default()));
         timeout(silence, end).await.is_ok()
     }
 

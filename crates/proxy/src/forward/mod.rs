@@ -387,7 +387,7 @@ impl Relay {
             if self.unanswered.is_pending(&self.messages) {
                 return Poll::Pending;
             }
-            ready!(self.idle.poll_timeout(cx));
+            ready!(self.idle.poll_timeout(cx, &self.messages));
             self.count.on(Code::Unavailable as usize);
             return Poll::Ready(Some(self.broken(idle_status())));
         };
@@ -432,7 +432,7 @@ fn with_retry_hint(status: Status, idempotent: bool) -> Status {
 /// of the reply: all of that was answered, and any other code ends the watches of etcd's
 /// clients.
 fn idle_status() -> Status {
-    Status::unavailable("ferry is shutting down and has ended this idle stream: open it again")
+    Status::unavailable("ferry is shutting down and has ended this stream: open it again")
 }
 
 /// Keeps a leader's address from callers, who would follow it past ferry; ferry sends the next

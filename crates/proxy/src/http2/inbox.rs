@@ -19,6 +19,8 @@ use h2::{Reason, RecvStream};
 use http::HeaderMap;
 use http_body::Frame;
 
+use crate::memory;
+
 /// A smaller frame is copied. It is a slice that keeps a whole read buffer in memory.
 const SMALL: usize = 4 << 10;
 /// About so many bytes are copied together.
@@ -192,6 +194,7 @@ impl Backlog {
 
     fn count(&mut self) {
         if let Some((unread, counted)) = &mut self.counted {
+            memory::recharge(*counted, self.bytes);
             let more = self
                 .bytes
                 .wrapping_sub(std::mem::replace(counted, self.bytes));

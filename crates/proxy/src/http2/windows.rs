@@ -21,7 +21,10 @@ use tokio::{
 };
 
 use super::inbox::Unread;
+use crate::memory;
 
+/// The window of a stream while memory is short.
+const SHORT_STREAM_WINDOW: u32 = 16 << 10;
 /// The largest window of a stream.
 const MAX_STREAM_WINDOW: u32 = 16 << 20;
 /// What all connections together may add to their windows. Each keeps its part until it closes,
@@ -114,6 +117,9 @@ impl Windows {
         } else if sample >= u64::from(self.path / 4) && self.path < MAX_STREAM_WINDOW {
             self.ping();
         }
+        if self.unread.bytes() > 0 {
+            memory::intake();
+        }
         if self.stream_window() != self.told && self.send_settings(machine) {
             cx.waker().wake_by_ref();
         }
@@ -127,11 +133,12 @@ impl Windows {
         let wanted = carried
             .min(u128::from(2 * sample))
             .min(MAX_STREAM_WINDOW.into()) as u32;
-        let mut more = 0;
+        let budget = memory::limit().and_then(|limit| u32::try_from(limit / 8).ok());
+        let (budget, mut more) = (budget.map_or(BUDGET, |it| it.min(BUDGET)), 0);
         let _ = GRANTED.fetch_update(Relaxed, Relaxed, |granted| {
             more = wanted
                 .saturating_sub(self.path)
-                .min((BUDGET - granted) / STREAMS);
+                .min((budget - granted) / STREAMS);
             Some(granted + STREAMS * more)
         });
         if more > 0 {
@@ -146,6 +153,7 @@ impl Windows {
 
     fn stream_window(&self) -> u32 {
         match self.path > self.first.0 && self.unread.bytes() <= self.path as usize {
+            _ if memory::is_short() => SHORT_STREAM_WINDOW,
             true => self.path,
             false => self.first.0,
         }

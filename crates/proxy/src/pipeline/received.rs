@@ -17,6 +17,7 @@ use crate::{
         DECODERS,
         inflate::{Encoding, InflateError},
     },
+    memory::Reading,
     telemetry::ReplyMetadata,
     upstream::pool::{is_connection_lost, not_grpc, status_in, unless_lost},
 };
@@ -102,7 +103,7 @@ where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
 {
     let (mut first, mut all) = (Bytes::new(), BytesMut::new());
-    let mut trailers = HeaderMap::new();
+    let (mut trailers, mut reading) = (HeaderMap::new(), Reading::default());
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| match error.into().downcast() {
             Ok(lost) if is_connection_lost(&lost) => *lost,
@@ -122,6 +123,7 @@ where
         if bytes > bound.saturating_add(HEADER) {
             return Err(Unread::TooLarge(bytes - HEADER));
         }
+        reading.proceed(here.len(), bytes).await;
     }
     Ok((if all.is_empty() { first } else { all.freeze() }, trailers))
 }

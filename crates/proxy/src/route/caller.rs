@@ -139,7 +139,7 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
     }
     let of_peer = peer.map_or(&[][..], ClientCertificate::digest);
     Ok(Caller {
-        identity: identity.map(|headers| Arc::new(Identity::new(headers, of_peer))),
+        identity: identity.map(|headers| Identity::new(headers, of_peer).shared()),
         authority: authority.cloned(),
         wants_explain,
         trace,

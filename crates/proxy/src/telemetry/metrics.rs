@@ -14,7 +14,13 @@ use ferry_base::telemetry::{Refusals, names, opts};
 use ferry_layers::batch::{Answering, BatchError, Sealing, ShedReason};
 use tonic::{Code, Status};
 
-use super::{failure_log::FailureLog, last_event::LastEvent, observed::by_label, recent::Recent};
+use super::{
+    failure_log::FailureLog,
+    last_event::LastEvent,
+    observed::by_label,
+    on_scrape::{self, OnceUsed},
+    recent::Recent,
+};
 use crate::breaker::BreakerMetrics;
 
 /// The most bytes of the upstream's words that it repeats.
@@ -106,7 +112,7 @@ impl Metrics {
         let counter = |name| self.keep(IntCounter::with_opts(opts(name))?);
         let histogram = |name, buckets: prometheus::Result<Vec<f64>>| {
             let opts = HistogramOpts::from(opts(name));
-            self.keep(Histogram::with_opts(opts.buckets(buckets?))?)
+            self.once_used(Histogram::with_opts(opts.buckets(buckets?))?)
         };
         let entries = vec(names::ENTRIES, "outcome")?;
         let cancelled = vec(names::ENTRIES_CANCELLED, "stage")?;
@@ -149,6 +155,7 @@ impl Metrics {
     pub fn register_process(&self) -> prometheus::Result<()> {
         let build = opts(names::BUILD_INFO).const_label("version", env!("CARGO_PKG_VERSION"));
         self.keep(IntGauge::with_opts(build)?)?.set(1);
+        on_scrape::budget(&self.registry)?;
         #[cfg(target_os = "linux")]
         self.registry.register(Box::new(
             prometheus::process_collector::ProcessCollector::for_self(),
@@ -239,6 +246,26 @@ impl Metrics {
         let reloads = IntCounterVec::new(opts(names::POLICY_RELOADS), &["result"])?;
         let refused = IntGauge::with_opts(opts(names::POLICY_REFUSED))?;
         Ok((self.keep(reloads)?, self.keep(refused)?))
+    }
+
+    /// Registers the gauge that shows whether reflection `is_pending`.
+    ///
+    /// # Errors
+    /// If this registry already has it.
+    #[doc(hidden)]
+    pub fn reflection(
+        &self,
+        is_pending: impl Fn() -> bool + Send + 'static,
+    ) -> prometheus::Result<()> {
+        on_scrape::gauge(&self.registry, names::REFLECTION_PENDING, move || {
+            is_pending().into()
+        })
+    }
+
+    pub(super) fn once_used(&self, histogram: Histogram) -> prometheus::Result<Histogram> {
+        self.registry
+            .register(Box::new(OnceUsed(histogram.clone())))?;
+        Ok(histogram)
     }
 
     pub(super) fn keep<C: Collector + Clone + 'static>(

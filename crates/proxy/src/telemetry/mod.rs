@@ -10,6 +10,7 @@ mod last_event;
 mod limits;
 mod metrics;
 mod observed;
+mod on_scrape;
 mod recent;
 mod separating_keys;
 mod traces;

@@ -110,7 +110,7 @@ impl Metrics {
             calls,
             alone: vec(names::OBSERVED_ALONE, "reason")?,
             batches: vec(names::OBSERVED_BATCHES, "closed_by")?,
-            batch_entries: self.keep(Histogram::with_opts(sized)?)?,
+            batch_entries: self.once_used(Histogram::with_opts(sized)?)?,
             saved: self.keep(IntCounter::with_opts(opts(names::OBSERVED_CALLS_SAVED))?)?,
             refusal: LastEvent::default(),
             alone_key: LastEvent::default(),

@@ -3,7 +3,8 @@
 //!
 //! Whatever takes too long is found by a periodic check, not by a timer for each thing that
 //! may. However many calls a connection carries, it is checked once a second, or more often
-//! only if its timeouts are shorter than two seconds.
+//! only if its timeouts are shorter than two seconds. An idle one is not checked until its idle
+//! timeout.
 
 use std::{
     future::Future,
@@ -19,8 +20,11 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use super::inline::Inline;
 use crate::{
     accept::{guard::FrameMonitor, request::Requests},
-    clients::{ClientConnection, Idle, StreamTable},
+    clients::{ClientConnection, HANDOVER_GRACE, Idle, SPARE_STREAMS, StreamTable},
 };
+
+/// An idle timeout may be longer than a timer can be set for.
+const LONGEST_DOZE: Duration = Duration::from_secs(3_600);
 
 /// Why a connection is no longer served.
 pub(super) enum Closed<T> {
@@ -48,6 +52,8 @@ pub(super) struct Lifecycle<'a, C> {
     idle_for: Duration,
     /// Its place in line to make room for others, while it is idle.
     idle: Option<Idle<'a>>,
+    /// Since when it has not been checked, because it is idle.
+    dozes_since: Option<Instant>,
     leaving: Option<Leaving>,
 }
 
@@ -56,6 +62,8 @@ struct Leaving {
     asked: Instant,
     /// Since when it has had no open stream and has taken no bytes.
     quiet_since: Instant,
+    /// The next process waits for its end.
+    hands_over: bool,
 }
 
 impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
@@ -78,6 +86,7 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
             streams_opened: 0,
             idle_for: Duration::ZERO,
             idle: None,
+            dozes_since: None,
             leaving: None,
         }
     }
@@ -94,6 +103,7 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
         mut drain: Pin<&mut impl Future<Output = ()>>,
         mut leave: impl FnMut(&mut C),
     ) -> Poll<Closed<C::Output>> {
+        self.wake();
         loop {
             let ended = Pin::new(&mut self.inline).poll(cx);
             // Streams that are polled here do not count: an answer ends its stream here, but
@@ -130,8 +140,15 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
                 // after its stream here has ended.
                 if self.monitor.has_written() || self.inline.open() > 0 {
                     leaving.quiet_since = Instant::now();
-                } else if leaving.quiet_since.elapsed() >= patience {
+                } else if leaving.quiet_since.elapsed() >= patience
+                    || open == 0
+                        && leaving.hands_over
+                        && leaving.quiet_since.elapsed() >= HANDOVER_GRACE
+                {
                     return Poll::Ready(Closed::Unresponsive);
+                }
+                if leaving.hands_over {
+                    self.checks.reset_after(HANDOVER_GRACE / 8);
                 }
                 continue; // polls for the next check
             }
@@ -147,16 +164,51 @@ impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
             }
             if unwanted || drain.as_mut().poll(cx).is_ready() {
                 let asked = Instant::now();
+                let hands_over = !unwanted && self.client.clients().is_inherited();
+                if hands_over {
+                    self.checks.reset_immediately();
+                }
                 self.leaving = Some(Leaving {
                     asked,
                     quiet_since: asked,
+                    hands_over,
                 });
                 self.client.set_spare_streams(self.table.spare(), true);
                 self.idle = None;
                 leave(self.inline.connection().get_mut());
-            } else if !check_due {
+            } else if !check_due || in_use == 0 && self.doze(cx) {
                 return Poll::Pending;
             }
+        }
+    }
+
+    /// Puts off the checks of an idle connection until shortly before its idle timeout, if they can
+    /// find nothing else. Returns whether it has.
+    fn doze(&mut self, cx: &mut Context<'_>) -> bool {
+        let rest = self
+            .client
+            .guards()
+            .idle_timeout
+            .saturating_sub(self.idle_for + self.checks.period());
+        if self.idle.is_none()
+            || rest.is_zero()
+            || self.table.spare() > SPARE_STREAMS
+            || self.monitor.is_incomplete_for(Duration::ZERO)
+        {
+            return false;
+        }
+        self.checks.reset_after(rest.min(LONGEST_DOZE));
+        self.dozes_since = self.checks.poll_tick(cx).is_pending().then(Instant::now);
+        self.dozes_since.is_some()
+    }
+
+    /// Resumes the checks, since something has happened.
+    fn wake(&mut self) {
+        if let Some(since) = self.dozes_since.take() {
+            self.idle_for += since.elapsed();
+            self.table.advance(since.elapsed());
+            self.monitor.resume();
+            self.checks.reset();
         }
     }
 

@@ -66,7 +66,12 @@ impl<IO: AsyncRead + AsyncWrite + Unpin, F> Machine<IO, F> {
         let client = around.requests.client();
         let (least, most) = CONNECTION_WINDOW;
         let share = u32::try_from(client.share_of_bytes()).unwrap_or(most);
-        let window = share.clamp(least, most);
+        let afforded = client
+            .share_of_memory()
+            .and_then(|it| u32::try_from(it).ok());
+        let window = share
+            .clamp(least, most)
+            .min(afforded.map_or(most, |it| it.max(least / 4)));
         let handshake = Builder::new()
             .max_concurrent_streams(client.guards().max_streams)
             .max_header_list_size(client.guards().max_header_bytes)

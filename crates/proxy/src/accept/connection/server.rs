@@ -1,9 +1,10 @@
 //! The listener: accepts connections, gives each a task of its own, and drains them.
 //!
 //! A client that had connected before a drain began is still served. Where the socket is kept
-//! open for the next process, clients that were not accepted yet are left to that process.
+//! open for the next process, clients that were not accepted yet are left to that process. If
+//! the drain then takes long, they are served here after all, until it is over.
 
-use std::{future::Future, io, pin::pin, sync::Arc, time::Duration};
+use std::{fmt, future::Future, io, pin::pin, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use bytes::BytesMut;
@@ -22,7 +23,7 @@ use tokio::{
     io::AsyncReadExt,
     sync::watch,
     task::{JoinSet, coop::unconstrained},
-    time::timeout,
+    time::{MissedTickBehavior, interval, timeout},
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
@@ -35,13 +36,35 @@ use crate::{
 /// Bytes that are read before the TLS handshake: a client's hello, or most of it.
 const HELLO: usize = 1 << 10;
 
+/// How long a drain leaves new clients of an inherited socket waiting.
+const UNSERVED: Duration = Duration::from_millis(700);
+
+/// What is left when a listener stops accepting.
+struct Stopped {
+    connections: JoinSet<()>,
+    /// Serves an inherited socket again.
+    reopen: Option<Box<dyn FnOnce() -> Server + Send>>,
+}
+
+impl Stopped {
+    async fn ended(&mut self) {
+        while self.connections.join_next().await.is_some() {}
+    }
+}
+
+impl fmt::Debug for Stopped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.connections.fmt(f)
+    }
+}
+
 /// A listening server.
 #[derive(Debug)]
 pub struct Server {
     address: ListenAddress,
     tls: Option<ServerTls>,
     draining: watch::Sender<bool>,
-    accepting: tokio::task::JoinHandle<JoinSet<()>>,
+    accepting: tokio::task::JoinHandle<Stopped>,
 }
 
 impl Server {
@@ -84,13 +107,12 @@ impl Server {
     {
         let address = listener.address().clone();
         let (draining, drain) = watch::channel(false);
-        let clients = Clients::new(refusals, drain.clone());
         let accepting = accept(
             listener,
             speaks_http1,
             tls.clone(),
             guards,
-            clients,
+            refusals,
             drain,
             answer,
         );
@@ -123,18 +145,40 @@ impl Server {
 
     /// The same, with as long as it takes until `over`.
     pub async fn drain_until(self, over: impl Future<Output = ()>) -> usize {
-        // The receivers may all be gone: then there is nothing to drain.
-        let _ = self.draining.send(true);
-        let Ok(mut connections) = self.accepting.await else {
+        let Some(mut stopped) = self.stop().await else {
             return 0;
         };
-        let all_ended = async { while connections.join_next().await.is_some() {} };
-        tokio::select! {
+        let (mut over, mut stand_in) = (pin!(over), None);
+        let all_ended = async {
+            if timeout(UNSERVED, stopped.ended()).await.is_err() {
+                stand_in = stopped.reopen.take().map(|reopen| reopen());
+                stopped.ended().await;
+            }
+        };
+        let is_over = tokio::select! {
             biased;
-            () = all_ended => return 0,
-            () = over => {}
+            () = all_ended => false,
+            () = &mut over => true,
+        };
+        let mut closed = stopped.connections.len();
+        if let Some(stand_in) = stand_in
+            && let Some(mut late) = stand_in.stop().await
+        {
+            if timeout(UNSERVED, late.ended()).await.is_err() && !is_over {
+                tokio::select! {
+                    () = late.ended() => {}
+                    () = over => {}
+                }
+            }
+            closed += late.connections.len();
         }
-        connections.len()
+        closed
+    }
+
+    async fn stop(self) -> Option<Stopped> {
+        // The receivers may all be gone: then there is nothing to drain.
+        let _ = self.draining.send(true);
+        self.accepting.await.ok()
     }
 }
 
@@ -143,14 +187,18 @@ async fn accept<F, Fut>(
     speaks_http1: SpeaksHttp1,
     tls: Option<ServerTls>,
     guards: Arc<ArcSwap<Guards>>,
-    clients: Arc<Clients>,
+    refusals: Arc<Refusals>,
     drain: watch::Receiver<bool>,
     answer: F,
-) -> JoinSet<()>
+) -> Stopped
 where
     F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
 {
+    let clients = Clients::new(Arc::clone(&refusals), drain.clone());
+    clients.set_inherited(listener.is_inherited());
+    let mut pulse = interval(Duration::from_secs(1));
+    pulse.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut connections = JoinSet::new();
     let admit = |(socket, peer): (Box<dyn Stream>, String), connections: &mut JoinSet<()>| {
         let guards = guards.load_full();
@@ -181,6 +229,7 @@ where
         tokio::select! {
             biased;
             () = &mut closes => break,
+            _ = pulse.tick() => clients.beat(),
             // Connections are reaped as they end.
             Some(_) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
@@ -193,7 +242,12 @@ where
         }
     }
     if listener.is_inherited() {
-        return connections;
+        let reopen =
+            move || Server::with_http1(listener, tls, guards, refusals, answer, speaks_http1);
+        return Stopped {
+            connections,
+            reopen: Some(Box::new(reopen)),
+        };
     }
     // Accepts those that are already in line, but not everybody who comes after them.
     for _ in 0..BACKLOG {
@@ -204,7 +258,10 @@ where
             None => break,
         }
     }
-    connections
+    Stopped {
+        connections,
+        reopen: None,
+    }
 }
 
 /// The socket that calls go over, once its client may begin: inside TLS, if the listener has any.

@@ -155,3 +155,30 @@ async fn room_that_calls_are_using_is_no_reason_to_leave() {
     sleep(LONG).await;
     assert_eq!((left(&callers), listener.refused()), (5, [0, 0]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_connection_is_not_woken_until_its_timeout() {
+    let (listener, guards) = (Listener::new(), Arc::new(Guards::default()));
+    let (client, server) = duplex(1 << 20);
+    let (_calls, connection) = h2::client::handshake(client).await.expect("it has room");
+    tokio::spawn(connection);
+    let accepted = listener
+        .clients
+        .admit("a client".into(), Arc::clone(&guards));
+    let answer = async |_| Response::new(ResponseBody::Nothing);
+    let mut served = pin!(serve(
+        server,
+        None,
+        accepted,
+        listener.drain.subscribe(),
+        answer
+    ));
+    let (began, mut polls) = (tokio::time::Instant::now(), 0);
+    poll_fn(|cx| {
+        polls += 1;
+        served.as_mut().poll(cx)
+    })
+    .await;
+    assert!(polls < 20, "{polls}");
+    assert_eq!(began.elapsed().as_secs(), guards.idle_timeout.as_secs());
+}

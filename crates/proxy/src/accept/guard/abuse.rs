@@ -282,6 +282,11 @@ impl AbuseDetector {
         passed.max(before)
     }
 
+    /// Takes the listener's `pulse` for the last look, so that an idle time is no standstill.
+    pub(super) fn resume(&mut self, pulse: Option<(Instant, Duration)>) {
+        self.looked_at = pulse;
+    }
+
     /// All that the client had sent has been read, so what comes now was sent just now.
     pub(super) fn caught_up(&mut self) {
         (self.pardoned, self.has_pardoned) = (0, false);

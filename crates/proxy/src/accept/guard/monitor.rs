@@ -20,7 +20,10 @@ use tokio::{
 };
 
 use super::abuse::{Abuse, AbuseDetector};
-use crate::clients::{ClientConnection, ReadBudget};
+use crate::{
+    clients::{ClientConnection, ReadBudget},
+    memory::{self, Intake},
+};
 
 /// Bytes of the answers to a few pings, 17 each.
 const PONGS: usize = 256;
@@ -85,6 +88,11 @@ impl FrameMonitor {
         let (now, detector) = (now(), &mut self.lock().detector);
         detector.look(now);
         detector.is_incomplete_for(span, now)
+    }
+
+    /// The connection is checked again, after a time without checks.
+    pub(crate) fn resume(&self) {
+        self.lock().detector.resume(self.client.clients().pulse());
     }
 
     /// Whether the client has taken anything since this was last true. The answers to a few
@@ -153,13 +161,22 @@ pub(crate) struct MonitoredSocket<IO> {
 }
 
 impl<IO> MonitoredSocket<IO> {
-    /// Ready once the client may be read: it has waited, or answers have paid for it.
+    /// Ready once the client may be read: it has waited, or answers have paid for it; and the
+    /// memory budget does not hold clients back.
     fn poll_throttled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while self.monitor.lock().detector.is_throttled() {
             if let Some(throttled) = &mut self.throttled {
                 ready!(throttled.as_mut().poll(cx));
             }
             self.throttled = self.monitor.throttle().map(|delay| Box::pin(sleep(delay)));
+        }
+        while memory::intake() == Intake::Held {
+            ready!(
+                self.throttled
+                    .insert(Box::pin(sleep(4 * memory::RECHECK)))
+                    .as_mut()
+                    .poll(cx)
+            );
         }
         self.throttled = None;
         Poll::Ready(())

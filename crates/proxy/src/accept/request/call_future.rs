@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use http::{Response, request::Parts};
 use pin_project_lite::pin_project;
@@ -20,6 +19,7 @@ use tokio::time::{Sleep, sleep};
 
 use super::{
     dispatch::{Dispatcher, origin_of},
+    kept::Kept,
     read_body::BodyReader,
     response::{self, ResponseBody},
 };
@@ -27,6 +27,7 @@ use crate::{
     breaker::Breaker,
     call::{Origin, Submit},
     clients::ClientConnection,
+    memory::Charge,
     route::{
         decide::{Finding, Reason},
         table::MethodRoute,
@@ -71,12 +72,13 @@ pin_project! {
             method: usize,
             entries: u32,
             record: Option<Arc<CallRecord>>,
-            kept: Option<(Box<Arrived>, Bytes)>,
+            kept: Option<Box<Kept>>,
+            charge: Charge,
             #[pin]
             answer: A,
         },
         Forwarding { response: BoxFuture<'static, Response<ResponseBody>> },
-        Refused { response: Option<Response<ResponseBody>> },
+        Refused { response: Option<Box<Response<ResponseBody>>> },
     }
 }
 
@@ -103,8 +105,8 @@ impl<A> Step<A> {
         }
     }
 
-    pub(super) const fn refused(response: Response<ResponseBody>) -> Self {
-        let response = Some(response);
+    pub(super) fn refused(response: Response<ResponseBody>) -> Self {
+        let response = Some(Box::new(response));
         Self::Refused { response }
     }
 }
@@ -139,6 +141,7 @@ impl<S: Submit> Future for CallFuture<S> {
                     record,
                     kept,
                     answer,
+                    ..
                 } => {
                     let outcome = ready!(answer.poll(cx));
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
@@ -148,13 +151,13 @@ impl<S: Submit> Future for CallFuture<S> {
                         _ => None,
                     };
                     if let Some(reason) = reason
-                        && let Some((call, body)) = kept.take()
+                        && let Some((call, body)) = kept.take().map(|kept| kept.restore())
                     {
                         dispatcher.methods[*method]
                             .metrics
                             .on_alone(reason.label(), *entries);
                         this.step
-                            .set(dispatcher.single(*call, Some(body), Some(reason), None));
+                            .set(dispatcher.single(call, body, Some(reason), None));
                         continue;
                     }
                     dispatcher.reply(*method, *entries, record.as_deref(), outcome, this.from)
@@ -185,7 +188,7 @@ impl<S: Submit> Future for CallFuture<S> {
                     ready!(response.poll_unpin(cx))
                 }
                 StepProjection::Refused { response } => {
-                    response.take().expect("a call is answered once")
+                    *response.take().expect("a call is answered once")
                 }
             };
             response::count_unread(&mut response, this.from);

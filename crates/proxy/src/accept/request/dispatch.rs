@@ -22,6 +22,7 @@ use tonic::{Code, Status, body::Body};
 use super::{
     call_future::{Arrived, CallFuture, Step},
     incoming_body::IncomingBody,
+    kept::Kept,
     observe::{ObservedBody, Observer},
     read_body::{BodyReader, ReadError},
     relayed,
@@ -35,6 +36,7 @@ use crate::{
     },
     clients::{ClientConnection, header_bytes},
     forward::Forwarder,
+    memory::Charge,
     route::{
         caller,
         decide::{Decision, Finding, Reason, Windows, decide},
@@ -308,13 +310,21 @@ impl<S: Submit> Dispatcher<S> {
         if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {
             line.on_batch(Arc::clone(record));
         }
+        let (deadline, charge) = (
+            call.body.deadline,
+            Charge::of_message(piece.message().len()),
+        );
+        let kept = match body {
+            Some(body) => Some(Box::new(Kept::of(*call, body, caller.identity.clone()))),
+            None => None,
+        };
         let answer = self.batched.submit(Call {
             method,
             group: 0, // set when the call's group is found (`shard.rs`)
             piece,
             identity: caller.identity,
             authority: caller.authority,
-            deadline: call.body.deadline,
+            deadline,
             record: record.clone(),
             is_unrecorded: caller.is_unrecorded,
             barrier_guard: None, // set where its method has a barrier
@@ -323,7 +333,8 @@ impl<S: Submit> Dispatcher<S> {
             method,
             entries: inspected.entries,
             record,
-            kept: body.map(|body| (call, body)),
+            kept,
+            charge,
             answer,
         }
     }
@@ -358,6 +369,7 @@ impl<S: Submit> Dispatcher<S> {
             route.admit(deadline, unary.map(|it| move || size(it)))
         });
         let body = body.into_body(whole);
+        let charge = Charge::of_message(body.whole().map_or(0, Bytes::len));
         let from = Arc::clone(body.from());
         let observer = match route.spec.merge {
             Merge::Observe(method) => self.observer.as_ref().map(|it| (Arc::clone(it), method)),
@@ -374,6 +386,7 @@ impl<S: Submit> Dispatcher<S> {
         // Boxed, or each future that it passes through would hold a copy.
         let request = Box::new(Request::from_parts(head, body));
         let response = Box::pin(async move {
+            let _charge = charge;
             // Lets the connection notice that the call has been reset. Sent and reset at once, it
             // is work for the upstream, which may then close a connection that others share.
             if from.is_suspect() {
@@ -412,10 +425,14 @@ impl<S: Submit> Dispatcher<S> {
         let (code, why) = match refused {
             // The policy has been reloaded since the connection began.
             _ if !self.table().http1 => (StatusCode::HTTP_VERSION_NOT_SUPPORTED, HTTP_1.to_owned()),
-            Some(status) if status.code() == Code::ResourceExhausted => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                format!("{}\n", status.message()),
-            ),
+            Some(status)
+                if matches!(status.code(), Code::ResourceExhausted | Code::Unavailable) =>
+            {
+                (
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    format!("{}\n", status.message()),
+                )
+            }
             Some(status) => (StatusCode::BAD_REQUEST, format!("{}\n", status.message())),
             // gRPC-Web would carry a call past the checks that the policy declares.
             None if is_checked => {

@@ -21,6 +21,7 @@ use crate::{
     call::status,
     clients::ClientConnection,
     http2::{Inbox, Unread},
+    memory,
     upstream::read_late_end,
 };
 
@@ -196,7 +197,7 @@ impl IncomingBody {
             self.from().refuse(Refusal::UnfinishedBytes);
             return Some(status::too_many_unread());
         } else {
-            return None;
+            return memory::refusal();
         };
         self.from().refuse(refusal);
         let key = refusal.key().expect("a bound is a key of the policy");

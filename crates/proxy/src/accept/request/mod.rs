@@ -3,6 +3,7 @@
 mod call_future;
 mod dispatch;
 mod incoming_body;
+mod kept;
 mod observe;
 mod read_body;
 mod relayed;

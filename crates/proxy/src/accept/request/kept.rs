@@ -1,0 +1,146 @@
+//! What a batched call keeps so that it can still be sent singly.
+//!
+//! Its parsed head takes more than a kilobyte, and keeps the decoder's buffers alive. So the head is
+//! packed into lines, without the metadata that the call shares with others.
+
+use std::{sync::Arc, time::Instant};
+
+use bytes::Bytes;
+use http::{
+    HeaderName, HeaderValue, Request, Uri, Version,
+    request::Parts,
+    uri::{Authority, PathAndQuery},
+};
+
+use super::{call_future::Arrived, incoming_body::IncomingBody, read_body::BodyReader};
+use crate::{call::Identity, route::table::MethodRoute};
+
+pub(super) struct Kept {
+    route: Arc<MethodRoute>,
+    head: PackedHead,
+    body: IncomingBody,
+    deadline: Option<Instant>,
+}
+
+impl Kept {
+    pub(super) fn of(call: Arrived, whole: Bytes, identity: Option<Arc<Identity>>) -> Self {
+        Self {
+            route: call.route,
+            head: PackedHead::of(&call.head, identity),
+            deadline: call.body.deadline,
+            body: call.body.into_body(Some(whole)),
+        }
+    }
+
+    /// The call again, and its whole body.
+    pub(super) fn restore(self) -> (Arrived, Option<Bytes>) {
+        let whole = self.body.whole().cloned();
+        let call = Arrived {
+            route: self.route,
+            head: self.head.unpack().expect("it was packed from a valid head"),
+            body: BodyReader::new(self.body, usize::MAX, self.deadline),
+            finding: None,
+        };
+        (call, whole)
+    }
+}
+
+/// The head of a gRPC call.
+struct PackedHead {
+    /// Scheme, authority and path, then names and values in turn. None can contain a line feed.
+    lines: Box<[u8]>,
+    identity: Option<Arc<Identity>>,
+}
+
+impl PackedHead {
+    fn of(head: &Parts, identity: Option<Arc<Identity>>) -> Self {
+        let mut lines = Vec::with_capacity(512);
+        let mut put = |line: &[u8]| {
+            lines.extend_from_slice(line);
+            lines.push(b'\n');
+        };
+        put(head.uri.scheme_str().unwrap_or_default().as_bytes());
+        put(head
+            .uri
+            .authority()
+            .map_or("", Authority::as_str)
+            .as_bytes());
+        put(head
+            .uri
+            .path_and_query()
+            .map_or("/", PathAndQuery::as_str)
+            .as_bytes());
+        for (name, value) in &head.headers {
+            let shared = identity.as_ref().filter(|it| it.headers.contains_key(name));
+            if shared.is_none_or(|it| it.headers.get_all(name) != head.headers.get_all(name)) {
+                put(name.as_ref());
+                put(value.as_bytes());
+            }
+        }
+        Self {
+            lines: lines[..].into(),
+            identity,
+        }
+    }
+
+    fn unpack(&self) -> Option<Parts> {
+        let mut lines = self.lines.split(|byte| *byte == b'\n');
+        let uri = match (lines.next()?, lines.next()?) {
+            ([], _) => Uri::builder(),
+            (scheme, authority) => Uri::builder().scheme(scheme).authority(authority),
+        };
+        let uri = uri.path_and_query(lines.next()?).build().ok()?;
+        let (mut head, ()) = Request::post(uri)
+            .version(Version::HTTP_2)
+            .body(())
+            .ok()?
+            .into_parts();
+        while let Some((name, value)) = lines.next().zip(lines.next()) {
+            head.headers.append(
+                HeaderName::from_lowercase(name).ok()?,
+                HeaderValue::from_bytes(value).ok()?,
+            );
+        }
+        if let Some(identity) = &self.identity {
+            let own = std::mem::replace(&mut head.headers, identity.headers.clone());
+            head.headers.extend(own);
+        }
+        Some(head)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn head(uri: &str, fields: &[(&str, &str)]) -> Parts {
+        let request = fields
+            .iter()
+            .fold(Request::post(uri), |request, (name, value)| {
+                request.header(*name, *value)
+            });
+        request.body(()).expect("it is valid").into_parts().0
+    }
+
+    #[test]
+    fn a_head_is_restored_whole_and_keeps_no_copy_of_its_token() {
+        let token = "t".repeat(4_000);
+        let shared = head("/", &[("authorization", &token), ("baggage", "a=1")]).headers;
+        let identity = Arc::new(Identity::new(shared, &[]));
+        for uri in ["/a.B/C", "https://host:1/a.B/C?d"] {
+            let sent = head(
+                uri,
+                &[
+                    ("x", "1"),
+                    ("authorization", &token),
+                    ("baggage", "a=1,b=2"),
+                    ("x", ""),
+                ],
+            );
+            let packed = PackedHead::of(&sent, Some(Arc::clone(&identity)));
+            assert!(packed.lines.len() < 64);
+            let restored = packed.unpack().expect("it is valid");
+            assert_eq!((restored.uri, restored.headers), (sent.uri, sent.headers));
+        }
+    }
+}

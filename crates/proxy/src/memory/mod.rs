@@ -1,0 +1,164 @@
+//! The memory budget of the process. Without one, nothing here has an effect.
+//!
+//! Calls are charged for what they hold. When `rule.rs` finds that too much, clients are first held
+//! back and then shed, and flow-control windows shrink. A call that has been sent is never dropped.
+
+mod replies;
+mod rule;
+mod system;
+
+use std::{
+    sync::{
+        Mutex, OnceLock,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use ferry_layers::{clock::now, lock::lock};
+use tonic::Status;
+
+use self::rule::{Shortage, allowance, floor};
+pub use self::system::cgroup_limit;
+pub(crate) use self::{replies::Reading, rule::Intake};
+
+/// The charge for an open call, with a small message.
+pub(crate) const CALL: usize = 2 << 10;
+/// A message below this size is part of that.
+const SMALL_MESSAGE: usize = 512;
+/// What a connection is taken to need.
+const CONNECTION: usize = 128 << 10;
+/// How long a reading of the resident memory is used, and how often those who wait ask again.
+pub(crate) const RECHECK: Duration = Duration::from_millis(5);
+
+static BUDGET: OnceLock<Budget> = OnceLock::new();
+
+#[derive(Debug, Default)]
+struct Budget {
+    limit: usize,
+    held: AtomicUsize,
+    shed: AtomicU64,
+    /// [`Shortage::is_on`] when it was last asked, so that calls need no lock outside a shortage.
+    is_short: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    resident: Option<(Instant, usize)>,
+    shortage: Shortage,
+}
+
+impl Budget {
+    fn resident(&self) -> usize {
+        system::resident().unwrap_or_else(|| self.held.load(Relaxed))
+    }
+
+    fn allowance(&self, state: &mut State, now: Instant) -> usize {
+        state.resident.take_if(|(at, _)| now >= *at + RECHECK);
+        let (_, resident) = state.resident.get_or_insert_with(|| (now, self.resident()));
+        allowance(self.limit, *resident)
+    }
+
+    fn intake(&self) -> Intake {
+        let held = self.held.load(Relaxed);
+        if held <= floor(self.limit) && !self.is_short.load(Relaxed) {
+            return Intake::Open;
+        }
+        let (now, mut state) = (now(), lock(&self.state));
+        let is_full = held > self.allowance(&mut state, now);
+        let intake = state.shortage.intake(is_full, now);
+        if !self.is_short.swap(state.shortage.is_on(now), Relaxed) && is_full {
+            let limit = self.limit;
+            tracing::warn!(
+                limit,
+                "the memory budget is spent: new calls wait, and are shed if that lasts; raise the memory limit"
+            );
+        }
+        intake
+    }
+}
+
+/// Gives the process a budget of `limit` bytes, before it serves. Later calls change nothing.
+pub fn set_limit(limit: usize) {
+    BUDGET.get_or_init(|| Budget {
+        limit,
+        ..Budget::default()
+    });
+}
+
+/// The budget in bytes.
+pub(crate) fn limit() -> Option<usize> {
+    BUDGET.get().map(|budget| budget.limit)
+}
+
+/// The bytes that count against the budget.
+pub(crate) fn used() -> usize {
+    BUDGET
+        .get()
+        .map(Budget::resident)
+        .or_else(system::resident)
+        .unwrap_or(0)
+}
+
+/// How many calls have been shed for memory.
+pub(crate) fn shed_calls() -> u64 {
+    BUDGET.get().map_or(0, |budget| budget.shed.load(Relaxed))
+}
+
+/// What happens to new calls now. Whoever takes in data asks this first.
+pub(crate) fn intake() -> Intake {
+    BUDGET.get().map_or(Intake::Open, Budget::intake)
+}
+
+/// Whether [`intake`] has lately found the budget spent.
+pub(crate) fn is_short() -> bool {
+    BUDGET
+        .get()
+        .is_some_and(|budget| budget.is_short.load(Relaxed))
+}
+
+/// The status of a call that has not been sent, if it must be shed.
+#[inline]
+pub(crate) fn refusal() -> Option<Status> {
+    (is_short() && intake() == Intake::Shed).then_some(())?;
+    BUDGET.get()?.shed.fetch_add(1, Relaxed);
+    Some(Status::unavailable(
+        "ferry's memory budget is spent, and the call was not sent; retry later, or raise the memory limit",
+    ))
+}
+
+/// Whether a listener with so many `open` connections has room for another.
+pub(crate) fn admits_connection(open: usize) -> bool {
+    BUDGET.get().is_none_or(|budget| {
+        open.saturating_mul(CONNECTION) <= budget.allowance(&mut lock(&budget.state), now())
+    })
+}
+
+/// Changes a charge of `before` bytes.
+pub(crate) fn recharge(before: usize, bytes: usize) {
+    if let Some(budget) = BUDGET.get().filter(|_| before != bytes) {
+        budget.held.fetch_add(bytes.wrapping_sub(before), Relaxed);
+    }
+}
+
+/// Bytes that are charged until this is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Charge(usize);
+
+impl Charge {
+    /// For a message of so many `bytes`, and one copy of it.
+    #[inline]
+    pub(crate) fn of_message(bytes: usize) -> Self {
+        let bytes = if bytes < SMALL_MESSAGE { 0 } else { 2 * bytes };
+        recharge(0, bytes);
+        Self(bytes)
+    }
+}
+
+impl Drop for Charge {
+    #[inline]
+    fn drop(&mut self) {
+        recharge(self.0, 0);
+    }
+}

@@ -1,0 +1,44 @@
+//! Large replies to batches take turns while the budget is spent. Flow control holds back the rest.
+
+use std::time::Duration;
+
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::{Instant, sleep},
+};
+
+use super::{Charge, Intake, RECHECK, intake};
+
+/// A smaller reply fits its flow-control window, so it takes no less memory unread.
+const LARGE: usize = 64 << 10;
+/// The longest wait for each frame. Waiting replies may fill their connection's window, and would
+/// then stall the one whose turn it is.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+static TURN: Semaphore = Semaphore::const_new(1);
+
+/// One reply that is being read.
+#[derive(Debug, Default)]
+pub(crate) struct Reading {
+    _charge: Charge,
+    turn: Option<SemaphorePermit<'static>>,
+}
+
+impl Reading {
+    /// Waits until more may be read of a reply of at least so many `bytes`, of which some are `here`.
+    pub(crate) async fn proceed(&mut self, here: usize, bytes: usize) {
+        if bytes < LARGE {
+            return;
+        }
+        self._charge = Charge::of_message(here);
+        let until = Instant::now() + PATIENCE;
+        while self.turn.is_none()
+            && here < bytes
+            && intake() != Intake::Open
+            && Instant::now() < until
+        {
+            Box::pin(sleep(RECHECK)).await;
+            self.turn = TURN.try_acquire().ok();
+        }
+    }
+}

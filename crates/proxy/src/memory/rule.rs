@@ -1,0 +1,97 @@
+//! When the memory budget is spent, and what then happens to new calls. PURE.
+//!
+//! Neither figure is enough by itself. Resident memory includes everything, also the store, but the
+//! allocator returns it late, so calls would be shed long after a burst. What open calls hold is
+//! current, but only an estimate. So the resident memory decides how much they may hold.
+
+use std::time::{Duration, Instant};
+
+/// How long clients are held back before their calls are shed.
+const HOLD: Duration = Duration::from_secs(1);
+/// A shortage is over once there has been room for so long.
+const CALM: Duration = Duration::from_secs(5);
+
+/// What happens to new calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Intake {
+    Open,
+    /// Their sockets are not read.
+    Held,
+    Shed,
+}
+
+/// What calls may hold however much is resident, so that some are always served.
+pub(super) const fn floor(limit: usize) -> usize {
+    limit / 256
+}
+
+/// What calls may hold. A message counts twice, so each can still be copied into a batch. The last
+/// tenth of the `limit` is for the program's code and the kernel's socket buffers.
+pub(super) fn allowance(limit: usize, resident: usize) -> usize {
+    if resident < limit / 2 {
+        return usize::MAX;
+    }
+    let free = (limit - limit / 10).saturating_sub(resident);
+    (2 * free).max(floor(limit))
+}
+
+/// A time in which the budget is spent again and again.
+#[derive(Debug, Default)]
+pub(super) struct Shortage {
+    last_full: Option<Instant>,
+    /// Since when there has been no room at all.
+    full_since: Option<Instant>,
+    /// Holding clients back has not helped.
+    sheds: bool,
+}
+
+impl Shortage {
+    pub(super) fn is_on(&self, now: Instant) -> bool {
+        self.last_full.is_some_and(|at| now < at + CALM)
+    }
+
+    pub(super) fn intake(&mut self, is_full: bool, now: Instant) -> Intake {
+        if !self.is_on(now) {
+            *self = Self::default();
+        }
+        if !is_full {
+            self.full_since = None;
+            return Intake::Open;
+        }
+        self.last_full = Some(now);
+        self.sheds |= now >= *self.full_since.get_or_insert(now) + HOLD;
+        if self.sheds {
+            Intake::Shed
+        } else {
+            Intake::Held
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_allowance_is_unbounded_below_half_and_never_zero() {
+        let allowed = [1_279, 1_280, 2_000, 9_000].map(|resident| allowance(2_560, resident));
+        assert_eq!(allowed, [usize::MAX, 2_048, 608, 10]);
+    }
+
+    #[test]
+    fn calls_are_shed_only_after_holding_them_back_has_failed() {
+        let (start, mut shortage) = (Instant::now(), Shortage::default());
+        for (ms, is_full, intake) in [
+            (0, true, Intake::Held),
+            (900, false, Intake::Open),
+            (1_000, true, Intake::Held),
+            (2_000, true, Intake::Shed),
+            (2_100, false, Intake::Open),
+            (2_200, true, Intake::Shed),
+            (8_000, true, Intake::Held),
+        ] {
+            let now = start + Duration::from_millis(ms);
+            assert_eq!(shortage.intake(is_full, now), intake, "at {ms} ms");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Collectors that decide at each scrape what they show.
+
+use std::sync::Mutex;
+
+use ferry_base::telemetry::{names, opts};
+use ferry_layers::lock::lock;
+use prometheus::{
+    IntCounter, IntGauge, Registry,
+    core::{Collector, Desc},
+    proto::MetricFamily,
+};
+
+use crate::memory;
+
+/// A histogram that is exported from its first observation on. Each bucket is a series.
+pub(super) struct OnceUsed(pub(super) prometheus::Histogram);
+
+impl Collector for OnceUsed {
+    fn desc(&self) -> Vec<&Desc> {
+        self.0.desc()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        match self.0.get_sample_count() {
+            0 => Vec::new(),
+            _ => self.0.collect(),
+        }
+    }
+}
+
+/// A metric, and what brings it up to date.
+struct Refreshed<M, F>(M, Mutex<F>);
+
+impl<M: Collector, F: Fn(&M) + Send> Collector for Refreshed<M, F> {
+    fn desc(&self) -> Vec<&Desc> {
+        self.0.desc()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        lock(&self.1)(&self.0);
+        self.0.collect()
+    }
+}
+
+/// Registers a gauge that is `read` at each scrape.
+pub(super) fn gauge(
+    registry: &Registry,
+    name: &'static str,
+    read: impl Fn() -> usize + Send + 'static,
+) -> prometheus::Result<()> {
+    let refresh = move |gauge: &IntGauge| gauge.set(i64::try_from(read()).unwrap_or(i64::MAX));
+    registry.register(Box::new(Refreshed(
+        IntGauge::with_opts(opts(name))?,
+        Mutex::new(refresh),
+    )))
+}
+
+/// Registers the metrics of the memory budget.
+pub(super) fn budget(registry: &Registry) -> prometheus::Result<()> {
+    gauge(registry, names::MEMORY_LIMIT, || {
+        memory::limit().unwrap_or(0)
+    })?;
+    gauge(registry, names::MEMORY_USED, memory::used)?;
+    let refresh = |shed: &IntCounter| shed.inc_by(memory::shed_calls() - shed.get());
+    registry.register(Box::new(Refreshed(
+        IntCounter::with_opts(opts(names::MEMORY_SHED))?,
+        Mutex::new(refresh),
+    )))
+}

@@ -1,0 +1,54 @@
+//! How many threads and how much memory the process may use.
+
+use std::{env, num::NonZeroUsize, thread::available_parallelism};
+
+use anyhow::{Context, Result};
+use ferry_proxy::memory;
+
+const THREADS: &str = "TOKIO_WORKER_THREADS";
+const MEMORY: &str = "FERRY_MEMORY_LIMIT";
+
+/// Each thread has its own heap, and a pod without a CPU limit sees all cores of its node.
+const MOST_THREADS_BY_DEFAULT: usize = 8;
+/// A smaller limit probably lacks its unit.
+const LEAST_MEMORY: u64 = 16 << 20;
+
+/// The number of threads that serve calls.
+pub(super) fn threads() -> Result<usize> {
+    let Some(told) = env::var_os(THREADS) else {
+        return Ok(
+            available_parallelism().map_or(1, |cores| cores.get().min(MOST_THREADS_BY_DEFAULT))
+        );
+    };
+    let count = told.to_str().and_then(|text| text.parse().ok());
+    count.map(NonZeroUsize::get).with_context(|| {
+        format!(
+            "{THREADS} {}: must be a number of threads; leave it out for the default",
+            told.display()
+        )
+    })
+}
+
+/// Sets the memory budget: the variable's, or else the cgroup's limit.
+pub(super) fn limit_memory() -> Result<()> {
+    let limit = match env::var_os(MEMORY).filter(|told| !told.is_empty()) {
+        None => memory::cgroup_limit(),
+        Some(told) if told == "off" => None,
+        Some(told) => {
+            let size = told
+                .to_str()
+                .and_then(|text| parse_size::parse_size(text.trim()).ok());
+            let size = size.filter(|size| *size >= LEAST_MEMORY);
+            Some(size.with_context(|| {
+                format!(
+                    "{MEMORY} {}: must be a size of at least 16MiB, or off",
+                    told.display()
+                )
+            })?)
+        }
+    };
+    if let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) {
+        memory::set_limit(limit);
+    }
+    Ok(())
+}
