@@ -11,17 +11,17 @@ pub(super) static CLIENT_TLS: Keys = Keys::new(&[
     key("ca", Text)
         .unset("the system's CAs")
         .example("ca.pem")
-        .help("The CA that issued the upstream's certificate."),
+        .help("The CA that issued the server's certificate."),
     key("cert", Text)
         .example("ferry.pem")
-        .help("ferry's own certificate, for an upstream that asks for one."),
+        .help("ferry's own certificate, for a server that asks for one."),
     key("key", Text)
         .example("ferry.key")
         .help("Its private key."),
     key("server_name", Text)
         .unset("the endpoint's host")
         .example("orders.example")
-        .help("The name in the upstream's certificate."),
+        .help("The name in the server's certificate."),
 ]);
 
 /// The section as written in the file.

@@ -50,10 +50,11 @@ pub(super) const PIPELINE: Key = key("pipeline", OneOf(&names(&PIPELINES)))
 /// With less than the lower bound, ferry would do little but make snapshots.
 pub(super) const LOG_MAX: Key = key("log_max", Size("1MiB", "1024GiB"))
     .default("1GiB")
-    .example("256MiB")
+    .example("8MiB")
     .help(
         "How large a group's log may grow before ferry flushes the state and drops the log up to \
-         it. ferry does so after 16MiB at the latest.",
+         it. Values above 16MiB, including the default, count as 16MiB for this, and affect only \
+         the size of the log's write buffers.",
     );
 
 /// Reads the `embedded` section.

@@ -74,6 +74,7 @@ pub(crate) static NODE: Keys = Keys::new(&[
     Key {
         name: "snapshot_log_bytes",
         help: "The log size that triggers a snapshot. The state's size applies if that is larger.",
+        example: "256MiB",
         ..LOG_MAX
     },
 ]);

@@ -53,7 +53,7 @@ pub(crate) static TOP: Keys = Keys::new(&[
             "What describes the methods: `reflection` for the upstream's server reflection; .proto \
              files or descriptor sets, which may be gzipped, relative to this file; and folders \
              that have what they import. Google's common protos are built in. Options and imports \
-             may nest 64 levels deep.",
+             may nest 64 levels deep. The embedded store refuses `reflection`.",
         ),
     key("methods", Maps(&method::METHOD))
         .unset("required without `limited`")
@@ -63,7 +63,8 @@ pub(crate) static TOP: Keys = Keys::new(&[
         .example("[{selector: shop.Orders/Search}]")
         .help(
             "Unary methods whose calls are forwarded unchanged, but wait in the queue for the \
-             concurrency limit. For a method that batches, this applies to its unbatched calls.",
+             concurrency limit. For a method that batches, this applies to its unbatched calls. \
+             The embedded store refuses this key.",
         ),
 ]);
 
