@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use ferry_layers::wire::{Reason, Scan};
 use proptest::prelude::*;
 use prost_reflect::{DynamicMessage, Value};
 
@@ -271,4 +272,28 @@ fn no_shipped_policy_has_a_warning() {
     for path in files {
         assert_eq!(warnings(&Policy::read(&path).unwrap()), [""; 0], "{path:?}");
     }
+}
+
+fn record(number: u32, payload: Vec<u8>) -> Vec<u8> {
+    let mut out = Vec::new();
+    prost::encoding::bytes::encode(number, &payload, &mut out);
+    out
+}
+
+#[test]
+fn tensors_and_dimensions_are_bounded_and_values_are_not() {
+    let plan = shipped("kserve").method.plan;
+    let scan = |request: Vec<u8>| plan.scan(&request.into()).unwrap();
+    let dimensions = record(5, record(3, vec![1; 100_000]));
+    let spread = record(5, record(3, vec![1; 1_000])).repeat(100);
+    for request in [dimensions, spread, record(5, Vec::new()).repeat(100_000)] {
+        assert!(matches!(scan(request), Scan::Alone(Reason::ManyFields, _)));
+    }
+    let mut shape = vec![1];
+    prost::encoding::encode_varint(100_000, &mut shape);
+    let texts = record(5, record(8, Vec::new()).repeat(100_000));
+    assert!(matches!(
+        scan(record(5, [record(3, shape), texts].concat())),
+        Scan::Merge(_)
+    ));
 }

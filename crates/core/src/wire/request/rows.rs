@@ -11,7 +11,7 @@ use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes};
 
-use super::piece::Piece;
+use super::{Reason, piece::Piece};
 use crate::wire::{
     encoding::{WireType, put_len, put_tag, records},
     plan::table::{Element, Table},
@@ -73,12 +73,14 @@ pub(crate) enum Node<'a> {
 }
 
 impl Table {
-    /// The number of rows and the skeleton of a request; `None` if its sizes disagree.
-    pub(super) fn measure(&self, request: &[u8]) -> Option<(u32, Bytes)> {
-        let (rows, tree) = read::tree(&self.request, request, None)?;
+    /// The number of rows and the skeleton of a request, unless its sizes disagree, or it has
+    /// `max_parts` fields and dimensions or more.
+    pub(super) fn measure(&self, request: &[u8], max_parts: usize) -> Result<(u32, Bytes), Reason> {
+        let (rows, tree) = read::bounded_tree(&self.request, request, None, max_parts)?;
+        let rows = u32::try_from(rows).map_err(|_| Reason::MixedDiscriminator)?;
         let mut partition = Vec::new();
         skeleton(&tree, &mut partition);
-        Some((u32::try_from(rows).ok()?, partition.into()))
+        Ok((rows, partition.into()))
     }
 
     /// One request with the rows of all `pieces`, which have one skeleton.

@@ -6,6 +6,7 @@ use std::{
     fs,
     io::Read as _,
     path::{Path, PathBuf},
+    rc::Rc,
 };
 
 use ferry_base::proto::GOOGLE;
@@ -20,7 +21,7 @@ use protox::file::{
 };
 
 use super::{
-    editions,
+    editions, footprint,
     nesting::{ShallowFiles, ShallowImports},
 };
 use crate::yaml::regular_file;
@@ -54,6 +55,7 @@ pub(super) fn pool(
     }
     let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"))?;
     if !bytes.starts_with(&GZIP) {
+        footprint::check(&bytes)?;
         return decode(bytes, false);
     }
     let mut inflated = Vec::new();
@@ -62,7 +64,7 @@ pub(super) fn pool(
         Ok(size) if size as u64 > MAX_BYTES => Err(format!(
             "must be at most {MAX_BYTES} bytes when decompressed; leave unused files out of it"
         )),
-        Ok(_) => decode(inflated, false),
+        Ok(_) => footprint::check(&inflated).and_then(|()| decode(inflated, false)),
         Err(error) => Err(format!("cannot be decompressed: {error}")),
     }
 }
@@ -70,6 +72,7 @@ pub(super) fn pool(
 /// The pool of the files that a server has given. Servers often lack imports that only define
 /// options, so a missing one counts as empty.
 pub(super) fn reflected(set: &[u8]) -> Result<DescriptorPool, String> {
+    footprint::check(set)?;
     decode(set.to_vec(), true).or_else(|error| {
         with_all_imports(set)
             .and_then(|it| decode(it, true).ok())
@@ -98,7 +101,7 @@ fn with_all_imports(set: &[u8]) -> Option<Vec<u8>> {
 fn decode(mut bytes: Vec<u8>, may_lack_imports: bool) -> Result<DescriptorPool, String> {
     let set = FileDescriptorSet::decode(&bytes[..]).ok();
     let Some(mut set) = set.filter(|set| !set.file.is_empty()) else {
-        return Err("neither a .proto file nor a compiled descriptor set".into());
+        return Err(footprint::NOT_A_SET.into());
     };
     let file = missing_imports(&set, may_lack_imports);
     set.file.extend(file.iter().cloned());
@@ -113,17 +116,25 @@ fn decode(mut bytes: Vec<u8>, may_lack_imports: bool) -> Result<DescriptorPool, 
             "{name}: {syntax}: must be proto2, proto3 or editions"
         ));
     }
+    if has_editions {
+        bytes = set.encode_to_vec();
+    }
+    // Each attempt decodes the set again, so that only one copy is in memory.
+    drop(set);
+    let decoded = || FileDescriptorSet::decode(&bytes[..]).map_err(|_| footprint::NOT_A_SET);
     // Only this keeps custom options and JSON names.
     if !has_editions && let Ok(pool) = DescriptorPool::decode(&bytes[..]) {
         return Ok(pool);
     }
-    DescriptorPool::from_file_descriptor_set(set.clone()).or_else(|_| {
-        for file in &mut set.file {
-            forget_json_names(&mut file.message_type);
-        }
-        DescriptorPool::from_file_descriptor_set(set)
-            .map_err(|error| format!("{error:?}{}", remedy(&error)))
-    })
+    if let Ok(pool) = DescriptorPool::from_file_descriptor_set(decoded()?) {
+        return Ok(pool);
+    }
+    let mut set = decoded()?;
+    for file in &mut set.file {
+        forget_json_names(&mut file.message_type);
+    }
+    DescriptorPool::from_file_descriptor_set(set)
+        .map_err(|error| format!("{error:?}{}", remedy(&error)))
 }
 
 /// The built-in files that `set` imports and lacks, and empty ones for all others if it `may_lack`
@@ -231,9 +242,10 @@ fn files(root: &Path, folders: &[PathBuf]) -> ShallowImports<ChainFileResolver> 
     // Protobuf's own files come first from the compiler, which does not know the syntax that
     // newer ones on disk are written in.
     files.add(GoogleFileResolver::new());
-    files.add(ShallowFiles(root.to_owned()));
+    let statements = Rc::default();
+    files.add(ShallowFiles(root.to_owned(), Rc::clone(&statements)));
     for folder in folders {
-        files.add(ShallowFiles(folder.clone()));
+        files.add(ShallowFiles(folder.clone(), Rc::clone(&statements)));
     }
     files.add(common());
     ShallowImports::of(files)

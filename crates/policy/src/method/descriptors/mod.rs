@@ -7,6 +7,7 @@
 mod editions;
 pub(super) mod fields;
 mod files;
+mod footprint;
 mod nesting;
 mod value_path;
 

@@ -1,11 +1,12 @@
-//! Bounds how deeply a .proto file may nest, before the compiler reads it. The compiler recurses
-//! for each level, and would overflow its stack.
+//! Bounds the depth and length of .proto files, before the compiler reads them. The compiler
+//! recurses for each level, and takes kilobytes for each statement.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::HashMap,
     fs,
     path::{Path, PathBuf},
+    rc::Rc,
 };
 
 use protox::{
@@ -16,9 +17,12 @@ use protox::{
 /// The most levels of messages, of an option's value, and of an option's name together. It also
 /// bounds a chain of imports.
 const DEPTH_MAX: usize = 64;
+/// The most statements in a file and its imports. Each item of a list counts as one.
+const STATEMENTS_MAX: usize = 100_000;
 
-/// The .proto files below a folder, except those that nest too deeply.
-pub(super) struct ShallowFiles(pub(super) PathBuf);
+/// The .proto files below a folder, except those beyond the bounds. The folders of one compilation
+/// share a count of statements.
+pub(super) struct ShallowFiles(pub(super) PathBuf, pub(super) Rc<Cell<usize>>);
 
 impl ShallowFiles {
     fn all(&self) -> IncludeFileResolver {
@@ -36,8 +40,12 @@ impl FileResolver for ShallowFiles {
         // The compiler says why a file cannot be read.
         let text = path.is_file().then(|| fs::read(&path).ok()).flatten();
         let text = text.unwrap_or_default();
-        if is_too_deep(&text) {
+        let Some(statements) = statements(&text) else {
             return Err(Error::new(TooDeep(name.to_owned(), "messages or options")));
+        };
+        self.1.set(self.1.get() + statements);
+        if self.1.get() > STATEMENTS_MAX {
+            return Err(Error::new(TooLong));
         }
         // protoc accepts a byte order mark and Latin-1 in comments, and this compiler does not.
         match text.strip_prefix(b"\xef\xbb\xbf") {
@@ -94,11 +102,24 @@ impl std::fmt::Debug for TooDeep {
     }
 }
 
-/// Counts open brackets and the dots of a name, outside comments and strings.
-fn is_too_deep(mut text: &[u8]) -> bool {
+#[derive(thiserror::Error)]
+#[error("must have at most {STATEMENTS_MAX} statements with its imports; leave unused ones out")]
+struct TooLong;
+
+impl std::fmt::Debug for TooLong {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+/// Counts the statements outside comments and strings; `None` if open brackets and the dots of a
+/// name nest too deeply.
+fn statements(mut text: &[u8]) -> Option<usize> {
+    let mut statements = 0;
     let (mut brackets, mut dots) = (0_usize, 0);
     while let [first, rest @ ..] = text {
         text = rest;
+        statements += usize::from(matches!(first, b';' | b',' | b'{' | b'['));
         match (first, rest) {
             (b'/', [b'/', ..]) | (b'#', _) => text = after(rest, b"\n"),
             (b'/', [b'*', rest @ ..]) => text = after(rest, b"*/"),
@@ -110,10 +131,10 @@ fn is_too_deep(mut text: &[u8]) -> bool {
             _ => {}
         }
         if brackets + dots > DEPTH_MAX {
-            return true;
+            return None;
         }
     }
-    false
+    Some(statements)
 }
 
 fn after<'a>(text: &'a [u8], end: &[u8]) -> &'a [u8] {
@@ -159,6 +180,14 @@ mod tests {
                       descriptors: [s.proto]\n\
                       methods: [{selector: s.O/P, call: s.O/Q, batched_field: a}]\n";
         Policy::load(policy, &home.path().join("p.yaml")).map_err(|faults| faults.to_string())
+    }
+
+    #[test]
+    fn statements_are_bounded_across_imports() {
+        let half = "enum E { A = 0; ".to_owned() + &";".repeat(60_000) + "}";
+        let own = format!("import 'a.proto'; message C0 {{}} {half}");
+        let error = load_beside(&own, [("a.proto".into(), half)]).unwrap_err();
+        assert!(error.contains("at most 100000 statements"), "{error}");
     }
 
     #[test]

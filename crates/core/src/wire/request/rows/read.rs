@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use super::Node;
+use super::{Node, Reason};
 use crate::wire::{
-    encoding::{Record, WireType, records, unpack, varint},
+    encoding::{Record, WireType, records, varint},
     plan::table::{Element, Layout, Role},
 };
 
@@ -15,15 +15,33 @@ pub(crate) fn tree<'a>(
     message: &'a [u8],
     rows: Option<usize>,
 ) -> Option<(usize, Vec<Node<'a>>)> {
+    bounded_tree(layout, message, rows, usize::MAX).ok()
+}
+
+/// The same, but stops at `max_parts` fields and dimensions, which take far more memory in the tree
+/// than on the wire. A list of values is one part.
+pub(super) fn bounded_tree<'a>(
+    layout: &Layout,
+    message: &'a [u8],
+    rows: Option<usize>,
+    max_parts: usize,
+) -> Result<(usize, Vec<Node<'a>>), Reason> {
     let mut reader = Reader {
+        parts_left: max_parts,
         rows,
         counts_values: !has_count(layout),
         filled: 0,
         unfilled: Vec::new(),
     };
-    let mut tree = reader.message(layout, message, Scope::default())?;
-    reader.raw(layout, message, &mut tree)?;
-    Some((reader.rows.filter(|rows| *rows > 0)?, tree))
+    let read = reader.message(layout, message, Scope::default());
+    let read = read.and_then(|(mut tree, _)| {
+        reader.raw(layout, message, &mut tree)?;
+        Some((reader.rows.filter(|rows| *rows > 0)?, tree))
+    });
+    read.ok_or(match reader.parts_left {
+        0 => Reason::ManyFields,
+        _ => Reason::MixedDiscriminator,
+    })
 }
 
 fn has_count(layout: &Layout) -> bool {
@@ -44,6 +62,7 @@ struct Scope {
 }
 
 struct Reader {
+    parts_left: usize,
     rows: Option<usize>,
     /// No field has the number of rows, so the first column shows it.
     counts_values: bool,
@@ -54,13 +73,37 @@ struct Reader {
 }
 
 impl Reader {
+    fn spend(&mut self, parts: usize) -> Option<()> {
+        self.parts_left = self.parts_left.saturating_sub(parts);
+        (self.parts_left > 0).then_some(())
+    }
+
+    /// The records of `message`, with only the first of each list.
+    fn fields(&mut self, layout: &Layout, message: &[u8]) -> Option<Vec<Record>> {
+        let (mut fields, mut lists) = (Vec::new(), Vec::new());
+        for record in records(message) {
+            let record = record.ok()?;
+            if lists.contains(&record.number) {
+                continue;
+            }
+            let role = layout.iter().find(|(own, _)| *own == record.number);
+            if let Some((_, Role::Shape | Role::Valid | Role::Indexes | Role::Values { .. })) = role
+            {
+                lists.push(record.number);
+            }
+            self.spend(1)?;
+            fields.push(record);
+        }
+        Some(fields)
+    }
+
     fn message<'a>(
         &mut self,
         layout: &Layout,
         message: &'a [u8],
         scope: Scope,
-    ) -> Option<Vec<Node<'a>>> {
-        let mut fields: Vec<Record> = records(message).collect::<Result<_, _>>().ok()?;
+    ) -> Option<(Vec<Node<'a>>, Scope)> {
+        let mut fields = self.fields(layout, message)?;
         let is_map = |(_, role): &&(u32, Role)| matches!(role, Role::Columns(it) if it.contains(&(1, Role::Key)));
         for (number, _) in layout.iter().filter(is_map) {
             // Clients write a map in any order.
@@ -82,15 +125,12 @@ impl Reader {
                 seen.push(number);
             }
             let is_len = record.wire == WireType::Len;
-            let list = |element| list(message, &fields, number, element);
+            let list = |element| list(message, number, element);
             tree.push(match role {
                 Role::Raw => continue,
                 Role::Map => Node::MapEntry(whole),
                 Role::Columns(layout) if is_len => {
                     Node::Message(number, self.column(layout, record.payload(message), scope)?)
-                }
-                Role::Shape | Role::Valid | Role::Indexes | Role::Values { .. } if is_again => {
-                    continue;
                 }
                 _ if is_again => return None,
                 Role::Width | Role::Datatype | Role::Key => Node::Same(whole),
@@ -121,7 +161,7 @@ impl Reader {
                 }
                 Role::Message(layout) if is_len => Node::Message(
                     number,
-                    self.message(layout, record.payload(message), scope)?,
+                    self.message(layout, record.payload(message), scope)?.0,
                 ),
                 Role::Unknown | Role::CallId | Role::Message(_) | Role::Columns(_) => return None,
             });
@@ -133,7 +173,7 @@ impl Reader {
             let width = if *is_wide { scope.width? } else { 1 };
             tree.push(values(*number, *element, Cow::Borrowed(&[]), 0, width)?);
         }
-        Some(tree)
+        Some((tree, scope))
     }
 
     /// Reads one column or tensor, which must have values for its rows.
@@ -144,9 +184,7 @@ impl Reader {
         scope: Scope,
     ) -> Option<Vec<Node<'a>>> {
         let before = self.filled;
-        let tree = self.message(layout, column, scope)?;
-        let fields: Vec<_> = records(column).flatten().collect();
-        let scope = self.scope(layout, column, &fields, scope)?;
+        let (tree, scope) = self.message(layout, column, scope)?;
         match self.filled - before {
             0 if scope.valid == Some(0) => {}
             0 => self.unfilled.push(scope),
@@ -180,18 +218,21 @@ impl Reader {
                 WireType::Varint => usize::try_from(record.varint(message)).ok(),
                 _ => None,
             };
-            let list = || numbers(&list(message, fields, *number, Element::Varint)?);
+            let list = || list(message, *number, Element::Varint);
             match role {
                 Role::Count if size()? > 0 => self.agree(size()?)?,
                 Role::Width => scope.width = Some(size()?),
                 Role::Datatype => scope.raw = raw_element(record.payload(message)),
                 Role::Valid => {
                     // A column may have its flags at two levels, of which a server reads one.
-                    let valid = list()?.iter().filter(|flag| **flag != 0).count();
+                    let valid = varints(&list()?)
+                        .try_fold(0, |valid, flag| Some(valid + usize::from(flag? != 0)))?;
                     (*scope.valid.get_or_insert(valid) == valid).then_some(())?;
                 }
                 Role::Shape => {
                     let shape = list()?;
+                    self.spend(Element::Varint.count(&shape)?)?;
+                    let shape = numbers(&shape)?;
                     let (rows, rest) = shape.split_first()?;
                     self.agree(*rows)?;
                     let width = rest
@@ -253,14 +294,12 @@ fn values(
 }
 
 /// The values of the field `number`, one after the other: packed, if they are numbers.
-fn list<'a>(
-    message: &'a [u8],
-    fields: &[Record],
-    number: u32,
-    element: Element,
-) -> Option<Cow<'a, [u8]>> {
+fn list<'a>(message: &'a [u8], number: u32, element: Element) -> Option<Cow<'a, [u8]>> {
     let mut all: Option<Cow<'a, [u8]>> = None;
-    for record in fields.iter().filter(|record| record.number == number) {
+    for record in records(message)
+        .flatten()
+        .filter(|record| record.number == number)
+    {
         let more = match (element, record.wire) {
             (Element::Record, WireType::Len) => &message[record.start..record.end],
             // A later field of bytes would replace the earlier one.
@@ -280,10 +319,13 @@ fn list<'a>(
 }
 
 fn numbers(packed: &[u8]) -> Option<Vec<usize>> {
-    let mut elements = Vec::new();
-    unpack(packed, &mut elements).ok()?;
+    varints(packed).collect()
+}
+
+/// The numbers in `packed`, with `None` for a malformed one.
+fn varints(packed: &[u8]) -> impl Iterator<Item = Option<usize>> {
     let number = |element| usize::try_from(varint(element, 0, 0).ok()?.0).ok();
-    elements.into_iter().map(number).collect()
+    packed.split_inclusive(|byte| *byte < 0x80).map(number)
 }
 
 /// How raw contents of a datatype are encoded, by KServe's "Tensor Data Types".

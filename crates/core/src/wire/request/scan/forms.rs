@@ -47,8 +47,10 @@ impl Plan {
         if let Some(reason) = tally.alone {
             return alone(reason);
         }
-        let Some((entries, partition)) = table.measure(message) else {
-            return alone(Reason::MixedDiscriminator);
+        // A field or a dimension takes at least one byte of the partition.
+        let (entries, partition) = match table.measure(message, MAX_PARTITION) {
+            Ok(measured) => measured,
+            Err(reason) => return alone(reason),
         };
         if partition.len() > MAX_PARTITION {
             return alone(Reason::ManyFields);
