@@ -138,6 +138,16 @@ impl Policy {
         Ok(policy)
     }
 
+    /// Rewrites an `error` about this policy, so that it quotes `${NAME}` for a variable's value.
+    #[doc(hidden)]
+    pub fn redact(&self, error: &str) -> String {
+        let mut found = Found::default();
+        if let Ok(mut root) = tree::parse(&self.text) {
+            spelling::normalize(&mut root, &TOP, &mut found);
+        }
+        found.redactions.apply(None, error)
+    }
+
     /// The built-in policy, which is `policies/embedded.yaml`.
     #[must_use]
     pub fn embedded() -> Self {

@@ -44,6 +44,9 @@ impl Policy {
             };
             faults.extend(told(root.as_ref(), section, key_of, files.load()));
         }
+        for fault in &mut faults {
+            fault.what = self.redact(&fault.what);
+        }
         faults
     }
 }

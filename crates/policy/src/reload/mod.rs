@@ -215,7 +215,7 @@ impl ReloadablePolicy {
             ));
         };
         let before = std::mem::replace(&mut method.mode, mode).name();
-        (self.install)(&policy)?;
+        (self.install)(&policy).map_err(|why| policy.redact(&why))?;
         self.in_force.store(Arc::new(policy));
         let mode = mode.name();
         tracing::warn!(
@@ -268,7 +268,7 @@ impl ReloadablePolicy {
                 method.mode = before.map_or(method.mode, |before| before.mode);
             }
         }
-        (self.install)(&new).map_err(|why| vec![why])?;
+        (self.install)(&new).map_err(|why| vec![new.redact(&why)])?;
         if !new.extensions().reflection.pending.is_empty() {
             *lock(&self.reflected) = None;
         }

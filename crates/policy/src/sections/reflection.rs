@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::yaml::{Found, Section};
+use crate::yaml::{Found, Section, Value};
 
 /// What a policy has to do with the upstream's server reflection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,8 +16,21 @@ pub struct Reflection {
 }
 
 /// Reads the headers. One with an empty value is left out, as for a variable that is not set.
+/// Errors quote neither values nor names, since a missing space makes the value a part of the name.
 pub(super) fn headers(upstream: &Section<'_>, found: &mut Found) -> HeaderMap {
     let mut headers = HeaderMap::new();
+    let is_valid = |value: &Value| match value {
+        Value::Map(all) => all.iter().all(|(_, it)| matches!(it.value, Value::Text(_))),
+        _ => false,
+    };
+    if upstream
+        .node("reflection_headers")
+        .is_some_and(|it| !is_valid(&it.value))
+    {
+        let what = r#"must be a map of names to text, such as {authorization: "Bearer ${TOKEN}"}"#;
+        upstream.fault::<()>("reflection_headers", what, found);
+        return headers;
+    }
     let written = upstream.pairs("reflection_headers", found);
     for (name, value) in written.into_iter().flatten() {
         let both = HeaderName::try_from(&name.value).ok();
@@ -29,7 +42,7 @@ pub(super) fn headers(upstream: &Section<'_>, found: &mut Found) -> HeaderMap {
             }
             None => {
                 let what = "must be a metadata key, with one line of text as its value";
-                name.fault::<()>("upstream.reflection_headers", what, found);
+                found.add::<()>(name.at, format!("upstream.reflection_headers: {what}"));
             }
         }
     }

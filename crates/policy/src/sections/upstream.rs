@@ -321,6 +321,10 @@ fn endpoint(
             path => Some(Endpoint::Unix(path.into())),
         };
     }
+    // Before the next check, which would quote a part of a password.
+    if value.contains(['@', '?']) {
+        return fault("must have nothing but host and port");
+    }
     if let Some((_, after)) = value.split_once('$') {
         let name = after.split([':', '/', '.']).next().unwrap_or_default();
         return fault(&format!("${name} is no host name; write ${{{name}}}"));
@@ -337,7 +341,7 @@ fn endpoint(
     if uri.port_u16().is_none_or(|port| port == 0) {
         return fault("must name a port from 1 to 65535, such as :1228");
     }
-    if uri.path() != "/" || uri.query().is_some() || value.contains('@') {
+    if uri.path() != "/" {
         return fault("must have nothing but host and port");
     }
     Some(Endpoint::Url(uri))

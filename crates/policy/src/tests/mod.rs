@@ -13,6 +13,7 @@ mod other_forms;
 mod poison;
 mod routes;
 mod rows;
+mod secrets;
 mod services;
 mod shapes;
 mod spellings;

@@ -2,6 +2,8 @@
 
 use std::{fmt, path::Path};
 
+use super::redact::Redactions;
+
 /// The most faults to report at once. Nobody reads more, and the file may be hostile.
 const MAX_FAULTS: usize = 200;
 
@@ -65,24 +67,29 @@ impl Faults {
     }
 }
 
-/// Collects the faults while a file is read and checked, and the places that get no further ones.
+/// Collects the faults while a file is read and checked.
 #[derive(Debug, Default)]
-pub(crate) struct Found(Vec<Fault>, Vec<Position>);
+pub(crate) struct Found {
+    faults: Vec<Fault>,
+    /// The places that get no further faults.
+    closed: Vec<Position>,
+    pub(crate) redactions: Redactions,
+}
 
 impl Found {
     /// Adds a fault. Returns `None`, so that a check can end with this call.
     pub(crate) fn add<T>(&mut self, at: Position, what: impl Into<String>) -> Option<T> {
-        if self.1.contains(&at) {
+        if self.closed.contains(&at) {
             return None;
         }
-        if self.0.len() < MAX_FAULTS {
-            self.0.push(Fault {
+        if self.faults.len() < MAX_FAULTS {
+            self.faults.push(Fault {
                 at: Some(at),
                 what: what.into(),
             });
-        } else if self.0.len() == MAX_FAULTS {
+        } else if self.faults.len() == MAX_FAULTS {
             let what = "and more errors than are shown here; fix these first".into();
-            self.0.push(Fault { at: None, what });
+            self.faults.push(Fault { at: None, what });
         }
         None
     }
@@ -91,25 +98,29 @@ impl Found {
     pub(crate) fn add_final(&mut self, at: Position, what: String) {
         self.add::<()>(at, what);
         if !self.is_full() {
-            self.1.push(at);
+            self.closed.push(at);
         }
     }
 
     /// Whether further faults would not be reported.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.len() > MAX_FAULTS
+        self.faults.len() > MAX_FAULTS
     }
 
     /// Returns `checked` if there are no faults, else all faults, in the file's order.
     pub(crate) fn finish<T>(mut self, origin: &str, checked: Option<T>) -> Result<T, Faults> {
         match checked {
-            Some(checked) if self.0.is_empty() => Ok(checked),
+            Some(checked) if self.faults.is_empty() => Ok(checked),
             _ => {
+                for fault in &mut self.faults {
+                    fault.what = self.redactions.apply(fault.at, &fault.what);
+                }
                 // Faults without a place concern the whole file, so they come last.
-                self.0.sort_by_key(|fault| (fault.at.is_none(), fault.at));
+                self.faults
+                    .sort_by_key(|fault| (fault.at.is_none(), fault.at));
                 Err(Faults {
                     origin: origin.to_owned(),
-                    faults: self.0,
+                    faults: self.faults,
                 })
             }
         }

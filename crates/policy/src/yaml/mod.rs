@@ -3,6 +3,7 @@
 pub(crate) mod fault;
 mod key;
 mod numbers;
+mod redact;
 pub(crate) mod regular_file;
 mod section;
 pub(crate) mod spelling;

@@ -2,14 +2,16 @@
 //!
 //! It goes by the tables of keys. Whatever it does not recognize stays, and is reported by a reader.
 
-use std::{env, mem, path::Path};
+use std::{cell::RefCell, env, mem, path::Path};
 
-use super::{At, Found, Keys, Node, Takes, Value, variables};
+use super::{At, Found, Keys, Node, Position, Takes, Value, redact, units, variables};
 
 /// Keys whose values name methods.
 const SELECTORS: [&str; 5] = ["selector", "call", "barrier", "idempotent", "broadcast"];
 /// A value in the place of a map belongs under the first of these keys that the map may have.
 const MAIN_KEYS: [&str; 4] = ["address", "selector", "endpoints", "endpoint"];
+/// Keys that take a URL, which may lack its scheme.
+const URLS: [&str; 5] = ["upstream", "endpoints", "proxy", "traces", "endpoint"];
 
 /// Normalizes the file at `root`, which may have `keys`.
 pub(crate) fn normalize(root: &mut Node, keys: &Keys, found: &mut Found) {
@@ -60,15 +62,72 @@ fn expand(node: &mut Node, (name, path): (&str, &str), found: &mut Found) {
         }
         return;
     };
-    let why = match variables::expand(text, &|name| env::var(name).ok()) {
-        Ok(new) if name == "data_dir" && new != *text && Path::new(text).exists() => format!(
-            "a directory has exactly this name, but it now means {new}; move the directory there, \
-             or write $${{ to keep it"
-        ),
+    let used = RefCell::new(Vec::new());
+    let expanded = variables::expand(text, &|name| {
+        let value = variable(name)?;
+        used.borrow_mut().push((name.to_owned(), value.clone()));
+        Some(value)
+    });
+    let used = used.into_inner();
+    let is_url = (URLS.contains(&name) || text.contains("://")) && !text.starts_with("unix:");
+    let shown = match name {
+        "reflection_headers" => "(not shown)".to_owned(),
+        _ if is_url => redact::without_credentials(text),
+        _ => text.clone(),
+    };
+    // The reader of the headers quotes no value.
+    if let Ok(new) = &expanded
+        && name != "reflection_headers"
+        && (!used.is_empty() || shown != *text)
+    {
+        hide(node.at, new, &shown, found);
+        for (name, value) in &used {
+            found.redactions.variable(node.at, name, value);
+        }
+    }
+    let why = match expanded {
+        Ok(new) if name == "data_dir" && new != *text && Path::new(text).exists() => {
+            "a directory has exactly this name, but variables in it are expanded; move the \
+             directory to the expanded path, or write $${ to keep it"
+                .to_owned()
+        }
         Ok(new) => return *text = new,
         Err(why) => why,
     };
-    found.add_final(node.at, format!("{path}: {text}: {why}"));
+    found.add_final(node.at, format!("{path}: {shown}: {why}"));
+}
+
+fn variable(name: &str) -> Option<String> {
+    #[cfg(test)]
+    if name == "TEST" {
+        return TEST_VARIABLE.with_borrow(Clone::clone);
+    }
+    env::var(name).ok()
+}
+
+/// Makes errors say `shown` for every spelling in which a reader may quote `text`.
+fn hide(at: Position, text: &str, shown: &str, found: &mut Found) {
+    let number = text.trim().replace('_', "").parse::<i128>().ok();
+    let parsed = [
+        number.map(|number| number.to_string()),
+        flag(&Value::Text(text.into())).map(|flag| flag.to_string()),
+        units::size(text).map(units::show_size),
+        units::duration(text).map(units::show_duration),
+        text.strip_prefix("unix:").map(|path| socket(path).into()),
+    ];
+    let texts = [
+        text.to_owned(),
+        text.to_ascii_lowercase(),
+        address(text),
+        endpoint(text),
+        selector(text),
+    ];
+    for spelling in texts.into_iter().chain(parsed.into_iter().flatten()) {
+        found.redactions.value(at, &spelling, shown);
+        // In quotes, a long text is cut short.
+        let quoted = Value::Text(spelling).kind();
+        found.redactions.value(at, &quoted, &format!("\"{shown}\""));
+    }
 }
 
 fn value(node: &mut Node, takes: &Takes, (name, path): (&str, &str), found: &mut Found) {
@@ -249,4 +308,10 @@ pub fn selector(text: &str) -> String {
         Some((service, method)) => format!("{service}/{method}"),
         None => name.to_owned(),
     }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The value of `${TEST}`. Tests cannot safely change the environment.
+    pub(crate) static TEST_VARIABLE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
