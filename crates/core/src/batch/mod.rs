@@ -1,5 +1,7 @@
 //! Single requests in, batches out.
 //!
+//! Start with [`Builder`], which needs only an async function from many items to many results.
+//!
 //! [`BatchLayer`] turns a `Service<Batch<Req>>` into a `Service<Req>`. That service is
 //! always ready; under overload it refuses a request in `call`, at once. It asks the
 //! service below for readiness only when a window is due, and seals the window only when
@@ -35,6 +37,7 @@
 //! # });
 //! ```
 
+mod builder;
 mod callers;
 mod ceiling;
 mod entry;
@@ -62,6 +65,7 @@ mod weight;
 mod window;
 mod worker;
 
+pub use builder::{Batched, Builder};
 pub use callers::Callers;
 pub use entry::{Answering, Batch, Coalesce, Entry, HandedOver, PartOf, Sealing, Stages};
 pub use error::{BatchError, ShedReason};

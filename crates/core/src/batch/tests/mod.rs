@@ -1,5 +1,6 @@
 //! The layers together, in virtual time, over an upstream that a test steers.
 
+mod builder;
 mod busy_key;
 mod cold;
 mod heard;

@@ -1,0 +1,240 @@
+//! Stacks the batch layer and the limit layer on an async function.
+
+use std::{
+    fmt,
+    hash::Hash,
+    num::NonZeroU32,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+use tower::{Service, ServiceBuilder};
+
+use super::{
+    Answer, Batch, BatchError, BatchLayer, Batcher, Coalesce, QueueSettings, WindowSettings,
+};
+use crate::limit::{LimitLayer, LimitSettings};
+
+/// Builds a service for single items from an async function that takes many.
+///
+/// ```
+/// # extern crate ferry_layers as ferry;
+/// # use std::{io, time::Duration};
+/// # #[tokio::main] async fn main() {
+/// let lengths = ferry::batch::Builder::new()
+///     .size(100)
+///     .linger(Duration::from_millis(1))
+///     .build(async |words: Vec<&str>| io::Result::Ok(words.into_iter().map(str::len).collect()));
+/// assert_eq!(lengths.submit("ferry").await.unwrap(), 5);
+/// # }
+/// ```
+#[must_use]
+pub struct Builder<T, K = ()> {
+    key: Box<dyn Fn(&T) -> K + Send + Sync>,
+    settings: Settings,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Settings {
+    window: WindowSettings,
+    limit: LimitSettings,
+    capacity: Option<usize>,
+}
+
+impl<T> Builder<T> {
+    /// A builder with the default settings.
+    pub fn new() -> Self {
+        Self {
+            key: Box::new(|_| ()),
+            settings: Settings::default(),
+        }
+    }
+}
+
+impl<T> Default for Builder<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Builder<T, K> {
+    /// The most items in a batch; 500 by default.
+    ///
+    /// # Panics
+    /// If `items` is 0.
+    pub fn size(mut self, items: u32) -> Self {
+        self.settings.window.max_entries = NonZeroU32::new(items).expect("size must be at least 1");
+        self
+    }
+
+    /// The longest that an item waits for a batch to fill; 2 ms by default. While the function is
+    /// idle, items leave at once.
+    pub fn linger(mut self, linger: Duration) -> Self {
+        self.settings.window.linger = linger;
+        self
+    }
+
+    /// Only items with equal keys share a batch.
+    pub fn key<L>(self, key: impl Fn(&T) -> L + Send + Sync + 'static) -> Builder<T, L> {
+        Builder {
+            key: Box::new(key),
+            settings: self.settings,
+        }
+    }
+
+    /// Bounds how many batches run at once. By default the limit adapts between 1 and 256.
+    pub fn limit(mut self, limit: LimitSettings) -> Self {
+        self.settings.limit = limit;
+        self
+    }
+
+    /// Makes callers wait while `capacity` items are queued, and sheds none. By default an item
+    /// that would wait a second beyond the linger gets [`BatchError::Shed`].
+    ///
+    /// # Panics
+    /// If `capacity` is 0.
+    pub fn backpressure(mut self, capacity: usize) -> Self {
+        assert!(capacity > 0, "capacity must be at least 1");
+        self.settings.capacity = Some(capacity.min(Semaphore::MAX_PERMITS));
+        self
+    }
+
+    /// Starts the service. `run` returns one result for each item, in order. If it fails, the
+    /// batch's callers share its error in [`BatchError::Upstream`].
+    ///
+    /// # Panics
+    /// Outside a tokio runtime with timers.
+    pub fn build<R, E, F>(
+        self,
+        run: impl Fn(Vec<T>) -> F + Send + Sync + 'static,
+    ) -> Batched<T, R, E, K>
+    where
+        R: Send + 'static,
+        E: Send + Sync + 'static,
+        F: Future<Output = Result<Vec<R>, E>> + Send + 'static,
+    {
+        let (settings, run) = (self.settings, Arc::new(run));
+        let batcher = ServiceBuilder::new()
+            .layer(BatchLayer::new(Arc::new(Rules(self))))
+            .layer(LimitLayer::new(settings.limit))
+            .map_err(Arc::new)
+            .service_fn(move |batch: Batch<Queued<T>>| {
+                let queued = Arc::into_inner(batch.requests).expect("neither layer clones a batch");
+                run(queued.into_iter().map(|(item, _)| item).collect())
+            });
+        Batched {
+            batcher,
+            slots: settings.capacity.map(|it| Arc::new(Semaphore::new(it))),
+            acquiring: None,
+            slot: None,
+        }
+    }
+}
+
+impl<T, K> fmt::Debug for Builder<T, K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Builder").field(&self.settings).finish()
+    }
+}
+
+/// The item holds its slot in the queue, so that cancelled items count until they are dropped.
+type Queued<T> = (T, Option<OwnedSemaphorePermit>);
+type Acquire = dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send + Sync;
+
+struct Rules<T, K>(Builder<T, K>);
+
+impl<T: 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Coalesce<Queued<T>> for Rules<T, K> {
+    type Partition = K;
+
+    fn partition(&self, (item, _): &Queued<T>) -> K {
+        (self.0.key)(item)
+    }
+
+    fn window(&self, _: &K) -> WindowSettings {
+        WindowSettings {
+            // Only the number of items bounds a batch.
+            max_bytes: u32::MAX as usize,
+            ..self.0.settings.window
+        }
+    }
+
+    fn queue(&self, _: &K) -> QueueSettings {
+        let (settings, default) = (&self.0.settings, QueueSettings::default());
+        match settings.capacity {
+            Some(_) => QueueSettings {
+                max_wait: Duration::MAX,
+                max_bytes: usize::MAX,
+            },
+            None => QueueSettings {
+                max_wait: default.max_wait.saturating_add(settings.window.linger),
+                ..default
+            },
+        }
+    }
+}
+
+/// The service that a [`Builder`] makes: from items `T` with keys `K` to results `R` or errors `E`.
+/// Clones share the queue.
+pub struct Batched<T: 'static, R, E, K: Clone + Eq + Hash + Send + Sync + 'static = ()> {
+    batcher: Batcher<Queued<T>, Rules<T, K>, R, Arc<E>>,
+    /// Free slots in the queue, under backpressure. It is never closed.
+    slots: Option<Arc<Semaphore>>,
+    acquiring: Option<Pin<Box<Acquire>>>,
+    /// The slot that `poll_ready` has reserved.
+    slot: Option<OwnedSemaphorePermit>,
+}
+
+impl<T, R, E, K: Clone + Eq + Hash + Send + Sync> Batched<T, R, E, K> {
+    /// Queues `item` and returns its result. Dropping the future cancels an item that still waits.
+    ///
+    /// # Errors
+    /// If the item is shed, or the function fails, panics or returns the wrong number of results.
+    pub async fn submit(&self, item: T) -> Result<R, BatchError<Arc<E>>> {
+        let slot = match &self.slots {
+            Some(slots) => Arc::clone(slots).acquire_owned().await.ok(),
+            None => None,
+        };
+        self.batcher.submit((item, slot)).await
+    }
+}
+
+impl<T, R, E, K: Clone + Eq + Hash + Send + Sync> Service<T> for Batched<T, R, E, K> {
+    type Response = R;
+    type Error = BatchError<Arc<E>>;
+    type Future = Answer<R, Arc<E>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        if let (Some(slots), None) = (&self.slots, &self.slot) {
+            let acquire = || Box::pin(Arc::clone(slots).acquire_owned()) as _;
+            self.slot = ready!(self.acquiring.get_or_insert_with(acquire).as_mut().poll(cx)).ok();
+            self.acquiring = None;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, item: T) -> Self::Future {
+        let is_ready = self.slots.is_none() || self.slot.is_some();
+        assert!(is_ready, "poll_ready must succeed before call");
+        self.batcher.submit((item, self.slot.take()))
+    }
+}
+
+impl<T, R, E, K: Clone + Eq + Hash + Send + Sync> Clone for Batched<T, R, E, K> {
+    fn clone(&self) -> Self {
+        Self {
+            batcher: self.batcher.clone(),
+            slots: self.slots.clone(),
+            acquiring: None,
+            slot: None,
+        }
+    }
+}
+
+impl<T, R, E, K: Clone + Eq + Hash + Send + Sync> fmt::Debug for Batched<T, R, E, K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Batched").field(&self.batcher).finish()
+    }
+}

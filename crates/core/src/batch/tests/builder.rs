@@ -1,0 +1,83 @@
+//! What the builder's settings promise.
+
+use std::{io, time::Duration};
+
+use futures_util::{FutureExt as _, future::join_all};
+use tokio::time::{Instant, sleep};
+use tower::{Service as _, ServiceExt as _};
+
+use crate::{
+    batch::{BatchError, Batched, Builder},
+    limit::LimitSettings,
+};
+
+const BATCH_TIME: Duration = Duration::from_millis(300);
+
+/// Echoes two items at a time.
+fn slow(builder: Builder<u32>) -> Batched<u32, u32, io::Error> {
+    let serial = LimitSettings {
+        max: 1,
+        ..LimitSettings::default()
+    };
+    builder.size(2).limit(serial).build(async |items| {
+        sleep(BATCH_TIME).await;
+        Ok(items)
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn size_and_key_bound_batches() {
+    let builder = Builder::new().size(3).key(|item: &u32| item % 2);
+    let batched = builder.build(async |all| io::Result::Ok(vec![all.clone(); all.len()]));
+    let batches = join_all((0..12).map(|item| batched.submit(item))).await;
+    assert_eq!(batches.iter().flatten().map(Vec::len).max(), Some(3));
+    for (item, batch) in (0..).zip(batches) {
+        let batch = batch.unwrap();
+        assert!(batch.contains(&item) && batch.iter().all(|it| it % 2 == item % 2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_share_an_error_that_is_not_clone() {
+    let batched: Batched<u32, (), _> = Builder::new().build(async |_| Err(io::Error::other("no")));
+    for answer in join_all([batched.submit(1), batched.submit(2)]).await {
+        assert!(matches!(answer, Err(BatchError::Upstream(it)) if it.to_string() == "no"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_function_skips_the_linger() {
+    let (batched, start) = (slow(Builder::new().linger(BATCH_TIME * 10)), Instant::now());
+    batched.submit(1).await.unwrap();
+    assert_eq!(start.elapsed(), BATCH_TIME);
+}
+
+#[tokio::test(start_paused = true)]
+async fn overload_sheds_by_default() {
+    let batched = slow(Builder::new());
+    let answers = join_all((0..100).map(|item| batched.submit(item))).await;
+    assert!(
+        answers
+            .iter()
+            .any(|it| matches!(it, Err(BatchError::Shed { .. })))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn backpressure_sheds_nothing() {
+    for capacity in [1, 50, usize::MAX] {
+        let batched = slow(Builder::new().backpressure(capacity));
+        let answers = join_all((0..100).map(|item| batched.submit(item))).await;
+        assert!(answers.into_iter().map(Result::unwrap).eq(0..100));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_queue_is_not_ready_until_cancelled_items_leave() {
+    let mut batched = slow(Builder::new().backpressure(1));
+    let running = batched.ready().await.unwrap().call(0);
+    drop(batched.ready().await.unwrap().call(1));
+    assert!(batched.ready().now_or_never().is_none());
+    assert_eq!(batched.oneshot(2).await.unwrap(), 2);
+    assert_eq!(running.await.unwrap(), 0);
+}
