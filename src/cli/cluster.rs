@@ -15,6 +15,7 @@ use ferry_base::proto::cluster::{
 use ferry_store::{never_sent, transport_error};
 use futures_util::future::join_all;
 use serde::Serialize;
+use tokio::net::TcpStream;
 use tonic::{
     Code, Status,
     transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
@@ -22,6 +23,11 @@ use tonic::{
 
 use super::{Output, print_json, print_line, print_result};
 
+/// A node's default peer address.
+const DEFAULT_NODE: &str = "127.0.0.1:1328";
+/// The peer address of the example cluster's first node. It takes precedence, so that a default
+/// node on the same machine never gets the changes that a script means for this one.
+const EXAMPLE_NODE: &str = "127.0.0.1:1331";
 /// How long a connection may take.
 const CONNECT: Duration = Duration::from_secs(3);
 /// How long a node may take to report its status.
@@ -33,14 +39,17 @@ const CHANGE: Duration = Duration::from_secs(30);
 /// The flags of `ferry cluster`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Cluster {
-    /// The peer address of any node of the cluster
+    /// The peer address of any node of the cluster (default: 127.0.0.1:1328, or 127.0.0.1:1331
+    /// if that port is open)
     #[arg(
-        long,
+        long = "node",
         global = true,
         value_name = "HOST:PORT",
-        default_value = "127.0.0.1:1331",
         env = "FERRY_NODE"
     )]
+    given_node: Option<String>,
+    /// The address to call: the given one, or the default.
+    #[arg(skip)]
     node: String,
     /// Connect with TLS, and trust nodes whose certificates this CA issued (PEM file)
     #[arg(long, global = true, value_name = "FILE")]
@@ -107,7 +116,12 @@ enum Asked {
 }
 
 impl Cluster {
-    pub(super) async fn run(self) -> Result<ExitCode> {
+    pub(super) async fn run(mut self) -> Result<ExitCode> {
+        self.node = match self.given_node.take() {
+            Some(node) => node,
+            None if is_open(EXAMPLE_NODE).await => EXAMPLE_NODE.to_owned(),
+            None => DEFAULT_NODE.to_owned(),
+        };
         let mut client = self.client(&self.node)?;
         let refused = |status: Status| self.refused(&status, Asked::Change);
         match &self.command {
@@ -229,6 +243,12 @@ impl Cluster {
             Output::Table => print_result(report.table().as_bytes()),
         }
     }
+}
+
+/// Whether something listens at a loopback address. A timeout there means a full backlog.
+async fn is_open(address: &str) -> bool {
+    let connected = tokio::time::timeout(CONNECT, TcpStream::connect(address)).await;
+    !matches!(connected, Ok(Err(_)))
 }
 
 /// Fails unless every group can take writes at the node that reported `told`.

@@ -271,9 +271,9 @@ impl Restore {
         print_line(format_args!("restored {restored} into {into}"))?;
         if let Some(peer) = &target.peer {
             print_line(format_args!(
-                "node {} is the only member of a new cluster, and the others will call it at \
-                 {peer}; start it, then start the others with empty data directories and add each \
-                 with `ferry cluster add`",
+                "restored node {} is the only member of a new cluster, and the others will call it \
+                 at {peer}; start it, then start the others with empty data directories and add \
+                 each with `ferry cluster add`",
                 target.identity.node
             ))?;
         }

@@ -8,11 +8,15 @@
 //! same pipe.
 
 use std::{
+    borrow::Cow,
+    env,
     fmt::Display,
+    fs::File,
     io::{self, Write},
     mem,
+    os::{fd::AsFd as _, unix::fs::MetadataExt as _},
     sync::{
-        Condvar, Mutex, MutexGuard, OnceLock, PoisonError,
+        Condvar, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     thread,
@@ -34,6 +38,11 @@ const LAST_LINES: Duration = Duration::from_secs(1);
 /// This process's queue, once it serves.
 static STDERR: OnceLock<Queue> = OnceLock::new();
 static IN_JSON: AtomicBool = AtomicBool::new(false);
+/// Whether stderr is systemd's journal. A child with another stderr inherits the variable too,
+/// so it must name this very stream; see systemd.exec(5).
+static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
+    env::var("JOURNAL_STREAM").is_ok_and(|journal| stream_id().is_ok_and(|own| own == journal))
+});
 
 /// Starts the thread that writes to stderr from now on. The log writes its lines to the
 /// queue that this returns.
@@ -60,10 +69,44 @@ pub(super) fn say(line: impl Display) {
         true => format!("{}\n", in_json(&line.to_string())),
         false => format!("{line}\n"),
     };
+    let line = framed(line.as_bytes());
     match STDERR.get() {
-        Some(queue) => queue.push(line.as_bytes()),
-        None => drop(io::stderr().write_all(line.as_bytes())),
+        Some(queue) => queue.push(&line),
+        None => drop(io::stderr().write_all(&line)),
     }
+}
+
+/// The device and inode of stderr.
+fn stream_id() -> io::Result<String> {
+    let stream = File::from(io::stderr().as_fd().try_clone_to_owned()?).metadata()?;
+    Ok(format!("{}:{}", stream.dev(), stream.ino()))
+}
+
+/// One record, in the form that the reader of stderr needs.
+fn framed(record: &[u8]) -> Cow<'_, [u8]> {
+    match *TO_JOURNAL {
+        true => Cow::Owned(with_priority(&String::from_utf8_lossy(record)).into_bytes()),
+        false => Cow::Borrowed(record),
+    }
+}
+
+/// Puts the record's syslog priority before each of its lines; see sd-daemon(3).
+fn with_priority(record: &str) -> String {
+    let level = if record.starts_with('{') {
+        let field = record.split_once(r#""level":""#);
+        field.and_then(|(_, value)| value.split('"').next())
+    } else {
+        let has_timestamp = record.starts_with(|first: char| first.is_ascii_digit());
+        record.split_whitespace().nth(usize::from(has_timestamp))
+    };
+    let priority = match level {
+        Some("ERROR" | "error:") => "<3>",
+        Some("WARN" | "warning:") => "<4>",
+        Some("DEBUG" | "TRACE") => "<7>",
+        _ => "<6>",
+    };
+    let lines = record.split_inclusive('\n');
+    lines.flat_map(|line| [priority, line]).collect()
 }
 
 /// The line as a JSON log line; its level comes from its first word.
@@ -164,7 +207,7 @@ impl Queue {
 
 impl Write for &Queue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.push(line);
+        self.push(&framed(line));
         Ok(line.len())
     }
 
@@ -176,6 +219,22 @@ impl Write for &Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_journal_gets_each_lines_priority() {
+        for (record, priority) in [
+            ("2026-01-01T00:00:00Z ERROR ferry: full", 3),
+            ("2026-01-01T00:00:00Z  WARN ferry: slow", 4),
+            ("2026-01-01T00:00:00Z  INFO ferry: ERROR", 6),
+            ("2026-01-01T00:00:00Z DEBUG ferry: sent", 7),
+            (r#"{"timestamp":"2026","level":"WARN"}"#, 4),
+            ("warning: cut", 4),
+            ("ferry proxy: listening", 6),
+        ] {
+            assert_eq!(with_priority(record), format!("<{priority}>{record}"));
+        }
+        assert_eq!(with_priority("error: a\nb\n"), "<3>error: a\n<3>b\n");
+    }
 
     #[test]
     fn what_people_are_told_has_the_logs_form_where_that_is_json() {

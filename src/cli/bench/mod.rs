@@ -53,9 +53,19 @@ const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero")
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Bench {
     /// Load any unary method from a JSON template, and compare two servers
+    #[command(mut_args = keep_counter_in_help)]
     Call(call::Call),
     #[command(flatten)]
     Sessions(BenchCommand),
+}
+
+/// clap turns `{n}` in help into a line break, and has no escape for it. A style reset between
+/// the braces prevents that, and clap strips it from plain text.
+fn keep_counter_in_help(arg: clap::Arg) -> clap::Arg {
+    match arg.get_help().map(ToString::to_string) {
+        Some(help) => arg.help(help.replace("{n}", "{\x1b[0mn}")),
+        None => arg,
+    }
 }
 
 impl Bench {
@@ -286,4 +296,15 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         .and_then(|number| Duration::try_from_secs_f64(number * seconds).ok())
         .filter(|duration| *duration <= Duration::from_secs(7 * 86_400))
         .ok_or_else(|| "must be a number with a unit, such as 30s, and at most a week".into())
+}
+
+#[cfg(test)]
+mod help_tests {
+    #[test]
+    fn the_help_shows_the_counter() {
+        let line = ["ferry", "bench", "call", "--help"];
+        let command = crate::cli::command().term_width(0);
+        let help = command.try_get_matches_from(line).unwrap_err().to_string();
+        assert!(help.contains("{{n}} stands"), "{help}");
+    }
 }

@@ -7,13 +7,13 @@ use ferry_base::store_settings::Pipeline;
 use ferry_load::{AfterTimeout, Deadline, Form, LoadPlan};
 
 /// Single calls in flight, as in the article.
-const CALLERS: u32 = 2_000;
+pub(super) const CALLERS: u32 = 2_000;
 /// Connections that the callers share.
 const CONNECTIONS: u32 = 8;
 /// Batches in flight when the clients batch by hand, as in the article.
 const BATCHERS: u32 = 20;
 /// Sessions in each of those batches, as in the article.
-const HAND_BATCH: u32 = 100;
+pub(super) const HAND_BATCH: u32 = 100;
 /// Bytes of a session's value: what an MQTT broker keeps of a client.
 const VALUE_BYTES: usize = 256;
 /// How long a patient client waits, as in the article.
@@ -46,10 +46,8 @@ pub(super) enum Clients {
 pub(super) struct Leg {
     /// Its name in the JSON.
     pub(super) key: &'static str,
-    /// The head of its column.
-    pub(super) heading: &'static str,
-    /// What happens in it.
-    pub(super) story: &'static str,
+    /// Its name for people.
+    pub(super) label: &'static str,
     /// The kind of group that it calls.
     pub(super) core: Pipeline,
     /// Where the clients call.
@@ -62,56 +60,49 @@ pub(super) struct Leg {
 pub(super) const LEGS: [Leg; 7] = [
     Leg {
         key: "before",
-        heading: "before",
-        story: "single calls sent directly to a group that syncs one proposal at a time",
+        label: "serial store, direct",
         core: Pipeline::Serial,
         entrance: Entrance::Direct,
         clients: Clients::Single,
     },
     Leg {
         key: "ferry",
-        heading: "with\nferry",
-        story: "the same single calls to the same group, through ferry",
+        label: "serial store, through ferry",
         core: Pipeline::Serial,
         entrance: Entrance::Ferry,
         clients: Clients::Single,
     },
     Leg {
         key: "by_hand",
-        heading: "by\nhand",
-        story: "the same group, clients rewritten to send batches of 100",
+        label: "serial store, batched by hand",
         core: Pipeline::Serial,
         entrance: Entrance::Direct,
         clients: Clients::ByHand,
     },
     Leg {
         key: "pipelined",
-        heading: "ferry\ntoday",
-        story: "single calls through ferry to the pipelined group",
+        label: "pipelined store, through ferry",
         core: Pipeline::Full,
         entrance: Entrance::Ferry,
         clients: Clients::Single,
     },
     Leg {
         key: "direct_pipelined",
-        heading: "pipelined\nno ferry",
-        story: "single calls sent directly to the pipelined group",
+        label: "pipelined store, direct",
         core: Pipeline::Full,
         entrance: Entrance::Direct,
         clients: Clients::Single,
     },
     Leg {
         key: "before_impatient",
-        heading: "before,\nimpatient",
-        story: "as before, with clients that give up after 250 ms and try again",
+        label: "impatient clients, direct",
         core: Pipeline::Serial,
         entrance: Entrance::Direct,
         clients: Clients::Impatient,
     },
     Leg {
         key: "ferry_impatient",
-        heading: "with ferry,\nimpatient",
-        story: "the same impatient clients, through ferry",
+        label: "impatient clients, through ferry",
         core: Pipeline::Serial,
         entrance: Entrance::Ferry,
         clients: Clients::Impatient,

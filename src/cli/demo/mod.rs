@@ -6,7 +6,7 @@
 use std::{path::Path, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use ferry_load::{PlanError, Report, Sessions, milliseconds};
+use ferry_load::{PlanError, Sessions};
 use tokio::runtime::Runtime;
 
 mod legs;
@@ -22,7 +22,7 @@ use super::{
     stderr::say,
 };
 use legs::{Clients, LEGS, Leg};
-use outcome::{LegOutcome, Outcome};
+use outcome::{LegOutcome, Outcome, grouped, legend};
 use server::DemoServer;
 use verify::read_back;
 
@@ -98,13 +98,10 @@ impl Demo {
         match self.output {
             Output::Json => print_json(outcome)?,
             Output::Table => print_line(format_args!(
-                "{}\n\n{}\n\n{}\n\n{} acknowledged sessions looked up, {} of them read back over \
-                 the socket: {} missing",
+                "{}\n{}\n\nLooked up all {} acknowledged sessions: {} missing.",
                 outcome.table(),
-                outcome.ratio_lines().join("\n"),
-                outcome.sentence(),
-                verified.acknowledged,
-                verified.sampled,
+                legend(),
+                grouped(verified.acknowledged as f64),
                 verified.missing
             ))?,
         }
@@ -139,18 +136,20 @@ async fn demonstrate(
     let mut outcomes = Vec::new();
     for (at, leg) in LEGS.iter().enumerate() {
         let (number, of) = (at + 1, LEGS.len());
-        say(format_args!("{number}/{of} {}: {}", leg.key, leg.story));
+        say(format_args!("{number}/{of} {}", leg.label));
         // Each leg has a new group, so that none finds another leg's log.
         let data_dir = directory.join(leg.key);
         let server = running.insert(DemoServer::open(leg, &data_dir).await?);
-        let outcome = run_leg(leg, server, flags).await.with_context(|| leg.key)?;
+        let outcome = run_leg(leg, server, flags)
+            .await
+            .with_context(|| leg.label)?;
         if let Some(server) = running.take() {
-            server.close().await.with_context(|| leg.key)?;
+            server.close().await.with_context(|| leg.label)?;
         }
         tokio::fs::remove_dir_all(&data_dir)
             .await
             .with_context(|| format!("{} cannot be removed", data_dir.display()))?;
-        outcome.tell();
+        outcome.print_problems();
         outcomes.push(outcome);
     }
     Ok(Outcome::of(outcomes))
@@ -162,7 +161,7 @@ async fn run_leg(leg: &Leg, server: &DemoServer, flags: &Demo) -> Result<LegOutc
         .load(server.address(), flags.count, duration)
         .checked()?;
     let sessions = Sessions::new(&plan.client_id_prefix, plan.value_bytes);
-    let report = Running::start(plan, leg.key)?.report().await?;
+    let report = Running::start(plan, "calling")?.report().await?;
     let (proposals, ghosts, limit) = (server.proposals(), server.ghosts(), server.limit());
     if report.success == 0 && leg.clients != Clients::Impatient {
         bail!("no session was acknowledged: {:?}", report.errors);
@@ -183,20 +182,8 @@ async fn run_leg(leg: &Leg, server: &DemoServer, flags: &Demo) -> Result<LegOutc
 }
 
 impl LegOutcome {
-    /// Prints one line to stderr when the leg ends, for terminals that show no progress
-    /// bar.
-    fn tell(&self) {
-        let Report {
-            avg_ops_per_sec,
-            latency_ms,
-            timeout,
-            ..
-        } = &self.report;
-        say(format_args!(
-            "    {avg_ops_per_sec:.0} sessions/s, p99 {}, {timeout} timeouts, {} ghosts",
-            milliseconds(latency_ms.p99),
-            self.ghosts,
-        ));
+    /// Prints the load's errors and warnings to stderr.
+    fn print_problems(&self) {
         for (error, count) in &self.report.errors {
             say(format_args!("    error: {error}: {count}"));
         }

@@ -1,6 +1,4 @@
-//! The results of the legs, side by side: the JSON, a table with the article's rows,
-//! the ratios, and a sentence that says what happened. Pure. Nothing here assumes how
-//! the comparison comes out: every word follows from a figure.
+//! The results of the legs: the JSON, and a table with a row for each. Pure.
 
 use comfy_table::{CellAlignment, Table, presets::UTF8_FULL_CONDENSED};
 use ferry_load::{Report, milliseconds};
@@ -8,9 +6,20 @@ use indicatif::HumanCount;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use super::{
-    legs::{IMPATIENCE, Leg},
+    legs::{CALLERS, HAND_BATCH, IMPATIENCE, Leg},
     verify::Verified,
 };
+
+/// The table's rows: the key of a leg, and that of the direct leg which it is compared with.
+const ROWS: [(&str, Option<&str>); 7] = [
+    ("before", None),
+    ("ferry", Some("before")),
+    ("by_hand", Some("before")),
+    ("direct_pipelined", None),
+    ("pipelined", Some("direct_pipelined")),
+    ("before_impatient", None),
+    ("ferry_impatient", Some("before_impatient")),
+];
 
 /// The result of one leg.
 #[derive(Clone, Debug, Serialize)]
@@ -31,12 +40,6 @@ pub(super) struct LegOutcome {
     /// Whether every acknowledged session is there.
     #[serde(skip)]
     pub(super) verified: Verified,
-}
-
-impl LegOutcome {
-    fn sessions_per_proposal(&self) -> f64 {
-        self.report.success as f64 / self.proposals as f64
-    }
 }
 
 /// How pairs of legs compare. Not a number (JSON: null) if one of the two has no
@@ -90,100 +93,42 @@ impl Outcome {
         }
     }
 
-    /// A table with a column for each leg and the article's rows.
+    /// A table with a row for each leg, which fits 80 columns.
     pub(super) fn table(&self) -> Table {
         let mut table = Table::new();
         table.load_style(UTF8_FULL_CONDENSED);
-        table.set_header(std::iter::once("").chain(self.legs.iter().map(|leg| leg.leg.heading)));
-        let mut row = |name: &str, cell: &dyn Fn(&LegOutcome) -> String| {
-            table.add_row(std::iter::once(name.to_owned()).chain(self.legs.iter().map(cell)));
-        };
-        row("total", &|leg| grouped(leg.report.total as f64));
-        row("seconds", &|leg| format!("{:.1}", leg.report.seconds));
-        row("sessions/s, mean", &|leg| {
-            grouped(leg.report.avg_ops_per_sec)
-        });
-        row("sessions/s, peak", &|leg| {
-            grouped(leg.report.peak_ops_per_sec)
-        });
-        row("success", &|leg| {
-            format!("{:.2} %", leg.report.success_rate)
-        });
-        row("timeouts", &|leg| grouped(leg.report.timeout as f64));
-        row("p50", &|leg| milliseconds(leg.report.latency_ms.p50));
-        row("p95", &|leg| milliseconds(leg.report.latency_ms.p95));
-        row("p99", &|leg| milliseconds(leg.report.latency_ms.p99));
-        row("min", &|leg| milliseconds(leg.report.latency_ms.min));
-        row("proposals", &|leg| grouped(leg.proposals as f64));
-        row("sessions/proposal", &|leg| {
-            decimal(leg.sessions_per_proposal())
-        });
-        row("ghosts", &|leg| grouped(leg.ghosts as f64));
-        row("limit found", &|leg| leg.limit.map_or("-".into(), decimal));
+        table.set_header(["run", "sessions/s", "gain", "p99", "timeouts"]);
+        for (key, direct) in ROWS {
+            let Some(LegOutcome { leg, report, .. }) = find(&self.legs, key) else {
+                continue;
+            };
+            let direct = direct.and_then(|key| find(&self.legs, key));
+            let gain = direct.map(|direct| report.avg_ops_per_sec / direct.report.avg_ops_per_sec);
+            table.add_row([
+                leg.label.to_owned(),
+                grouped(report.avg_ops_per_sec),
+                gain.map(times).unwrap_or_default(),
+                milliseconds(report.latency_ms.p99),
+                grouped(report.timeout as f64),
+            ]);
+        }
         for column in table.column_iter_mut().skip(1) {
             column.set_cell_alignment(CellAlignment::Right);
         }
         table
     }
+}
 
-    /// The ratios, one per line.
-    pub(super) fn ratio_lines(&self) -> Vec<String> {
-        let ratios = &self.ratios;
-        [
-            ("with ferry / before, sessions/s", ratios.ferry_over_before),
-            (
-                "with ferry / by hand, sessions/s",
-                ratios.ferry_over_by_hand,
-            ),
-            ("before / with ferry, p99", ratios.before_p99_over_ferry_p99),
-            (
-                "ferry today / with ferry, sessions/s",
-                ratios.pipelined_over_ferry,
-            ),
-            (
-                "ferry today / no ferry, pipelined",
-                ratios.pipelined_over_direct_pipelined,
-            ),
-        ]
-        .map(|(name, ratio)| format!("{name:<38}{:>8}", times(ratio)))
-        .to_vec()
-    }
-
-    /// A sentence that says what happened.
-    pub(super) fn sentence(&self) -> String {
-        let rate = |key| {
-            find(&self.legs, key).map_or("-".into(), |leg| grouped(leg.report.avg_ops_per_sec))
-        };
-        let p99 = |key| {
-            find(&self.legs, key).map_or("-".into(), |leg| milliseconds(leg.report.latency_ms.p99))
-        };
-        let impatient = |key| match find(&self.legs, key) {
-            Some(leg) => format!(
-                "{} sessions/s with {} timeouts and {} ghosts",
-                grouped(leg.report.avg_ops_per_sec),
-                grouped(leg.report.timeout as f64),
-                grouped(leg.ghosts as f64),
-            ),
-            None => "-".into(),
-        };
-        format!(
-            "Single calls reached {} sessions/s at a p99 of {} without ferry, and {} at {} through \
-             ferry ({}); clients rewritten to batch by hand reached {}. With the pipelined group, \
-             single calls reached {} through ferry and {} without. Clients that give up after {} \
-             ms got {} without ferry, and {} through ferry.",
-            rate("before"),
-            p99("before"),
-            rate("ferry"),
-            p99("ferry"),
-            times(self.ratios.ferry_over_before),
-            rate("by_hand"),
-            rate("pipelined"),
-            rate("direct_pipelined"),
-            IMPATIENCE.as_millis(),
-            impatient("before_impatient"),
-            impatient("ferry_impatient"),
-        )
-    }
+/// What the table's labels mean.
+pub(super) fn legend() -> String {
+    format!(
+        "{} callers write one session per call; a batch by hand has {HAND_BATCH}.\n\
+         The serial store syncs one proposal at a time; the pipelined one overlaps them.\n\
+         Impatient clients call the serial store, give up after {} ms and retry.\n\
+         The gain is in sessions/s, over the direct run above.",
+        grouped(f64::from(CALLERS)),
+        IMPATIENCE.as_millis(),
+    )
 }
 
 fn find<'a>(legs: &'a [LegOutcome], key: &str) -> Option<&'a LegOutcome> {
@@ -200,22 +145,14 @@ fn by_key<S: Serializer>(legs: &[LegOutcome], to: S) -> Result<S::Ok, S::Error> 
 
 fn times(ratio: f64) -> String {
     if ratio.is_finite() {
-        format!("{ratio:.2}x")
-    } else {
-        "-".into()
-    }
-}
-
-fn decimal(number: f64) -> String {
-    if number.is_finite() {
-        format!("{number:.1}")
+        format!("{ratio:.1}x")
     } else {
         "-".into()
     }
 }
 
 /// A whole number with commas between its thousands.
-fn grouped(number: f64) -> String {
+pub(super) fn grouped(number: f64) -> String {
     HumanCount(number.round() as u64).to_string()
 }
 
@@ -299,20 +236,21 @@ mod tests {
     }
 
     #[test]
-    fn the_table_and_the_sentence_show_the_figures() {
-        let outcome = outcome();
-        let table = outcome.table().to_string();
-        for shown in ["60,000", "480,000", "3.2", "4.0", "480 ms", "limit found"] {
-            assert!(table.contains(shown), "{shown} in\n{table}");
+    fn a_row_shows_each_figure_once() {
+        let table = outcome().table().to_string();
+        let row = table.lines().find(|row| row.contains("through ferry"));
+        for figure in ["60,000", "12.0x", "40.0 ms"] {
+            assert!(row.unwrap().contains(figure), "{figure} in\n{table}");
+            assert_eq!(table.matches(figure).count(), 1, "{figure} in\n{table}");
         }
-        let sentence = outcome.sentence();
-        for shown in [
-            "5,000 sessions/s at a p99 of 480 ms",
-            "60,000 at 40.0 ms",
-            "12.00x",
-        ] {
-            assert!(sentence.contains(shown), "{shown} in {sentence}");
-        }
+    }
+
+    #[test]
+    fn every_leg_has_a_row_within_80_columns() {
+        let legs = LEGS.map(|one| leg(one.key, 100_000.0, 480.0, None));
+        let text = format!("{}\n{}", Outcome::of(legs.to_vec()).table(), legend());
+        assert!(LEGS.iter().all(|leg| text.contains(leg.label)), "{text}");
+        assert!(text.lines().all(|row| row.chars().count() <= 80), "{text}");
     }
 
     #[test]
