@@ -2,6 +2,12 @@ image:
   repository: registry.example/ferry
   # The chart's appVersion by default. Nodes run TAG; the gateway and the sidecar run TAG-sidecar.
   tag: ""
+  # Pins the image of the gateway or the sidecar: sha256:HEX.
+  digest: ""
+  # Pins the nodes' image.
+  clusterDigest: ""
+  # Always, IfNotPresent or Never. By default Kubernetes chooses.
+  pullPolicy: ""
 
 # The IP address that pods listen on. Write "[::]" if they have only IPv6 addresses.
 bindAddress: 0.0.0.0
@@ -41,6 +47,12 @@ gateway:
   resources:
     requests: {cpu: 500m, memory: 128Mi}
     limits: {memory: 2Gi}
+  # As in a container's spec, for example for the policy's ${NAME}. `env` overrides the chart's
+  # FERRY_LOG_FORMAT=json and TOKIO_WORKER_THREADS=4; with a CPU limit, the latter is not set.
+  env: []
+  envFrom: []
+  # Any label but `app`, which is the selector.
+  podLabels: {}
   podAnnotations: {}
   # Adds or replaces fields of the pod's spec, such as nodeSelector or imagePullSecrets.
   podSpec: {}
@@ -52,6 +64,9 @@ sidecar:
   resources:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 1Gi}
+  # As for the gateway, but with 2 threads.
+  env: []
+  envFrom: []
 
 # The store's cluster (docs/cluster.md).
 cluster:
@@ -63,11 +78,16 @@ cluster:
   # An existing Secret with tls.crt, tls.key and ca.crt, for mutual TLS between nodes. The
   # certificate must name every node, as in ferry-0.ferry-peers, for server and client use.
   tlsSecret: ""
+  # An upgrade cannot change these: resize the volume claims themselves.
   storage: {size: 20Gi, className: ""}
   # No CPU limit: to the other nodes, a throttled leader looks like a lost one.
   resources:
     requests: {cpu: "1", memory: 512Mi}
     limits: {memory: 2Gi}
+  # As for the gateway.
+  env: []
+  envFrom: []
+  podLabels: {}
   podAnnotations: {}
   # As for the gateway. `affinity: {}` lets nodes share a machine.
   podSpec: {}

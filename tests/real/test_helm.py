@@ -70,6 +70,8 @@ def settings(objects, workload, root, pod_name=""):
 
 
 GATEWAY = ("Deployment", "ferry-gateway")
+NODES = ("StatefulSet", "ferry")
+DIGEST = "sha256:" + "a" * 64
 POLICIES = sorted(path.stem for path in (harness.ROOT / "policies").glob("*.yaml"))
 
 
@@ -84,6 +86,68 @@ def test_a_shipped_policy_needs_only_endpoints(render, tmp_path, name):
     assert all(address in shown for address in ("0.0.0.0:1229", "0.0.0.0:9901", "a:1"))
 
 
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "upstream: a:1",
+        "upstream: ${UNSET_UPSTREAM:-a:1}",
+        "x-to: &to {endpoints: 'a:1'}\nupstream: *to",
+        "upstream: a:1\ndescriptors: reflection",
+        "upstream: a:1\ndescriptors: [reflection]",
+        "upstream: a:1\nadmin: off",
+        "upstream: a:1\nlisten: 1229",
+        "upstream: a:1\nlisten: [1229, 'unix:/run/ferry.sock']",
+        "upstream: a:1\nlisten: {address: '127.0.0.1:1229'}",
+    ],
+)
+def test_every_spelling_of_a_policy_starts(render, tmp_path, keys):
+    objects = render(f"--set-literal=policy=version: 1\nmethods: []\n{keys}")
+    shown = settings(objects, GATEWAY, tmp_path)
+    assert all(address in shown for address in ("0.0.0.0:1229", "0.0.0.0:9901", "a:1"))
+
+
+@pytest.mark.parametrize(
+    ("listen", "protocol"),
+    [("1229", "kubernetes.io/h2c"), ("{tls: {key: k}}", "tls"), ("[1, {tls: {key: k}}]", "tls")],
+)
+def test_the_service_names_the_listeners_protocol(render, listen, protocol):
+    service = render(f"--set-literal=policy=listen: {listen}")["Service", "ferry-gateway"]
+    assert service["spec"]["ports"][0]["appProtocol"] == protocol
+
+
+@pytest.mark.parametrize(
+    ("key", "workload", "image"),
+    [("gateway", GATEWAY, f":1-sidecar@{DIGEST}"), ("cluster", NODES, f":1@{DIGEST[:-1]}b")],
+)
+def test_the_usual_values_reach_the_pod_and_leave_the_selector(render, key, workload, image):
+    spec = render(
+        "--set=cluster.enabled=true,image.pullPolicy=Always",
+        f"--set-string=image.tag=1,image.digest={DIGEST},image.clusterDigest={DIGEST[:-1]}b",
+        f"--set={key}.podLabels.team=shop,{key}.envFrom[0].secretRef.name=tokens",
+        f"--set={key}.env[0].name=TOKEN,{key}.env[0].value=word",
+    )[workload]["spec"]
+    assert spec["selector"] == {"matchLabels": {"app": workload[1]}}
+    assert spec["template"]["metadata"]["labels"] == {"app": workload[1], "team": "shop"}
+    (container,) = spec["template"]["spec"]["containers"]
+    assert container["image"].endswith(image) and container["imagePullPolicy"] == "Always"
+    assert container["env"][-1] == {"name": "TOKEN", "value": "word"}
+    assert container["envFrom"] == [{"secretRef": {"name": "tokens"}}]
+
+
+@pytest.mark.parametrize(
+    ("value", "threads"),
+    [
+        ("resources=null", ["4"]),
+        ("resources.limits.cpu=1", []),
+        ('env=[{"name": "TOKIO_WORKER_THREADS", "value": "6"}]', ["6"]),
+    ],
+)
+def test_threads_do_not_follow_the_machine(render, value, threads):
+    pod = render(f"--set-json=gateway.{value}")[GATEWAY]["spec"]["template"]["spec"]
+    env = pod["containers"][0]["env"]
+    assert [one["value"] for one in env if one["name"] == "TOKIO_WORKER_THREADS"] == threads
+
+
 def test_descriptors_and_secrets_are_where_the_policy_looks(render, tmp_path):
     shown = settings(render(f"--values={VALUES}/gateway.yaml"), GATEWAY, tmp_path)
     assert all(text in shown for text in ("shop.Orders/Place", "log.Log/Append", "0.0.0.0:8443"))
@@ -93,7 +157,7 @@ def test_each_node_has_its_file_and_the_gateway_calls_them(render, tmp_path):
     objects = render(f"--values={VALUES}/cluster.yaml")
     assert "ferry:1228" in settings(objects, GATEWAY, tmp_path / "gateway")
     for pod in (f"ferry-{ordinal}" for ordinal in range(5)):
-        shown = settings(objects, ("StatefulSet", "ferry"), tmp_path / pod, pod)
+        shown = settings(objects, NODES, tmp_path / pod, pod)
         assert f"{pod}.ferry-peers:1328" in shown
 
 
@@ -110,7 +174,9 @@ def test_a_parent_chart_gets_a_sidecar_on_loopback(render, tmp_path):
         ("--set=policy=policy.yaml", "--set-file policy=FILE"),
         (f"--set-file=policy={harness.shipped('embedded')}", "no embedded store"),
         ("--set=descriptors.protos.policy\\.yaml=text", "occurs twice"),
-        ("--set-literal=policy={upstream: {endpoints: [a]}, descriptors: [b]}", "b is not mounted"),
+        ("--set=gateway.podLabels.app=shop", "podLabels"),
+        ("--set=image.digest=latest", "digest"),
+        (f"--set=cluster.enabled=true,image.digest={DIGEST}", "clusterDigest"),
         ("--set=gateway.port=9901", "admin port"),
         ("--set=cluster.enabled=true,cluster.config.node=1", "set by the chart"),
         ("--set=gateway.replica=1", "replica"),

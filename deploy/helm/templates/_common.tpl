@@ -19,8 +19,43 @@ labels:
   app.kubernetes.io/managed-by: {{ $root.Release.Service }}
 {{- end }}
 
+{{/* A container's image. Takes the root context, the tag's suffix and the digest. */}}
+{{- define "ferry.imageFields" -}}
+{{- $root := first . -}}
+image: "{{ include "ferry.image" $root }}{{ index . 1 }}{{ with last . }}@{{ . }}{{ end }}"
+{{- with $root.Values.image.pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+{{- end }}
+
 {{- define "ferry.image" -}}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{/* A container's environment. Takes the workload's values, its threads and its own variables.
+Each thread takes memory, and without a CPU limit their number would follow the machine. */}}
+{{- define "ferry.env" -}}
+{{- $values := first . -}}
+{{- $own := append (last .) (dict "name" "FERRY_LOG_FORMAT" "value" "json") -}}
+{{- if not (($values.resources).limits).cpu -}}
+{{- $own = append $own (dict "name" "TOKIO_WORKER_THREADS" "value" (index . 1 | toString)) -}}
+{{- end -}}
+{{- $given := dict -}}
+{{- range $values.env }}{{ $_ := set $given .name . }}{{ end -}}
+env:
+  {{- /* A replacement keeps its place, since $(NAME) sees only earlier variables. */}}
+  {{- range $own }}
+  - {{ get $given .name | default . | toJson }}
+  {{- $_ := unset $given .name }}
+  {{- end }}
+  {{- range $values.env }}
+  {{- if hasKey $given .name }}
+  - {{ toJson . }}
+  {{- end }}
+  {{- end }}
+{{- with $values.envFrom }}
+envFrom: {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{/* Takes a pod's spec as text, and the fields that replace its own. */}}

@@ -39,7 +39,7 @@ It has no readiness probe: an upstream outage would take the whole pod out of it
 names ferry and admin (deploy/prometheus/kubernetes.yml). */}}
 {{- define "ferry.proxy" -}}
 name: ferry
-image: "{{ include "ferry.image" . }}-sidecar"
+{{ include "ferry.imageFields" (list . "-sidecar" .Values.image.digest) }}
 args:
   - proxy
   - --policy=/etc/ferry/policy.yaml
@@ -54,8 +54,11 @@ args:
   - --upstream=http://{{ include "ferry.name" . }}:1228
   {{- end }}
   {{- end }}
-env:
-  - {name: FERRY_LOG_FORMAT, value: json}
+{{- if .Values.gateway.enabled }}
+{{ include "ferry.env" (list .Values.gateway 4 list) }}
+{{- else }}
+{{ include "ferry.env" (list .Values.sidecar 2 list) }}
+{{- end }}
 {{ include "ferry.liveProbes" 60 }}
 securityContext: {{- include "ferry.securityContext" . | nindent 2 }}
 volumeMounts:

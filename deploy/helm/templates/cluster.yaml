@@ -1,3 +1,16 @@
+{{- define "ferry.nodeEnv" -}}
+- name: POD_NAME
+  valueFrom:
+    fieldRef: {fieldPath: metadata.name}
+# For `ferry cluster` in this pod.
+- {name: FERRY_NODE, value: "$(POD_NAME).{{ include "ferry.name" . }}-peers:1328"}
+{{- if .Values.cluster.tlsSecret }}
+- {name: FERRY_CLUSTER_CA, value: /etc/ferry-tls/ca.crt}
+- {name: FERRY_CLUSTER_CERT, value: /etc/ferry-tls/tls.crt}
+- {name: FERRY_CLUSTER_KEY, value: /etc/ferry-tls/tls.key}
+{{- end }}
+{{- end }}
+
 {{- define "ferry.nodePod" -}}
 {{- $name := include "ferry.name" . -}}
 automountServiceAccountToken: false
@@ -20,20 +33,9 @@ topologySpreadConstraints:
       matchLabels: {app: {{ $name }}}
 containers:
   - name: ferry
-    image: {{ include "ferry.image" . | quote }}
+    {{- include "ferry.imageFields" (list . "" .Values.image.clusterDigest) | nindent 4 }}
     args: [node, --config=/etc/ferry/$(POD_NAME).yaml]
-    env:
-      - name: POD_NAME
-        valueFrom:
-          fieldRef: {fieldPath: metadata.name}
-      - {name: FERRY_LOG_FORMAT, value: json}
-      # For `ferry cluster` in this pod.
-      - {name: FERRY_NODE, value: "$(POD_NAME).{{ $name }}-peers:1328"}
-      {{- if .Values.cluster.tlsSecret }}
-      - {name: FERRY_CLUSTER_CA, value: /etc/ferry-tls/ca.crt}
-      - {name: FERRY_CLUSTER_CERT, value: /etc/ferry-tls/tls.crt}
-      - {name: FERRY_CLUSTER_KEY, value: /etc/ferry-tls/tls.key}
-      {{- end }}
+    {{- include "ferry.env" (list .Values.cluster 4 (include "ferry.nodeEnv" . | fromYamlArray)) | nindent 4 }}
     ports:
       - {name: grpc, containerPort: 1228}
       - {name: peer, containerPort: 1328}
@@ -66,6 +68,9 @@ volumes:
 {{- $ordinals := until (int $cluster.replicas) }}
 {{- range list "version" "cluster" "node" "data_dir" "listen" "admin" "peer" "members" }}
 {{- if hasKey $cluster.config . }}{{ fail (printf "cluster.config.%s is set by the chart: remove it" .) }}{{ end }}
+{{- end }}
+{{- if and .Values.image.digest (not .Values.image.clusterDigest) }}
+{{- fail "image.digest pins only the proxy's image: set image.clusterDigest for the nodes" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
@@ -124,7 +129,7 @@ spec:
     matchLabels: {{ $pods }}
   template:
     metadata:
-      labels: {{ $pods }}
+      labels: {{ merge (fromYaml $pods) ($cluster.podLabels | default dict) | toJson }}
       {{- /* A node reads its file only at startup, so a change must restart it. */}}
       {{- $checksum := dict "checksum/config" (list $cluster.config .Values.bindAddress | toJson | sha256sum) }}
       annotations: {{ merge $checksum $cluster.podAnnotations | toJson }}

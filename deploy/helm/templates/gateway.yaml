@@ -33,7 +33,7 @@ spec:
     matchLabels: {{ $pods }}
   template:
     metadata:
-      labels: {{ $pods }}
+      labels: {{ merge (fromYaml $pods) ($gateway.podLabels | default dict) | toJson }}
       annotations: {{ toJson $gateway.podAnnotations }}
     spec: {{- include "ferry.podSpec" (list (include "ferry.gatewayPod" .) $gateway.podSpec) | nindent 6 }}
 ---
@@ -48,7 +48,10 @@ spec:
   ports:
     {{- /* A mesh must not parse a TLS listener's bytes as HTTP/2. */}}
     {{- $protocol := "kubernetes.io/h2c" }}
-    {{- range (fromYaml .Values.policy).listen }}{{ if .tls }}{{ $protocol = "tls" }}{{ end }}{{ end }}
+    {{- $listen := (fromYaml .Values.policy).listen }}
+    {{- range ternary $listen (list $listen) (kindIs "slice" $listen) }}
+    {{- if and (kindIs "map" .) .tls }}{{ $protocol = "tls" }}{{ end }}
+    {{- end }}
     - {name: grpc, port: {{ $gateway.port }}, appProtocol: {{ $protocol }}}
 ---
 apiVersion: policy/v1

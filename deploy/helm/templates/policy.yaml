@@ -2,25 +2,17 @@
 {{- if and .Values.gateway.enabled .Values.sidecar.enabled }}
 {{- fail "gateway.enabled and sidecar.enabled are both true, but a release has one policy: set one of them to false" }}
 {{- end }}
-{{- $policy := fromYaml .Values.policy }}
-{{- if not (kindIs "map" $policy.upstream) }}
+{{- /* ferry validates the policy. The chart refuses only a file's name and an embedded store. */}}
+{{- if not (contains ":" .Values.policy) }}
 {{- fail "policy is not the text of a policy with an upstream: pass it with --set-file policy=FILE, after ferry check FILE" }}
 {{- end }}
-{{- if not (or $policy.upstream.endpoints .Values.endpoints .Values.cluster.enabled) }}
+{{- $upstream := (fromYaml .Values.policy).upstream }}
+{{- if and (kindIs "map" $upstream) (hasKey $upstream "embedded") (not (or $upstream.endpoints .Values.endpoints .Values.cluster.enabled)) }}
 {{- fail "the policy has no upstream.endpoints, and the proxy's image has no embedded store: set endpoints or cluster.enabled" }}
 {{- end }}
 {{- $files := concat (keys .Values.descriptors.protos) (keys .Values.descriptors.sets) (list "policy.yaml") }}
 {{- if ne (len $files) (len (uniq $files)) }}
 {{- fail "descriptors.protos, descriptors.sets and policy.yaml share a folder, and a path occurs twice: rename one" }}
-{{- end }}
-{{- range $policy.descriptors }}
-{{- /* An entry may be a file or a folder. The keys of existing ConfigMaps are not known here. */}}
-{{- $found := or $.Values.descriptors.configMaps (isAbs .) (eq (clean .) ".") }}
-{{- $prefix := printf "%s/" (clean .) }}
-{{- range $files }}{{ $found = or $found (hasPrefix $prefix (printf "%s/" .)) }}{{ end }}
-{{- if not $found }}
-{{- fail (printf "the policy's descriptor %s is not mounted: add it to descriptors.protos, descriptors.sets or descriptors.configMaps" .) }}
-{{- end }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
