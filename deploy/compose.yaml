@@ -73,7 +73,8 @@ services:
     networks: {ferry: {ipv4_address: 172.31.77.10}}
     depends_on: [node1, node2, node3]
 
-  # Clients as they were before ferry: one session per call.
+  # Clients as they were before ferry: one session per call, for 15 minutes. The three nodes
+  # store less than 5 GB, since another run overwrites the same sessions.
   load:
     <<: *ferry
     profiles: [load]
@@ -85,7 +86,9 @@ services:
       - --port=1229
       - --form=legacy
       - --concurrency=200
-      - --duration=1h
+      - --rate=2000
+      - --count=1800000
+      - --client-id-prefix=compose
     networks: [ferry]
     depends_on: [proxy]
 

@@ -127,13 +127,15 @@ spec:
             matchLabels: {app: ferry}
       containers:
         - name: ferry
-          image: registry.example/ferry:0.1.0
+          image: registry.example/ferry:0.1.1
           args: [node, --config, /etc/ferry/$(POD_NAME).yaml]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - {name: FERRY_LOG_FORMAT, value: json}
+            # Each thread takes memory, and without a CPU limit their number follows the machine.
+            - {name: TOKIO_WORKER_THREADS, value: "4"}
             # Whom `ferry cluster` asks when it is run in this pod.
             - {name: FERRY_NODE, value: "$(POD_NAME).ferry-peers:1328"}
           ports:

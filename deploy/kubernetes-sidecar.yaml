@@ -118,10 +118,13 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: ferry
-          image: registry.example/ferry:0.1.0
+          image: registry.example/ferry:0.1.1
           # This makes the init container a sidecar.
           restartPolicy: Always
           args: [proxy, --policy, /etc/ferry/policy.yaml]
+          env:
+            # Each thread takes memory, and without a CPU limit their number follows the machine.
+            - {name: TOKIO_WORKER_THREADS, value: "2"}
           ports:
             # prometheus/kubernetes.yml finds the port by this name.
             - {name: admin, containerPort: 9901}
@@ -147,8 +150,7 @@ spec:
           resources:
             requests: {cpu: 100m, memory: 64Mi}
             # No CPU limit: throttling adds latency to every call of the pod.
-            # Memory: for each method 64 MiB of queue (`queue.max_bytes`) and as much again in
-            # flight, and twice what `guards` lets clients hold.
+            # The memory limit is ferry's budget (docs/deployment.md, "Memory budget").
             limits: {memory: 256Mi}
           securityContext:
             allowPrivilegeEscalation: false

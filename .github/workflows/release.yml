@@ -1,4 +1,4 @@
-# Publishes the packages, the chart and the images of a version tag, such as v0.1.0.
+# Publishes the packages, the chart and the images of a version tag, such as v0.1.1.
 #
 # It needs the repository variables IMAGE (such as registry.example/team/ferry) and REGISTRY_USER,
 # and the secret REGISTRY_TOKEN.
@@ -33,6 +33,25 @@ jobs:
           need "version: $version" deploy/helm/Chart.yaml
           need "appVersion: $version" deploy/helm/Chart.yaml
 
+  test:
+    needs: check
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # Reaps the servers that tests kill.
+      options: --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory '*'
+      # scripts/tool fetches helm and actionlint with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run
+
   packages:
     needs: check
     strategy:
@@ -62,7 +81,7 @@ jobs:
           if-no-files-found: error
 
   images:
-    needs: check
+    needs: [test, packages]
     strategy:
       matrix:
         target: [sidecar, full]
@@ -76,9 +95,15 @@ jobs:
       ARCH: ${{ matrix.arch }}
     steps:
       - uses: actions/checkout@v5
-      - run: docker build --file deploy/Containerfile --target "$TARGET" --tag ferry .
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist-${{ matrix.arch }}
+          path: dist
+      - run: docker build --file deploy/Containerfile --build-arg BINARIES=dist --target "$TARGET" --tag ferry dist
       - name: Run the image
         run: docker run --rm --read-only --volume "$PWD/policies:/policies:ro" ferry check /policies/etcd.yaml
+      - if: matrix.target == 'full'
+        run: docker run --rm --read-only --user 12345 ferry demo --count 200 --seconds 2
       - name: Push it under a tag of its architecture
         env:
           REGISTRY_TOKEN: ${{ secrets.REGISTRY_TOKEN }}

@@ -184,3 +184,18 @@ groups:
         annotations:
           summary: "merging of {{ $labels.method }} is suspended ({{ $labels.cause }})"
           cure: "docs/operations.md#ferrymergingsuspended"
+      # The limit is 0 without a budget.
+      - alert: FerryMemoryHigh
+        expr: ferry_memory_used_bytes / (ferry_memory_limit_bytes > 0) > 0.6
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "ferry on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget"
+          cure: "docs/operations.md#ferrymemoryhigh"
+      - alert: FerryReflectionPending
+        expr: ferry_reflection_pending == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "ferry on {{ $labels.instance }} still waits for descriptors from server reflection"
+          cure: "docs/operations.md#ferryreflectionpending"

@@ -394,3 +394,51 @@ tests:
             exp_annotations:
               summary: "merging of /s/M is suspended (audit)"
               cure: "docs/operations.md#ferrymergingsuspended"
+  - name: memory alerts when it stays above 60 % of a budget
+    interval: 1m
+    input_series:
+      - series: 'ferry_memory_used_bytes{instance="a"}'
+        values: '61x10'
+      - series: 'ferry_memory_limit_bytes{instance="a"}'
+        values: '100x10'
+      - series: 'ferry_memory_used_bytes{instance="below"}'
+        values: '60x10'
+      - series: 'ferry_memory_limit_bytes{instance="below"}'
+        values: '100x10'
+      - series: 'ferry_memory_used_bytes{instance="burst"}'
+        values: '90x3 20x6'
+      - series: 'ferry_memory_limit_bytes{instance="burst"}'
+        values: '100x10'
+      - series: 'ferry_memory_used_bytes{instance="unlimited"}'
+        values: '90x10'
+      - series: 'ferry_memory_limit_bytes{instance="unlimited"}'
+        values: '0x10'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: FerryMemoryHigh
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: FerryMemoryHigh
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: "ferry on a uses 61% of its memory budget"
+              cure: "docs/operations.md#ferrymemoryhigh"
+  - name: reflection alerts when it stays pending
+    interval: 1m
+    input_series:
+      - series: 'ferry_reflection_pending{instance="a"}'
+        values: '1x10'
+      - series: 'ferry_reflection_pending{instance="starting"}'
+        values: '1x3 0x6'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: FerryReflectionPending
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: FerryReflectionPending
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: "ferry on a still waits for descriptors from server reflection"
+              cure: "docs/operations.md#ferryreflectionpending"

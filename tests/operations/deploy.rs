@@ -379,12 +379,11 @@ fn a_sidecar_and_a_node_on_one_machine_share_no_directory_that_either_writes() {
 }
 
 #[test]
-fn the_sidecars_unit_reloads_its_policy() {
-    let reload = "/bin/kill -HUP $MAINPID";
-    assert_eq!(
-        values(&read("deploy/ferry.service"), "ExecReload"),
-        [reload]
-    );
+fn the_sidecars_unit_checks_its_policy_and_reloads_it() {
+    let unit = read("deploy/ferry.service");
+    let reload = values(&unit, "ExecReload");
+    assert!(reload[0].contains("/usr/bin/ferry check /etc/ferry/policy.yaml"));
+    assert_eq!(reload.last(), Some(&"/bin/kill -HUP $MAINPID"));
 }
 
 #[test]
