@@ -8,6 +8,8 @@ pub(super) const NOT_A_SET: &str = "neither a .proto file nor a compiled descrip
 
 /// Half of the memory that the Helm chart gives a sidecar.
 const MAX_BYTES: usize = 512 << 20;
+/// What a file takes beyond another definition.
+const FILE_BYTES: usize = 8 << 10;
 /// A file, message, field or other definition, with its indexes.
 const DEFINITION_BYTES: usize = 1_536;
 /// A source location, or a definition's options.
@@ -42,6 +44,9 @@ fn add(
 ) -> Result<(), String> {
     if depth > MAX_DEPTH {
         return Err(NOT_A_SET.into());
+    }
+    if depth == 1 {
+        *total += FILE_BYTES;
     }
     if let Some(name) = of
         .get_field_by_name("package")
@@ -116,7 +121,7 @@ mod tests {
         for set in [
             file("p").repeat(700),
             file(&"p".repeat(1 << 20)),
-            b"\x0a\x00".repeat(4_000_000),
+            b"\x0a\x00".repeat(300_000),
         ] {
             std::fs::write(&paths[0], &set).unwrap();
             for opened in [
