@@ -16,7 +16,15 @@ use tower::{Service, ServiceBuilder};
 use super::{
     Answer, Batch, BatchError, BatchLayer, Batcher, Coalesce, QueueSettings, WindowSettings,
 };
-use crate::limit::{LimitLayer, LimitSettings};
+use crate::limit::{Algorithm, LimitLayer, LimitSettings};
+
+/// A few batches overlap their IO. The limit is fixed, since the adaptive one merges little until
+/// latency rises, and a user of the builder has already decided that batches are cheaper.
+const DEFAULT_LIMIT: LimitSettings = LimitSettings {
+    algorithm: Algorithm::Fixed,
+    min: 1,
+    max: 4,
+};
 
 /// Builds a service for single items from an async function that takes many.
 ///
@@ -37,7 +45,7 @@ pub struct Builder<T, K = ()> {
     settings: Settings,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Settings {
     window: WindowSettings,
     limit: LimitSettings,
@@ -49,7 +57,11 @@ impl<T> Builder<T> {
     pub fn new() -> Self {
         Self {
             key: Box::new(|_| ()),
-            settings: Settings::default(),
+            settings: Settings {
+                window: WindowSettings::default(),
+                limit: DEFAULT_LIMIT,
+                capacity: None,
+            },
         }
     }
 }
@@ -85,7 +97,8 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
         }
     }
 
-    /// Bounds how many batches run at once. By default the limit adapts between 1 and 256.
+    /// Bounds how many batches run at once; 4 by default. [`LimitSettings::default`] adapts to the
+    /// function, and prefers concurrent calls to batches until its latency rises.
     pub fn limit(mut self, limit: LimitSettings) -> Self {
         self.settings.limit = limit;
         self

@@ -30,10 +30,9 @@ async fn size_and_key_bound_batches() {
     let builder = Builder::new().size(3).key(|item: &u32| item % 2);
     let batched = builder.build(async |all| io::Result::Ok(vec![all.clone(); all.len()]));
     let batches = join_all((0..12).map(|item| batched.submit(item))).await;
-    assert_eq!(batches.iter().flatten().map(Vec::len).max(), Some(3));
     for (item, batch) in (0..).zip(batches) {
-        let batch = batch.unwrap();
-        assert!(batch.contains(&item) && batch.iter().all(|it| it % 2 == item % 2));
+        let first = item / 6 * 6 + item % 2;
+        assert_eq!(batch.unwrap(), [first, first + 2, first + 4]);
     }
 }
 
@@ -80,4 +79,20 @@ async fn a_full_queue_is_not_ready_until_cancelled_items_leave() {
     assert!(batched.ready().now_or_never().is_none());
     assert_eq!(batched.oneshot(2).await.unwrap(), 2);
     assert_eq!(running.await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_function_gets_the_next_batch_after_the_linger() {
+    let linger = Duration::from_millis(20);
+    let batched = Builder::new()
+        .linger(linger)
+        .build(async |all: Vec<Instant>| {
+            let waits = all.iter().map(Instant::elapsed).collect();
+            sleep(BATCH_TIME).await;
+            io::Result::Ok(waits)
+        });
+    batched.submit(Instant::now()).await.unwrap();
+    tokio::spawn(batched.clone().oneshot(Instant::now()));
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(batched.submit(Instant::now()).await.unwrap(), linger);
 }
