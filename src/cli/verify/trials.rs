@@ -190,10 +190,11 @@ impl Trials<'_> {
             status.message()
         );
         if taken == 1 {
-            return Some(Advice::note(
-                why + "; to try a full window, put {{run}} into the key of the first sample",
-                None,
-            ));
+            let hint = match sample.differs_by_run() {
+                true => "; if {{run}} is in the sample's key, the server takes no such batches",
+                false => "; to try a full window, put {{run}} into the key of the first sample",
+            };
+            return Some(Advice::note(why + hint, None));
         }
         let lines = Some(format!("window: {{max_entries: {}}}", taken * entries));
         Some(Advice {
@@ -227,6 +228,11 @@ impl Trials<'_> {
                     .refusal(&[first.clone(), piece, self.piece(valid)?])
                     .await;
                 let code = code(&status.filter(|it| !self.recovers_from(it))?);
+                // Bisecting is no remedy if the server refuses the valid calls too.
+                let control = [self.piece(valid)?, self.piece(valid)?];
+                if valid.differs_by_run() && self.refusal(&control).await.is_some() {
+                    return None;
+                }
                 let why = format!(
                     "one invalid call fails its whole batch with {code}; bisect if the server then applies nothing"
                 );

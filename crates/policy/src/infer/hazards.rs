@@ -98,6 +98,12 @@ pub(super) fn hazards(
             option.name()
         ));
     }
+    if single == batch && own.has(&["start"]) && own.has(&["operation", "job"]) {
+        found.push(format!(
+            "by its name, {} may start one job for all {items}",
+            batch.name()
+        ));
+    }
     let writes = !own.only_gets() && !has_no_side_effects(batch);
     if let Some(field) = two_levels(&element)
         .iter()
