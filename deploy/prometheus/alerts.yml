@@ -75,6 +75,9 @@ groups:
         expr: >-
           sum by (instance, reason) (increase(ferry_entries_shed_total[5m])) > 5
           and sum by (instance, reason) (increase(ferry_entries_shed_total[2m])) > 0
+          or label_replace(sum by (instance) (increase(ferry_memory_shed_calls_total[5m])) > 5
+          and sum by (instance) (increase(ferry_memory_shed_calls_total[2m])) > 0,
+          "reason", "memory", "instance", ".*")
         for: 3m
         labels: {severity: ticket}
         annotations:

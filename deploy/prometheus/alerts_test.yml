@@ -442,3 +442,18 @@ tests:
             exp_annotations:
               summary: "ferry on a still waits for descriptors from server reflection"
               cure: "docs/operations.md#ferryreflectionpending"
+  - name: shedding for memory alerts as other shedding does
+    interval: 30s
+    input_series:
+      - series: 'ferry_memory_shed_calls_total{instance="a"}'
+        values: '0+10x20'
+      - series: 'ferry_memory_shed_calls_total{instance="burst"}'
+        values: '0 100x19'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: FerryShedding
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a, reason: memory}
+            exp_annotations:
+              summary: "ferry on a refuses calls for load (memory)"
+              cure: "docs/operations.md#ferryshedding"
