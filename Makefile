@@ -84,14 +84,19 @@ $(CARGO_DEB):
 test-install: setup-bench $(REAL)-etcd/.done $(if $(wildcard dist/SHA256SUMS-*),,dist)
 	$(call real-test,etcd) tests/real/test_install.py
 
+##: test-deploy  the units under systemd and the image under podman; needs root, debootstrap, podman and runc
+.PHONY: test-deploy
+test-deploy: debug-binary $(REAL)-etcd/.done
+	FERRY="$(CARGO_TARGET_DIR)/debug/ferry" scripts/test-deploy "$(REAL)-etcd/bin/python"
+
 ##: test-etcd    etcdctl's own performance check through ferry; a minute
 .PHONY: test-etcd
 test-etcd: setup-test
 	scripts/dev test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
 
-##: test-real    BuildGrid, etcd, Milvus, MLServer, Triton and gRPC's interop suite, directly and through ferry; installs 2 GB
+##: test-real    BuildGrid, etcd, Milvus, MLServer, Triton, Cerbos, SeaweedFS, Feast, Temporal and gRPC's interop suite; installs several GB
 .PHONY: test-real
-test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done)
+test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done)
 	$(ISOLATED) $(call real-test,etcd) tests/real/test_interop.py
 	$(ISOLATED) MILVUS_SERVER="$(REAL)-milvus-server/bin/milvus-server" \
 	  $(call real-test,milvus) tests/real/test_milvus_server.py
@@ -99,6 +104,9 @@ test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-s
 	$(call real-test,kserve) tests/real/test_kserve.py tests/real/test_otlp.py
 	$(ISOLATED) TRITON_VENV="$(REAL)-triton" $(call real-test,kserve) tests/real/test_triton.py
 	$(call real-test,recipes) tests/real/test_recipes.py
+	$(call real-test,qdrant) tests/real/test_recipes.py -k qdrant
+	for tool in cerbos temporal weed; do scripts/tool $$tool >/dev/null; done
+	$(ISOLATED) $(call real-test,init) tests/real/test_init_*.py
 
 ##: bench-real   those servers directly, through ferry and batched by hand (BENCH_ARGS='--rounds 5')
 .PHONY: bench-real
@@ -128,6 +136,11 @@ SUITE := scripts/dev bench --locked --bench suite --
 .PHONY: bench
 bench: setup-build
 	$(SUITE) wire $(BENCH_ARGS)
+
+##: bench-library  the batch builder beside tower-batch-control
+.PHONY: bench-library
+bench-library:
+	cargo bench --locked --package ferry-layers --bench batcher
 
 ##: bench-limiter  the limit against modelled upstreams, beside known rules (BENCH_ARGS='--seeds 20')
 .PHONY: bench-limiter

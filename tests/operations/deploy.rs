@@ -60,7 +60,7 @@ fn the_container_build_context_holds_the_whole_workspace() {
     let home = tempfile::tempdir().expect("a folder");
     let ignored = read(".dockerignore");
     let copied = Command::new("cp")
-        .arg("-RP")
+        .args(["-RP", "--parents"])
         .args(ignored.lines().filter_map(|line| line.strip_prefix('!')))
         .arg(home.path())
         .current_dir(crate::support::root())

@@ -95,10 +95,11 @@ async fn every_command_of_the_readme_is_one_that_works() {
             ["ferry", "proxy", ..] => serve(&words[1..]).await,
             ["ferry", "check", ..] => run(FERRY, &words[1..]).await,
             ["make", "test"] => assert!(read(".ci/run").contains("\nexec make test\n")),
-            ["make", target] => {
+            ["make", "demo"] => {
                 let makefile = read("Makefile");
                 let test = makefile.lines().find(|line| line.starts_with("test: "));
-                assert!(test.unwrap().split(' ').any(|part| part == *target));
+                assert!(test.unwrap().ends_with(" test-readme"));
+                assert!(makefile.contains("/debug/ferry\" demo "));
             }
             // `make test-install` tries it.
             ["cargo", "install", "--path", ".", "--locked", ..] => {}

@@ -276,7 +276,7 @@
   const CLOSED_BY = { ready: "upstream was ready", full: "full", linger: "wait was over", deadline: "deadline was near", drain: "shutting down" };
 
   function methods(before, after) {
-    const names = ["ferry_batch_entries_count", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method"));
+    const names = ["ferry_entries_total", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method"));
     const all = [...new Set(names)].map((method) => {
       const of = figures(before, after, { method });
       const unbatched = rate(before, after, "ferry_entries_alone_total", { method }) + rate(before, after, "ferry_observed_calls_total", { method });

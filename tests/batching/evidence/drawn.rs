@@ -57,7 +57,10 @@ async fn reads_get_direct_answers() {
         let quirks = all
             .get(seed)
             .map_or_else(|| rng.choose_multiple(all, 3), |it| vec![*it]);
-        println!("seed {seed}: {quirks:?}");
+        #[expect(clippy::print_stdout, reason = "shown when the test fails")]
+        {
+            println!("seed {seed}: {quirks:?}");
+        }
         let (own, mut of_server) = (quirks.clone(), rng.fork());
         let server = Server::of_records(move |method, asked| match method {
             "Get" => record(&own, &ids(asked)[0]),

@@ -33,6 +33,7 @@ const PURE: &[&str] = &[
 
 /// What lies in those folders and drives them.
 const DRIVERS: &[&str] = &[
+    "crates/core/src/batch/builder.rs",
     "crates/core/src/batch/callers.rs",
     "crates/core/src/batch/entry.rs",
     "crates/core/src/batch/in_flight.rs",

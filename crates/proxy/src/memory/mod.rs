@@ -60,6 +60,13 @@ impl Budget {
         allowance(self.limit, *resident)
     }
 
+    fn on_shed(&self) {
+        self.shed.fetch_add(1, Relaxed);
+        let mut state = lock(&self.state);
+        let resident = state.resident.map_or(0, |(_, bytes)| bytes);
+        state.shortage.on_shed((self.limit, resident), now());
+    }
+
     fn intake(&self) -> Intake {
         let held = self.held.load(Relaxed);
         if held <= floor(self.limit) && !self.is_short.load(Relaxed) {
@@ -111,6 +118,14 @@ pub(crate) fn intake() -> Intake {
     BUDGET.get().map_or(Intake::Open, Budget::intake)
 }
 
+/// Whether the sockets of clients are left unread now.
+pub(crate) fn holds_back() -> bool {
+    BUDGET.get().is_some_and(|budget| {
+        budget.intake() == Intake::Held
+            || is_short() && lock(&budget.state).shortage.is_paused(now())
+    })
+}
+
 /// Whether [`intake`] has lately found the budget spent.
 pub(crate) fn is_short() -> bool {
     BUDGET
@@ -122,7 +137,7 @@ pub(crate) fn is_short() -> bool {
 #[inline]
 pub(crate) fn refusal() -> Option<Status> {
     (is_short() && intake() == Intake::Shed).then_some(())?;
-    BUDGET.get()?.shed.fetch_add(1, Relaxed);
+    BUDGET.get()?.on_shed();
     Some(Status::unavailable(
         "ferry's memory budget is spent, and the call was not sent; retry later, or raise the memory limit",
     ))

@@ -379,6 +379,7 @@ impl MethodMetrics {
         let outcome = match code {
             Code::Cancelled => return self.cancelled.inc(),
             Code::DeadlineExceeded => "expired",
+            Code::Unavailable => "shed",
             _ => "invalid",
         };
         self.entries.with_label_values(&[outcome]).inc();

@@ -9,7 +9,6 @@ use std::{
 
 use http::HeaderMap;
 use prost::Message as _;
-use prost_reflect::prost_types::FileDescriptorProto;
 use tonic::Code;
 use tonic_reflection::pb::v1::{
     ServerReflectionRequest, ServerReflectionResponse,
@@ -18,6 +17,16 @@ use tonic_reflection::pb::v1::{
 };
 
 use super::RemoteClient;
+
+/// The fields of a `FileDescriptorProto` that lead to further files. Decoded, the others can take a
+/// hundred times their size.
+#[derive(prost::Message)]
+struct FileHead {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, repeated, tag = "3")]
+    dependency: Vec<String>,
+}
 
 const V1: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 const V1_ALPHA: &str = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo";
@@ -94,9 +103,9 @@ impl RemoteClient {
             }
             let mut imports = Vec::new();
             for bytes in self.files(path, headers, questions).await? {
-                let file = FileDescriptorProto::decode(&bytes[..]);
+                let file = FileHead::decode(&bytes[..]);
                 let file = file.map_err(|error| ReflectionError(error.to_string()))?;
-                files.insert(file.name().to_owned(), bytes);
+                files.insert(file.name, bytes);
                 imports.extend(file.dependency);
             }
             if files.values().map(Vec::len).sum::<usize>() > MAX_BYTES {

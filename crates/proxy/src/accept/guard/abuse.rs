@@ -203,6 +203,8 @@ pub(super) struct AbuseDetector {
     /// When the client was last read, or its connection checked, and for how long nobody had done
     /// that before.
     looked_at: Option<(Instant, Duration)>,
+    /// ferry holds clients back, so the rest of a refused call may be read long after its end.
+    pub(super) is_read_late: bool,
     /// The client's first SETTINGS have come, which every client sends and which cost nothing.
     settings_seen: bool,
     /// The last stream whose malformed headers have been reported.
@@ -229,6 +231,7 @@ impl AbuseDetector {
             has_pardoned: false,
             pardoned_at: None,
             looked_at: None,
+            is_read_late: false,
             settings_seen: false,
             explained: 0,
             written: 0,
@@ -280,6 +283,12 @@ impl AbuseDetector {
             *since = now; // the rest of its frame may be there, unread
         }
         passed.max(before)
+    }
+
+    /// ferry does not read the client now. As in a standstill, what piles up is not its fault.
+    pub(super) fn hold_back(&mut self, now: Instant) {
+        self.looked_at = Some((now, STANDSTILL));
+        self.incomplete_since = self.incomplete_since.and(Some(now));
     }
 
     /// Takes the listener's `pulse` for the last look, so that an idle time is no standstill.
@@ -366,7 +375,9 @@ impl AbuseDetector {
                      differs from its content-length, or a frame is invalid"
                 }
                 Reason::FLOW_CONTROL_ERROR => "FLOW_CONTROL_ERROR: a window was exceeded",
-                Reason::STREAM_CLOSED => "STREAM_CLOSED: a frame came after the end of its call",
+                Reason::STREAM_CLOSED if !self.is_read_late => {
+                    "STREAM_CLOSED: a frame came after the end of its call"
+                }
                 _ => return,
             };
             provoked += 1;

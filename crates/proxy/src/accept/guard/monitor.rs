@@ -22,7 +22,7 @@ use tokio::{
 use super::abuse::{Abuse, AbuseDetector};
 use crate::{
     clients::{ClientConnection, ReadBudget},
-    memory::{self, Intake},
+    memory,
 };
 
 /// Bytes of the answers to a few pings, 17 each.
@@ -170,7 +170,8 @@ impl<IO> MonitoredSocket<IO> {
             }
             self.throttled = self.monitor.throttle().map(|delay| Box::pin(sleep(delay)));
         }
-        while memory::intake() == Intake::Held {
+        while memory::holds_back() {
+            self.monitor.lock().detector.hold_back(now());
             ready!(
                 self.throttled
                     .insert(Box::pin(sleep(4 * memory::RECHECK)))
@@ -195,7 +196,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for MonitoredSocket<IO> {
             return Poll::Pending;
         }
         ready!(self.poll_throttled(cx));
-        if self.is_full && self.monitor.client.exceeds_stream_share() {
+        if self.is_full && (self.monitor.client.exceeds_stream_share() || memory::is_short()) {
             // Any call that it makes now would be refused, and the refusal kept with all the
             // answers that it has not taken yet.
             self.paused = true;
@@ -229,6 +230,7 @@ impl<IO: AsyncWrite + Unpin> MonitoredSocket<IO> {
         if let Poll::Ready(Ok(taken)) = written {
             let mut state = self.monitor.lock();
             state.written += taken;
+            state.detector.is_read_late = memory::is_short();
             let client = &self.monitor.client;
             let on_fault = |cause: &str| client.refuse_for(Refusal::Http2, &cause);
             if let Err(abuse) = state.detector.wrote(&bytes[..taken], on_fault) {

@@ -1,9 +1,13 @@
 //! What a batched call keeps so that it can still be sent singly.
 //!
 //! Its parsed head takes more than a kilobyte, and keeps the decoder's buffers alive. So the head is
-//! packed into lines, without the metadata that the call shares with others.
+//! packed into lines, without its identity, and calls with equal heads share those.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    cell::RefCell,
+    sync::{Arc, Weak},
+    time::Instant,
+};
 
 use bytes::Bytes;
 use http::{
@@ -13,11 +17,16 @@ use http::{
 };
 
 use super::{call_future::Arrived, incoming_body::IncomingBody, read_body::BodyReader};
-use crate::{call::Identity, route::table::MethodRoute};
+use crate::{call::Identity, route::table::MethodRoute, upstream::GRPC_TIMEOUT};
+
+thread_local! {
+    /// A buffer to pack into, and the last head. The calls of one client come in runs.
+    static LAST: RefCell<(Vec<u8>, Weak<PackedHead>)> = const { RefCell::new((Vec::new(), Weak::new())) };
+}
 
 pub(super) struct Kept {
     route: Arc<MethodRoute>,
-    head: PackedHead,
+    head: Arc<PackedHead>,
     body: IncomingBody,
     deadline: Option<Instant>,
 }
@@ -26,7 +35,7 @@ impl Kept {
     pub(super) fn of(call: Arrived, whole: Bytes, identity: Option<Arc<Identity>>) -> Self {
         Self {
             route: call.route,
-            head: PackedHead::of(&call.head, identity),
+            head: PackedHead::of(&call.head, identity, call.body.deadline.is_some()),
             deadline: call.body.deadline,
             body: call.body.into_body(Some(whole)),
         }
@@ -53,8 +62,26 @@ struct PackedHead {
 }
 
 impl PackedHead {
-    fn of(head: &Parts, identity: Option<Arc<Identity>>) -> Self {
-        let mut lines = Vec::with_capacity(512);
+    fn of(head: &Parts, identity: Option<Arc<Identity>>, has_deadline: bool) -> Arc<Self> {
+        LAST.with_borrow_mut(|(lines, last)| {
+            lines.clear();
+            Self::pack(head, identity.as_deref(), has_deadline, lines);
+            let address = |it: &Option<Arc<Identity>>| it.as_ref().map(Arc::as_ptr);
+            let equal = last
+                .upgrade()
+                .filter(|it| *it.lines == **lines && address(&it.identity) == address(&identity));
+            equal.unwrap_or_else(|| {
+                let new = Arc::new(Self {
+                    lines: lines[..].into(),
+                    identity,
+                });
+                *last = Arc::downgrade(&new);
+                new
+            })
+        })
+    }
+
+    fn pack(head: &Parts, identity: Option<&Identity>, has_deadline: bool, lines: &mut Vec<u8>) {
         let mut put = |line: &[u8]| {
             lines.extend_from_slice(line);
             lines.push(b'\n');
@@ -71,15 +98,17 @@ impl PackedHead {
             .map_or("/", PathAndQuery::as_str)
             .as_bytes());
         for (name, value) in &head.headers {
-            let shared = identity.as_ref().filter(|it| it.headers.contains_key(name));
+            let shared = identity.filter(|it| it.headers.contains_key(name));
             if shared.is_none_or(|it| it.headers.get_all(name) != head.headers.get_all(name)) {
                 put(name.as_ref());
-                put(value.as_bytes());
+                // The time that remains is written when the call is sent.
+                let is_rewritten = has_deadline && name.as_str() == GRPC_TIMEOUT;
+                put(if is_rewritten {
+                    b"0u"
+                } else {
+                    value.as_bytes()
+                });
             }
-        }
-        Self {
-            lines: lines[..].into(),
-            identity,
         }
     }
 
@@ -137,7 +166,9 @@ mod tests {
                     ("x", ""),
                 ],
             );
-            let packed = PackedHead::of(&sent, Some(Arc::clone(&identity)));
+            let [packed, again] =
+                [(); 2].map(|()| PackedHead::of(&sent, Some(Arc::clone(&identity)), false));
+            assert!(Arc::ptr_eq(&packed, &again));
             assert!(packed.lines.len() < 64);
             let restored = packed.unpack().expect("it is valid");
             assert_eq!((restored.uri, restored.headers), (sent.uri, sent.headers));
