@@ -6,9 +6,10 @@
 //! any.
 
 use std::{
+    cell::RefCell,
     fmt::Write as _,
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -28,6 +29,19 @@ pub const TRACEPARENT: &str = "traceparent";
 
 /// The metadata of a call that keeps it from no batch, and that a batch may carry.
 pub(crate) type OwnMetadata = Vec<(HeaderName, HeaderValue, Role)>;
+
+/// The copy of `own` that the last call holds, if that is equal. Mostly it is just a `user-agent`.
+fn shared(own: OwnMetadata) -> Arc<OwnMetadata> {
+    thread_local! {
+        static LAST: RefCell<Weak<OwnMetadata>> = const { RefCell::new(Weak::new()) };
+    }
+    let equal = LAST.with_borrow(Weak::upgrade).filter(|last| **last == own);
+    equal.unwrap_or_else(|| {
+        let new = Arc::new(own);
+        LAST.set(Arc::downgrade(&new));
+        new
+    })
+}
 
 /// How many records exist, over all dispatchers of a sidecar.
 #[derive(Clone, Debug, Default)]
@@ -107,7 +121,7 @@ pub struct Sent {
 pub struct CallRecord {
     /// `None` if nobody asked what becomes of the call.
     asked: Option<Box<Asked>>,
-    pub(crate) own: OwnMetadata,
+    pub(crate) own: Arc<OwnMetadata>,
     /// Where its batch reports what the reply shows.
     pub(crate) breaker: Option<Arc<Breaker>>,
     /// It leaves by itself, to test a guess.
@@ -138,7 +152,7 @@ impl CallRecord {
     pub(crate) fn unasked(own: OwnMetadata, breaker: Option<Arc<Breaker>>) -> Self {
         Self {
             asked: None,
-            own,
+            own: shared(own),
             is_scout: breaker.as_ref().is_some_and(|it| it.takes_scout()),
             breaker,
             metadata: OnceLock::new(),
