@@ -131,8 +131,13 @@ impl Served {
 
     /// With the policy file at `path`, read as `ferry proxy --policy` reads it.
     pub(crate) async fn of_file(path: &Path) -> Self {
+        Self::of_file_by(path, |policy| policy).await
+    }
+
+    /// The same, after a `change` that no file can ask for.
+    pub(crate) async fn of_file_by(path: &Path, change: fn(Policy) -> Policy) -> Self {
         let source = Source::new(path.to_owned(), AddressOverrides::default());
-        let policy = source.read().unwrap_or_else(|faults| panic!("{faults}"));
+        let policy = change(source.read().unwrap_or_else(|faults| panic!("{faults}")));
         let stack = Stack::of_source(&policy, Some(source), None, Metrics::default()).await;
         Self {
             stack: stack.expect("loopback has free ports"),

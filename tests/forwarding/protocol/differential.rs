@@ -199,7 +199,9 @@ async fn compare(client: Client, is_far: bool) {
         "{}, limit: {{algorithm: fixed, max: 1000}}",
         PATIENT.upstream
     );
-    let ferry = Sidecar::start(
+    // Most cases fail by design, which would open the breaker and leave no batch to compare.
+    let ferry = Sidecar::start_by(
+        ferry::policy::Policy::always_merging,
         server,
         Keys {
             upstream,

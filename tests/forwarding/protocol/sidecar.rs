@@ -3,6 +3,7 @@
 use std::{fs, net::SocketAddr, ops::Deref, time::Duration};
 
 use bytes::Bytes;
+use ferry::policy::Policy;
 use ferry::{policy::ReloadCause, wire::frame::framed};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tempfile::TempDir;
@@ -119,10 +120,18 @@ impl Deref for Sidecar {
 
 impl Sidecar {
     pub(super) async fn start(to: SocketAddr, keys: Keys<'_>) -> Self {
+        Self::start_by(|policy| policy, to, keys).await
+    }
+
+    pub(super) async fn start_by(
+        change: fn(Policy) -> Policy,
+        to: SocketAddr,
+        keys: Keys<'_>,
+    ) -> Self {
         let home = tempfile::tempdir().unwrap();
         fs::write(home.path().join("echo.proto"), include_str!("echo.proto")).unwrap();
         fs::write(home.path().join(POLICY), keys.policy(to)).unwrap();
-        let served = Served::of_file(&home.path().join(POLICY)).await;
+        let served = Served::of_file_by(&home.path().join(POLICY), change).await;
         Self { served, home }
     }
 

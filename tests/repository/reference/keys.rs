@@ -189,9 +189,11 @@ fn the_documented_defaults_of_a_policy_are_the_real_ones() {
     let mut audited = remote.clone();
     audited["methods"][0]["read"] = json!(true);
     audited["methods"][0]["audit"] = json!({"ignore": ["header"]});
+    let mut keyed = remote.clone();
+    keyed["methods"][0]["reply"]["match"] = json!({"key": {"key": "prev_kv.key"}});
     let embedded = json!({"version": 1, "upstream": {"embedded": {}}, "methods": []});
     let [rows, _] = policy::key_rows();
-    assert_defaults(&rows, &[remote, embedded, audited], |file| {
+    assert_defaults(&rows, &[remote, embedded, audited, keyed], |file| {
         let policy = Policy::load(&file.to_string(), Path::new("policy.yaml"));
         let mut policy = policy.map_err(|errors| errors.to_string())?;
         policy.text = "".into();
