@@ -190,7 +190,11 @@ fn the_documented_defaults_of_a_policy_are_the_real_ones() {
     audited["methods"][0]["read"] = json!(true);
     audited["methods"][0]["audit"] = json!({"ignore": ["header"]});
     let mut keyed = remote.clone();
-    keyed["methods"][0]["reply"]["match"] = json!({"key": {"key": "prev_kv.key"}});
+    keyed["methods"][0] = json!({
+        "selector": "build.bazel.remote.execution.v2.ContentAddressableStorage/BatchUpdateBlobs",
+        "batched_field": "requests",
+        "reply": {"subresponse_field": "responses", "match": {"key": {"digest": "digest"}}},
+    });
     let embedded = json!({"version": 1, "upstream": {"embedded": {}}, "methods": []});
     let [rows, _] = policy::key_rows();
     assert_defaults(&rows, &[remote, embedded, audited, keyed], |file| {
