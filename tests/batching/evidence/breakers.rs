@@ -45,6 +45,20 @@ async fn a_true_echo_reorders() {
 }
 
 #[tokio::test]
+async fn a_fixed_limit_batches_its_first_burst() {
+    let server = Server::of_each(echo, |_| {}).await;
+    let ferry = Sidecar::with_policy(&format!(
+        "version: 1\nupstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 1}}}}\n\
+         descriptors: [{}]\nmethods: [{{{CREATE}, {NO_MATCH}, queue: {{max_wait: 1m}}}}]",
+        server.address, server.descriptors
+    ))
+    .await;
+    assert!(has_merged(
+        &server.same(&ferry, "Create", &keys("k", 30)).await
+    ));
+}
+
+#[tokio::test]
 async fn a_write_in_doubt_is_not_resent() {
     let server = Server::of_each(|_, _| echo("k0", true), |_| {}).await;
     let ferry = server.behind(&[CREATE, BY_KEY]).await;

@@ -54,7 +54,7 @@ impl Breaker {
         let mut state = State::default();
         // Clues matter only once parts seem reordered, so their test can wait until then. A write
         // could not be resent then, so its first call goes ahead of the first batch.
-        let defers_test = subject.guess == Some(Guess::Clues) && subject.has_fixed_linger;
+        let defers_test = subject.guess == Some(Guess::Clues) && subject.batches_at_once;
         if subject.guess.is_some() {
             subject.plan.distrust_clues();
             if !defers_test {

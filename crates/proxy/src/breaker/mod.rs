@@ -12,6 +12,7 @@ use std::{
 
 use ferry_layers::{
     batch::Close,
+    limit::Algorithm,
     lock::lock,
     wire::{Piece, Plan, rules::Guess},
 };
@@ -55,7 +56,7 @@ pub(crate) struct Subject {
     pub(crate) audited: Option<MessageDescriptor>,
     guess: Option<Guess>,
     /// The policy asks for batches from the first call on.
-    has_fixed_linger: bool,
+    batches_at_once: bool,
     metrics: BreakerMetrics,
 }
 
@@ -102,7 +103,7 @@ impl Breakers {
                 .plan
                 .guess()
                 .filter(|_| method.mode == Mode::Enforce && !is_trusted),
-            has_fixed_linger,
+            batches_at_once: has_fixed_linger || policy.limit.algorithm == Algorithm::Fixed,
             metrics: metrics.clone(),
         };
         Self {
