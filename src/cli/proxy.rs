@@ -91,7 +91,8 @@ impl Proxy {
         let groups = unless_interrupted_twice(stack::open_groups(&policy, &metrics)).await??;
         let stack = Stack::of_source(&policy, source, groups.clone(), metrics).await;
         let stack = or_close(stack, groups.as_ref()).await;
-        let stack = stack.map_err(|error| anyhow::anyhow!(policy.redact(&format!("{error:#}"))))?;
+        let stack =
+            stack.map_err(|error| anyhow::anyhow!(policy.redact(&super::with_causes(&error))))?;
         announce("ferry proxy", &stack);
         let asked = until_asked(&stack, &mut signals, &mut hangups);
         let asked_by = match &groups {
