@@ -84,7 +84,7 @@ $(CARGO_DEB):
 test-install: setup-bench $(REAL)-etcd/.done $(if $(wildcard dist/SHA256SUMS-*),,dist)
 	$(call real-test,etcd) tests/real/test_install.py
 
-##: test-deploy  the units under systemd and the image under podman; needs root, debootstrap, podman and runc
+##: test-deploy  the units under systemd and the images under podman (FERRY_DIST=dist); needs root, debootstrap, podman and runc
 .PHONY: test-deploy
 test-deploy: debug-binary $(REAL)-etcd/.done
 	FERRY="$(CARGO_TARGET_DIR)/debug/ferry" scripts/test-deploy "$(REAL)-etcd/bin/python"

@@ -211,8 +211,8 @@ impl Assembly {
             .client()
             .filter(|_| policy.extensions().wait_for_ready);
         let batched = WaitForReady {
-            below: batched,
-            waiting: upstream.map(|upstream| Arc::new(Waiting::new(upstream, policy, &methods))),
+            below: batched.clone(),
+            waiting: upstream.map(|to| Arc::new(Waiting::new(to, batched, policy, &methods))),
         };
         Ok(Dispatcher {
             router: Router::of(routes, &self.validation_failures)

@@ -1,11 +1,12 @@
-//! The memory budget of a real process, in front of an upstream that has stalled.
+//! The memory budget of a real process, when its upstream or its clients stall.
 
-use ferry::telemetry::names;
+use ferry::{telemetry::names, wire::frame::framed};
+use futures_util::future::join_all;
 use tonic::Code;
 
 use crate::support::{
     admin::metric,
-    client::{CREATE, Line, grpc, old_form},
+    client::{CREATE, Line, acknowledged, grpc, old_form, with},
     process::Sidecar,
     served::{ANY, one_at_a_time, policy_file},
     until,
@@ -39,7 +40,7 @@ async fn what_does_not_fit_is_shed_unsent_and_the_rest_is_answered() {
         let status = call.answer().await.expect("no reset").status();
         match status.code() {
             Code::Ok => answered.push(n.to_string()),
-            code => assert_eq!(code, Code::Unavailable, "{status}"),
+            code => assert_eq!(code, Code::ResourceExhausted, "{status}"),
         }
     }
     let mut sent: Vec<_> = upstream
@@ -52,4 +53,72 @@ async fn what_does_not_fit_is_shed_unsent_and_the_rest_is_answered() {
     assert!(!sent.is_empty());
     assert_eq!(sent, answered);
     line.create_soon("afterwards", b"session").await;
+}
+
+#[tokio::test]
+async fn no_batch_is_sent_while_unread_answers_fill_the_budget() {
+    const CALLS: usize = 400;
+    let upstream = Upstream::holding().await;
+    // One field of 512 KiB.
+    upstream.reply_with([&[0x0a, 0x80, 0x80, 0x20], &vec![7; 512 << 10][..]].concat());
+    let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address));
+    let ferry = Sidecar::with_variables(&policy, &[("FERRY_MEMORY_LIMIT", "64MiB")]).await;
+    let read = async |name| metric(ferry.admin, name, "").await;
+    let (line, mut calls) = (Line::open(ferry.address).await, Vec::new());
+    for n in 0..CALLS {
+        // Different callers share no batch.
+        let head = with(CREATE, &[("authorization", &n.to_string())]);
+        calls.push(line.send(head, old_form(&n.to_string(), b"session")).await);
+    }
+    line.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
+    upstream.answer_all();
+    until("a batch is shed, or all are sent", async || {
+        read(names::MEMORY_SHED).await > 0.0 || upstream.batches().len() == CALLS
+    })
+    .await;
+    let used = read(names::MEMORY_USED).await;
+    assert!(used < LIMIT, "{used}");
+
+    let answers = join_all(calls.into_iter().map(|call| call.answer())).await;
+    let codes = answers
+        .into_iter()
+        .map(|it| it.expect("no reset").status().code());
+    let served: Vec<_> = codes.filter(|it| *it != Code::ResourceExhausted).collect();
+    assert_eq!(served, vec![Code::Ok; upstream.batches().len()]);
+}
+
+#[tokio::test]
+async fn waiting_calls_share_their_token_on_every_route() {
+    const CALLS: u64 = 900;
+    const TOKEN_KIB: u64 = 14;
+    let token = "t".repeat((TOKEN_KIB as usize) << 10);
+    for route in ["batched", "wait_for_ready", "limited"] {
+        let upstream = Upstream::holding().await;
+        let waits = route == "wait_for_ready";
+        let section = format!(
+            "{}\n  wait_for_ready: {waits}",
+            one_at_a_time(upstream.address)
+        );
+        let mut policy = policy_file(ANY, ANY, &section);
+        if route == "limited" {
+            policy.truncate(policy.find("methods:").expect("it batches"));
+            policy += &format!("limited: [{{selector: {CREATE}, queue: {{max_wait: 50s}}}}]");
+        }
+        let ferry = Sidecar::with_policy(&policy).await;
+        let (line, mut calls, mut before) = (Line::open(ferry.address).await, Vec::new(), None);
+        for n in 0..CALLS {
+            let head = with(CREATE, &[("authorization", &token)]);
+            calls.push(line.send(head, old_form(&n.to_string(), b"session")).await);
+            if n % 10 == 9 {
+                line.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
+                before.get_or_insert_with(|| ferry.resident_kib());
+            }
+        }
+        let grown = ferry
+            .resident_kib()
+            .saturating_sub(before.expect("it was read"));
+        assert!(grown < CALLS * TOKEN_KIB / 2, "{route}: {grown} KiB");
+        upstream.answer_all();
+        join_all(calls.into_iter().map(acknowledged)).await;
+    }
 }

@@ -212,24 +212,35 @@ async fn an_open_stream_holds_up_no_restart_on_a_kept_socket() {
 }
 
 #[tokio::test]
-async fn new_clients_are_served_while_a_call_holds_up_a_restart() {
+async fn new_clients_are_served_while_calls_hold_up_a_restart() {
     let upstream = Upstream::holding().await;
     let sockets = [(); 2].map(|()| StdListener::bind("127.0.0.1:0").expect("a free port"));
     let listen = sockets[0].local_addr().expect("it is bound");
     let policy = policy_file(listen, ANY, &one_at_a_time(upstream.address));
     let running = Sidecar::on_sockets(sockets.each_ref(), &policy).await;
-    let (line, idle) = (Line::open(listen).await, Line::open(listen).await);
-    idle.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
-    let slow = line.send(grpc(CREATE), old_form("x", b"session")).await;
-    upstream.until_batches(1).await;
-
-    running.terminate().await;
-    idle.closed().await;
-    let newcomer = Line::open(listen).await;
-    let answer = newcomer.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
-    assert_eq!(answer.status().code(), Code::Ok);
+    let (mut slow, mut lines) = (None, Vec::new());
+    for round in 1..=3 {
+        let (line, idle) = (Line::open(listen).await, Line::open(listen).await);
+        for newcomer in [&line, &idle] {
+            let answer = newcomer.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
+            assert_eq!(answer.status().code(), Code::Ok);
+        }
+        let next = line.send(grpc(CREATE), old_form("x", b"session")).await;
+        match slow.replace(next) {
+            None => {
+                upstream.until_batches(round).await;
+                running.terminate().await;
+            }
+            Some(earlier) => {
+                upstream.answer();
+                acknowledged(earlier).await;
+            }
+        }
+        idle.closed().await;
+        lines.push(line);
+    }
     upstream.answer_all();
-    acknowledged(slow).await;
+    acknowledged(slow.expect("the last round has a call")).await;
     assert_eq!(running.ended().await.0.code(), Some(0));
 }
 

@@ -19,6 +19,8 @@ import yaml
 
 CONTAINERFILE = harness.ROOT / "deploy/Containerfile"
 POLICIES = sorted(path.stem for path in (harness.ROOT / "policies").glob("*.yaml"))
+# The folder that `make dist` wrote. Without it, the images have the binary under test.
+DIST = os.environ.get("FERRY_DIST")
 CGROUPS = Path("/sys/fs/cgroup")
 CGROUP = f"ferry-test-{os.getpid()}"
 # The limit in deploy/kubernetes-sidecar.yaml.
@@ -215,7 +217,8 @@ def engine(work):
     files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     config = work / "containers.conf"
     config.write_text(f'[containers]\ndefault_ulimits = ["nofile={files}", "nproc=4096"]\n')
-    command = ["env", f"CONTAINERS_CONF={config}", "podman", f"--root={work}/storage"]
+    # conmon may leave files in its working directory.
+    command = ["env", "-C", work, f"CONTAINERS_CONF={config}", "podman", f"--root={work}/storage"]
     command += ["--runtime=runc", "--cgroup-manager=cgroupfs", "--events-backend=none"]
 
     def podman(verb, *words):
@@ -224,19 +227,20 @@ def engine(work):
 
     base = re.search(r"^FROM (\S+)", CONTAINERFILE.read_text(), re.M)[1]
     run("tar", "-cf", work / "base.tar", "-C", debian(work / "base"), ".")
-    (work / "dist").mkdir()
-    for name in ("ferry", "ferry-sidecar"):
-        binary = work / f"dist/{name}-0.0.0-{platform.machine()}-linux"
-        run("strip", "-o", binary, harness.ferry_binary())
+    dist = Path(DIST).resolve() if DIST else work / "dist"
+    if not DIST:
+        dist.mkdir()
+        for name in ("ferry", "ferry-sidecar"):
+            binary = dist / f"{name}-0.0.0-{platform.machine()}-linux"
+            run("strip", "-o", binary, harness.ferry_binary())
     try:
         with machine_must("run containers"):
             podman("import", f"--change=ENV {PATH}", work / "base.tar", base)
             podman("tag", base, "base")
             podman("run", "--rm", "--network=none", "base", "true")
         build = ["build", "--pull-never", "--isolation=chroot", f"--file={CONTAINERFILE}"]
-        podman(*build, "--build-arg=BINARIES=dist", "--tag=ferry", work / "dist")
-        # Only built: it runs nothing but a static binary.
-        podman(*build, "--build-arg=BINARIES=dist", "--target=sidecar", work / "dist")
+        podman(*build, "--build-arg=BINARIES=dist", "--tag=ferry", dist)
+        podman(*build, "--build-arg=BINARIES=dist", "--target=sidecar", "--tag=sidecar", dist)
         yield podman
     finally:
         with contextlib.suppress(RuntimeError):
@@ -252,6 +256,18 @@ def podman(engine):
 @pytest.mark.parametrize("user", [[], ["--user=12345:0"], ["--user=12345:12345"]], ids=str)
 def test_the_image_serves_and_drains_under_any_user(podman, user):
     ferry = podman("run", "--detach", "--network=host", *CONFINED, *user, "ferry")
+    eventually(harness.get, f"{PAGE}/ready")
+    assert sessions("--count=1000")["success"] == 1000
+    podman("stop", ferry)
+    assert podman("wait", ferry) == "0"
+
+
+@pytest.mark.skipif(not DIST, reason="it runs only a static binary: make dist, and set FERRY_DIST")
+def test_the_sidecar_image_serves_and_drains(podman):
+    podman("run", "--detach", "--network=host", "ferry", "node")
+    policy = f"--volume={harness.shipped('cluster')}:/etc/ferry/policy.yaml:ro"
+    flags = [policy, f"--env=FERRY_UPSTREAM={harness.HOST}:1228", "--user=12345", *CONFINED]
+    ferry = podman("run", "--detach", "--network=host", *flags, "sidecar")
     eventually(harness.get, f"{PAGE}/ready")
     assert sessions("--count=1000")["success"] == 1000
     podman("stop", ferry)

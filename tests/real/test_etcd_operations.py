@@ -2,6 +2,7 @@
 
 import contextlib
 import signal
+import socket
 import subprocess
 import time
 import urllib.request
@@ -56,6 +57,43 @@ def test_calls_and_a_users_watch_survive_a_restart(tmp_path, name):
                 assert watcher.poll() is None
             finally:
                 watcher.kill()
+
+
+def test_a_watch_loses_no_event_when_ferry_restarts_on_its_socket(tmp_path):
+    with contextlib.ExitStack() as stack:
+
+        def start(command, **streams):
+            child = stack.enter_context(subprocess.Popen(command, **streams))
+            stack.callback(child.kill)
+            return child
+
+        etcd = stack.enter_context(harness.etcd(tmp_path))
+        kv = rpc.KVStub(stack.enter_context(grpc.insecure_channel(etcd.address)))
+        held = stack.enter_context(socket.create_server((harness.HOST, 0)))
+        address = f"{harness.HOST}:{held.getsockname()[1]}"
+        proxy = ["sh", "-c", 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$@" 3<&0 </dev/null', "sh"]
+        proxy += [harness.ferry_binary(), "proxy", f"--policy={harness.shipped('etcd')}"]
+        proxy += [f"--upstream={etcd.address}", f"--listen={address}", f"--admin={harness.HOST}:0"]
+        events, written = tmp_path / "events", []
+
+        def put():
+            written.append(str(len(written)))
+            kv.Put(rpc.PutRequest(key=b"k", value=written[-1].encode()), timeout=SECONDS)
+
+        def seen():
+            return events.read_text().splitlines()[2::3]
+
+        watch = ["etcdctl", f"--endpoints={address}", "--dial-timeout=60s", "watch", "--rev=1", "k"]
+        start(watch, stdout=stack.enter_context(events.open("w")))
+        for _ in range(4):
+            put()
+            ferry = start(proxy, stdin=held)
+            etcd.wait_until(lambda: written[-1] in seen())
+            assert seen() == written
+            ferry.terminate()
+            while ferry.poll() is None:
+                put()
+            assert ferry.returncode == 0
 
 
 def test_after_a_crash_a_batched_read_may_be_repeated_and_a_put_may_not(tmp_path):

@@ -45,6 +45,7 @@ mod error;
 mod flows;
 mod in_flight;
 mod latency;
+mod line;
 mod merging;
 mod overload;
 mod pace;

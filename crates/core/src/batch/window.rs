@@ -7,7 +7,6 @@
 //! queue the box, sends the work of callers who left while the box stood in the queue.)
 
 use std::{
-    collections::VecDeque,
     iter,
     time::{Duration, Instant},
 };
@@ -17,6 +16,7 @@ use super::{
     ceiling::Ceiling,
     flows::Share,
     latency::{InFlightBatches, LatencyEstimate},
+    line::Line,
     overload::Overload,
     settings::{after, earlier},
     unique_keys::UniqueKeys,
@@ -144,7 +144,7 @@ pub struct Window<T> {
     max_entries: u32,
     max_bytes: usize,
     scale: Scale,
-    line: VecDeque<Held<T>>,
+    line: Line<Held<T>>,
     waits: Amount,
     /// Payload bytes that wait.
     bytes: usize,
@@ -179,7 +179,7 @@ impl<T> Window<T> {
             max_entries: settings.max_entries.get(),
             max_bytes: settings.max_bytes,
             scale: Scale::of(&settings),
-            line: VecDeque::new(),
+            line: Line::default(),
             waits: Amount::default(),
             bytes: 0,
             urgent: None,
@@ -394,15 +394,17 @@ impl<T> Window<T> {
             self.cut(sealed, now, estimate, &caller, keys);
             // These would not be looked at again before their deadlines.
             let soon = now + estimate.latest + estimate.soonest;
-            let is_lost = |held: &mut Held<T>| {
+            let is_lost = |held: &Held<T>| {
                 held.deadline.is_some_and(|at| at <= soon) || caller(&held.entry) == Caller::Left
             };
             while let Some(held) = older.pop_front_if(is_lost) {
                 let left = caller(&held.entry) == Caller::Left;
                 self.drop_into(sealed, held, now, left);
             }
-            older.append(&mut self.line);
-            self.line = older;
+            let newer = std::mem::replace(&mut self.line, older);
+            newer
+                .into_items()
+                .for_each(|held| self.line.push_back(held));
         } else {
             let oldest = self
                 .line
@@ -429,7 +431,7 @@ impl<T> Window<T> {
     }
 
     /// Takes all but the newest entries that make one batch out of the line. They still count.
-    fn take_older(&mut self) -> VecDeque<Held<T>> {
+    fn take_older(&mut self) -> Line<Held<T>> {
         let (mut entries, mut bytes) = (0_u32, 0);
         let newest = self.line.iter().rev().take_while(|held| {
             entries = entries.saturating_add(held.weight.entries);
@@ -535,7 +537,7 @@ impl<T> Window<T> {
         // at last.
         let leads = self.line.front().map(|held| held.arrived) > self.oldest();
         let leads = leads.then(|| self.line.pop_front()).flatten();
-        let of_line = iter::from_fn(|| self.line.pop_front_if(|held| is_overdue(held)));
+        let of_line = iter::from_fn(|| self.line.pop_front_if(is_overdue));
         let mut overdue: Vec<_> = of_line.collect();
         match leads {
             Some(held) if is_overdue(&held) => overdue.push(held),
@@ -560,7 +562,7 @@ impl<T> Window<T> {
         }
         let few = 4 * self.max_entries as usize;
         if self.line.is_empty() && self.line.capacity() > few {
-            self.line = VecDeque::new();
+            self.line = Line::default();
         }
     }
 
@@ -569,7 +571,7 @@ impl<T> Window<T> {
         let nothing = Amount::default().of_flow(self.waits.flow);
         (self.waits, self.bytes, self.urgent) = (nothing, 0, None);
         std::mem::take(&mut self.line)
-            .into_iter()
+            .into_items()
             .map(|held| held.entry)
     }
 

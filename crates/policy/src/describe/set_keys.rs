@@ -41,7 +41,9 @@ pub fn set_keys(path: &Path) -> Result<Vec<SetKey>, Faults> {
 fn collect(node: &Node, path: &str, all: &mut Vec<SetKey>) {
     match &node.value {
         Value::Map(entries) if !entries.is_empty() => {
-            for (key, node) in entries {
+            // An anchor sets nothing until it is used, and may hold a secret.
+            let is_anchor = |key: &str| path.is_empty() && key.starts_with("x-");
+            for (key, node) in entries.iter().filter(|(key, _)| !is_anchor(&key.value)) {
                 let dot = if path.is_empty() { "" } else { "." };
                 collect(node, &format!("{path}{dot}{}", key.value), all);
             }
@@ -87,6 +89,16 @@ fn shown(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secrets_in_anchors_are_not_listed() {
+        let yaml = "x-a: &a hunter2\nx-b: &b {proxy: 'http://u:hunter2@h:1'}\n\
+                    upstream: {<<: *b, reflection_headers: {x-token: *a}}";
+        let mut all = Vec::new();
+        collect(&tree::parse(yaml).unwrap(), "", &mut all);
+        let values: Vec<_> = all.iter().map(|key| &key.value).collect();
+        assert_eq!(values, ["(not shown)"; 2]);
+    }
 
     #[test]
     fn every_key_that_is_set_is_listed_once_with_its_line() {

@@ -121,18 +121,27 @@ pub fn of_batch(error: BatchError<Status>, shed: ShedAnswer, spread: f64) -> Sta
         BatchError::Closed => Status::new(Code::Unavailable, error.to_string()),
         BatchError::Unsplittable { .. } => Status::new(Code::Internal, error.to_string()),
         BatchError::Shed { retry_after, .. } => {
-            let mut status = Status::new(shed.code, error.to_string());
-            if shed.pushback {
-                let pushback = pushback_ms(retry_after, spread);
-                status
-                    .metadata_mut()
-                    .insert(PUSHBACK, MetadataValue::from(pushback));
-            }
-            status
+            of_shed(error.to_string(), shed, retry_after, spread)
         }
         // Unanswered, and whatever else says nothing of the outcome.
         _ => Status::new(Code::Unknown, error.to_string()),
     }
+}
+
+pub(crate) fn of_shed(
+    message: String,
+    shed: ShedAnswer,
+    retry_after: Duration,
+    spread: f64,
+) -> Status {
+    let mut status = Status::new(shed.code, message);
+    if shed.pushback {
+        let pushback = pushback_ms(retry_after, spread);
+        status
+            .metadata_mut()
+            .insert(PUSHBACK, MetadataValue::from(pushback));
+    }
+    status
 }
 
 /// Whether the upstream's status says that nothing took effect.

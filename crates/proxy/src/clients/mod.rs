@@ -358,6 +358,7 @@ impl ClientConnection {
         let mut held = Unfinished::new(Arc::clone(self));
         held.grow_to(answer.len());
         self.unread.fetch_add(answer.len(), Relaxed);
+        memory::recount_unread(0, answer.len());
         Bytes::from_owner(Unread { answer, held })
     }
 
@@ -427,6 +428,7 @@ struct Unread {
 
 impl Drop for Unread {
     fn drop(&mut self) {
+        memory::recount_unread(self.answer.len(), 0);
         let unread = &self.held.of.unread;
         unread.fetch_sub(self.answer.len(), Relaxed);
     }

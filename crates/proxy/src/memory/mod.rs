@@ -20,7 +20,10 @@ use tonic::Status;
 
 use self::rule::{Shortage, allowance, floor};
 pub use self::system::cgroup_limit;
-pub(crate) use self::{replies::Reading, rule::Intake};
+pub(crate) use self::{
+    replies::{Reading, room_for_replies},
+    rule::{HOLD, Intake},
+};
 
 /// The charge for an open call, with a small message.
 pub(crate) const CALL: usize = 2 << 10;
@@ -31,12 +34,16 @@ const CONNECTION: usize = 128 << 10;
 /// How long a reading of the resident memory is used, and how often those who wait ask again.
 pub(crate) const RECHECK: Duration = Duration::from_millis(5);
 
+/// The message of a call that is shed for memory.
+pub(crate) const REFUSAL: &str = "ferry's memory budget is spent, and the call was not sent; retry later, or raise the memory limit";
+
 static BUDGET: OnceLock<Budget> = OnceLock::new();
 
 #[derive(Debug, Default)]
 struct Budget {
     limit: usize,
     held: AtomicUsize,
+    unread: AtomicUsize,
     shed: AtomicU64,
     /// [`Shortage::is_on`] when it was last asked, so that calls need no lock outside a shortage.
     is_short: AtomicBool,
@@ -138,9 +145,22 @@ pub(crate) fn is_short() -> bool {
 pub(crate) fn refusal() -> Option<Status> {
     (is_short() && intake() == Intake::Shed).then_some(())?;
     BUDGET.get()?.on_shed();
-    Some(Status::unavailable(
-        "ferry's memory budget is spent, and the call was not sent; retry later, or raise the memory limit",
-    ))
+    Some(Status::unavailable(REFUSAL))
+}
+
+/// Changes the count of answers that wait for their clients, which are part of what is charged.
+pub(crate) fn recount_unread(before: usize, bytes: usize) {
+    if let Some(budget) = BUDGET.get() {
+        budget.unread.fetch_add(bytes.wrapping_sub(before), Relaxed);
+    }
+}
+
+/// Whether those answers alone have spent the budget. Finishing calls then frees nothing.
+fn is_spent_on_answers() -> bool {
+    BUDGET.get().is_some_and(|budget| {
+        let unread = budget.unread.load(Relaxed);
+        unread > floor(budget.limit) && unread > budget.allowance(&mut lock(&budget.state), now())
+    })
 }
 
 /// Whether a listener with so many `open` connections has room for another.

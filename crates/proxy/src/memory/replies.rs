@@ -1,13 +1,15 @@
 //! Large replies to batches take turns while the budget is spent. Flow control holds back the rest.
+//! While it is spent on answers that clients have not read, no reply has a turn and no batch is sent.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, sleep},
 };
+use tonic::Status;
 
-use super::{Charge, Intake, RECHECK, intake};
+use super::{BUDGET, Charge, HOLD, Intake, RECHECK, REFUSAL, intake, is_spent_on_answers};
 
 /// A smaller reply fits its flow-control window, so it takes no less memory unread.
 const LARGE: usize = 64 << 10;
@@ -38,7 +40,25 @@ impl Reading {
             && Instant::now() < until
         {
             Box::pin(sleep(RECHECK)).await;
-            self.turn = TURN.try_acquire().ok();
+            self.turn = TURN.try_acquire().ok().filter(|_| !is_spent_on_answers());
         }
     }
+}
+
+/// Waits until a batch of so many `calls` may be sent. Returns whether it has waited.
+///
+/// # Errors
+/// If clients have not read enough by the time that they are no longer held back themselves.
+pub(crate) async fn room_for_replies(calls: usize) -> Result<bool, Status> {
+    let mut since = None;
+    while is_spent_on_answers() {
+        if since.get_or_insert_with(Instant::now).elapsed() >= 2 * HOLD {
+            BUDGET
+                .get()
+                .map(|it| it.shed.fetch_add(calls as u64, Relaxed));
+            return Err(Status::unavailable(REFUSAL));
+        }
+        Box::pin(sleep(RECHECK)).await;
+    }
+    Ok(since.is_some())
 }

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 /// How long clients are held back before their calls are shed.
-const HOLD: Duration = Duration::from_secs(1);
+pub(crate) const HOLD: Duration = Duration::from_secs(1);
 /// A shortage is over once there has been room for so long.
 const CALM: Duration = Duration::from_secs(5);
 

@@ -31,6 +31,7 @@ use super::{
 };
 use crate::{
     call::{BatchMethod, BatchReply, Batches, Call, is_from_upstream, own_metadata},
+    memory,
     telemetry::{OwnMetadata, TRACEPARENT},
     upstream::{
         GRPC_TIMEOUT, LeaderHint, LeaderTracker, MAX_REDIRECTS, RemoteClient, RequestBody,
@@ -187,9 +188,10 @@ async fn send(
     deadline: Instant,
 ) -> Result<BatchReply, Status> {
     let Delivery { method, batch, .. } = all;
+    let is_late = memory::room_for_replies(batch.requests.len()).await?;
     let mut pruned = None;
     let before_send = |waited: bool, body: &mut RequestBody<_>| {
-        if waited || batch.handed_over.at().is_some() || batch.handed_over.has_ghosts() {
+        if waited || is_late || batch.handed_over.at().is_some() || batch.handed_over.has_ghosts() {
             pruned = Pruned::of(batch)?;
             if let Some(pruned) = &pruned {
                 *body = RequestBody::whole(merged(method, &pruned.calls));

@@ -5,9 +5,11 @@
 //! window. That keeps the fair shares, and lets the worker notice when calls merge again.
 
 use std::{
+    future::poll_fn,
     num::NonZeroU32,
     pin::Pin,
     sync::{Arc, Mutex},
+    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -22,6 +24,7 @@ use ferry_layers::{
     wire::Piece,
 };
 use ferry_policy::{Limited, Routes};
+use futures_util::FutureExt as _;
 use http::Response;
 use prometheus::{IntCounter, IntCounterVec};
 use tokio::{
@@ -32,7 +35,7 @@ use tonic::{Code, Status};
 use tower::ServiceBuilder;
 
 use super::caller::Caller;
-use crate::{call::ByStatus, http2::field, pipeline::Partition};
+use crate::{call::ByStatus, http2::field, pipeline::Partition, upstream::RemoteClient};
 
 /// The limit and the queue of one upstream.
 #[derive(Clone, Debug)]
@@ -191,34 +194,27 @@ impl Admission {
         }
     }
 
-    /// Queues `ticket` until its call may be sent. While the upstream `is_in_outage`, the call keeps
-    /// only its place in the queue's bytes, until it is `connected`.
-    pub(super) async fn wait<C: Future<Output = ()>>(
+    /// Queues `ticket` until its call may be sent, also through outages of an `awaited` upstream.
+    pub(super) async fn wait(
         &self,
-        ticket: Ticket,
-        is_in_outage: impl Fn() -> bool,
-        connected: impl Fn() -> C,
+        ticket: &Ticket,
+        awaited: Option<&RemoteClient>,
     ) -> Result<Turn, BatchError<Status>> {
         let counts = &self.methods.0[ticket.method].1;
         let mut count = CountOnDrop(&counts.left);
-        let attempts = async {
-            loop {
-                if is_in_outage() {
-                    let _place = self.tickets.reserve(&ticket)?;
-                    match ticket.deadline {
-                        Some(at) => timeout_at(at.into(), connected())
-                            .await
-                            .map_err(|_| BatchError::DeadlineExceeded)?,
-                        None => connected().await,
-                    }
-                }
-                match self.submit(&ticket).await {
-                    Ok(_) | Err(BatchError::Shed { .. }) if is_in_outage() => {}
-                    turn => return turn,
-                }
+        let is_down = |client: &RemoteClient| !client.is_connected();
+        let turn = loop {
+            // Boxed, so that only calls in an outage pay for its size.
+            if let Some(client) = awaited.filter(|it| is_down(it))
+                && let Err(error) = Box::pin(self.until_connected(ticket, client)).await
+            {
+                break Err(error);
+            }
+            match self.submit(ticket).await {
+                Ok(_) | Err(BatchError::Shed { .. }) if awaited.is_some_and(is_down) => {}
+                turn => break turn.map(|holder| self.turn(holder, ticket.deadline)),
             }
         };
-        let turn = attempts.await;
         count.0 = match &turn {
             Ok(_) => &counts.sent,
             Err(BatchError::DeadlineExceeded) => &counts.expired,
@@ -227,15 +223,39 @@ impl Admission {
         turn
     }
 
-    async fn submit(&self, ticket: &Ticket) -> Result<Turn, BatchError<Status>> {
+    /// Meanwhile the call keeps only its place in the queue's bytes.
+    async fn until_connected(
+        &self,
+        ticket: &Ticket,
+        client: &RemoteClient,
+    ) -> Result<(), BatchError<Status>> {
+        let _place = self.tickets.reserve(ticket)?;
+        match ticket.deadline {
+            Some(at) => timeout_at(at.into(), client.until_connected(false))
+                .await
+                .map_err(|_| BatchError::DeadlineExceeded)?,
+            None => client.until_connected(false).await,
+        }
+        Ok(())
+    }
+
+    fn submit(&self, ticket: &Ticket) -> impl Future<Output = Result<Holder, BatchError<Status>>> {
         let (turn, granted) = oneshot::channel();
         let turn = Mutex::new(Some(turn));
-        let mut waits = Box::new(self.tickets.submit(Ticket { turn, ..*ticket }));
-        tokio::select! {
-            biased;
-            ended = &mut waits => Err(ended.err().unwrap_or(BatchError::Unanswered)),
-            Ok(status) = granted => Ok(self.turn(Holder::Ticket(status, waits), ticket.deadline)),
-        }
+        let mut waits = Some(self.tickets.submit(Ticket { turn, ..*ticket }));
+        let mut granted = granted.fuse();
+        // By hand, since every waiting call pays for the size of this future.
+        poll_fn(move |cx| {
+            let mut answer = waits.take().expect("it has not ended");
+            if let Poll::Ready(ended) = answer.poll_unpin(cx) {
+                return Poll::Ready(Err(ended.err().unwrap_or(BatchError::Unanswered)));
+            }
+            if let Poll::Ready(Ok(status)) = granted.poll_unpin(cx) {
+                return Poll::Ready(Ok(Holder::Ticket(status, Box::new(answer))));
+            }
+            waits = Some(answer);
+            Poll::Pending
+        })
     }
 }
 

@@ -148,17 +148,20 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
     })
 }
 
-/// The flow of a call that is in no batch, by the same identity as a batched call's.
-pub(crate) fn flow(rules: &MetadataRules, head: &Parts) -> u8 {
+/// The identity of a call that is in no batch, by the same rules as a batched call's.
+pub(crate) fn identity(rules: &MetadataRules, head: &Parts) -> Option<Identity> {
     let is_own = |name: &HeaderName| rules.role(name.as_str()) == Role::Identity;
     let peer = head.extensions.get::<ClientCertificate>();
     let peer = peer.filter(|_| rules.by_certificate());
     if peer.is_none() && !head.headers.keys().any(is_own) {
-        return 0;
+        return None;
     }
     let own = head.headers.iter().filter(|(name, _)| is_own(name));
     let own = own.map(|(name, it)| (name.clone(), it.clone())).collect();
-    Identity::new(own, peer.map_or(&[], ClientCertificate::digest)).flow()
+    Some(Identity::new(
+        own,
+        peer.map_or(&[], ClientCertificate::digest),
+    ))
 }
 
 /// What a caller that asks is told of a call that was in no batch: that it was forwarded, or

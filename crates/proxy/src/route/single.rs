@@ -5,6 +5,7 @@ use std::{error::Error, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use ferry_layers::{batch::BatchError, clock::now};
+use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body::Body;
 use tonic::Status;
@@ -16,75 +17,74 @@ use super::{
 use crate::{
     clients::ClientConnection,
     forward::{ForwardedBody, Sending},
+    upstream::RemoteClient,
 };
 
 /// How a call gets past the limit.
 pub(crate) enum Admit {
     Free,
-    /// Its method is limited, and a permit was free.
+    /// Its method is limited.
     Limited(Turn),
     /// It has skipped its window, and stands for a batch of one.
     Unmerged(Turn),
-    Queued(Box<Ticket>),
 }
+
+/// The wait of a call for its permit.
+pub(crate) type Queued = BoxFuture<'static, Result<Admit, BatchError<Status>>>;
 
 impl MethodRoute {
     /// Whether a call that comes now would wait for a connection.
     pub(crate) fn is_in_outage(&self) -> bool {
-        let waits = self.spec.waits_for_ready;
-        waits
-            && self
-                .to
-                .remote()
-                .is_some_and(|client| !client.is_connected())
+        self.awaited().is_some_and(|client| !client.is_connected())
+    }
+
+    /// The upstream, if calls wait for it through an outage.
+    fn awaited(&self) -> Option<&RemoteClient> {
+        self.spec.waits_for_ready.then(|| self.to.remote())?
     }
 
     /// How a call of this method is admitted, unless it skips its window. `size` gives the flow and
     /// the bytes of a whole unary call; any other call takes no permit.
+    ///
+    /// # Errors
+    /// Its ticket, if it has to [`queue`](Self::queue).
     pub(crate) fn admit(
         &self,
         deadline: Option<Instant>,
         size: Option<impl FnOnce() -> (u8, usize)>,
-    ) -> Admit {
+    ) -> Result<Admit, Ticket> {
         let Some((admission, method)) = self.admission.as_ref().zip(self.limited) else {
-            return Admit::Free;
+            return Ok(Admit::Free);
         };
         let Some(size) = size else {
             admission.on_passed(method);
-            return Admit::Free;
+            return Ok(Admit::Free);
         };
         let is_due = deadline.is_none_or(|at| now() < at) && !self.is_in_outage();
         let ticket = Ticket::new(method, size(), deadline);
-        match is_due.then(|| admission.take_for(&ticket)).flatten() {
-            Some(turn) => Admit::Limited(turn),
-            None => Admit::Queued(Box::new(ticket)),
-        }
+        let turn = is_due.then(|| admission.take_for(&ticket)).flatten();
+        turn.map(Admit::Limited).ok_or(ticket)
     }
 
     /// Waits for a permit. No call holds one through an outage, and none is shed for an outage.
-    async fn queue(&self, ticket: Ticket) -> Result<Turn, BatchError<Status>> {
-        let admission = self.admission.as_ref().expect("it gave the ticket");
-        let connected = || async {
-            if let Some(client) = self.to.remote() {
-                client.until_connected(false).await;
-            }
-        };
-        admission
-            .wait(ticket, || self.is_in_outage(), connected)
-            .await
+    pub(crate) fn queue(self: Arc<Self>, ticket: Ticket) -> Queued {
+        Box::pin(async move {
+            let admission = self.admission.as_ref().expect("it gave the ticket");
+            admission
+                .wait(&ticket, self.awaited())
+                .await
+                .map(Admit::Limited)
+        })
     }
 
     /// Sends one call that comes `from` this client.
-    ///
-    /// # Errors
-    /// If it is not admitted.
     pub(crate) async fn send<B>(
         self: Arc<Self>,
         request: Box<Request<B>>,
         deadline: Option<Instant>,
         admit: Admit,
         from: Arc<ClientConnection>,
-    ) -> Result<Response<ForwardedBody>, BatchError<Status>>
+    ) -> Response<ForwardedBody>
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
@@ -93,8 +93,6 @@ impl MethodRoute {
             Admit::Free => (None, None),
             Admit::Limited(turn) => (Some(turn), None),
             Admit::Unmerged(turn) => (Some(turn), self.spec.timeout),
-            // Boxed: few calls wait, and every call pays for the size of its future.
-            Admit::Queued(ticket) => (Some(Box::pin(self.queue(*ticket)).await?), None),
         };
         let sending = Sending {
             deadline,
@@ -107,9 +105,9 @@ impl MethodRoute {
         let to = Arc::clone(&self.to);
         drop(self);
         let response = std::pin::pin!(to.forward(request, sending, from));
-        Ok(match turn {
+        match turn {
             Some(turn) => turn.during(response).await,
             None => response.await,
-        })
+        }
     }
 }

@@ -297,7 +297,8 @@ impl RemoteClient {
             tokio::time::sleep(RECONNECT_POLL).await;
         }
         let _first = self.line.lock().await;
-        while self.latest().connected("").await.is_err() {
+        // Boxed, so that the others in line do not pay for its size.
+        while Box::pin(self.latest().connected("")).await.is_err() {
             tokio::time::sleep(RECONNECT_POLL).await;
         }
     }

@@ -16,14 +16,14 @@ use ferry_base::{
     },
 };
 use ferry_policy::Guards;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::FusedFuture};
 use http::{Request, Response};
 use rustls::ServerConfig;
 use tokio::{
     io::AsyncReadExt,
     sync::watch,
     task::{JoinSet, coop::unconstrained},
-    time::{MissedTickBehavior, interval, timeout},
+    time::{Instant, MissedTickBehavior, interval, timeout},
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
@@ -38,6 +38,9 @@ const HELLO: usize = 1 << 10;
 
 /// How long a drain leaves new clients of an inherited socket waiting.
 const UNSERVED: Duration = Duration::from_millis(700);
+
+/// No round of a drain serves new clients if it begins later, so that their calls have time to end.
+const LAST_SERVING_ROUND: Duration = Duration::from_secs(10);
 
 /// What is left when a listener stops accepting.
 struct Stopped {
@@ -145,32 +148,28 @@ impl Server {
 
     /// The same, with as long as it takes until `over`.
     pub async fn drain_until(self, over: impl Future<Output = ()>) -> usize {
-        let Some(mut stopped) = self.stop().await else {
-            return 0;
-        };
-        let (mut over, mut stand_in) = (pin!(over), None);
-        let all_ended = async {
-            if timeout(UNSERVED, stopped.ended()).await.is_err() {
-                stand_in = stopped.reopen.take().map(|reopen| reopen());
-                stopped.ended().await;
-            }
-        };
-        let is_over = tokio::select! {
-            biased;
-            () = all_ended => false,
-            () = &mut over => true,
-        };
-        let mut closed = stopped.connections.len();
-        if let Some(stand_in) = stand_in
-            && let Some(mut late) = stand_in.stop().await
+        let (begun, mut closed) = (Instant::now(), 0);
+        let (mut over, mut serving) = (pin!(over.fuse()), Some(self));
+        // Each round drains the clients that came during the one before.
+        while let Some(server) = serving.take()
+            && let Some(mut stopped) = server.stop().await
         {
-            if timeout(UNSERVED, late.ended()).await.is_err() && !is_over {
-                tokio::select! {
-                    () = late.ended() => {}
-                    () = over => {}
+            let is_over = over.is_terminated();
+            stopped
+                .reopen
+                .take_if(|_| begun.elapsed() > LAST_SERVING_ROUND);
+            let all_ended = async {
+                if timeout(UNSERVED, stopped.ended()).await.is_err() && !is_over {
+                    serving = stopped.reopen.take().map(|reopen| reopen());
+                    stopped.ended().await;
                 }
+            };
+            tokio::select! {
+                biased;
+                () = all_ended => {}
+                () = &mut over => {}
             }
-            closed += late.connections.len();
+            closed += stopped.connections.len();
         }
         closed
     }

@@ -30,6 +30,7 @@ use crate::{
     memory::Charge,
     route::{
         decide::{Finding, Reason},
+        single::Queued,
         table::MethodRoute,
     },
     telemetry::{AccessLine, CallRecord},
@@ -77,6 +78,13 @@ pin_project! {
             #[pin]
             answer: A,
         },
+        Queued {
+            kept: Option<Box<Kept>>,
+            reason: Option<Reason>,
+            breaker: Option<Arc<Breaker>>,
+            charge: Charge,
+            admit: Queued,
+        },
         Forwarding { response: BoxFuture<'static, Response<ResponseBody>> },
         Refused { response: Option<Box<Response<ResponseBody>>> },
     }
@@ -92,7 +100,11 @@ impl<A> Step<A> {
     }
 
     /// Has a forwarded call report to `breaker` whether it failed at once.
-    pub(super) fn reporting_to(self, breaker: Arc<Breaker>) -> Self {
+    pub(super) fn reporting_to(mut self, breaker: Arc<Breaker>) -> Self {
+        if let Self::Queued { breaker: later, .. } = &mut self {
+            *later = Some(breaker);
+            return self;
+        }
         let Self::Forwarding { response } = self else {
             return self;
         };
@@ -151,7 +163,8 @@ impl<S: Submit> Future for CallFuture<S> {
                         _ => None,
                     };
                     if let Some(reason) = reason
-                        && let Some((call, body)) = kept.take().map(|kept| kept.restore())
+                        && let Some((call, body)) =
+                            kept.take().map(|kept| kept.restore(dispatcher.table()))
                     {
                         dispatcher.methods[*method]
                             .metrics
@@ -181,6 +194,21 @@ impl<S: Submit> Future for CallFuture<S> {
                     let call = call.take().expect("it was there just now");
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
                     this.step.set(dispatcher.next(call, read, this.access));
+                    continue;
+                }
+                StepProjection::Queued {
+                    kept,
+                    reason,
+                    breaker,
+                    admit,
+                    ..
+                } => {
+                    let admit = ready!(admit.poll_unpin(cx));
+                    let kept = *kept.take().expect("a call is admitted once");
+                    let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
+                    let step = dispatcher.dequeued(kept, *reason, admit, this.from);
+                    let step = breaker.take().into_iter().fold(step, Step::reporting_to);
+                    this.step.set(step);
                     continue;
                 }
                 StepProjection::Forwarding { response } => {

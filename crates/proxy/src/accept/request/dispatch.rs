@@ -31,7 +31,7 @@ use super::{
 use crate::{
     breaker::Phase,
     call::{
-        Call, Origin, Submit, origin,
+        Call, Identity, Origin, Submit, origin,
         status::{self, ShedAnswer},
     },
     clients::{ClientConnection, header_bytes},
@@ -109,13 +109,17 @@ impl<S: Submit> Dispatcher<S> {
         let refused = request.body().refused(request.headers());
         let step = match refused.or_else(|| caller::malformed(request.uri())) {
             refused if is_http1 => self.pass_http1(route, request, refused),
-            Some(status) => Step::refused(request.into_body().refuse(status)),
+            Some(status) => Step::refused(
+                request
+                    .into_body()
+                    .refuse(relayed::as_shed(status, &self.table().shed)),
+            ),
             None => self.begin(route, request, &mut access),
         };
         CallFuture::new(self, from, access, step)
     }
 
-    fn table(&self) -> &Table {
+    pub(super) fn table(&self) -> &Table {
         self.router.table.get_or_init(|| {
             let plan_of = |merge| match merge {
                 Merge::No => None,
@@ -278,7 +282,8 @@ impl<S: Submit> Dispatcher<S> {
                 None => response::not_grpc(&call.head),
                 Some(status) => {
                     method.inspect(|(_, rules)| rules.metrics.on_refused(status.code()));
-                    let mut response = response::status(*status);
+                    let mut response =
+                        response::status(relayed::as_shed(*status, &self.table().shed));
                     if self.wants_explain(&call.head.headers) {
                         response
                             .headers_mut()
@@ -340,7 +345,7 @@ impl<S: Submit> Dispatcher<S> {
     }
 
     /// Sends a call outside any batch, with its `whole` body if that has been read. `reason` says
-    /// why, if its method batches. The future is boxed, since it is large.
+    /// why, if its method batches.
     pub(super) fn single(
         &self,
         call: Arrived,
@@ -348,41 +353,105 @@ impl<S: Submit> Dispatcher<S> {
         reason: Option<Reason>,
         admit: Option<Admit>,
     ) -> Step<S::Answer> {
-        let Arrived {
+        let (route, head) = (&call.route, &call.head);
+        let identity = || caller::identity(&self.metadata, head);
+        let admit = admit.map(Ok).unwrap_or_else(|| {
+            let unary = whole
+                .as_ref()
+                .filter(|it| route.spec.admit.is_some() && frame::unary(it).is_ok());
+            let size = |it: &Bytes| {
+                (
+                    identity().map_or(0, |it| it.flow()),
+                    it.len() + header_bytes(&head.headers),
+                )
+            };
+            route.admit(call.body.deadline, unary.map(|it| move || size(it)))
+        });
+        let ticket = match admit {
+            Ok(admit) => return self.send(call, whole, reason, admit, true),
+            Err(ticket) => ticket,
+        };
+        let whole = whole.expect("only a whole call has a ticket");
+        if let Some((observer, method)) = self.observer_of(route) {
+            observer.judge(
+                (route, method),
+                (head, call.body.deadline),
+                &whole,
+                call.body.budget(),
+            );
+        }
+        let identity = identity().map(Identity::shared);
+        Step::Queued {
+            admit: Arc::clone(route).queue(ticket),
+            reason,
+            breaker: None,
+            charge: Charge::of_message(whole.len()),
+            kept: Some(Box::new(Kept::of(call, whole, identity))),
+        }
+    }
+
+    /// Sends or refuses a single call whose wait for a permit has ended.
+    pub(super) fn dequeued(
+        &self,
+        kept: Kept,
+        reason: Option<Reason>,
+        admit: Result<Admit, BatchError<Status>>,
+        to: &Arc<ClientConnection>,
+    ) -> Step<S::Answer> {
+        let (call, whole) = kept.restore(self.table());
+        let error = match admit {
+            Ok(admit) => return self.send(call, whole, reason, admit, false),
+            Err(error) => error,
+        };
+        let (outcome, reason) = (outcome_name(&error, false), shed_reason(&error));
+        let mut response = relayed::failure(error, &self.table().shed, None, to);
+        if self.wants_explain(&call.head.headers) {
+            response
+                .headers_mut()
+                .append(EXPLAIN, explained(outcome, reason));
+        }
+        Step::refused(response)
+    }
+
+    fn observer_of(&self, route: &MethodRoute) -> Option<(Arc<Observer>, usize)> {
+        match route.spec.merge {
+            Merge::Observe(method) => self.observer.as_ref().map(|it| (Arc::clone(it), method)),
+            Merge::No | Merge::Batch(_) => None,
+        }
+    }
+
+    /// Sends a single call that has been admitted. An observer sees it if it `is_new`. The future is
+    /// boxed, since it is large.
+    #[inline]
+    fn send(
+        &self,
+        Arrived {
             route,
             mut head,
             body,
             ..
-        } = call;
+        }: Arrived,
+        whole: Option<Bytes>,
+        reason: Option<Reason>,
+        admit: Admit,
+        is_new: bool,
+    ) -> Step<S::Answer> {
         let deadline = body.deadline;
-        let admit = admit.unwrap_or_else(|| {
-            let unary = whole
-                .as_ref()
-                .filter(|it| route.spec.admit.is_some() && frame::unary(it).is_ok());
-            let (head, rules) = (&head, &self.metadata);
-            let size = |it: &Bytes| {
-                (
-                    caller::flow(rules, head),
-                    it.len() + header_bytes(&head.headers),
-                )
-            };
-            route.admit(deadline, unary.map(|it| move || size(it)))
-        });
         let body = body.into_body(whole);
         let charge = Charge::of_message(body.whole().map_or(0, Bytes::len));
         let from = Arc::clone(body.from());
-        let observer = match route.spec.merge {
-            Merge::Observe(method) => self.observer.as_ref().map(|it| (Arc::clone(it), method)),
-            Merge::No | Merge::Batch(_) => None,
-        };
-        let body = ObservedBody::new(body, observer.as_ref(), &route, (&head, deadline));
+        let observer = self.observer_of(&route);
+        let body = ObservedBody::new(
+            body,
+            observer.as_ref().filter(|_| is_new),
+            &route,
+            (&head, deadline),
+        );
         let observed = observer.map(|observer| (observer, now()));
         caller::trim(&mut head, &self.metadata);
         let explanation = self.wants_explain(&head.headers);
         let explanation =
             explanation.then(|| caller::explained(&self.metadata, &head.headers, reason));
-        let is_queued = matches!(admit, Admit::Queued(_));
-        let shed = is_queued.then(|| Box::new((self.table().shed.clone(), Arc::clone(&from))));
         // Boxed, or each future that it passes through would hold a copy.
         let request = Box::new(Request::from_parts(head, body));
         let response = Box::pin(async move {
@@ -392,19 +461,11 @@ impl<S: Submit> Dispatcher<S> {
             if from.is_suspect() {
                 tokio::task::yield_now().await;
             }
-            let sent = route.send(request, deadline, admit, from);
-            let (mut response, explanation) = match sent.await {
-                Ok(response) => {
-                    observed.inspect(|((it, method), at)| it.answered(*method, now() - *at));
-                    (response.map(Into::into), explanation)
-                }
-                Err(error) => {
-                    let (shed, to) = *shed.expect("only a call that has queued is not admitted");
-                    let why = explanation
-                        .map(|_| explained(outcome_name(&error, false), shed_reason(&error)));
-                    (relayed::failure(error, &shed, None, &to), why)
-                }
-            };
+            let mut response = route
+                .send(request, deadline, admit, from)
+                .await
+                .map(Into::into);
+            observed.inspect(|((it, method), at)| it.answered(*method, now() - *at));
             // Appended, since another ferry upstream may have added its own.
             explanation.map(|explanation| response.headers_mut().append(EXPLAIN, explanation));
             response

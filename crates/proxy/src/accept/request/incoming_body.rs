@@ -162,6 +162,19 @@ impl IncomingBody {
         }
     }
 
+    /// A body that has been read to its end.
+    pub(super) const fn ended(requests: Arc<Requests>) -> Self {
+        Self {
+            first: None,
+            rest: Rest::Nothing,
+            requests,
+        }
+    }
+
+    pub(super) fn into_requests(self) -> Arc<Requests> {
+        self.requests
+    }
+
     /// Makes the bytes that were `read` of it come once more.
     pub(super) fn put_back(mut self, read: Bytes) -> Self {
         if !read.is_empty() {

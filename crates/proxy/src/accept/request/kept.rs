@@ -1,4 +1,4 @@
-//! What a batched call keeps so that it can still be sent singly.
+//! What a waiting call keeps so that it can still be sent singly.
 //!
 //! Its parsed head takes more than a kilobyte, and keeps the decoder's buffers alive. So the head is
 //! packed into lines, without its identity, and calls with equal heads share those.
@@ -16,8 +16,12 @@ use http::{
     uri::{Authority, PathAndQuery},
 };
 
-use super::{call_future::Arrived, incoming_body::IncomingBody, read_body::BodyReader};
-use crate::{call::Identity, route::table::MethodRoute, upstream::GRPC_TIMEOUT};
+use super::{
+    call_future::Arrived,
+    incoming_body::{IncomingBody, Requests},
+    read_body::BodyReader,
+};
+use crate::{call::Identity, route::table::Table, upstream::GRPC_TIMEOUT};
 
 thread_local! {
     /// A buffer to pack into, and the last head. The calls of one client come in runs.
@@ -25,38 +29,42 @@ thread_local! {
 }
 
 pub(super) struct Kept {
-    route: Arc<MethodRoute>,
     head: Arc<PackedHead>,
-    body: IncomingBody,
+    whole: Bytes,
+    requests: Arc<Requests>,
     deadline: Option<Instant>,
 }
 
 impl Kept {
     pub(super) fn of(call: Arrived, whole: Bytes, identity: Option<Arc<Identity>>) -> Self {
         Self {
-            route: call.route,
             head: PackedHead::of(&call.head, identity, call.body.deadline.is_some()),
+            whole,
             deadline: call.body.deadline,
-            body: call.body.into_body(Some(whole)),
+            requests: call.body.into_body(None).into_requests(),
         }
     }
 
     /// The call again, and its whole body.
-    pub(super) fn restore(self) -> (Arrived, Option<Bytes>) {
-        let whole = self.body.whole().cloned();
+    pub(super) fn restore(self, routes: &Table) -> (Arrived, Option<Bytes>) {
+        let head = self.head.unpack().expect("it was packed from a valid head");
         let call = Arrived {
-            route: self.route,
-            head: self.head.unpack().expect("it was packed from a valid head"),
-            body: BodyReader::new(self.body, usize::MAX, self.deadline),
+            route: Arc::clone(routes.get(head.uri.path())),
+            head,
+            body: BodyReader::new(
+                IncomingBody::ended(self.requests),
+                usize::MAX,
+                self.deadline,
+            ),
             finding: None,
         };
-        (call, whole)
+        (call, Some(self.whole))
     }
 }
 
 /// The head of a gRPC call.
 struct PackedHead {
-    /// Scheme, authority and path, then names and values in turn. None can contain a line feed.
+    /// Scheme, authority, path and method, then names and values in turn. None can contain a line feed.
     lines: Box<[u8]>,
     identity: Option<Arc<Identity>>,
 }
@@ -97,6 +105,7 @@ impl PackedHead {
             .path_and_query()
             .map_or("/", PathAndQuery::as_str)
             .as_bytes());
+        put(head.method.as_str().as_bytes());
         for (name, value) in &head.headers {
             let shared = identity.filter(|it| it.headers.contains_key(name));
             if shared.is_none_or(|it| it.headers.get_all(name) != head.headers.get_all(name)) {
@@ -119,7 +128,9 @@ impl PackedHead {
             (scheme, authority) => Uri::builder().scheme(scheme).authority(authority),
         };
         let uri = uri.path_and_query(lines.next()?).build().ok()?;
-        let (mut head, ()) = Request::post(uri)
+        let (mut head, ()) = Request::builder()
+            .uri(uri)
+            .method(lines.next()?)
             .version(Version::HTTP_2)
             .body(())
             .ok()?

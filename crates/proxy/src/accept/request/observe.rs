@@ -128,7 +128,7 @@ impl Observer {
     }
 
     /// The `whole` body of a call has come, during this turn of its client.
-    fn judge(
+    pub(super) fn judge(
         &self,
         (route, method): (&MethodRoute, usize),
         (head, deadline): (&Parts, Option<Instant>),

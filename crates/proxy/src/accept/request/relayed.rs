@@ -20,6 +20,7 @@ use crate::{
         status::{self, PUSHBACK, ShedAnswer},
     },
     clients::ClientConnection,
+    memory,
     pipeline::write_status,
     telemetry::ReplyMetadata,
 };
@@ -51,7 +52,7 @@ pub(super) fn success(
 /// time, so that callers do not all come at once.
 pub(super) fn failure(
     error: BatchError<Status>,
-    (shed, shed_message): &(ShedAnswer, Option<Arc<str>>),
+    rules @ (shed, shed_message): &(ShedAnswer, Option<Arc<str>>),
     of_reply: Option<&ReplyMetadata>,
     to: &Arc<ClientConnection>,
 ) -> Response<ResponseBody> {
@@ -85,9 +86,18 @@ pub(super) fn failure(
             write_status(&mut metadata.trailers, *code, &status);
             metadata
         }
-        _ => return response::status(status),
+        _ => return response::status(as_shed(status, rules)),
     };
     answer(metadata, None, to)
+}
+
+/// Gives a refusal for memory the policy's status for shed calls. Any other `status` stays.
+pub(super) fn as_shed(status: Status, (shed, message): &(ShedAnswer, Option<Arc<str>>)) -> Status {
+    if status.message() != memory::REFUSAL {
+        return status;
+    }
+    let message = message.as_deref().unwrap_or(memory::REFUSAL);
+    status::of_shed(message.into(), *shed, memory::HOLD, fastrand::f64())
 }
 
 /// Whether servers and proxies add this header to every answer.
