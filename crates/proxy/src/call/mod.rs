@@ -72,11 +72,13 @@ pub struct Call {
 
 impl Call {
     pub(crate) fn breaker(&self) -> Option<&Arc<Breaker>> {
-        self.record.as_ref()?.breaker.as_ref()
+        self.record.as_ref()?.common.breaker.as_ref()
     }
 
     pub(crate) fn is_scout(&self) -> bool {
-        self.record.as_ref().is_some_and(|record| record.is_scout)
+        self.record
+            .as_ref()
+            .is_some_and(|record| record.common.is_scout)
     }
 
     /// Whether it may merge, if it leaves now.

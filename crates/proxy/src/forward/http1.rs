@@ -2,9 +2,11 @@
 
 use ferry_layers::{clock::now, wire::frame::status_of_http};
 use http::{Method, Request, Response, StatusCode};
+use http_body_util::BodyExt as _;
 use tonic::body::Body;
 
 use super::{Forward, Forwarder, counts::Count};
+use crate::memory::{Charge, HTTP1_BUFFER};
 
 impl Forwarder {
     /// Passes `request` on. It is counted by the gRPC code that its HTTP status stands for.
@@ -13,6 +15,7 @@ impl Forwarder {
         request: Request<Body>,
     ) -> Result<Response<Body>, (StatusCode, String)> {
         let (arrived, mut count) = (now(), Count::of(self.counts));
+        let buffers = Charge::of_message(2 * HTTP1_BUFFER);
         let answer = match (&self.to, request.method()) {
             (Forward::Local(_), _) | (_, &Method::CONNECT) => Err((
                 StatusCode::NOT_IMPLEMENTED,
@@ -31,6 +34,10 @@ impl Forwarder {
             ..400 => 0,
             failed => status_of_http(failed),
         });
-        answer.map(|response| response.map(Body::new))
+        let keep_charge = move |error| {
+            let _buffers = &buffers;
+            error
+        };
+        answer.map(|response| response.map(|body| Body::new(body.map_err(keep_charge))))
     }
 }

@@ -1,10 +1,11 @@
-//! The memory budget of the process. Without one, nothing here has an effect.
+//! The memory budget of the process. Without one, nothing is charged or held back.
 //!
 //! Calls are charged for what they hold. When `rule.rs` finds that too much, clients are first held
 //! back and then shed, and flow-control windows shrink. A call that has been sent is never dropped.
 
 mod replies;
 mod rule;
+pub(crate) mod shared;
 mod system;
 
 use std::{
@@ -31,6 +32,8 @@ pub(crate) const CALL: usize = 2 << 10;
 const SMALL_MESSAGE: usize = 512;
 /// What a connection is taken to need.
 const CONNECTION: usize = 128 << 10;
+/// The buffer of an HTTP/1 connection to the upstream, which also bounds the head of a response.
+pub(crate) const HTTP1_BUFFER: usize = 32 << 10;
 /// How long a reading of the resident memory is used, and how often those who wait ask again.
 pub(crate) const RECHECK: Duration = Duration::from_millis(5);
 
@@ -131,6 +134,13 @@ pub(crate) fn holds_back() -> bool {
         budget.intake() == Intake::Held
             || is_short() && lock(&budget.state).shortage.is_paused(now())
     })
+}
+
+/// Waits while [`holds_back`].
+pub(crate) async fn until_read() {
+    while holds_back() {
+        tokio::time::sleep(4 * RECHECK).await;
+    }
 }
 
 /// Whether [`intake`] has lately found the budget spent.

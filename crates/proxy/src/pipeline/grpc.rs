@@ -294,7 +294,10 @@ fn request(
     headers.insert(GRPC_TIMEOUT, HeaderValue::from_static("0u"));
     static NONE: OwnMetadata = OwnMetadata::new();
     let records = batch.requests.iter().map(|call| call.record.as_ref());
-    own_metadata::carry(records.map(|it| it.map_or(&NONE, |it| &*it.own)), headers);
+    own_metadata::carry(
+        records.map(|it| it.map_or(&NONE, |it| &it.common.own)),
+        headers,
+    );
     if (batch.trace.is_some() || !headers.contains_key(TRACEPARENT))
         && let Some(trace) = traceparent(batch)
     {

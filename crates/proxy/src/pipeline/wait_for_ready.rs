@@ -3,7 +3,10 @@
 //! They wait in front of the windows, with a place in the queue's bytes. So no batch holds a permit
 //! through an outage, and the limit does not take the outage for latency.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use ferry_layers::{
@@ -11,7 +14,7 @@ use ferry_layers::{
     wire::{Plan, Scan},
 };
 use ferry_policy::{Method, Policy};
-use futures_util::future::{BoxFuture, Either, FutureExt as _};
+use futures_util::future::{BoxFuture, Either, FutureExt as _, TryFutureExt as _};
 use http::uri::Authority;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -19,6 +22,7 @@ use tonic::Status;
 use super::{barrier::BarrierWait, partition::CallRules};
 use crate::{
     call::{Call, Identity, Origin, Submit, origin},
+    memory::shared::{Last, address, shared},
     telemetry::CallRecord,
     upstream::RemoteClient,
 };
@@ -46,47 +50,86 @@ pub struct WaitForReady {
 
 type Outcome = Result<Bytes, BatchError<Status>>;
 
-/// What it takes to submit a call again, in half the size of a copy.
+/// What it takes to submit a call again, in a third of the size of a copy.
 struct Unscanned {
-    method: usize,
+    common: Arc<Common>,
     message: Bytes,
-    identity: Option<Arc<Identity>>,
-    authority: Option<Authority>,
     deadline: Option<std::time::Instant>,
     record: Option<Arc<CallRecord>>,
-    is_unrecorded: bool,
     arrived: Instant,
 }
 
+struct Common {
+    waiting: Arc<Waiting>,
+    method: usize,
+    identity: Option<Arc<Identity>>,
+    authority: Option<Authority>,
+    is_unrecorded: bool,
+}
+
+thread_local! {
+    static LAST: Last<Common> = const { Last::new(Weak::new()) };
+}
+
+impl Common {
+    fn is_equal(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.waiting, &other.waiting)
+            && address(self.identity.as_ref()) == address(other.identity.as_ref())
+            && (self.method, self.is_unrecorded) == (other.method, other.is_unrecorded)
+            && self.authority == other.authority
+    }
+}
+
 impl Unscanned {
-    fn of(call: &Call) -> Self {
-        Self {
+    fn of(call: &Call, waiting: &Arc<Waiting>) -> Self {
+        let common = Common {
+            waiting: Arc::clone(waiting),
             method: call.method,
-            message: call.piece.message().clone(),
             identity: call.identity.clone(),
             authority: call.authority.clone(),
+            is_unrecorded: call.is_unrecorded,
+        };
+        Self {
+            common: shared(&LAST, common, Common::is_equal),
+            message: call.piece.message().clone(),
             deadline: call.deadline,
             record: call.record.clone(),
-            is_unrecorded: call.is_unrecorded,
             arrived: Instant::now(),
         }
     }
 
-    fn scan(&self, plans: &[Arc<Plan>]) -> Result<Call, BatchError<Status>> {
-        let Ok(Scan::Merge(piece)) = plans[self.method].scan(&self.message) else {
+    fn scan(&self) -> Result<Call, BatchError<Status>> {
+        let common = &self.common;
+        let Ok(Scan::Merge(piece)) = common.waiting.plans[common.method].scan(&self.message) else {
             let why = "the call can no longer join a batch, and was not sent; retry it";
             return Err(BatchError::Own(Status::unavailable(why)));
         };
         Ok(Call {
-            method: self.method,
+            method: common.method,
             group: 0,
             piece,
-            identity: self.identity.clone(),
-            authority: self.authority.clone(),
+            identity: common.identity.clone(),
+            authority: common.authority.clone(),
             deadline: self.deadline,
             record: self.record.clone(),
-            is_unrecorded: self.is_unrecorded,
+            is_unrecorded: common.is_unrecorded,
             barrier_guard: None,
+        })
+    }
+
+    /// Submits the call whenever there is a connection, until it has been sent.
+    fn outlast(self, mut has_failed: bool) -> BoxFuture<'static, Outcome> {
+        Box::pin(async move {
+            let waiting = &self.common.waiting;
+            loop {
+                // Boxed, so that its memory is freed when the call joins a window.
+                Box::pin(waiting.until_connected(&self, has_failed)).await?;
+                let attempt = waiting.below.submit(self.scan()?);
+                match attempt.await {
+                    Err(error) if waiting.was_not_sent(&error) => has_failed = true,
+                    outcome => return outcome,
+                }
+            }
         })
     }
 }
@@ -95,27 +138,19 @@ impl Submit for WaitForReady {
     type Answer = Either<<BarrierWait as Submit>::Answer, BoxFuture<'static, Outcome>>;
 
     fn submit(&self, call: Call) -> Self::Answer {
-        let Some(waiting) = self.waiting.clone() else {
+        let Some(waiting) = &self.waiting else {
             return Either::Left(self.below.submit(call));
         };
-        let kept = Unscanned::of(&call);
-        // At once, so that calls keep their order.
-        let mut attempt = (waiting.upstream.is_connected()).then(|| self.below.submit(call));
-        let attempts = async move {
-            loop {
-                if let Some(attempt) = &mut attempt {
-                    match attempt.await {
-                        Err(error) if waiting.was_not_sent(&error) => {}
-                        outcome => return outcome,
-                    }
-                }
-                let has_failed = attempt.take().is_some();
-                // Boxed, so that only calls in an outage pay for its size.
-                Box::pin(waiting.until_connected(&kept, has_failed)).await?;
-                attempt = Some(waiting.below.submit(kept.scan(&waiting.plans)?));
-            }
+        let kept = Unscanned::of(&call, waiting);
+        if !waiting.upstream.is_connected() {
+            return Either::Right(kept.outlast(false));
+        }
+        let again = move |error| match kept.common.waiting.was_not_sent(&error) {
+            true => kept.outlast(true),
+            false => std::future::ready(Err(error)).boxed(),
         };
-        Either::Right(attempts.boxed())
+        // At once, so that calls keep their order.
+        Either::Right(self.below.submit(call).or_else(again).boxed())
     }
 }
 
@@ -143,7 +178,7 @@ impl Waiting {
         &self,
         call: &Unscanned,
     ) -> Result<Reservation<Call, CallRules>, BatchError<Status>> {
-        self.below.reserve(&call.scan(&self.plans)?)
+        self.below.reserve(&call.scan()?)
     }
 
     async fn until_connected(
@@ -154,7 +189,7 @@ impl Waiting {
         let deadline = call
             .deadline
             .map_or(call.arrived + self.timeout, Instant::from_std);
-        let shed_at = self.max_wait[call.method].map(|wait| call.arrived + wait);
+        let shed_at = self.max_wait[call.common.method].map(|wait| call.arrived + wait);
         let until = shed_at.map_or(deadline, |at| at.min(deadline));
         let place = self.reserve(call)?;
         match timeout_at(until, self.upstream.until_connected(has_failed)).await {

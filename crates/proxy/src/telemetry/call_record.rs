@@ -6,7 +6,6 @@
 //! any.
 
 use std::{
-    cell::RefCell,
     fmt::Write as _,
     sync::{
         Arc, OnceLock, Weak,
@@ -19,7 +18,10 @@ use ferry_layers::batch::{ClosedBy, TraceContext};
 use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::breaker::Breaker;
+use crate::{
+    breaker::Breaker,
+    memory::shared::{Last, address, shared},
+};
 
 /// The header with which a caller asks what became of its call, and in which it gets the
 /// answer.
@@ -30,17 +32,19 @@ pub const TRACEPARENT: &str = "traceparent";
 /// The metadata of a call that keeps it from no batch, and that a batch may carry.
 pub(crate) type OwnMetadata = Vec<(HeaderName, HeaderValue, Role)>;
 
-/// The copy of `own` that the last call holds, if that is equal. Mostly it is just a `user-agent`.
-fn shared(own: OwnMetadata) -> Arc<OwnMetadata> {
-    thread_local! {
-        static LAST: RefCell<Weak<OwnMetadata>> = const { RefCell::new(Weak::new()) };
-    }
-    let equal = LAST.with_borrow(Weak::upgrade).filter(|last| **last == own);
-    equal.unwrap_or_else(|| {
-        let new = Arc::new(own);
-        LAST.set(Arc::downgrade(&new));
-        new
-    })
+/// The part of a record that is mostly the same as the last call's.
+#[derive(Debug)]
+pub(crate) struct Common {
+    /// Mostly just a `user-agent`.
+    pub(crate) own: OwnMetadata,
+    /// Where its batch reports what the reply shows.
+    pub(crate) breaker: Option<Arc<Breaker>>,
+    /// It leaves by itself, to test a guess.
+    pub(crate) is_scout: bool,
+}
+
+thread_local! {
+    static LAST: Last<Common> = const { Last::new(Weak::new()) };
 }
 
 /// How many records exist, over all dispatchers of a sidecar.
@@ -121,11 +125,7 @@ pub struct Sent {
 pub struct CallRecord {
     /// `None` if nobody asked what becomes of the call.
     asked: Option<Box<Asked>>,
-    pub(crate) own: Arc<OwnMetadata>,
-    /// Where its batch reports what the reply shows.
-    pub(crate) breaker: Option<Arc<Breaker>>,
-    /// It leaves by itself, to test a guess.
-    pub(crate) is_scout: bool,
+    pub(crate) common: Arc<Common>,
     metadata: OnceLock<Arc<ReplyMetadata>>,
 }
 
@@ -150,11 +150,23 @@ pub(crate) struct ReplyMetadata {
 impl CallRecord {
     /// The record of a call that nobody asks about.
     pub(crate) fn unasked(own: OwnMetadata, breaker: Option<Arc<Breaker>>) -> Self {
+        let is_scout = breaker.as_ref().is_some_and(|it| it.takes_scout());
+        let is_equal = |a: &Common, b: &Common| {
+            address(a.breaker.as_ref()) == address(b.breaker.as_ref())
+                && a.is_scout == b.is_scout
+                && a.own == b.own
+        };
         Self {
             asked: None,
-            own: shared(own),
-            is_scout: breaker.as_ref().is_some_and(|it| it.takes_scout()),
-            breaker,
+            common: shared(
+                &LAST,
+                Common {
+                    own,
+                    breaker,
+                    is_scout,
+                },
+                is_equal,
+            ),
             metadata: OnceLock::new(),
         }
     }

@@ -18,6 +18,7 @@ use crate::{
         response::{self, ResponseBody},
     },
     clients::{ClientConnection, drain_begins, header_bytes},
+    memory,
 };
 
 /// hyper's smallest read buffer.
@@ -47,7 +48,9 @@ pub(super) async fn serve<IO, F, Fut>(
             .path_and_query()
             .map_or(0, |p| p.as_str().len());
         let answered = match header_bytes(request.headers()) + path > max_bytes {
-            false => answer(request).left_future(),
+            false => memory::until_read()
+                .then(|()| answer(request))
+                .left_future(),
             true => {
                 client.refuse(Refusal::Headers);
                 let why = format!("the headers must have at most {max_bytes} bytes\n");

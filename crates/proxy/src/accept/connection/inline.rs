@@ -19,10 +19,7 @@ use std::{
 
 use ferry_layers::lock::lock;
 use futures_util::{
-    FutureExt, StreamExt,
-    future::{BoxFuture, CatchUnwind},
-    stream::FuturesUnordered,
-    task::AtomicWaker,
+    FutureExt, StreamExt, future::CatchUnwind, stream::FuturesUnordered, task::AtomicWaker,
 };
 
 use crate::clients::ReadBudget;
@@ -36,19 +33,32 @@ const ROUNDS: usize = 32;
 const STREAMS: usize = 512;
 
 /// Hands the futures of streams from the HTTP/2 machine to their connection.
-#[derive(Clone, Default)]
-pub(super) struct Streams {
-    arrived: Arc<Mutex<Vec<BoxFuture<'static, ()>>>>,
+pub(super) struct Streams<S> {
+    arrived: Arc<Mutex<Vec<S>>>,
 }
 
-impl Streams {
-    pub(super) fn execute(&self, stream: impl Future<Output = ()> + Send + 'static) {
-        // Boxed as it is: the future is large, and each layer around it
-        // would move it once more.
-        self.lock().push(Box::pin(stream));
+impl<S> Default for Streams<S> {
+    fn default() -> Self {
+        Self {
+            arrived: Arc::default(),
+        }
+    }
+}
+
+impl<S> Clone for Streams<S> {
+    fn clone(&self) -> Self {
+        Self {
+            arrived: Arc::clone(&self.arrived),
+        }
+    }
+}
+
+impl<S> Streams<S> {
+    pub(super) fn execute(&self, stream: S) {
+        self.lock().push(stream);
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<BoxFuture<'static, ()>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<S>> {
         // Only ever contended if a connection moved threads in mid-poll,
         // which it does not: the lock is there to make the executor `Sync`.
         lock(&self.arrived)
@@ -56,11 +66,11 @@ impl Streams {
 }
 
 /// A connection and the streams it carries, as one future.
-pub(super) struct Inline<C> {
+pub(super) struct Inline<C, S> {
     connection: Pin<Box<C>>,
-    arrived: Streams,
+    arrived: Streams<S>,
     /// A stream that panics is reset; the connection's others go on.
-    running: FuturesUnordered<CatchUnwind<AssertUnwindSafe<BoxFuture<'static, ()>>>>,
+    running: FuturesUnordered<CatchUnwind<AssertUnwindSafe<S>>>,
     turn: Arc<Turn>,
     /// Who woke the HTTP/2 machine, and who woke streams. Only what was woken is polled: a poll
     /// of the machine that has nothing to do costs a dozen locks.
@@ -71,9 +81,9 @@ pub(super) struct Inline<C> {
     opened: u64,
 }
 
-impl<C: Future> Inline<C> {
+impl<C: Future, S: Future> Inline<C, S> {
     /// `budget` is what the connection's socket counts its reads in.
-    pub(super) fn new(connection: C, arrived: Streams, budget: ReadBudget) -> Self {
+    pub(super) fn new(connection: C, arrived: Streams<S>, budget: ReadBudget) -> Self {
         let turn = Arc::new(Turn::default());
         Self {
             connection: Box::pin(connection),
@@ -139,7 +149,7 @@ impl<C: Future> Inline<C> {
     }
 }
 
-impl<C: Future> Future for Inline<C> {
+impl<C: Future, S: Future> Future for Inline<C, S> {
     type Output = C::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {

@@ -39,8 +39,8 @@ pub(super) enum Closed<T> {
 }
 
 /// One connection, its streams, and what bounds its life.
-pub(super) struct Lifecycle<'a, C> {
-    inline: Inline<C>,
+pub(super) struct Lifecycle<'a, C, S> {
+    inline: Inline<C, S>,
     client: &'a ClientConnection,
     monitor: &'a FrameMonitor,
     requests: Arc<Requests>,
@@ -66,9 +66,9 @@ struct Leaving {
     hands_over: bool,
 }
 
-impl<'a, C: Future + Unpin> Lifecycle<'a, C> {
+impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
     pub(super) fn new(
-        inline: Inline<C>,
+        inline: Inline<C, S>,
         client: &'a ClientConnection,
         monitor: &'a FrameMonitor,
         requests: Arc<Requests>,

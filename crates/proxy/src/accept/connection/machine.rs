@@ -37,20 +37,20 @@ const UPLOADS: u32 = 8;
 const RESETS_A_TURN: usize = 256;
 
 /// What the machine needs of its connection.
-pub(super) struct Surroundings {
+pub(super) struct Surroundings<Fut> {
     pub(super) certificate: Option<ClientCertificate>,
     pub(super) requests: Arc<Requests>,
-    pub(super) streams: Streams,
+    pub(super) streams: Streams<Stream<Fut>>,
     pub(super) monitor: FrameMonitor,
     pub(super) received: Arc<Mutex<Received>>,
 }
 
 /// Serves one connection with `answer`.
-pub(super) struct Machine<IO, F> {
+pub(super) struct Machine<IO, F, Fut> {
     state: State<IO>,
     window: u32,
     is_leaving: bool,
-    around: Surroundings,
+    around: Surroundings<Fut>,
     answer: F,
 }
 
@@ -59,10 +59,10 @@ enum State<IO> {
     Serving(Connection<IO, Bytes>, Windows),
 }
 
-impl<IO, F> Unpin for Machine<IO, F> {}
+impl<IO, F, Fut> Unpin for Machine<IO, F, Fut> {}
 
-impl<IO: AsyncRead + AsyncWrite + Unpin, F> Machine<IO, F> {
-    pub(super) fn new(socket: IO, around: Surroundings, answer: F) -> Self {
+impl<IO: AsyncRead + AsyncWrite + Unpin, F, Fut> Machine<IO, F, Fut> {
+    pub(super) fn new(socket: IO, around: Surroundings<Fut>, answer: F) -> Self {
         let client = around.requests.client();
         let (least, most) = CONNECTION_WINDOW;
         let share = u32::try_from(client.share_of_bytes()).unwrap_or(most);
@@ -101,7 +101,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin, F> Machine<IO, F> {
     }
 }
 
-impl<IO, F, Fut> Future for Machine<IO, F>
+impl<IO, F, Fut> Future for Machine<IO, F, Fut>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
     F: Fn(Request<IncomingBody>) -> Fut,
@@ -134,7 +134,7 @@ where
             };
             if field(request.headers(), &MALFORMED).is_some() {
                 respond.send_reset(Reason::PROTOCOL_ERROR);
-                around.streams.execute(async {});
+                around.streams.execute(Stream::ended());
                 continue;
             }
             if let Some(certificate) = &around.certificate {

@@ -39,6 +39,13 @@ pin_project! {
 }
 
 impl<F> Stream<F> {
+    pub(super) const fn ended() -> Self {
+        Self {
+            intake: None,
+            reply: Reply::Over,
+        }
+    }
+
     pub(super) fn new(answer: F, respond: SendResponse<Bytes>, intake: Option<Intake>) -> Self {
         let reply = Reply::Awaited { answer, respond };
         Self { intake, reply }

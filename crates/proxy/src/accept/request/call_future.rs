@@ -80,7 +80,8 @@ pin_project! {
         },
         Queued {
             kept: Option<Box<Kept>>,
-            reason: Option<Reason>,
+            // Boxed: only calls of batched methods have one.
+            reason: Option<Box<Reason>>,
             breaker: Option<Arc<Breaker>>,
             charge: Charge,
             admit: Queued,
@@ -206,7 +207,8 @@ impl<S: Submit> Future for CallFuture<S> {
                     let admit = ready!(admit.poll_unpin(cx));
                     let kept = *kept.take().expect("a call is admitted once");
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
-                    let step = dispatcher.dequeued(kept, *reason, admit, this.from);
+                    let step =
+                        dispatcher.dequeued(kept, reason.as_deref().copied(), admit, this.from);
                     let step = breaker.take().into_iter().fold(step, Step::reporting_to);
                     this.step.set(step);
                     continue;

@@ -383,7 +383,7 @@ impl<S: Submit> Dispatcher<S> {
         let identity = identity().map(Identity::shared);
         Step::Queued {
             admit: Arc::clone(route).queue(ticket),
-            reason,
+            reason: reason.map(Box::new),
             breaker: None,
             charge: Charge::of_message(whole.len()),
             kept: Some(Box::new(Kept::of(call, whole, identity))),

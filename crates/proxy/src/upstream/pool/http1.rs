@@ -18,6 +18,7 @@ use hyper_util::{
 use tonic::body::Body;
 
 use super::dial::Target;
+use crate::memory;
 
 /// The most connections that are kept for further requests.
 const IDLE_CONNECTIONS: usize = 64;
@@ -45,7 +46,11 @@ pub(crate) struct Http1Client {
 impl Http1Client {
     pub(super) fn new(target: &Target) -> Self {
         let target = Arc::new(target.clone());
-        let client = Client::builder(TokioExecutor::new())
+        let mut builder = Client::builder(TokioExecutor::new());
+        if memory::limit().is_some() {
+            builder.http1_max_buf_size(memory::HTTP1_BUFFER);
+        }
+        let client = builder
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS)
