@@ -17,7 +17,13 @@ use super::{
     sidecar::{Keys, LONE, PATIENT, Sidecar, assert_echo, item, send, skip_seconds},
 };
 use crate::support::{
-    WITHIN, admin, authority::Authority, etcd::Etcd, ports::Kept, served::ANY, soon, until,
+    WITHIN, admin,
+    authority::Authority,
+    etcd::Etcd,
+    ports::Kept,
+    process,
+    served::{ANY, policy_file},
+    soon, until,
 };
 
 const HTTP1: Keys = Keys {
@@ -357,4 +363,29 @@ async fn etcd_serves_its_version_and_its_json_gateway_through_ferry() {
             admin::post(etcd.address, "/v3/kv/range", range).await
         );
     }
+}
+
+#[tokio::test]
+async fn slow_readers_stay_within_the_memory_budget() {
+    let mut echo = Echo::start().await;
+    let upstream = format!("  endpoints: [http://{}]\n  http1: true", echo.address);
+    let policy = policy_file(ANY, ANY, &upstream);
+    let ferry = process::Sidecar::with_variables(&policy, &[("FERRY_MEMORY_LIMIT", "64MiB")]).await;
+    let (chunk, mut peers) = (vec![b'x'; 1 << 20], Vec::new());
+    for _ in 0..100 {
+        let mut client = Peer::to(ferry.address).await;
+        client.write(GET).await;
+        let mut server = Peer(echo.http1().await);
+        server.head().await;
+        server.write("HTTP/1.1 200 OK\r\n\r\n").await;
+        assert_eq!(client.status().await, 200);
+        // Until every buffer on the way is full.
+        let patience = std::time::Duration::from_millis(20);
+        while let Ok(written) = tokio::time::timeout(patience, server.0.write(&chunk)).await {
+            written.unwrap();
+        }
+        peers.push((client, server));
+    }
+    let used = admin::metric(ferry.admin, ferry::telemetry::names::MEMORY_USED, "").await;
+    assert!(used < f64::from(40 << 20), "{used}");
 }

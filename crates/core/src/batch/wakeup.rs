@@ -93,7 +93,10 @@ pub(super) struct Wakeup {
     notify: Notify,
 }
 
-/// `wake_at` while a full window waits for a permit: no number of arrivals wakes the worker.
+/// The worker takes so many entries even while it waits for a permit. They need half as much memory
+/// again in the channel as in their window.
+const MOST_UNSEEN: u64 = 2_048;
+/// `wake_at` while a full window waits for a permit.
 const NONE: u64 = u64::MAX;
 /// The bits in `timer` for the fields of [`Sleep`] that have these names, and their number.
 const IS_PACED: u64 = 1;
@@ -138,11 +141,11 @@ impl Wakeup {
         let timer = self.timer.load(Ordering::Relaxed);
         let left = (timer >> BITS).saturating_sub(self.nanos(arrival.at));
         let left = Duration::from_nanos(left);
+        let new = arrived.saturating_sub(self.seen.load(Ordering::Relaxed));
         if timer & AWAITS_PERMIT != 0 {
-            return arrival.max_wait < left || (arrival.is_large && !is_full);
+            return arrival.max_wait < left || (arrival.is_large && !is_full) || new >= MOST_UNSEEN;
         }
         let is_paced = timer & IS_PACED != 0;
-        let new = arrived.saturating_sub(self.seen.load(Ordering::Relaxed));
         arrival.is_large
             || (window.close == Close::Adaptive && !is_paced)
             // Perhaps all of them belong to one window that was not open before.
