@@ -20,6 +20,8 @@ ESLINT := $(CACHE)/eslint-9.39.1
 export CARGO_NET_RETRY ?= 10
 # Property tests draw the same cases on each run; another seed draws others.
 export PROPTEST_RNG_SEED ?= 1
+# Many tests wait for timers or other processes, so more of them run than there are cores.
+export RUST_TEST_THREADS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
 
 CARGO_FLAGS := --release --locked
 # The library core alone: no RocksDB, no sidecar.
@@ -288,8 +290,9 @@ test-full: setup-test $(VENV)/.test $(NODE)/.done
 
 .PHONY: test-real-quick
 test-real-quick: debug-binary $(REAL)-buildgrid/.done $(REAL)-etcd/.done
-	$(call real-test,buildgrid) tests/real/test_buildgrid.py
-	$(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_helm.py
+	$(call real-test,buildgrid) tests/real/test_buildgrid.py & failed=0; \
+	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_helm.py || failed=1; \
+	  wait $$! && exit $$failed
 
 # With the tests' features, so that nothing is compiled twice.
 .PHONY: debug-binary

@@ -29,6 +29,7 @@ const SOURCES: &[&str] = &[
     include_str!("../../crates/core/src/batch/settings.rs"),
     include_str!("../../crates/core/src/batch/weight.rs"),
     include_str!("../../crates/core/src/batch/window.rs"),
+    include_str!("../../crates/core/src/batch/line.rs"),
     include_str!("../../crates/core/src/batch/pace.rs"),
     include_str!("../../crates/core/src/batch/latency.rs"),
     include_str!("../../crates/core/src/batch/unique_keys.rs"),

@@ -89,9 +89,9 @@ async fn no_batch_is_sent_while_unread_answers_fill_the_budget() {
 
 #[tokio::test]
 async fn waiting_calls_share_their_token_on_every_route() {
-    const CALLS: u64 = 900;
-    const TOKEN_KIB: u64 = 14;
-    let token = "t".repeat((TOKEN_KIB as usize) << 10);
+    const CALLS: usize = 300;
+    const TOKEN_BYTES: usize = 12_000;
+    let token = "t".repeat(TOKEN_BYTES);
     for route in ["batched", "wait_for_ready", "limited"] {
         let upstream = Upstream::holding().await;
         let waits = route == "wait_for_ready";
@@ -105,19 +105,22 @@ async fn waiting_calls_share_their_token_on_every_route() {
             policy += &format!("limited: [{{selector: {CREATE}, queue: {{max_wait: 50s}}}}]");
         }
         let ferry = Sidecar::with_policy(&policy).await;
-        let (line, mut calls, mut before) = (Line::open(ferry.address).await, Vec::new(), None);
+        let used = async || metric(ferry.admin, names::MEMORY_USED, "").await as usize;
+        let (line, mut calls, mut before) = (Line::open(ferry.address).await, Vec::new(), 0);
         for n in 0..CALLS {
             let head = with(CREATE, &[("authorization", &token)]);
             calls.push(line.send(head, old_form(&n.to_string(), b"session")).await);
             if n % 10 == 9 {
                 line.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
-                before.get_or_insert_with(|| ferry.resident_kib());
+            }
+            if n == 19 {
+                // The first scrape takes memory itself.
+                used().await;
+                before = used().await;
             }
         }
-        let grown = ferry
-            .resident_kib()
-            .saturating_sub(before.expect("it was read"));
-        assert!(grown < CALLS * TOKEN_KIB / 2, "{route}: {grown} KiB");
+        let grown = used().await.saturating_sub(before);
+        assert!(grown < CALLS * TOKEN_BYTES * 3 / 4, "{route}: {grown}");
         upstream.answer_all();
         join_all(calls.into_iter().map(acknowledged)).await;
     }

@@ -44,7 +44,12 @@ const WAITS_MAX: usize = 10_000;
 
 struct Node {
     service: MetaService,
-    _home: tempfile::TempDir,
+}
+
+thread_local! {
+    /// These outlive the test's runtime, which closes the databases. RocksDB stalls the flushes of
+    /// all tests for a second whenever one of them finds its directory gone.
+    static HOMES: std::cell::RefCell<Vec<tempfile::TempDir>> = Default::default();
 }
 
 async fn node() -> Node {
@@ -56,9 +61,9 @@ async fn node_of(groups: u32) -> Node {
     let mut settings = GroupSettings::new(home.path());
     settings.identity.groups = groups;
     let groups = Groups::open(settings, &Registry::new()).await.unwrap();
+    HOMES.with_borrow_mut(|homes| homes.push(home));
     Node {
         service: MetaService::new(groups),
-        _home: home,
     }
 }
 
