@@ -184,7 +184,7 @@ impl<S: Submit> Dispatcher<S> {
                     decide(spec, it, Windows::InUse) == Decision::Single(None)
                 }) =>
             {
-                self.single(call, None, None, None)
+                self.send(call, None, None, Admit::Free, true)
             }
             false => self.next(Box::new(call), None, access),
         }
@@ -454,7 +454,8 @@ impl<S: Submit> Dispatcher<S> {
             explanation.then(|| caller::explained(&self.metadata, &head.headers, reason));
         // Boxed, or each future that it passes through would hold a copy.
         let request = Box::new(Request::from_parts(head, body));
-        let response = Box::pin(async move {
+        // Allocated first, so that the future is built in place and not copied.
+        let response = Box::write(Box::new_uninit(), async move {
             let _charge = charge;
             // Lets the connection notice that the call has been reset. Sent and reset at once, it
             // is work for the upstream, which may then close a connection that others share.
@@ -470,7 +471,9 @@ impl<S: Submit> Dispatcher<S> {
             explanation.map(|explanation| response.headers_mut().append(EXPLAIN, explanation));
             response
         });
-        Step::Forwarding { response }
+        Step::Forwarding {
+            response: Box::into_pin(response),
+        }
     }
 
     /// Passes on a request of HTTP/1, unless a guard has `refused` it.
