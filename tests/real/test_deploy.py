@@ -266,7 +266,7 @@ def test_the_image_serves_and_drains_under_any_user(podman, user):
 def test_the_sidecar_image_serves_and_drains(podman):
     podman("run", "--detach", "--network=host", "ferry", "node")
     policy = f"--volume={harness.shipped('cluster')}:/etc/ferry/policy.yaml:ro"
-    flags = [policy, f"--env=FERRY_UPSTREAM={harness.HOST}:1228", "--user=12345", *CONFINED]
+    flags = [policy, f"--env=FERRY_PROXY_UPSTREAM={harness.HOST}:1228", "--user=12345", *CONFINED]
     ferry = podman("run", "--detach", "--network=host", *flags, "sidecar")
     eventually(harness.get, f"{PAGE}/ready")
     assert sessions("--count=1000")["success"] == 1000
