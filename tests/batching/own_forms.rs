@@ -50,7 +50,7 @@ message Cancelled { repeated string ids = 1; }
 "#;
 const POLICY: &str = "
 version: 1
-upstream: {endpoints: [http://ADDRESS]}
+upstream: {endpoints: [http://ADDRESS], limit: {algorithm: fixed, max: 1}}
 descriptors: [PROTO]
 methods:
   - selector: shop.Orders/Place

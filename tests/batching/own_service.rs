@@ -175,6 +175,9 @@ async fn an_unknown_service_is_batched_by_a_policy_of_ten_lines() {
         policy.lines().count() <= 10,
         "ten lines are promised:\n{policy}"
     );
+    // The shop shows no queue, so nothing else makes its calls merge.
+    let lingers = "    window: {close: fixed, linger: 50ms}\n    batched_field:";
+    let policy = policy.replace("    batched_field:", lingers);
     let (shop, sidecar, _home) = opened(&proto, &policy).await;
     let line = Line::open(sidecar.address).await;
     let order = shop
