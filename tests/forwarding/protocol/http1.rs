@@ -372,12 +372,16 @@ async fn slow_readers_stay_within_the_memory_budget() {
     let policy = policy_file(ANY, ANY, &upstream);
     let ferry = process::Sidecar::with_variables(&policy, &[("FERRY_MEMORY_LIMIT", "64MiB")]).await;
     let (chunk, mut peers) = (vec![b'x'; 1 << 20], Vec::new());
-    for _ in 0..100 {
+    for n in 0..100 {
         let mut client = Peer::to(ferry.address).await;
         client.write(GET).await;
         let mut server = Peer(echo.http1().await);
         server.head().await;
-        server.write("HTTP/1.1 200 OK\r\n\r\n").await;
+        // Small buffers must not bound the head.
+        let cookie = "c".repeat(if n == 0 { 100_000 } else { 1 });
+        server
+            .write(&format!("HTTP/1.1 200 OK\r\nset-cookie: {cookie}\r\n\r\n"))
+            .await;
         assert_eq!(client.status().await, 200);
         // Until every buffer on the way is full.
         let patience = std::time::Duration::from_millis(20);

@@ -32,7 +32,7 @@ pub(crate) const CALL: usize = 2 << 10;
 const SMALL_MESSAGE: usize = 512;
 /// What a connection is taken to need.
 const CONNECTION: usize = 128 << 10;
-/// The buffer of an HTTP/1 connection to the upstream, which also bounds the head of a response.
+/// The usual read buffer of an HTTP/1 connection to the upstream.
 pub(crate) const HTTP1_BUFFER: usize = 32 << 10;
 /// How long a reading of the resident memory is used, and how often those who wait ask again.
 pub(crate) const RECHECK: Duration = Duration::from_millis(5);

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -15,6 +16,7 @@ use hyper_util::{
     client::legacy::Client,
     rt::{TokioExecutor, TokioIo, TokioTimer},
 };
+use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tonic::body::Body;
 
 use super::dial::Target;
@@ -46,11 +48,7 @@ pub(crate) struct Http1Client {
 impl Http1Client {
     pub(super) fn new(target: &Target) -> Self {
         let target = Arc::new(target.clone());
-        let mut builder = Client::builder(TokioExecutor::new());
-        if memory::limit().is_some() {
-            builder.http1_max_buf_size(memory::HTTP1_BUFFER);
-        }
-        let client = builder
+        let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS)
@@ -121,7 +119,26 @@ impl tower::Service<Uri> for Dialer {
         Box::pin(async move {
             let dialled =
                 tokio::time::timeout(CONNECT_TIMEOUT, target.dial_for(Version::HTTP_11, false));
-            dialled.await?.map(TokioIo::new).map_err(io::Error::other)
+            let mut socket = dialled.await?.map_err(io::Error::other)?;
+            if memory::limit().is_some() {
+                let (reads, writes) = tokio::io::split(socket);
+                socket = Box::new(tokio::io::join(ShortReads(reads), writes));
+            }
+            Ok(TokioIo::new(socket))
         })
+    }
+}
+
+/// Keeps hyper's read buffer small: it doubles whenever a read fills it. hyper's own bound on that
+/// buffer would also refuse responses with large heads.
+struct ShortReads<R>(R);
+
+impl<R: AsyncRead + Unpin> AsyncRead for ShortReads<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        pin!((&mut self.0).take(memory::HTTP1_BUFFER as u64 / 2)).poll_read(cx, buffer)
     }
 }
