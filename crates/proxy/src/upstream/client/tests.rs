@@ -400,6 +400,40 @@ async fn uploads_that_their_callers_break_off_are_no_fault_of_the_upstream() {
     assert_eq!(picked.pool.load("").ready, Ready::Yes);
 }
 
+#[tokio::test]
+async fn a_frozen_leader_does_not_draw_the_calls_while_its_followers_fail_them() {
+    let is_frozen = Arc::<AtomicBool>::default();
+    let (hold, mut held) = tokio::sync::mpsc::unbounded_channel();
+    let node = |name| {
+        let (is_frozen, hold, answer) = (Arc::clone(&is_frozen), hold.clone(), answered_by(name));
+        Stub::start(99, 9, move |came: Came| {
+            match (is_frozen.load(Ordering::Relaxed), name) {
+                (false, _) => answer(came),
+                (true, "leader") => _ = hold.send(came),
+                (true, _) => fail(came.1, &Status::unavailable("no leader")),
+            }
+        })
+    };
+    let nodes = [node("leader").await, node("a").await, node("b").await];
+    let client = client_of(&nodes.each_ref());
+    for name in ["a", "b"].into_iter().chain(["leader"; 50]) {
+        while call(&client, "/s.S/Ask").await.unwrap().headers()[BY] != name {}
+    }
+    is_frozen.store(true, Ordering::Relaxed);
+    let (mut hanging, mut answered) = (Vec::new(), 0);
+    while answered < 50 {
+        let mut sent = Box::pin(call(&client, "/s.S/Ask"));
+        tokio::select! {
+            _ = &mut sent => answered += 1,
+            came = held.recv() => {
+                hanging.push((sent, came));
+                sleep(Duration::from_millis(200)).await;
+            }
+        }
+        assert!(hanging.len() < 20, "the followers got {answered} calls");
+    }
+}
+
 /// Fails its first call as UNAVAILABLE. Then it says a word to each, and leaves it open.
 fn restarting() -> impl Fn(Came) + Clone {
     let open = Arc::<Mutex<Vec<_>>>::default();

@@ -14,11 +14,12 @@
 //! answered UNAVAILABLE, whose connection broke under a call, or that has failed several calls
 //! in a row, is ejected for a while and then given one call, whose answer decides whether it
 //! gets more.
+//!
+//! A frozen upstream fails no call, so it is never ejected. If it led a cluster, its followers are,
+//! during the election. So while most pools are unhealthy, one that has stalled ranks below them.
+//! Envoy's panic mode has the same threshold, but also diverts calls from a host that still answers.
 
-use std::{
-    cmp::{Ordering, Reverse},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 /// How long a pool is ejected at first, and at most. Where all pools fail, as between
 /// two leaders, the first to recover takes all calls for as long.
@@ -30,6 +31,8 @@ const EJECTION_MAX: Duration = Duration::from_secs(4);
 pub(crate) enum Ready {
     /// It has no connection.
     No,
+    /// It has stalled while most pools are unhealthy. Only [`choose`] can know both.
+    Stalled,
     /// It has one, and its health service says NOT_SERVING.
     NotServing,
     /// It has one, and is ejected: it is left alone for a while.
@@ -43,6 +46,8 @@ pub(crate) struct Load {
     pub(crate) ready: Ready,
     /// Calls of the last seconds that have no answer yet.
     pub(super) unanswered: u64,
+    /// It has answered none of them for unusually long.
+    pub(super) is_stalled: bool,
 }
 
 /// Chooses an index below `count`; `None` if `count` is 0. A readier pool wins however many
@@ -52,25 +57,40 @@ pub(super) fn choose(
     load: impl Fn(usize) -> Load,
     mut below: impl FnMut(usize) -> usize,
 ) -> Option<usize> {
-    match count {
-        0 => return None,
-        1 => return Some(0),
-        _ => {}
+    if count < 2 {
+        return count.checked_sub(1);
+    }
+    let mut drawn = draw_two(count, &mut below).map(|place| (place, load(place)));
+    let is_healthy = |(_, load): &(usize, Load)| load.ready == Ready::Yes && !load.is_stalled;
+    if !drawn.iter().all(is_healthy) {
+        // Otherwise a pool would win against every unhealthy one, however many calls it has.
+        let readiest = readiest((0..count).map(load).enumerate().collect());
+        drawn = draw_two(readiest.len(), &mut below).map(|place| readiest[place]);
+    }
+    let least = drawn.into_iter().min_by_key(|(_, load)| load.unanswered);
+    least.map(|(place, _)| place)
+}
+
+/// Two indices below `count`, which differ unless there is only one.
+fn draw_two(count: usize, mut below: impl FnMut(usize) -> usize) -> [usize; 2] {
+    if count == 1 {
+        return [0, 0];
     }
     let first = below(count);
-    // Always a different one: the second draw is a distance around the circle.
-    let second = (first + 1 + below(count - 1)) % count;
-    let (a, b) = (load(first), load(second));
-    let better = match a.ready.cmp(&b.ready).then(b.unanswered.cmp(&a.unanswered)) {
-        Ordering::Less => second,
-        Ordering::Equal | Ordering::Greater => first,
-    };
-    if load(better).ready == Ready::Yes {
-        return Some(better);
+    [first, (first + 1 + below(count - 1)) % count]
+}
+
+/// The `pools` of the highest rank among them.
+fn readiest(mut pools: Vec<(usize, Load)>) -> Vec<(usize, Load)> {
+    let count = |ready: Ready| pools.iter().filter(|(_, it)| it.ready == ready).count();
+    if count(Ready::Yes) < count(Ready::Ejected) + count(Ready::NotServing) {
+        for (_, load) in pools.iter_mut().filter(|(_, load)| load.is_stalled) {
+            load.ready = load.ready.min(Ready::Stalled);
+        }
     }
-    // Neither is ready. A pool that is readier will do, or else this one.
-    let around = (0..count).map(|step| (better + step) % count);
-    around.min_by_key(|&place| Reverse(load(place).ready))
+    let best = pools.iter().map(|(_, load)| load.ready).max();
+    pools.retain(|(_, load)| Some(load.ready) == best);
+    pools
 }
 
 /// A pool that has answered UNAVAILABLE, and nothing else since.
@@ -112,7 +132,19 @@ mod tests {
     use super::*;
 
     fn pool(ready: Ready, unanswered: u64) -> Load {
-        Load { ready, unanswered }
+        Load {
+            ready,
+            unanswered,
+            is_stalled: false,
+        }
+    }
+
+    fn stalled(ready: Ready, unanswered: u64) -> Load {
+        Load {
+            ready,
+            unanswered,
+            is_stalled: true,
+        }
     }
 
     /// Every pair of random numbers that a choice among `pools` can draw.
@@ -120,11 +152,11 @@ mod tests {
         let count = pools.len();
         let draws = (0..count).flat_map(|a| (0..count - 1).map(move |b| [a, b]));
         let choice = |draw: [usize; 2]| {
-            let mut draw = draw.into_iter();
+            let mut draw = draw.into_iter().cycle();
             choose(
                 count,
                 |place| pools[place],
-                |_| draw.next().expect("two draws"),
+                |below| draw.next().expect("it is a cycle") % below,
             )
         };
         draws.map(|draw| choice(draw).expect("not empty")).collect()
@@ -145,6 +177,27 @@ mod tests {
         assert_eq!(all(&[down, ejected, down, down]), [1; 12]);
         assert_eq!(choose(1, |_| down, |_| 0), Some(0));
         assert_eq!(choose(0, |_| down, |_| 0), None);
+    }
+
+    #[test]
+    fn an_unhealthy_pool_does_not_make_the_busiest_win() {
+        for ready in [Ready::No, Ready::NotServing, Ready::Ejected] {
+            let pools = [pool(Ready::Yes, 9), pool(ready, 0), pool(Ready::Yes, 1)];
+            assert_eq!(all(&pools), [2; 6]);
+        }
+    }
+
+    #[test]
+    fn a_stalled_pool_ranks_last_only_while_most_are_unhealthy() {
+        let (frozen, down) = (stalled(Ready::Yes, 3), pool(Ready::No, 0));
+        for ready in [Ready::NotServing, Ready::Ejected] {
+            let failing = pool(ready, 9);
+            assert!(!all(&[frozen, failing, failing]).contains(&0));
+            assert!(!all(&[frozen, stalled(ready, 2), stalled(ready, 2)]).contains(&0));
+            assert_eq!(all(&[frozen, failing, down]), [0; 6]);
+            assert_eq!(all(&[pool(Ready::Yes, 99), failing, failing]), [0; 6]);
+        }
+        assert_eq!(all(&[frozen, pool(Ready::Yes, 9)]), [0; 2]);
     }
 
     #[test]

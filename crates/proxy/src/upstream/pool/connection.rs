@@ -118,7 +118,7 @@ impl CallGuard {
     /// keeps other calls away from the pool.
     pub(super) fn on_answer(&mut self) {
         if let Some(began) = self.unanswered.take() {
-            self.pool.unanswered.end(began);
+            self.pool.unanswered.answer(began);
         }
     }
 
@@ -132,7 +132,9 @@ impl CallGuard {
 impl Drop for CallGuard {
     fn drop(&mut self) {
         self.connection.carried.fetch_sub(1, Ordering::Relaxed);
-        self.on_answer();
+        if let Some(began) = self.unanswered {
+            self.pool.unanswered.end(began);
+        }
         self.pool.freed.notify_one();
     }
 }

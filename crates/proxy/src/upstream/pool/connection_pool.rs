@@ -168,6 +168,7 @@ impl ConnectionPool {
                 true => Ready::Yes,
             },
             unanswered: self.call_count.unanswered.count(),
+            is_stalled: self.call_count.unanswered.is_stalled(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! How many calls have no answer yet, without those that have waited for long: so that a silent
-//! one does not keep others away for ever. No call needs a timer for it.
+//! one does not keep others away for ever. No call needs a timer for it. The answers also show
+//! whether the upstream has stalled.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -12,6 +13,13 @@ use ferry_layers::clock::now;
 /// an upstream that has stalled still has the most of them.
 pub(super) const SPAN: Duration = Duration::from_secs(5);
 
+/// An upstream has stalled if it has so many calls, since one may be a long poll, and has been silent
+/// for twice its recent latency. The shortest such silence is below usual election timeouts.
+const STALLED_CALLS: u64 = 2;
+const STALLED_AFTER_MS: u64 = 500;
+/// Each answer takes one part in so many off the recent latency, unless it took longer.
+const LATENCY_DECAY: u64 = 8;
+
 /// The half of a number that holds the calls.
 const CALLS: u64 = u32::MAX as u64;
 
@@ -22,9 +30,13 @@ pub(super) struct RecentCalls {
     /// The present span and the one before, in turns: a span's number in the upper half, and its
     /// calls in the lower one.
     spans: [AtomicU64; 2],
+    /// When the last answer came, or the first call after a time without any.
+    silent_since_ms: AtomicU64,
+    /// The decaying maximum of the time to an answer; 0 before the first.
+    latency_ms: AtomicU64,
 }
 
-/// The span in which a call began.
+/// When a call began, in milliseconds since the origin.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Began(u64);
 
@@ -33,13 +45,19 @@ impl Default for RecentCalls {
         Self {
             origin: now(),
             spans: Default::default(),
+            silent_since_ms: AtomicU64::new(0),
+            latency_ms: AtomicU64::new(0),
         }
     }
 }
 
+const fn span_of(ms: u64) -> u64 {
+    ms / 1_000 / SPAN.as_secs()
+}
+
 impl RecentCalls {
-    fn span(&self) -> u64 {
-        now().saturating_duration_since(self.origin).as_secs() / SPAN.as_secs()
+    fn now_ms(&self) -> u64 {
+        now().saturating_duration_since(self.origin).as_millis() as u64
     }
 
     /// Changes the number of calls that began in `span`. Nothing changes if there is none to take
@@ -55,17 +73,44 @@ impl RecentCalls {
     }
 
     pub(super) fn begin(&self) -> Began {
-        let span = self.span();
-        self.change(span, |calls| Some(calls + 1));
-        Began(span)
+        let now = self.now_ms();
+        if self.count_at(now) == 0 {
+            self.silent_since_ms.store(now, Relaxed);
+        }
+        self.change(span_of(now), |calls| Some(calls + 1));
+        Began(now)
     }
 
-    pub(super) fn end(&self, Began(span): Began) {
-        self.change(span, |calls| calls.checked_sub(1));
+    /// Ends a call that has got its answer, or an error.
+    pub(super) fn answer(&self, began: Began) {
+        let (now, before) = (self.now_ms(), self.latency_ms.load(Relaxed));
+        let latency = now
+            .saturating_sub(began.0)
+            .max(before - before / LATENCY_DECAY);
+        self.latency_ms.store(latency.max(1), Relaxed);
+        self.silent_since_ms.store(now, Relaxed);
+        self.end(began);
+    }
+
+    pub(super) fn end(&self, Began(ms): Began) {
+        self.change(span_of(ms), |calls| calls.checked_sub(1));
+    }
+
+    /// An upstream that has never answered may just be slow, and does not count as stalled.
+    pub(super) fn is_stalled(&self) -> bool {
+        let (now, latency) = (self.now_ms(), self.latency_ms.load(Relaxed));
+        let silence = now.saturating_sub(self.silent_since_ms.load(Relaxed));
+        latency > 0
+            && silence >= STALLED_AFTER_MS.max(2 * latency)
+            && self.count_at(now) >= STALLED_CALLS
     }
 
     pub(super) fn count(&self) -> u64 {
-        let now = self.span();
+        self.count_at(self.now_ms())
+    }
+
+    fn count_at(&self, ms: u64) -> u64 {
+        let now = span_of(ms);
         let held = self.spans.iter().map(|span| span.load(Relaxed));
         let recent = held.filter(|held| (held >> 32) + 2 > now);
         recent.map(|held| held & CALLS).sum()
@@ -94,5 +139,28 @@ mod tests {
         assert_eq!(calls.count(), 2, "and its end takes no other away");
         calls.end(later);
         assert_eq!(calls.count(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_is_an_unusual_silence_with_several_calls_open() {
+        let (calls, second) = (RecentCalls::default(), Duration::from_secs(1));
+        for _ in 0..2 {
+            let burst = [(); 64].map(|()| calls.begin());
+            advance(3 * second).await;
+            assert!(!calls.is_stalled(), "it is slow");
+            burst.into_iter().for_each(|began| calls.answer(began));
+        }
+        (0..64).for_each(|_| calls.answer(calls.begin()));
+        advance(60 * second).await;
+        let (first, _) = (calls.begin(), calls.begin());
+        assert!(!calls.is_stalled(), "it was idle");
+        advance(second).await;
+        calls.end(calls.begin());
+        assert!(calls.is_stalled(), "a caller that leaves is no answer");
+        calls.answer(calls.begin());
+        assert!(!calls.is_stalled());
+        calls.end(first);
+        advance(second).await;
+        assert!(!calls.is_stalled(), "one call may be a long poll");
     }
 }
