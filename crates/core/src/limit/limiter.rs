@@ -355,7 +355,8 @@ impl Limiter {
             Outcome::Failed | Outcome::TimedOut if late => {}
             // The same if it succeeds, unless all or many have become as slow.
             Outcome::Success if late && stragglers.is_exception(sent.number) => {}
-            Outcome::Success | Outcome::Failed => stragglers.answered(rtt),
+            Outcome::Success => stragglers.answered(rtt),
+            Outcome::Failed => stragglers.failed(sent.number, rtt),
             Outcome::TimedOut => stragglers.took(rtt),
             // These mostly come at once, and do not measure the work.
             Outcome::Exhausted | Outcome::Unavailable => {}

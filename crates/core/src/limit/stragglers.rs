@@ -44,6 +44,8 @@ pub(super) struct Stragglers {
     doublings: i32,
     /// The newest batch that succeeded before it was late.
     newest: u64,
+    /// The newest batch that had left when a failure last came after a pause.
+    paused: u64,
     /// The share of successes that came late and were overtaken.
     overtaken: f64,
     /// Seconds within which 19 of 20 batches are answered; `None` before the first answer.
@@ -86,6 +88,25 @@ impl Stragglers {
         self.took(rtt);
     }
 
+    /// A batch failed after `rtt`. Those that fail after the same pause, as in an election, are one
+    /// sample. Otherwise the pause would become usual, and batches that still hang would not be late.
+    pub(super) fn failed(&mut self, number: u64, rtt: Duration) {
+        self.doublings = 0;
+        if rtt.as_secs_f64() > self.patience() {
+            if number <= self.paused {
+                return;
+            }
+            self.paused = self.next;
+        }
+        self.took(rtt);
+    }
+
+    /// Seconds after which a batch is late, while others are answered.
+    fn patience(&self) -> f64 {
+        self.usual
+            .map_or(FIRST, |usual| LATE_LATENCIES * usual + LATE_SECONDS)
+    }
+
     /// A batch took `rtt`, whether or not it was answered.
     pub(super) fn took(&mut self, rtt: Duration) {
         let rtt = rtt.as_secs_f64();
@@ -106,10 +127,7 @@ impl Stragglers {
     pub(super) fn late_at(&self) -> Option<Instant> {
         let (_, &sent) = self.counted.first_key_value()?;
         let since = self.last.map_or(sent, |last| last.max(sent));
-        let patience = self
-            .usual
-            .map_or(FIRST, |usual| LATE_LATENCIES * usual + LATE_SECONDS);
-        let patience = patience * 2_f64.powi(self.doublings.min(MOST_DOUBLINGS));
+        let patience = self.patience() * 2_f64.powi(self.doublings.min(MOST_DOUBLINGS));
         since.checked_add(Duration::from_secs_f64(patience))
     }
 
@@ -193,5 +211,22 @@ mod tests {
         assert!(!stragglers.gone(other));
         assert!(stragglers.gone(late));
         assert_eq!((stragglers.passed(), stragglers.late_at()), (0, None));
+    }
+
+    #[test]
+    fn failures_after_one_pause_do_not_make_it_usual() {
+        let (mut stragglers, now) = (Stragglers::default(), Instant::now());
+        stragglers.answered(10 * MS);
+        let _hangs = stragglers.sent(now);
+        let mut late_after_a_round = || {
+            for number in [(); 20].map(|()| stragglers.sent(now)) {
+                stragglers.gone(number);
+                stragglers.failed(number, 2_000 * MS);
+            }
+            stragglers.late_at().unwrap() - now
+        };
+        assert!(late_after_a_round() < 100 * MS);
+        let is_learned = (0..12).any(|_| late_after_a_round() > 2_000 * MS);
+        assert!(is_learned, "failures that stay slow are usual");
     }
 }
