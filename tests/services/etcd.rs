@@ -41,10 +41,13 @@ async fn put_all(address: SocketAddr, puts: &[Put]) -> Vec<i64> {
     replies.into_iter().map(revision).collect()
 }
 
+/// The default limit merges only if etcd shows a queue, which depends on the machine.
+const MERGES: (&str, &str) = ("linger: 2ms, close: adaptive", "linger: 20ms, close: fixed");
+
 #[tokio::test]
 async fn puts_leave_as_transactions_and_each_is_answered_as_etcd_answers() {
     let etcd = Etcd::start().await;
-    let sidecar = etcd.sidecar().await;
+    let sidecar = etcd.sidecar_with(&[MERGES]).await;
     let puts: Vec<Put> = (0..400)
         .map(|n| Put::of(&format!("key-{n}"), &format!("value-{n}")))
         .collect();
@@ -378,7 +381,7 @@ async fn etcdctl_finds_etcds_performance_in_order_through_ferry() {
 #[tokio::test]
 async fn a_python_client_of_etcd_works_through_ferry_unaware() {
     let etcd = Etcd::start().await;
-    let sidecar = etcd.sidecar().await;
+    let sidecar = etcd.sidecar_with(&[MERGES]).await;
     let (host, port) = (
         sidecar.address.ip().to_string(),
         sidecar.address.port().to_string(),
