@@ -57,11 +57,22 @@ async fn what_does_not_fit_is_shed_unsent_and_the_rest_is_answered() {
 
 #[tokio::test]
 async fn no_batch_is_sent_while_unread_answers_fill_the_budget() {
-    const CALLS: usize = 400;
+    leave_answers_unread(1).await;
+}
+
+#[tokio::test]
+async fn batches_in_flight_finish_while_unread_answers_fill_the_budget() {
+    leave_answers_unread(4).await;
+}
+
+/// A client reads no answer until ferry sheds, with so many batches `in_flight` at a time.
+async fn leave_answers_unread(in_flight: usize) {
+    const CALLS: usize = 200;
     let upstream = Upstream::holding().await;
-    // One field of 512 KiB.
-    upstream.reply_with([&[0x0a, 0x80, 0x80, 0x20], &vec![7; 512 << 10][..]].concat());
-    let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address));
+    // One field of 1 MiB.
+    upstream.reply_with([&[0x0a, 0x80, 0x80, 0x40], &vec![7; 1 << 20][..]].concat());
+    let section = one_at_a_time(upstream.address).replace("max: 1", &format!("max: {in_flight}"));
+    let policy = policy_file(ANY, ANY, &section);
     let ferry = Sidecar::with_variables(&policy, &[("FERRY_MEMORY_LIMIT", "64MiB")]).await;
     let read = async |name| metric(ferry.admin, name, "").await;
     let (line, mut calls) = (Line::open(ferry.address).await, Vec::new());
@@ -72,9 +83,13 @@ async fn no_batch_is_sent_while_unread_answers_fill_the_budget() {
     }
     line.ask(grpc("/test.Streams/Echo"), framed(b"")).await;
     upstream.answer_all();
-    until("a batch is shed, or all are sent", async || {
-        read(names::MEMORY_SHED).await > 0.0 || upstream.batches().len() == CALLS
-    })
+    until(
+        "a batch is shed, and those that were sent end",
+        async || {
+            let committed = metric(ferry.admin, names::ENTRIES, "committed").await;
+            read(names::MEMORY_SHED).await > 0.0 && committed as usize == upstream.batches().len()
+        },
+    )
     .await;
     let used = read(names::MEMORY_USED).await;
     assert!(used < LIMIT, "{used}");

@@ -173,11 +173,16 @@ fn is_spent_on_answers() -> bool {
     })
 }
 
+/// Whether the allowance covers a charge of so many `bytes`.
+fn allows(bytes: usize) -> bool {
+    BUDGET
+        .get()
+        .is_none_or(|budget| bytes <= budget.allowance(&mut lock(&budget.state), now()))
+}
+
 /// Whether a listener with so many `open` connections has room for another.
 pub(crate) fn admits_connection(open: usize) -> bool {
-    BUDGET.get().is_none_or(|budget| {
-        open.saturating_mul(CONNECTION) <= budget.allowance(&mut lock(&budget.state), now())
-    })
+    allows(open.saturating_mul(CONNECTION))
 }
 
 /// Changes a charge of `before` bytes.

@@ -1,5 +1,6 @@
 //! Large replies to batches take turns while the budget is spent. Flow control holds back the rest.
-//! While it is spent on answers that clients have not read, no reply has a turn and no batch is sent.
+//! While it is spent on answers that clients have not read, no batch is sent, and only a reply that
+//! fits into the free memory has a turn.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -9,7 +10,7 @@ use tokio::{
 };
 use tonic::Status;
 
-use super::{BUDGET, Charge, HOLD, Intake, RECHECK, REFUSAL, intake, is_spent_on_answers};
+use super::{BUDGET, Charge, HOLD, Intake, RECHECK, REFUSAL, allows, intake, is_spent_on_answers};
 
 /// A smaller reply fits its flow-control window, so it takes no less memory unread.
 const LARGE: usize = 64 << 10;
@@ -40,7 +41,10 @@ impl Reading {
             && Instant::now() < until
         {
             Box::pin(sleep(RECHECK)).await;
-            self.turn = TURN.try_acquire().ok().filter(|_| !is_spent_on_answers());
+            // A reply without a turn may outlast its batch's timeout, although it took effect.
+            if !is_spent_on_answers() || allows(2 * bytes) {
+                self.turn = TURN.try_acquire().ok();
+            }
         }
     }
 }
