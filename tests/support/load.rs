@@ -15,7 +15,7 @@ use ferry::cli::bench::{
     Rate, Sessions,
 };
 
-use super::{client::Line, until};
+use super::{client::Line, until_counted};
 
 /// Callers of a load, on a few connections.
 const CALLERS: NonZeroU32 = NonZeroU32::new(64).expect("64 is not zero");
@@ -86,8 +86,8 @@ impl Loading {
 
     /// Waits until so many sessions have been acknowledged.
     pub(crate) async fn until_acknowledged(&self, sessions: u64) {
-        until("so many sessions are acknowledged", async || {
-            self.progress.done() >= sessions
+        until_counted("sessions are acknowledged", sessions, || {
+            self.acknowledged()
         })
         .await;
     }

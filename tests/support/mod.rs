@@ -68,6 +68,16 @@ pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) 
     soon(what, held).await;
 }
 
+/// Waits until a `count` reaches `enough`. The bound is on each step, so that a stall fails the
+/// test and a slow machine does not.
+pub(crate) async fn until_counted(what: &str, enough: u64, count: impl Fn() -> u64) {
+    const STEP: u64 = 100;
+    while count() < enough {
+        let next = enough.min(count() + STEP);
+        until(what, async || count() >= next).await;
+    }
+}
+
 /// Waits for `event`, and returns the longest time for which the machine stood still meanwhile:
 /// this process got no turn, or the disk wrote nothing. ferry got no further then either.
 pub(crate) async fn standstill(event: impl Future<Output = ()>) -> Duration {

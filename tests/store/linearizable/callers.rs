@@ -20,7 +20,7 @@ use tonic::{
 };
 
 use super::model::{History, Operation, Step};
-use crate::support::until;
+use crate::support::until_counted;
 
 const CALLERS: usize = 12;
 /// Most callers wait out a fault. The others leave batches that are still being retried.
@@ -67,11 +67,8 @@ impl Callers {
 
     /// Waits until so many `more` calls have succeeded.
     pub(super) async fn until_answered(&self, more: u64) {
-        let enough = self.0.answered.load(SeqCst) + more;
-        until("calls succeed", async || {
-            self.0.answered.load(SeqCst) >= enough
-        })
-        .await;
+        let answered = || self.0.answered.load(SeqCst);
+        until_counted("calls succeed", answered() + more, answered).await;
     }
 
     pub(super) async fn stop(self) -> History {

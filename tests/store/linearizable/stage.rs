@@ -1,8 +1,11 @@
 //! Three nodes, two sidecars, and the faults that they suffer.
 
-use std::{env, net::SocketAddr, time::Duration};
+use std::{env, net::SocketAddr, num::NonZero, sync::LazyLock, thread, time::Duration};
 
-use tokio::time;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time,
+};
 
 use super::{callers::Callers, procedures::Origin};
 use crate::support::{
@@ -17,6 +20,11 @@ pub(super) const NODES: [u64; 3] = [1, 2, 3];
 pub(super) const FAULT_LASTS: Duration = Duration::from_secs(2);
 /// Names another binary for the nodes, such as a release.
 const BINARY: &str = "FERRY_HISTORY_BINARY";
+
+/// A stage under load keeps a core busy. More stages than cores would starve each other's
+/// heartbeats, and the tests beside them.
+static CORES: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(thread::available_parallelism().map_or(1, NonZero::get)));
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
@@ -43,10 +51,12 @@ pub(super) struct Stage {
     links: Faults,
     /// Whether the nodes purge their logs early, so that a new node installs a snapshot.
     pub(super) purges: bool,
+    _core: SemaphorePermit<'static>,
 }
 
 impl Stage {
     pub(super) async fn set(origin: Origin, purges: bool) -> Self {
+        let core = CORES.acquire().await.expect("never closed");
         let mut nodes = Nodes::new();
         nodes.hasty = true;
         let log = if purges { "1MiB" } else { "1GiB" };
@@ -70,6 +80,7 @@ impl Stage {
             sidecars,
             links,
             purges,
+            _core: core,
         }
     }
 
