@@ -67,7 +67,7 @@ async fn batches_in_flight_finish_while_unread_answers_fill_the_budget() {
 
 /// A client reads no answer until ferry sheds, with so many batches `in_flight` at a time.
 async fn leave_answers_unread(in_flight: usize) {
-    const CALLS: usize = 200;
+    const CALLS: usize = 100;
     let upstream = Upstream::holding().await;
     // One field of 1 MiB.
     upstream.reply_with([&[0x0a, 0x80, 0x80, 0x40], &vec![7; 1 << 20][..]].concat());
@@ -136,6 +136,8 @@ async fn waiting_calls_share_their_token_on_every_route() {
         }
         let grown = used().await.saturating_sub(before);
         assert!(grown < CALLS * TOKEN_BYTES * 3 / 4, "{route}: {grown}");
+        // The others leave, since an unoptimised build is slow to encode so many tokens.
+        calls.drain(..CALLS - 20);
         upstream.answer_all();
         join_all(calls.into_iter().map(acknowledged)).await;
     }

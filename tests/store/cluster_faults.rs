@@ -10,13 +10,14 @@ use tonic::Code;
 use crate::support::{
     admin,
     client::{CREATE, LIST, Line, frame, grpc, old_form, with},
+    cores,
     faults::Rule,
     load::Loading,
     nodes::{Nodes, group_at, groups_at, member_at},
     process::Sidecar,
     served::patient,
     slow_disk::SlowDisk,
-    soon, standstill, until,
+    soon, standstill, until, until_counted,
 };
 use ferry::{proto::mqtt::ListSessionRequest, raft::keys, telemetry::names};
 
@@ -247,6 +248,7 @@ async fn nobody_notices(
 
 #[tokio::test]
 async fn callers_with_time_notice_nothing_of_a_leader_that_is_killed() {
+    let _cores = cores::for_deadlines().await;
     let mut nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&nodes.policy(NODES)).await;
     nobody_notices(&mut nodes, &sidecar, None, async |nodes, loading| {
@@ -267,6 +269,7 @@ async fn callers_with_time_notice_nothing_of_a_leader_that_is_killed() {
 
 #[tokio::test]
 async fn callers_with_time_notice_nothing_of_a_leader_that_is_cut_off() {
+    let _cores = cores::for_load().await;
     let nodes = Nodes::three_hasty().await;
     let long = "batch_timeout: 50s";
     let policy = patient(&nodes.policy(NODES)).replace("batch_timeout: 10s", long);
@@ -286,12 +289,12 @@ async fn callers_with_time_notice_nothing_of_a_leader_that_is_cut_off() {
         }
     });
     let trouble = async {
-        until("it leads and answers", async || answered.get() > 200).await;
+        until_counted("it leads and answers", 200, || answered.get()).await;
         // Cut off from the other nodes, but not from the sidecar, which goes on calling it.
         let leader = nodes.leader(1).await;
         nodes.faults().around(leader, &others(leader), Rule::Hold);
         let before = answered.get();
-        until("another does", async || answered.get() > before + 400).await;
+        until_counted("another does", before + 400, || answered.get()).await;
         is_over.set(true);
     };
     tokio::join!(join_all(callers), trouble);
@@ -299,6 +302,7 @@ async fn callers_with_time_notice_nothing_of_a_leader_that_is_cut_off() {
 
 #[tokio::test]
 async fn callers_at_a_steady_pace_notice_nothing_of_a_leader_that_is_killed() {
+    let _cores = cores::for_deadlines().await;
     let mut nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&nodes.policy(NODES)).await;
     nobody_notices(
@@ -321,6 +325,7 @@ async fn callers_at_a_steady_pace_notice_nothing_of_a_leader_that_is_killed() {
 
 #[tokio::test]
 async fn a_leader_of_several_groups_that_is_killed_costs_none_of_them_a_write() {
+    let _cores = cores::for_load().await;
     let mut nodes = Nodes::new();
     nodes.hasty = true;
     nodes.settings = "groups: 2\n".into();
@@ -349,6 +354,7 @@ async fn a_leader_of_several_groups_that_is_killed_costs_none_of_them_a_write() 
 
 #[tokio::test]
 async fn a_node_that_stands_still_is_done_without_and_catches_up() {
+    let _cores = cores::for_deadlines().await;
     let mut nodes = Nodes::three_hasty().await;
     // The shipped policy has no attempt_timeout. Here each key is written only once, so a
     // write that takes effect late does no harm.
@@ -431,6 +437,7 @@ async fn a_slow_disk_slows_nobody_as_long_as_a_majority_has_quick_ones() {
 
 #[tokio::test]
 async fn a_leader_whose_disk_hangs_makes_way_for_another() {
+    let _cores = cores::for_load().await;
     let (nodes, disk, leader) = led_with_a_slow_disk(Nodes::three_hasty().await).await;
     let other = others(leader)[0];
     let line = nodes.line(leader).await;
@@ -500,6 +507,7 @@ async fn a_leader_that_is_killed_and_back_at_once_takes_no_acknowledged_write_ba
 
 #[tokio::test]
 async fn restarts_of_whoever_leads_leave_no_write_of_another_nodes_callers_in_doubt() {
+    let _cores = cores::for_load().await;
     let mut nodes = Nodes::new();
     nodes.ungated = true;
     nodes.found(&NODES).await;
@@ -529,6 +537,7 @@ async fn restarts_of_whoever_leads_leave_no_write_of_another_nodes_callers_in_do
 #[tokio::test]
 async fn a_node_is_not_ready_before_it_has_applied_the_log_from_before_its_restart() {
     const MANY: usize = 3_000;
+    let _cores = cores::for_load().await;
     let mut nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
     let node = others(leader)[0];

@@ -4,6 +4,7 @@
 pub(crate) mod admin;
 pub(crate) mod authority;
 pub(crate) mod client;
+pub(crate) mod cores;
 pub(crate) mod described;
 pub(crate) mod etcd;
 pub(crate) mod faults;

@@ -1,14 +1,12 @@
 //! Three nodes, two sidecars, and the faults that they suffer.
 
-use std::{env, net::SocketAddr, num::NonZero, sync::LazyLock, thread, time::Duration};
+use std::{env, net::SocketAddr, time::Duration};
 
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time,
-};
+use tokio::time;
 
 use super::{callers::Callers, procedures::Origin};
 use crate::support::{
+    cores::{self, Cores},
     faults::{Faults, Rule},
     nodes::Nodes,
     process::Sidecar,
@@ -20,11 +18,6 @@ pub(super) const NODES: [u64; 3] = [1, 2, 3];
 pub(super) const FAULT_LASTS: Duration = Duration::from_secs(2);
 /// Names another binary for the nodes, such as a release.
 const BINARY: &str = "FERRY_HISTORY_BINARY";
-
-/// A stage under load keeps a core busy. More stages than cores would starve each other's
-/// heartbeats, and the tests beside them.
-static CORES: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(thread::available_parallelism().map_or(1, NonZero::get)));
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
@@ -51,12 +44,12 @@ pub(super) struct Stage {
     links: Faults,
     /// Whether the nodes purge their logs early, so that a new node installs a snapshot.
     pub(super) purges: bool,
-    _core: SemaphorePermit<'static>,
+    _cores: Cores,
 }
 
 impl Stage {
     pub(super) async fn set(origin: Origin, purges: bool) -> Self {
-        let core = CORES.acquire().await.expect("never closed");
+        let cores = cores::for_load().await;
         let mut nodes = Nodes::new();
         nodes.hasty = true;
         let log = if purges { "1MiB" } else { "1GiB" };
@@ -80,7 +73,7 @@ impl Stage {
             sidecars,
             links,
             purges,
-            _core: core,
+            _cores: cores,
         }
     }
 
