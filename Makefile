@@ -166,14 +166,14 @@ linearizable:
 
 ##: test-upgrade  builds each release from git's history, and upgrades its cluster under load
 RELEASE := 07af60c6
-RELEASES := $(RELEASE) 05fc8066
+RELEASES := $(RELEASE) 05fc8066 1a4f3e68
 .PHONY: test-upgrade
 test-upgrade: setup-build $(RELEASES:%=$(CACHE)/ferry-%-debug)
 	for release in $(RELEASES); do $(MAKE) test-upgrade-from FROM=$$release; done
 
 .PHONY: test-upgrade-from
 test-upgrade-from:
-	FERRY_RELEASED="$(CACHE)/ferry-$(FROM)-debug" \
+	FERRY_RELEASE=$(FROM) FERRY_RELEASED="$(CACHE)/ferry-$(FROM)-debug" \
 	  scripts/dev test --locked --test main a_released_cluster -- --ignored
 
 # A release, as ferry-COMMIT-debug or ferry-COMMIT-release.

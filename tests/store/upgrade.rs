@@ -29,6 +29,8 @@ use crate::support::{
 };
 
 const FERRY: &str = env!("CARGO_BIN_EXE_ferry");
+/// The releases whose nodes cannot join a cluster of this version.
+const BEFORE_FENCES: [&str; 2] = ["07af60c6", "05fc8066"];
 
 async fn unpack(name: &str, into: &Path) {
     let archive = root().join(format!("tests/stored/format-1/{name}.tar.gz"));
@@ -189,7 +191,7 @@ async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
     loads[0].until_acknowledged(5_000).await;
     let had_ids = applies_once(&nodes.line(1).await, 0).await;
     nodes.binary = FERRY.into();
-    // A node of the release adds one of this version, and names no fence.
+    // A node of the release adds one of this version. The first two releases name no fence.
     nodes.change(1, "remove", 3).await;
     nodes.kill(3).await;
     nodes.wipe(3);
@@ -219,12 +221,18 @@ async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
     nodes.configure(4, &[], "ferry");
     nodes.start(4);
     let address = nodes.gate(4).to_string();
-    until("an old node is refused", async || {
-        let output = nodes.cluster(1, &["add", &address]).await;
-        assert!(!output.status.success());
-        String::from_utf8_lossy(&output.stderr).contains("upgrade it first")
-    })
-    .await;
+    let release = env::var("FERRY_RELEASE").expect("make sets it");
+    if BEFORE_FENCES.contains(&&*release) {
+        until("an old node is refused", async || {
+            let output = nodes.cluster(1, &["add", &address]).await;
+            assert!(!output.status.success());
+            String::from_utf8_lossy(&output.stderr).contains("upgrade it first")
+        })
+        .await;
+    } else {
+        nodes.change(1, "add", &address).await;
+        nodes.until_ready(4).await;
+    }
 
     for load in &loads {
         load.until_acknowledged(load.acknowledged() + 5_000).await;

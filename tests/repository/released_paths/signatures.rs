@@ -165,6 +165,8 @@ macro_rules! implementations {
     ($($implementation:item)*) => {$($implementation)*};
 }
 
+mod added;
+
 items! {
     ferry::batch::reply {Outcome Receiver Reply channel}
     ferry::forward {Broadcast}
