@@ -80,6 +80,8 @@ data:
       # If the meta service's `data_raft_group_num` is above 1, add `window: {max_entries: 1}`;
       # docs/robustmq.md says why.
       - selector: meta.service.mqtt.MqttService/CreateSession
+        # A batch is one Raft proposal, as a single call is.
+        cheap_entries: true
         batched_field: sessions
         lift:
           from: OldCreateSession

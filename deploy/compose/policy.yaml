@@ -24,6 +24,8 @@ guards: {max_unfinished_bytes: 128MiB}
 shed: {status: UNAVAILABLE, pushback: true}
 methods:
   - selector: meta.service.mqtt.MqttService/CreateSession
+    # A batch is one Raft proposal, as a single call is.
+    cheap_entries: true
     batched_field: sessions
     lift:
       from: OldCreateSession

@@ -155,6 +155,10 @@ impl Assembly {
         let traces = exporter.map(|(_, traces)| traces);
         let traced = traces.is_some();
         let paths: Arc<[String]> = methods.iter().map(|method| method.path.clone()).collect();
+        let cheap: Vec<_> = paths
+            .iter()
+            .map(|path| policy.has_cheap_entries(path))
+            .collect();
         let (routes, mut admission) = (Routes::of(policy), None);
         let batched = self.lanes.iter().zip(services).map(|(lane, upstream)| {
             if lanes.lead_elsewhere {
@@ -164,6 +168,7 @@ impl Assembly {
             let mut queue = lock(&lane.queue);
             let mut batch = BatchLayer::new(Arc::clone(&rules))
                 .keeping_deadlines(timeout.keeps_deadlines)
+                .with_cheap_entries(cheap.clone())
                 .with_priorities(paths.iter().map(|path| policy.priority(path)).collect());
             if let Some(queue) = &*queue {
                 batch = batch.beside(queue);
@@ -190,6 +195,9 @@ impl Assembly {
                 // Merges and sends. The permit is returned with the answer.
                 .service(upstream);
             lane.limit.retune(policy.limit);
+            if cheap.contains(&true) {
+                lane.limit.expect_cheap_entries();
+            }
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             // Only endpoints admit single calls, and they have one lane.
             if matches!(policy.upstream, Upstream::Remote { .. }) {

@@ -11,6 +11,9 @@ pub(crate) struct Case {
     pub(super) upstream: Upstream,
     pub(super) loads: BTreeMap<String, Load>,
     pub(super) ferries: Option<std::num::NonZeroUsize>,
+    /// The methods whose entries are declared cheap.
+    #[serde(default)]
+    pub(super) cheap: Vec<u8>,
     pub(super) seconds: Option<f64>,
     pub(super) warmup_s: Option<f64>,
 }

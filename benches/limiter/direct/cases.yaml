@@ -108,3 +108,57 @@ tenant_over_quota:
   loads:
     spent: {rate: 80, refused: true}
     others: {rate: 100, partition: 1, partitions: 20, fixed_ms: 60}
+
+# Cheap entries. With one batch in flight each, N sidecars have a median of 1.5 N service times.
+cheap_cold_fleet:
+  cheap: [0]
+  ferries: 20
+  warmup_s: 0
+  upstream: {workers: 1}
+  loads:
+    storm: {rate: 200, fixed_ms: 25, entry_ms: 0.05, expect: {failed: 0, p50_ms: 850}}
+cheap_fleet_after_quiet:
+  cheap: [0]
+  ferries: 20
+  seconds: 45
+  warmup_s: 30
+  upstream: {workers: 1}
+  loads:
+    quiet: {rate: 8, fixed_ms: 25, expect: {failed: 0.01, p50_ms: 900, p99_ms: 2000}}
+    storm: {rate: 200, from_s: 30, fixed_ms: 25, entry_ms: 0.05, expect: {failed: 0.01, p50_ms: 850}}
+cheap_far_away:
+  cheap: [0]
+  upstream: {net_ms: 60}
+  loads:
+    calls: {rate: 300, fixed_ms: 20}
+cheap_pool:
+  cheap: [0]
+  upstream: {workers: 16}
+  loads:
+    calls: {rate: 200, fixed_ms: 30}
+cheap_full_batches:
+  cheap: [0]
+  seconds: 4
+  warmup_s: 2
+  loads:
+    calls: {callers: 5000, fixed_ms: 200}
+cheap_token_each:
+  cheap: [0]
+  loads:
+    calls: {callers: 60, partitions: 100000, fixed_ms: 40}
+cheap_few_tenants:
+  cheap: [0]
+  loads:
+    calls: {callers: 60, partitions: 20, fixed_ms: 40}
+cheap_tenant_over_quota:
+  cheap: [0]
+  upstream: {net_ms: 20}
+  loads:
+    spent: {rate: 80, refused: true}
+    others: {rate: 100, partition: 1, partitions: 20, fixed_ms: 60}
+cheap_beside_costly:
+  cheap: [0]
+  upstream: {workers: 32}
+  loads:
+    cheap: {rate: 200, fixed_ms: 25}
+    costly: {callers: 24, method: 1, pool: 1, entry_ms: 40}

@@ -206,8 +206,9 @@ pub(super) fn run(case: &Case, ferries: usize, seconds: f64, seed: u64) -> Vec<V
         }));
         let ferry = |_| {
             let server = Arc::clone(&server);
+            let cheap = (0..=u8::MAX).map(|method| case.cheap.contains(&method));
             ServiceBuilder::new()
-                .layer(BatchLayer::new(Arc::new(Rules)))
+                .layer(BatchLayer::new(Arc::new(Rules)).with_cheap_entries(cheap.collect()))
                 .layer(
                     LimitLayer::classified(LimitSettings::default(), Rules)
                         .aligned(start.into_std()),

@@ -202,6 +202,9 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
     let urgent = file.methods.iter().filter(|it| it.bounds.priority > 0);
     let urgent = urgent.map(|it| (format!("/{}", it.selector.value), it.bounds.priority));
     metadata.extensions.priorities = urgent.collect();
+    let cheap = file.methods.iter().filter(|method| method.cheap_entries);
+    let cheap = cheap.map(|method| format!("/{}", method.selector.value));
+    metadata.extensions.cheap_entries = cheap.collect();
     // A policy may have a file of that name.
     let is_reflection =
         |it: &mut At<String>| it.value == REFLECTION && !folder.join(REFLECTION).is_file();

@@ -47,6 +47,8 @@ pub struct Queue {
     kinds: Box<[Arc<Kind>]>,
     /// By kind; 0 for kinds beyond its end.
     pub(super) priorities: Vec<u8>,
+    /// By kind, whether its entries are cheap; false for kinds beyond its end.
+    pub(super) cheap_entries: Vec<bool>,
     wakeup: Wakeup,
     /// Whether a caller was turned away since the last batch left.
     refused: AtomicBool,
@@ -133,6 +135,7 @@ impl Queue {
             shared,
             kinds: own,
             priorities: Vec::new(),
+            cheap_entries: Vec::new(),
             wakeup: Wakeup::default(),
             refused: AtomicBool::new(false),
             unmerged: AtomicBool::new(false),
@@ -169,6 +172,22 @@ impl Queue {
     pub fn limit_kind(&self, kind: usize, partition: &impl Hash) -> limit::Kind {
         let partition = self.shared.hasher.hash_one(partition);
         limit::Kind::new(self.kinds[kind].number, partition)
+            .with_cheap_entries(self.cheap_entries.get(kind) == Some(&true))
+    }
+
+    /// The classes that its calls can be of, under a limit with so many classes `by_latency`.
+    pub(super) fn classes(&self, by_latency: usize) -> impl Iterator<Item = usize> + use<> {
+        let cheap = self
+            .cheap_entries
+            .iter()
+            .filter(|is_cheap| **is_cheap)
+            .count();
+        let by_latency = if cheap < self.kinds.len() {
+            by_latency
+        } else {
+            0
+        };
+        (0..by_latency).chain((cheap > 0).then_some(limit::kinds::CHEAP))
     }
 
     pub(super) fn note_merging(&self, kind: usize, why_not: Option<NotMerging>) {

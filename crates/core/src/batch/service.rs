@@ -62,6 +62,7 @@ pub struct BatchLayer<Req, C> {
     beside: Option<Arc<Queue>>,
     keeps_deadlines: bool,
     priorities: Vec<u8>,
+    cheap_entries: Vec<bool>,
     _request: PhantomData<fn(Req)>,
 }
 
@@ -74,6 +75,7 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
             beside: None,
             keeps_deadlines: false,
             priorities: Vec::new(),
+            cheap_entries: Vec::new(),
             _request: PhantomData,
         }
     }
@@ -104,6 +106,15 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
         self.priorities = priorities;
         self
     }
+
+    /// Says for each of the [kinds](Coalesce::kinds) whether a batch costs about what one request
+    /// does. Those kinds share a limit of their own, so use it only with the default algorithm.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_cheap_entries(mut self, cheap_entries: Vec<bool>) -> Self {
+        self.cheap_entries = cheap_entries;
+        self
+    }
 }
 
 impl<Req, C, S> Layer<S> for BatchLayer<Req, C>
@@ -125,6 +136,7 @@ where
             None => Queue::new(rules.kinds()),
         };
         queue.priorities.clone_from(&self.priorities);
+        queue.cheap_entries.clone_from(&self.cheap_entries);
         let queue = Arc::new(queue);
         let mut worker = Worker::new(below, Arc::clone(&rules), Arc::clone(&queue), entries);
         worker.keeps_deadlines = self.keeps_deadlines;

@@ -39,7 +39,7 @@ use super::{
 use crate::{
     clock::now,
     limit::{
-        Kind, SharedLimiter,
+        SharedLimiter,
         ask::{Ask, asking},
         kinds::{CLASSES, Sorting},
     },
@@ -301,7 +301,7 @@ where
         };
         let (kind, entries) = (window.kind, held.weight.entries);
         window.push(held);
-        self.classes[class_of(&self.sorting, kind)].waiting += u64::from(entries);
+        self.classes[kind.class(self.sorting.as_ref())].waiting += u64::from(entries);
     }
 
     /// The window for an entry of this `weight` whose partition has none.
@@ -530,10 +530,6 @@ where
         }
         self.windows.taken();
     }
-}
-
-fn class_of(sorting: &Option<Sorting>, kind: Kind) -> usize {
-    sorting.as_ref().map_or(0, |it| it.class_of(kind))
 }
 
 /// Runs `call`; returns `None` if it panicked. Whatever the panic left half done is

@@ -2,7 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::{ask::Want, rule::Rule, stragglers::Stragglers};
+use super::{
+    ask::Want,
+    paced::{LOST_AFTER, Paced},
+    rule::Rule,
+    stragglers::Stragglers,
+};
 
 /// The bounds of the next batch, in entries.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +40,14 @@ impl Class {
             stragglers: Stragglers::default(),
             paced: None,
             want: Want::default(),
+        }
+    }
+
+    /// The class of calls with cheap entries.
+    pub(super) fn cheap(min: u32, max: u32) -> Self {
+        Self {
+            stragglers: Stragglers::not_before(LOST_AFTER),
+            ..Self::new(Box::new(Paced::new(min, max)))
         }
     }
 

@@ -12,8 +12,12 @@ use std::{
 
 use super::rule::Outcome;
 
-/// The most classes. The first is the slowest, and has every kind of which nothing is known.
-pub(crate) const CLASSES: usize = 4;
+/// The most classes by latency. The first is the slowest, and has every kind of which nothing is known.
+const BY_LATENCY: usize = 4;
+/// The class of all kinds with cheap entries (`paced.rs`). No kind moves into it or out of it.
+pub(crate) const CHEAP: usize = BY_LATENCY;
+/// The most classes in all.
+pub(crate) const CLASSES: usize = CHEAP + 1;
 /// The most kinds that are remembered.
 const MAX_KINDS: usize = 1_024;
 /// A kind leaves others that are slower by the first factor, and returns below the second.
@@ -35,12 +39,32 @@ pub struct Kind {
     method: u64,
     /// `None` stands for all partitions that were not judged by themselves.
     partition: Option<u64>,
+    has_cheap_entries: bool,
 }
 
 impl Kind {
     pub(crate) const fn new(method: u64, partition: u64) -> Self {
         let partition = Some(partition);
-        Self { method, partition }
+        Self {
+            method,
+            partition,
+            has_cheap_entries: false,
+        }
+    }
+
+    pub(crate) const fn with_cheap_entries(self, has_cheap_entries: bool) -> Self {
+        Self {
+            has_cheap_entries,
+            ..self
+        }
+    }
+
+    /// Its class under a limit with this `sorting`, if that is known.
+    pub(crate) fn class(self, sorting: Option<&Sorting>) -> usize {
+        if self.has_cheap_entries {
+            return CHEAP;
+        }
+        sorting.map_or(0, |sorting| sorting.class_of(self))
     }
 
     const fn whole_method(self) -> Self {
@@ -153,7 +177,7 @@ impl Kinds {
     }
 
     fn judge(&mut self, kind: Kind, class: usize, now: Instant, rtt: Duration) {
-        if self.sorting.class_of(kind) != class {
+        if class == CHEAP || self.sorting.class_of(kind) != class {
             return;
         }
         let sums = self.sums;
@@ -161,7 +185,7 @@ impl Kinds {
         let seen = self.seen(kind, now);
         let mut next = class;
         if seen.class == CLASSES && is_far_apart {
-            next = (class + 1).min(CLASSES - 1);
+            next = (class + 1).min(BY_LATENCY - 1);
         } else if seen.class == class {
             seen.own.add(rtt);
             let since = |class: usize| sums[class].without(seen.before[class]);
@@ -175,7 +199,7 @@ impl Kinds {
             };
             match (peers, slower) {
                 (None, None) => return,
-                (Some(peers), _) if peers > APART * own => next = (class + 1).min(CLASSES - 1),
+                (Some(peers), _) if peers > APART * own => next = (class + 1).min(BY_LATENCY - 1),
                 (_, Some((slower, mean))) if mean < ALIKE * own => {
                     (next, seen.needed) = (slower, (2 * seen.needed).min(MAX_REPLIES));
                 }

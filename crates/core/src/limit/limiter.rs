@@ -14,8 +14,9 @@ use super::{
     class::{BatchSize, Class},
     fixed::Fixed,
     gradient2::Gradient2,
-    kinds::{CLASSES, Kind, Kinds, Sorting},
+    kinds::{CHEAP, Kind, Kinds, Sorting},
     little::Little,
+    paced::Paced,
     rule::{HeldBack, Outcome, Patience, Rule, Sample},
     vegas::Vegas,
 };
@@ -115,6 +116,8 @@ pub struct Limiter {
     settings: LimitSettings,
     /// One, unless the rule judges kinds of call apart.
     classes: Vec<Class>,
+    /// The class [`CHEAP`], once it has been selected.
+    cheap: Option<Class>,
     /// The class that permits are taken from, and given back to.
     selected: usize,
     kinds: Option<Kinds>,
@@ -144,6 +147,7 @@ impl Limiter {
             settings,
             kinds: rule.for_other_kinds().map(|_| Kinds::default()),
             classes: vec![Class::new(rule)],
+            cheap: None,
             selected: 0,
             is_own: true,
             origin: None,
@@ -162,7 +166,14 @@ impl Limiter {
                 class.rule = settings.algorithm.rule(settings.min, settings.max);
                 class.paced = None;
             }
-            self.kinds = self.rule().for_other_kinds().map(|_| Kinds::default());
+            if let Some(class) = &mut self.cheap {
+                class.rule = Box::new(Paced::new(settings.min, settings.max));
+                class.paced = None;
+            }
+            self.kinds = self.classes[0]
+                .rule
+                .for_other_kinds()
+                .map(|_| Kinds::default());
             if let Some(origin) = self.origin {
                 self.align(origin);
             }
@@ -202,21 +213,50 @@ impl Limiter {
 
     /// Has the next calls refer to this `class`, and to a batch like `want` if there is one.
     pub(crate) fn select(&mut self, class: usize, want: Option<Want>) -> &mut Self {
-        self.selected = class.min(self.classes.len() - 1);
+        self.selected = if class == CHEAP {
+            let LimitSettings { min, max, .. } = self.settings;
+            self.cheap.get_or_insert_with(|| Class::cheap(min, max));
+            CHEAP
+        } else {
+            class.min(self.classes.len() - 1)
+        };
         if let Some(want) = want {
             self.class_mut().want = want;
         }
         self
     }
 
+    pub(super) const fn selected(&self) -> usize {
+        self.selected
+    }
+
     fn class(&self) -> &Class {
-        &self.classes[self.selected]
+        match &self.cheap {
+            Some(cheap) if self.selected == CHEAP => cheap,
+            _ => &self.classes[self.selected],
+        }
     }
 
     fn class_mut(&mut self) -> &mut Class {
-        &mut self.classes[self.selected]
+        match &mut self.cheap {
+            Some(cheap) if self.selected == CHEAP => cheap,
+            _ => &mut self.classes[self.selected],
+        }
     }
 
+    fn all_classes(&self) -> impl Iterator<Item = &Class> {
+        self.classes.iter().chain(&self.cheap)
+    }
+
+    pub(super) const fn has_cheap_class(&self) -> bool {
+        self.cheap.is_some()
+    }
+
+    pub(super) const fn has_several_classes(&self) -> bool {
+        self.classes() > 1 || self.has_cheap_class()
+    }
+
+    /// How many classes by latency there are.
     pub(crate) const fn classes(&self) -> usize {
         self.classes.len()
     }
@@ -226,7 +266,7 @@ impl Limiter {
     }
 
     pub(super) fn class_of(&self, kind: Kind) -> usize {
-        self.sorting().map_or(0, |sorting| sorting.class_of(kind))
+        kind.class(self.sorting())
     }
 
     /// The bounds of the batch that has just been admitted, if the rule [spreads](Rule::spread).
@@ -245,7 +285,7 @@ impl Limiter {
 
     /// Takes a permit, if one is free whatever time it is.
     pub fn try_admit(&mut self) -> bool {
-        let admitted = self.is_below_limit() && self.class().paced.is_none();
+        let admitted = self.is_below_limit() && self.paced_at().is_none();
         self.class_mut().in_flight += u32::from(admitted);
         admitted
     }
@@ -269,18 +309,25 @@ impl Limiter {
     #[must_use]
     pub fn passes_at(&self) -> Option<Instant> {
         if self.is_below_limit() {
-            return self.class().paced;
+            return self.paced_at();
         }
         let late_at = self
             .class()
             .stragglers
             .late_at()
             .filter(|_| self.has_room())?;
-        Some(
-            self.class()
-                .paced
-                .map_or(late_at, |paced| paced.max(late_at)),
-        )
+        Some(self.paced_at().map_or(late_at, |paced| paced.max(late_at)))
+    }
+
+    /// When the gap after the last batch ends, if the batch that asks has to wait for that. Cheap
+    /// entries wait only so that others can join them, and not below `min`.
+    fn paced_at(&self) -> Option<Instant> {
+        let class = self.class();
+        let gains_nothing = class.want.is_full || class.want.is_unmerged;
+        if self.selected == CHEAP && (gains_nothing || class.counted() < self.settings.min) {
+            return None;
+        }
+        class.paced
     }
 
     /// Whether it is worthwhile to ask for a permit again: there is one, or there is a moment
@@ -302,7 +349,7 @@ impl Limiter {
     /// Whether one more may be in flight: late or not, there are never more than `max`.
     fn has_room(&self) -> bool {
         let max = self.bounded(f64::MAX);
-        let reserve = if self.classes() > 1 && self.kinds.is_some() {
+        let reserve = if self.has_several_classes() && self.kinds.is_some() {
             max / RESERVE
         } else {
             0
@@ -315,7 +362,7 @@ impl Limiter {
     pub fn sent(&mut self, now: Instant, entries: u32, held_back: HeldBack, backlog: u64) -> Sent {
         let entries = entries.max(1); // an empty list is work, too
         let permits = self.permits();
-        let class = &mut self.classes[self.selected];
+        let class = self.class_mut();
         // Entries that had to merge were held back as much as those that had to wait.
         let had_to_merge =
             entries > 1 && class.counted() >= permits && class.rule.spread().is_some();
@@ -392,9 +439,9 @@ impl Limiter {
         let (Some(kinds), Some(kind)) = (&mut self.kinds, sent.kind) else {
             return outcome;
         };
-        let before = kinds.sorting.class_of(kind);
+        let before = kind.class(Some(&kinds.sorting));
         let outcome = kinds.learn((kind, sent.class), now, rtt, outcome);
-        if (self.classes()..CLASSES).contains(&self.class_of(kind))
+        if (self.classes()..CHEAP).contains(&self.class_of(kind))
             && let Some(mut rule) = self.rule().for_other_kinds()
         {
             self.origin.inspect(|origin| rule.align(*origin));
@@ -423,6 +470,10 @@ impl Limiter {
     /// was late.
     pub fn lost(&mut self, sent: Sent) -> bool {
         self.select(sent.class, None).release();
+        // Whatever is still in flight has been overtaken, so it stands in no queue.
+        if sent.class == CHEAP && self.class().stragglers.is_last(sent.number) {
+            self.class_mut().paced = None;
+        }
         self.class_mut().entries -= u64::from(sent.entries);
         self.class_mut().stragglers.gone(sent.number)
     }
@@ -431,7 +482,7 @@ impl Limiter {
     /// the sum over the classes of calls that are in use.
     #[must_use]
     pub fn limit(&self) -> u32 {
-        let busy = self.classes.iter().filter(|class| class.in_flight > 0);
+        let busy = self.all_classes().filter(|class| class.in_flight > 0);
         let sum = busy.map(|class| class.limit().floor()).reduce(|a, b| a + b);
         self.bounded(sum.unwrap_or_else(|| self.class().limit()))
     }
@@ -450,7 +501,7 @@ impl Limiter {
     /// Batches that hold a permit.
     #[must_use]
     pub fn in_flight(&self) -> u32 {
-        self.classes.iter().map(|class| class.in_flight).sum()
+        self.all_classes().map(|class| class.in_flight).sum()
     }
 
     /// The rule, to read its estimates.

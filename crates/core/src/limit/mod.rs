@@ -4,7 +4,8 @@
 //! fewer calls are in flight than the limit, and a rule moves the limit by what it learns
 //! from the answers.
 //!
-//! `little.rs` is the default rule; `aimd.rs`, `vegas.rs`, `gradient2.rs` and `fixed.rs`
+//! `little.rs` is the default rule, and `paced.rs` takes its place for cheap entries.
+//! `aimd.rs`, `vegas.rs`, `gradient2.rs` and `fixed.rs`
 //! are others that a policy may ask for; `limiter.rs` keeps the count, for each class of
 //! calls (`kinds.rs`, `class.rs`). All of these are pure, and
 //! `service.rs` and `permit.rs` drive them under a tower service.
@@ -17,6 +18,7 @@ mod gradient2;
 pub(crate) mod kinds;
 mod limiter;
 mod little;
+mod paced;
 mod permit;
 mod rule;
 mod service;

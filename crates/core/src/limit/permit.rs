@@ -13,7 +13,7 @@ use std::{
 
 use super::{
     ask::{self, Ask, Want},
-    kinds::{CLASSES, Kind},
+    kinds::{CHEAP, CLASSES, Kind},
     limiter::{LimitSettings, Limiter, Sent},
     rule::{HeldBack, Outcome},
     service::Load,
@@ -115,7 +115,7 @@ impl SharedLimiter {
             state.untaken = None;
             state.wake_first();
             ask::answer(self, Some(class));
-            return Ok(self.permit(&state.limiter, class, waited));
+            return Ok(self.permit(&state.limiter, waited));
         }
         let now = now();
         let waiter = Waiter {
@@ -149,13 +149,14 @@ impl SharedLimiter {
             is_unmerged: true,
         };
         let is_admitted = state.limiter.select(class, Some(want)).try_admit();
-        is_admitted.then(|| self.permit(&state.limiter, class, false))
+        is_admitted.then(|| self.permit(&state.limiter, false))
     }
 
-    fn permit(self: &Arc<Self>, limiter: &Limiter, class: usize, waited: bool) -> Permit {
+    /// A permit of the class that `limiter` has selected.
+    fn permit(self: &Arc<Self>, limiter: &Limiter, waited: bool) -> Permit {
         Permit {
             shared: Some(Arc::clone(self)),
-            class: class.min(limiter.classes() - 1),
+            class: limiter.selected(),
             sent: None,
             waited,
         }
@@ -246,9 +247,10 @@ impl State {
             return;
         }
         let last = self.limiter.classes() - 1;
-        for class in 0..=last {
+        let cheap = self.limiter.has_cheap_class().then_some(CHEAP);
+        for class in (0..=last).chain(cheap) {
             // Under two limits, a waiter may name classes that only the other one has.
-            let named = class..if class == last { CLASSES } else { class + 1 };
+            let named = class..if class == last { CHEAP } else { class + 1 };
             let wants = |it: &&Waiter| it.wants[named.clone()].iter().any(Option::is_some);
             if let Some(first) = self.line.iter().find(wants)
                 && self.limiter.select(class, None).is_worth_asking()
@@ -278,13 +280,11 @@ impl Permit {
         if let Some(shared) = &self.shared {
             let mut state = shared.lock();
             // Whoever stands in the line for a permit waits behind this batch, too.
-            let behind = match state.limiter.classes() {
-                1 => state.line.len(),
-                _ => state
-                    .line
-                    .iter()
-                    .filter(|it| it.wants[self.class].is_some())
-                    .count(),
+            let behind = if state.limiter.has_several_classes() {
+                let wants = |waiter: &&Waiter| waiter.wants[self.class].is_some();
+                state.line.iter().filter(wants).count()
+            } else {
+                state.line.len()
             };
             let backlog = backlog.max(behind as u64);
             let held_back = HeldBack::of(refused, self.waited);

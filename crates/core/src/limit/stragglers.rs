@@ -50,9 +50,23 @@ pub(super) struct Stragglers {
     overtaken: f64,
     /// Seconds within which 19 of 20 batches are answered; `None` before the first answer.
     usual: Option<f64>,
+    /// No batch is late sooner than this.
+    least_patience: Duration,
 }
 
 impl Stragglers {
+    pub(super) fn not_before(least_patience: Duration) -> Self {
+        Self {
+            least_patience,
+            ..Self::default()
+        }
+    }
+
+    /// Whether no batch has left after the one with this `number`.
+    pub(super) const fn is_last(&self, number: u64) -> bool {
+        number == self.next
+    }
+
     /// A batch leaves. Returns its number.
     pub(super) fn sent(&mut self, now: Instant) -> u64 {
         self.next += 1;
@@ -105,6 +119,7 @@ impl Stragglers {
     fn patience(&self) -> f64 {
         self.usual
             .map_or(FIRST, |usual| LATE_LATENCIES * usual + LATE_SECONDS)
+            .max(self.least_patience.as_secs_f64())
     }
 
     /// A batch took `rtt`, whether or not it was answered.

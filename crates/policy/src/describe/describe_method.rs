@@ -89,6 +89,11 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         };
         text.push(("retries", format!("{once}{twice}")));
     }
+    if policy.has_cheap_entries(&method.path) {
+        let what =
+            "entries are cheap: one batch is in flight at first, and takes all calls that wait";
+        text.push(("cost", what.to_owned()));
+    }
     let window = method.window;
     let close = match window.close {
         Close::Adaptive => "at once while the upstream is idle, otherwise at its pace",

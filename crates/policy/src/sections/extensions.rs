@@ -4,6 +4,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use ferry_base::transport::EgressProxy;
+use ferry_layers::limit::Algorithm;
 
 use super::{
     Health, Layout, Limited, MetadataRules, Policy, Upstream, reflection::Reflection,
@@ -47,6 +48,8 @@ pub struct Extensions {
     pub limited: Vec<Limited>,
     /// The paths of the batched methods that have a `priority`, with it.
     pub(crate) priorities: Vec<(String, u8)>,
+    /// The paths of the methods that have `cheap_entries: true`.
+    pub cheap_entries: Vec<String>,
 }
 
 impl MetadataRules {
@@ -89,6 +92,13 @@ impl Policy {
     pub fn priority(&self, path: &str) -> u8 {
         let mut all = self.extensions().priorities.iter();
         all.find(|(known, _)| known == path).map_or(0, |it| it.1)
+    }
+
+    /// Whether `cheap_entries` is in effect for the method with this `path`.
+    #[doc(hidden)]
+    pub fn has_cheap_entries(&self, path: &str) -> bool {
+        let mut declared = self.extensions().cheap_entries.iter();
+        self.limit.algorithm == Algorithm::Little && declared.any(|known| known == path)
     }
 
     /// Whether ferry answers health checks from what its several endpoints say.

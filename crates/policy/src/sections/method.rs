@@ -130,6 +130,10 @@ pub(super) static METHOD: Keys = Keys::new(&[
         .unset("no retries or bisection")
         .example("{atomic: true, bisect: [INVALID_ARGUMENT]}")
         .help("What to do with a batch that fails."),
+    key("cheap_entries", Flag).default("false").example("true").help(
+        "true: a batch costs the upstream about what one call does. The method then starts with one \
+         batch in flight, which takes all calls that wait. Only the algorithm little uses this.",
+    ),
     key("window", Map(&bounds::WINDOW))
         .example("{max_entries: 128}")
         .help("When a batch leaves, and how large it may be."),
@@ -261,6 +265,7 @@ pub(crate) struct MethodFile {
     pub(crate) barrier: Vec<At<String>>,
     /// Whether a barrier needs its keys.
     pub(crate) ordered: bool,
+    pub(crate) cheap_entries: bool,
     pub(crate) bounds: MethodBounds,
     pub(crate) on_error: OnError,
     pub(crate) rejections: Rejections,
@@ -313,6 +318,7 @@ pub(super) fn read(
         require: method.texts("require", found).unwrap_or_default(),
         barrier: method.texts("barrier", found).unwrap_or_default(),
         ordered: false,
+        cheap_entries: method.flag("cheap_entries", found),
         bounds: bounds::read(method, found),
         on_error,
         rejections,

@@ -71,6 +71,7 @@ methods:
     window: {max_entries: 128, max_bytes: 1MiB, linger: 2ms, close: adaptive}
     queue: {max_wait: 5s, max_bytes: 64MiB, max_partitions: 8}
     priority: 1
+    cheap_entries: true
     max_message_bytes: 4MiB
     max_field_bytes: {key: 64KiB}
   - selector: meta.service.mqtt.MqttService/CreateSession

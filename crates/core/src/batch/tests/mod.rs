@@ -2,6 +2,7 @@
 
 mod builder;
 mod busy_key;
+mod cheap;
 mod cold;
 mod heard;
 mod methods;

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tower::Service;
 
-use super::{Worker, catch_panic, class_of};
+use super::{Worker, catch_panic};
 use crate::{
     batch::{
         Batch, Close, Coalesce, Split,
@@ -37,22 +37,23 @@ where
     S: Service<Batch<Req>>,
     S::Response: Split<S::Error>,
 {
-    /// Returns how many classes the limit has.
+    /// Returns how many of the limit's classes its calls can be of.
     pub(super) fn look_at_limit(&mut self, now: Instant) -> usize {
         let Some(limiter) = &self.limiter else {
             return 1;
         };
         limiter.with_mut(|limiter| {
             self.sorting = limiter.sorting().cloned();
-            self.queue.set_spreads(limiter.rule().spread().is_some());
-            for (number, class) in (0..limiter.classes()).zip(&mut self.classes) {
+            for number in self.queue.classes(limiter.classes()) {
+                let class = &mut self.classes[number];
                 let limiter = limiter.select(number, None);
                 (class.is_open, class.is_rising) = (limiter.rule().is_open(), limiter.is_rising());
                 if class.is_rising {
                     class.pace.waits_for_rise(now);
                 }
             }
-            limiter.classes()
+            self.queue.set_spreads(limiter.rule().spread().is_some());
+            self.queue.classes(limiter.classes()).count()
         })
     }
 
@@ -72,7 +73,7 @@ where
             let Some(oldest) = window.oldest() else {
                 continue;
             };
-            let number = class_of(&self.sorting, window.kind);
+            let number = window.kind.class(self.sorting.as_ref());
             let class = &mut self.classes[number];
             let (kind, bounds) = (self.rules.kind(partition), self.rules.queue(partition));
             let max_wait = self.queue.longest_wait(kind, bounds.max_wait);
