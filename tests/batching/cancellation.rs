@@ -4,12 +4,13 @@
 //! The tests use real sockets, and an upstream that holds its answers back, so that a call
 //! waits for as long as the test wants. What became of each call is read from `/metrics`.
 
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use crate::support::{
     admin,
     client::{CREATE, Call, Line, acknowledged, batch_form, grpc, old_form, with},
-    served::Served,
+    served::{ANY, Served, policy_file},
     until,
     upstream::Upstream,
 };
@@ -314,4 +315,44 @@ async fn a_caller_that_leaves_while_its_batch_waits_to_be_sent_again_does_not_ri
     );
     let again: std::collections::BTreeSet<_> = again.concat().into_iter().collect();
     assert_eq!(again, ["marker", "stayer"].map(String::from).into());
+}
+
+/// `aimd` lowers its limit with each timeout, and with no other cancellation.
+#[tokio::test]
+async fn callers_who_give_up_without_a_deadline_count_as_timeouts() {
+    for limited in [
+        "",
+        "    mode: off\nlimited: [meta.service.mqtt.MqttService/CreateSession]\n",
+    ] {
+        let upstream = Upstream::holding().await;
+        let to = format!(
+            "  endpoints: [{}]\n  limit: {{algorithm: aimd}}",
+            upstream.address
+        );
+        let served = Served::by(&(policy_file(ANY, ANY, &to) + limited)).await;
+        let line = served.line().await;
+        let call = async || {
+            line.send(grpc(CREATE), batch_form(&[("a", b"session")]))
+                .await
+        };
+        // One quick answer, and one that raises the usual time far above it.
+        upstream.answer();
+        let began = Instant::now();
+        acknowledged(call().await).await;
+        let unloaded = began.elapsed();
+        let slow = call().await;
+        sleep(20 * unloaded).await;
+        upstream.answer();
+        acknowledged(slow).await;
+
+        let before = counted(&served, "ferry_limit", "").await;
+        let leaver = call().await;
+        upstream.until_batches(3).await;
+        sleep(2 * unloaded).await;
+        leaver.reset();
+        until("the limit falls", async || {
+            counted(&served, "ferry_limit", "").await < before
+        })
+        .await;
+    }
 }

@@ -18,6 +18,8 @@ const MESSAGE_BYTES: usize = 4 << 20;
 pub struct RouteSpec {
     /// Whether its calls share batches.
     pub merge: Merge,
+    /// A listed method sends its batches to this one, which is not listed itself.
+    pub takes_batches: bool,
     /// Where a call outside a batch goes.
     pub target: Target,
     /// What a particular service needs checked.
@@ -150,6 +152,19 @@ impl Routes {
                 let is_bound = spec.may_skip_window && !policy.keeps_deadlines();
                 spec.timeout = is_bound.then_some(policy.batch_timeout);
             });
+        }
+        for method in policy
+            .methods
+            .iter()
+            .filter(|method| method.mode == Mode::Enforce)
+        {
+            if policy
+                .methods
+                .iter()
+                .all(|other| other.path != method.target)
+            {
+                routes.edit(&method.target, |spec| spec.takes_batches = true);
+            }
         }
         for (path, check) in Check::of_policy(policy) {
             routes.edit(path, |spec| spec.check = Some(check));

@@ -54,6 +54,10 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
             ),
         );
     }
+    step(
+        spec.takes_batches,
+        "batches from sidecars are not merged (see ferry init --gateway)",
+    );
     step(spec.is_stepwise, "a leader hint gives UNKNOWN");
     step(is_remote && spec.waits_for_ready, "an outage is waited out");
     step(

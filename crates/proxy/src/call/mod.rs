@@ -10,6 +10,7 @@ pub(crate) mod own_metadata;
 mod reply;
 pub mod status;
 mod submit;
+pub(crate) mod unloaded;
 
 use std::{
     hash::{BuildHasher, RandomState},

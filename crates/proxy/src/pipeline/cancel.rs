@@ -8,20 +8,25 @@ use ferry_layers::{batch::Batch, clock::now, lock::lock};
 use tonic::Status;
 
 use super::timeout::unanswered;
-use crate::call::Call;
+use crate::call::{
+    Call,
+    unloaded::{FIRST_GUESS, UnloadedLatency},
+};
 
-/// What is assumed before any batch has been answered.
-const FIRST_GUESS: Duration = Duration::from_secs(1);
 /// The newest latency is one part in so many of the average.
 const SMOOTHING: u32 = 4;
 
 /// How long the batches of one method usually take.
 #[derive(Debug, Default)]
-pub(super) struct UsualTime(Mutex<Option<Duration>>);
+pub(super) struct UsualTime {
+    mean: Mutex<Option<Duration>>,
+    unloaded: UnloadedLatency,
+}
 
 impl UsualTime {
     /// The `answer` to `batch`, which is dropped if nobody waits for it. This then ends after the
-    /// usual time, and after `timeout` at the latest.
+    /// usual time, and after `timeout` at the latest. It ends as a timeout if the callers waited
+    /// for longer than the unloaded latency.
     pub(super) async fn unless_abandoned<T>(
         &self,
         batch: &Batch<Call>,
@@ -36,31 +41,33 @@ impl UsualTime {
         };
         let took = now() - began;
         if let Some(answer) = answer {
-            return answer.inspect(|_| self.learn(took));
+            return answer.inspect(|_| {
+                self.learn(took);
+                self.unloaded.learn(took);
+            });
         }
         let cancelled = Status::cancelled("all callers of the batch have left");
         if batch.handed_over.at().is_none() {
             return Err(cancelled);
         }
-        let usual = lock(&self.0).unwrap_or(FIRST_GUESS);
+        let usual = lock(&self.mean).unwrap_or(FIRST_GUESS);
         // One that has outlasted the usual time shows that the upstream has become slower.
-        let (lasts, status) = match took < usual {
-            true => (usual, cancelled),
-            false => {
-                self.learn(2 * took);
-                (2 * took, unanswered())
-            }
-        };
-        tokio::time::sleep((lasts - took).min(timeout)).await;
-        Err(if batch.deadline.is_some_and(|at| at <= now()) {
-            unanswered()
+        let lasts = if took < usual {
+            usual
         } else {
-            status
-        })
+            self.learn(2 * took);
+            2 * took
+        };
+        let is_timeout = self.unloaded.is_outlasted(took);
+        tokio::time::sleep((lasts - took).min(timeout)).await;
+        if is_timeout || batch.deadline.is_some_and(|at| at <= now()) {
+            return Err(unanswered());
+        }
+        Err(cancelled)
     }
 
     fn learn(&self, took: Duration) {
-        let mut usual = lock(&self.0);
+        let mut usual = lock(&self.mean);
         *usual = Some(usual.map_or(took, |it| (it * (SMOOTHING - 1) + took) / SMOOTHING));
     }
 }

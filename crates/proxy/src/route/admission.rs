@@ -35,7 +35,12 @@ use tonic::{Code, Status};
 use tower::ServiceBuilder;
 
 use super::caller::Caller;
-use crate::{call::ByStatus, http2::field, pipeline::Partition, upstream::RemoteClient};
+use crate::{
+    call::{ByStatus, unloaded::UnloadedLatency},
+    http2::field,
+    pipeline::Partition,
+    upstream::RemoteClient,
+};
 
 /// The limit and the queue of one upstream.
 #[derive(Clone, Debug)]
@@ -89,11 +94,19 @@ impl Ticket {
     }
 }
 
-/// A call's permit. If it is dropped, the call counts as cancelled, or as timed out if it is late.
+/// A call's permit. If it is dropped, the call counts as cancelled, or as timed out if it has
+/// outlasted its deadline or the unloaded latency.
 pub(crate) struct Turn {
     holder: Option<Holder>,
     deadline: Option<Instant>,
     timeout: Duration,
+    sent: Option<Sent>,
+}
+
+/// When a call was sent, and what its method takes.
+struct Sent {
+    at: Instant,
+    unloaded: Arc<UnloadedLatency>,
 }
 
 enum Holder {
@@ -191,6 +204,7 @@ impl Admission {
             holder: Some(holder),
             deadline,
             timeout: self.timeout,
+            sent: None,
         }
     }
 
@@ -287,6 +301,15 @@ fn result_of(code: Code) -> Result<(), Status> {
 }
 
 impl Turn {
+    /// The call leaves now, to a method with this `unloaded` latency.
+    pub(super) fn sent(mut self, unloaded: &Arc<UnloadedLatency>) -> Self {
+        self.sent = Some(Sent {
+            at: now(),
+            unloaded: Arc::clone(unloaded),
+        });
+        self
+    }
+
     /// Holds the permit until the `response` begins, or for the timeout. The call then goes on
     /// without one.
     pub(super) async fn during<B>(
@@ -303,10 +326,12 @@ impl Turn {
     }
 
     fn end(&mut self, code: Code) {
+        let now = now();
+        if let (Code::Ok, Some(sent)) = (code, &self.sent) {
+            sent.unloaded.learn(now - sent.at);
+        }
         match self.holder.take() {
-            Some(Holder::Own(permit)) => {
-                permit.answered(now(), ByStatus.classify(&result_of(code)))
-            }
+            Some(Holder::Own(permit)) => permit.answered(now, ByStatus.classify(&result_of(code))),
             Some(Holder::Ticket(status, _waits)) => _ = status.send(code),
             None => {}
         }
@@ -316,7 +341,9 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         if self.holder.is_some() {
-            let is_late = self.deadline.is_some_and(|at| at <= now());
+            let is_outlasted = |sent: &Sent| sent.unloaded.is_outlasted(now() - sent.at);
+            let is_late = self.deadline.is_some_and(|at| at <= now())
+                || self.sent.as_ref().is_some_and(is_outlasted);
             self.end(if is_late {
                 Code::DeadlineExceeded
             } else {

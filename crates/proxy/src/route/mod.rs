@@ -5,6 +5,7 @@ mod admission;
 pub(crate) mod caller;
 pub(crate) mod decide;
 pub(crate) mod inspect;
+pub(crate) mod missed;
 pub mod router;
 pub(crate) mod single;
 pub(crate) mod table;

@@ -103,6 +103,7 @@ impl MethodRoute {
         };
         // A stream may be silent for long, and must not keep the queue of an old policy alive.
         let to = Arc::clone(&self.to);
+        let turn = turn.map(|turn| turn.sent(&self.unloaded));
         drop(self);
         let response = std::pin::pin!(to.forward(request, sending, from));
         match turn {

@@ -6,8 +6,13 @@ use ferry_layers::wire::Plan;
 use ferry_policy::{Merge, MetadataRules, RouteSpec, Target};
 use prometheus::IntCounter;
 
-use super::{Admission, inspect, router::Router};
-use crate::{breaker::Breakers, call::status::ShedAnswer, forward::Forwarder, pipeline::Sampler};
+use super::{Admission, inspect, missed::MissedBatches, router::Router};
+use crate::{
+    breaker::Breakers,
+    call::{status::ShedAnswer, unloaded::UnloadedLatency},
+    forward::Forwarder,
+    pipeline::Sampler,
+};
 
 /// One method's route.
 #[derive(Debug)]
@@ -18,9 +23,12 @@ pub(crate) struct MethodRoute {
     /// Where they take permits, and its place among the limited methods.
     pub(crate) admission: Option<Admission>,
     pub(super) limited: Option<usize>,
+    /// That of the single calls which take a permit.
+    pub(super) unloaded: Arc<UnloadedLatency>,
     /// Whether its calls may merge now, and what audits them if they are observed.
     pub(crate) breakers: Option<Arc<Breakers>>,
     pub(crate) sampler: Option<Arc<Sampler>>,
+    pub(crate) missed: MissedBatches,
     /// Counts the calls that fail its check.
     pub(super) failures: Option<IntCounter>,
 }
@@ -79,6 +87,8 @@ impl Table {
                 to: Arc::new(to),
                 admission: router.admission.clone(),
                 limited: router.admission.as_ref().and_then(|it| it.place_of(key)),
+                missed: MissedBatches::default(),
+                unloaded: Arc::default(),
                 failures: validator.map(|it| it.failures.clone()),
             };
             (Box::<str>::from(key), Arc::new(route))

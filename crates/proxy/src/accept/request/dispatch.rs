@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ferry_base::command::WRITE_ID;
 use ferry_layers::{
     batch::{BatchError, TraceContext},
     clock::now,
@@ -41,6 +42,7 @@ use crate::{
         caller,
         decide::{Decision, Finding, Reason, Windows, decide},
         inspect::{self, Inspected},
+        missed::Missed,
         router::Router,
         single::Admit,
         table::{self, MethodRoute, Table},
@@ -157,6 +159,9 @@ impl<S: Submit> Dispatcher<S> {
         {
             separating.on_call(&head.headers);
         }
+        if spec.takes_batches {
+            route.missed.count(head.uri.path(), Missed::Unlisted);
+        }
         let finding = match spec.merge {
             Merge::Batch(_) => inspect::of_head(&head),
             Merge::No | Merge::Observe(_) => Some(Finding::Unscanned),
@@ -267,6 +272,13 @@ impl<S: Submit> Dispatcher<S> {
                         .key
                         .iter()
                         .for_each(|key| rules.metrics.on_alone_key(key.as_str()));
+                }
+                if inspected
+                    .key
+                    .as_ref()
+                    .is_some_and(|key| key.as_str() == WRITE_ID)
+                {
+                    route.missed.count(call.head.uri.path(), Missed::WriteId);
                 }
                 let step =
                     self.single(*call, lifted().or(whole), reason, turn.map(Admit::Unmerged));
