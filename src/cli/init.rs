@@ -1,6 +1,7 @@
 //! `ferry init`: writes a first policy for a service, from its descriptors.
 
 mod presets;
+mod tiers;
 
 use std::{
     collections::BTreeMap,
@@ -22,12 +23,25 @@ use super::{
 /// The upstream of a policy for which none was named.
 const PLACEHOLDER: &str = "http://127.0.0.1:50051";
 
+/// The flags that say what a policy which exists says itself.
+const FOR_A_FIRST_POLICY: [&str; 9] = [
+    "descriptors",
+    "preset",
+    "enforce",
+    "save_descriptors",
+    "ca",
+    "cert",
+    "key",
+    "server_name",
+    "proxy",
+];
+
 /// The flags of `ferry init`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Init {
     /// The service, such as http://127.0.0.1:50051. ferry calls only its server reflection, and not
     /// even that with --descriptors
-    #[arg(long, value_name = "URL", required_unless_present_any = ["descriptors", "preset"])]
+    #[arg(long, value_name = "URL", required_unless_present_any = ["descriptors", "preset", "gateway"])]
     upstream: Option<String>,
     /// A .proto file, a descriptor set, or a folder of imports; repeat it for several
     #[arg(long, value_name = "PATH", num_args = 1..)]
@@ -36,6 +50,13 @@ pub(super) struct Init {
     #[arg(long, value_name = "NAME", conflicts_with = "save_descriptors")]
     #[arg(value_parser = PossibleValuesParser::new(PRESETS.iter().map(|it| it.name)))]
     preset: Option<String>,
+    /// Write the policy of a gateway that merges the batches of sidecars, from the policy that a single
+    /// ferry would have
+    #[arg(long, value_name = "POLICY", conflicts_with_all = FOR_A_FIRST_POLICY)]
+    gateway: Option<PathBuf>,
+    /// Write the policy of those sidecars, from the same file. --upstream names the gateway
+    #[arg(long, value_name = "POLICY", conflicts_with_all = FOR_A_FIRST_POLICY, conflicts_with = "gateway")]
+    sidecar: Option<PathBuf>,
     /// Write the methods switched on, except those in doubt. By default they are only observed
     #[arg(long)]
     enforce: bool,
@@ -66,6 +87,13 @@ pub(super) struct Init {
 impl Init {
     pub(super) async fn run(self) -> Result<ExitCode> {
         let endpoint = ferry_policy::endpoint(self.upstream.as_deref().unwrap_or(PLACEHOLDER));
+        if let Some(file) = &self.gateway {
+            let endpoint = self.upstream.is_some().then_some(&*endpoint);
+            return tiers::gateway(file, endpoint, &self.header).await;
+        }
+        if let Some(file) = &self.sidecar {
+            return tiers::sidecar(file, &endpoint, &self.header).await;
+        }
         let mut upstream = self.tls()?;
         upstream.extend(
             self.proxy

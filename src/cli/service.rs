@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use ferry_policy::{AddressOverrides, Policy, Source, Upstream};
+use ferry_policy::{AddressOverrides, Descriptors, Policy, Source, Upstream};
 use ferry_proxy::upstream::RemoteClient;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message as _;
@@ -68,6 +68,32 @@ pub(super) async fn reflect(policy: &Policy, more: &[Header]) -> Result<Arc<[u8]
     let mut all = policy.extensions().reflection.headers.clone();
     all.extend(headers(more));
     Ok(client(policy)?.reflect(&all).await?)
+}
+
+/// A policy with all of its methods, also those that wait for server reflection.
+pub(super) struct Described {
+    pub(super) policy: Policy,
+    pub(super) source: Source,
+    pub(super) descriptors: Descriptors,
+}
+
+impl Described {
+    /// Reads `source`. Calls to server reflection carry these `headers` too.
+    pub(super) async fn read(mut source: Source, headers: &[Header]) -> Result<Self> {
+        let mut policy = source.read()?;
+        let mut reflected = None;
+        if policy.extensions().reflection.is_used {
+            reflected = Some(reflect(&policy, headers).await?);
+            source = source.with_reflected(reflected.clone());
+            policy = source.read()?;
+        }
+        let descriptors = Descriptors::of(&policy.extensions().descriptors, reflected.as_deref());
+        Ok(Self {
+            descriptors: descriptors.map_err(anyhow::Error::msg)?,
+            policy,
+            source,
+        })
+    }
 }
 
 /// The message of this type that `json` describes, encoded.

@@ -13,4 +13,5 @@ mod overload;
 mod own_forms;
 pub(crate) mod own_service;
 mod replies;
+mod tiers;
 mod unmerged;

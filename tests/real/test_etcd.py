@@ -1,5 +1,6 @@
 """policies/etcd.yaml in front of etcd, called with aetcd's generated client and with etcdctl."""
 
+import contextlib
 import json
 import os
 import subprocess
@@ -98,3 +99,57 @@ def test_etcdctl_prints_the_same(pair):
 
     harness.assert_same(commands, printed(pair.direct), printed(pair.ferry))
     assert stored(pair.behind) == stored(pair.direct)
+
+
+def some_txn(number):
+    """A client's own transaction, which reaches the gateway beside the sidecars' batches."""
+    key = b"txn/%d" % number
+    put = rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=b"v"))
+    get = rpc.RequestOp(request_range=rpc.RangeRequest(key=key))
+    exists = rpc.Compare(key=key, target=rpc.Compare.VERSION, result=rpc.Compare.GREATER, version=0)
+    kinds = [
+        rpc.TxnRequest(success=[put]),
+        rpc.TxnRequest(success=[put, put]),
+        rpc.TxnRequest(success=[put, get]),
+        rpc.TxnRequest(success=[rpc.RequestOp(request_put=rpc.PutRequest(value=b"no key"))]),
+        rpc.TxnRequest(compare=[exists], success=[put], failure=[get]),
+    ]
+    return kinds[number % len(kinds)]
+
+
+def mixed_answers(servers, requests):
+    with contextlib.ExitStack() as stack:
+        channels = [stack.enter_context(grpc.insecure_channel(to.address)) for to in servers]
+
+        def call(number):
+            kv, request = rpc.KVStub(channels[number % len(channels)]), requests[number]
+            if isinstance(request, rpc.TxnRequest):
+                reply = kv.Txn(request, timeout=harness.TIMEOUT_SECONDS)
+                return reply.succeeded, [part.WhichOneof("response") for part in reply.responses]
+            header = kv.Put(request, timeout=harness.TIMEOUT_SECONDS).header
+            seen = kv.Range(rpc.RangeRequest(key=request.key, revision=header.revision))
+            return [(found.value, found.mod_revision == header.revision) for found in seen.kvs]
+
+        return harness.together(call, range(len(requests)))
+
+
+def test_two_tiers_give_the_same_answers(rng, tmp_path_factory):
+    folder = tmp_path_factory.mktemp
+    policy = harness.lingering(harness.shipped("etcd"), folder("policy"))
+
+    def tier(name, upstream):
+        written = folder(name) / "policy.yaml"
+        init = [harness.ferry_binary(), "init", f"--{name}", policy, "--upstream", upstream.address]
+        written.write_bytes(subprocess.check_output(init))
+        return harness.Ferry(written.parent, written)
+
+    requests = [some_put(rng, n) if n % 4 else some_txn(n) for n in range(CALLS // 2)]
+    with contextlib.ExitStack() as stack:
+        direct, behind = (stack.enter_context(harness.etcd(folder("etcd"))) for _ in range(2))
+        gateway = stack.enter_context(tier("gateway", behind))
+        sidecars = [stack.enter_context(tier("sidecar", gateway)) for _ in range(3)]
+        expected = mixed_answers([direct], requests)
+        harness.assert_same(requests, expected, mixed_answers(sidecars, requests))
+        assert stored(behind) == stored(direct)
+        merged = gateway.metric("ferry_batches_total", "Txn")
+        assert 0 < merged < sum(sidecar.metric("ferry_batches_total") for sidecar in sidecars)

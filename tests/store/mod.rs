@@ -6,6 +6,7 @@ mod cluster;
 mod cluster_faults;
 mod cluster_writes;
 mod crash;
+mod fleet;
 mod groups;
 mod hot_writes;
 mod linearizable;

@@ -308,6 +308,21 @@ impl Sidecar {
     }
 }
 
+/// What `ferry init` writes for one of two tiers, `--gateway` or `--sidecar`, from this `policy`.
+pub(crate) async fn tier_policy(tier: &str, policy: &str, upstream: Option<SocketAddr>) -> String {
+    let home = tempfile::tempdir().expect("a temporary directory can be made");
+    let mut init = Command::new(env!("CARGO_BIN_EXE_ferry"));
+    init.args(["init", tier]).arg(write_policy(&home, policy));
+    init.args(upstream.map(|address| format!("--upstream={address}")));
+    let output = init.output().await.expect("cargo built the binary");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8(output.stdout).expect("a policy is text")
+}
+
 /// `ferry proxy` with one or two sockets that are handed to it.
 fn handed(sockets: &[&StdListener]) -> Command {
     let descriptor = |socket: &&StdListener| {

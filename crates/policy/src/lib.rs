@@ -24,6 +24,7 @@ mod sections;
 mod services;
 #[cfg(test)]
 mod tests;
+mod tiers;
 mod yaml;
 
 pub use describe::{SetKey, describe, describe_node, plan, schema, set_keys};
@@ -43,5 +44,6 @@ pub use {
     routes::{Fallback, Merge, RouteSpec, Routes, Target},
     sections::{Layout, Limited, Role, application_baggage},
     services::{Check, OnFailure, kserve},
+    tiers::Tiers,
     yaml::spelling::{address, endpoint, selector},
 };

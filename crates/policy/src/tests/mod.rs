@@ -17,6 +17,7 @@ mod secrets;
 mod services;
 mod shapes;
 mod spellings;
+mod tiers;
 
 use std::path::Path;
 

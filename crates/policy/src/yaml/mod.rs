@@ -1,5 +1,6 @@
 //! From text to a tree that knows the place of each value, and the errors of a file.
 
+mod edit;
 pub(crate) mod fault;
 mod key;
 mod numbers;

@@ -45,7 +45,7 @@ impl Node {
 }
 
 /// The kinds of YAML values.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Value {
     Null,
     Flag(bool),

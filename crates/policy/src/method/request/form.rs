@@ -277,9 +277,11 @@ pub(crate) fn conditions(
         let steps = path(request, name, &at, found);
         // Whether a field is present does not depend on its default.
         let steps = steps.filter(|steps| {
-            let mut steps = steps.iter();
             *is == FieldState::Present
-                || steps.all(|step| zero_if_absent(step, name, &at, found).is_some())
+                || (0..steps.len()).all(|depth| {
+                    is_only_choice(file, &steps[..depth], &steps[depth])
+                        || zero_if_absent(&steps[depth], name, &at, found).is_some()
+                })
         });
         conditions.push(steps.map(|steps| Condition {
             path: numbers(&steps),
@@ -287,6 +289,20 @@ pub(crate) fn conditions(
         }));
     }
     conditions.into_iter().collect()
+}
+
+/// Whether `field`, which lies `within` other fields, is a message in a oneof whose other members
+/// all keep a call out of batches. None of them can then replace it unnoticed.
+fn is_only_choice(file: &MethodFile, within: &[FieldDescriptor], field: &FieldDescriptor) -> bool {
+    let (Some(oneof), Kind::Message(_)) = (field.containing_oneof(), field.kind()) else {
+        return false;
+    };
+    let mut others = oneof.fields().filter(|other| other != field);
+    others.all(|other| {
+        let path = || within.iter().chain([&other]).map(FieldDescriptor::name);
+        let mut conditions = file.form.alone_if.iter();
+        conditions.any(|(name, is)| *is == FieldState::Present && name.value.split('.').eq(path()))
+    })
 }
 
 /// Checks that lifting leaves the fields that keep calls apart where they are. If the single

@@ -1,0 +1,172 @@
+//! The policies of a gateway and its sidecars.
+
+use std::{fs, path::PathBuf};
+
+use ferry_layers::wire::Scan;
+
+use super::*;
+use crate::yaml::spelling::TEST_VARIABLE;
+
+struct Split {
+    gateway: Policy,
+    sidecar: Policy,
+    changes: Vec<String>,
+}
+
+fn root() -> PathBuf {
+    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("../..")
+}
+
+fn shipped(name: &str) -> String {
+    fs::read_to_string(root().join(format!("policies/{name}.yaml"))).unwrap()
+}
+
+fn split(yaml: &str) -> Split {
+    let source = Source::new(root().join("policy.yaml"), AddressOverrides::default());
+    let policy = source.load(yaml).unwrap();
+    let descriptors = Descriptors::of(&policy.extensions().descriptors, None).unwrap();
+    let tiers = Tiers::of(&policy, &source, &descriptors).unwrap();
+    Split {
+        gateway: source.load(&tiers.gateway(None).unwrap()).unwrap(),
+        sidecar: source
+            .load(&tiers.sidecar("http://127.0.0.1:7").unwrap())
+            .unwrap(),
+        changes: tiers.changes,
+    }
+}
+
+fn recipe(name: &str) -> Split {
+    let yaml = shipped(&format!("recipes/{name}"));
+    let (_, methods) = yaml.split_once("\nmethods:").unwrap();
+    split(&format!(
+        "version: 1\nupstream: 127.0.0.1:1\ndescriptors: tests/real/proto/{name}.proto\nmethods:{methods}"
+    ))
+}
+
+fn method<'a>(policy: &'a Policy, path: &str) -> &'a Method {
+    policy
+        .methods
+        .iter()
+        .find(|method| method.path.ends_with(path))
+        .unwrap_or_else(|| panic!("no {path}"))
+}
+
+#[test]
+fn both_tiers_merge_and_only_one_retries() {
+    for name in [
+        "bazel-cache",
+        "cluster",
+        "embedded",
+        "etcd",
+        "kserve",
+        "milvus",
+        "otlp",
+        "robustmq",
+    ] {
+        let one = Policy::load(&shipped(name), Path::new(name)).unwrap();
+        let two = split(&shipped(name));
+        for (before, first) in one.methods.iter().zip(&two.sidecar.methods) {
+            let second = method(&two.gateway, &first.target);
+            assert_eq!([first.mode, second.mode], [before.mode; 2], "{name}");
+            let retries = |method: &Method| usize::from(method.on_error.retry.is_some());
+            assert_eq!(retries(first) + retries(second), retries(before), "{name}");
+            assert!(!first.has_write_ids(), "{name}");
+            assert_eq!(
+                two.gateway.has_cheap_entries(&second.path),
+                one.has_cheap_entries(&before.path)
+            );
+        }
+        assert_eq!(two.sidecar.methods.len(), one.methods.len());
+        assert_eq!(two.gateway.leader_hint.is_some(), one.leader_hint.is_some());
+        assert!(two.sidecar.leader_hint.is_none() && !two.gateway.metadata.by_authority());
+    }
+}
+
+#[test]
+fn a_gateway_merges_only_what_a_sidecar_could_have_sent() {
+    let gateway = split(&shipped("etcd")).gateway;
+    let field = |number: u8, value: &[u8]| [&[number << 3 | 2, value.len() as u8], value].concat();
+    let merges = |txn: Vec<u8>| {
+        matches!(
+            method(&gateway, "/Txn").plan.scan(&txn.into()),
+            Ok(Scan::Merge(_))
+        )
+    };
+    let put = |request: &[u8]| field(2, &field(2, request));
+    let key = field(1, b"a");
+    assert!(merges([put(&key), put(&field(1, b"b"))].concat()));
+    for (what, txn) in [
+        ("a compare", [field(1, b""), put(&key)].concat()),
+        ("a failure branch", [put(&key), field(3, b"")].concat()),
+        ("a range", field(2, &field(1, &key))),
+        (
+            "a range that replaces a put",
+            field(2, &[field(2, &key), field(1, &key)].concat()),
+        ),
+        ("no operation", field(2, b"")),
+        ("no key", put(b"")),
+        ("a lease", put(&[&key[..], &[3 << 3, 7]].concat())),
+        ("a key twice", put(&key).repeat(2)),
+    ] {
+        assert!(!merges(txn), "{what}");
+    }
+}
+
+#[test]
+fn lifted_calls_merge_twice() {
+    let two = recipe("tikv");
+    assert_eq!(two.changes, [""; 0]);
+    assert_eq!(two.gateway.methods.len(), 6);
+    assert!(method(&two.gateway, "/RawBatchGet").plan.rules().read);
+}
+
+#[test]
+fn calls_whose_batches_cannot_merge_are_left_to_the_gateway() {
+    for (two, path) in [
+        (recipe("openfga"), "/Check"),
+        (split(&shipped("etcd-more")), "/Range"),
+    ] {
+        assert_eq!(method(&two.sidecar, path).mode, Mode::Off);
+        assert_eq!(method(&two.gateway, path).mode, Mode::Enforce);
+        assert!(
+            two.changes
+                .concat()
+                .contains(&format!("{path}: sidecars need mode: off"))
+        );
+    }
+}
+
+#[test]
+fn a_gateway_takes_a_full_batch() {
+    let yaml = shipped("robustmq").replace("max_message_bytes: 4MiB", "max_message_bytes: 4KiB");
+    let two = split(&yaml);
+    assert_eq!(
+        two.gateway.methods[0].max_message_bytes,
+        two.sidecar.methods[0].window.max_bytes
+    );
+}
+
+#[test]
+fn variables_stay_variables() {
+    TEST_VARIABLE.set(Some("a secret".to_owned()));
+    let two = split(&shipped("etcd").replace("etcdserver: too many requests", "${TEST}"));
+    for policy in [two.gateway, two.sidecar] {
+        assert_eq!(
+            policy.extensions().shed_message.as_deref(),
+            Some("a secret")
+        );
+        assert!(!policy.text.contains("a secret"));
+    }
+}
+
+#[test]
+fn the_manual_shows_what_is_written() {
+    let page = fs::read_to_string(root().join("docs/topologies.md")).unwrap();
+    let blocks = page.split("```yaml\n").skip(1);
+    let blocks: Vec<_> = blocks
+        .map(|rest| rest.split_once("```").unwrap().0)
+        .collect();
+    let written = split(&blocks[0].replace("127.0.0.1", "0.0.0.0")).gateway;
+    let tree = |yaml| serde_yaml::from_str::<serde_json::Value>(yaml).unwrap();
+    assert_eq!(tree(&written.text), tree(blocks[1]));
+}

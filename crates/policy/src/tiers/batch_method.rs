@@ -1,0 +1,189 @@
+//! Derives the rule for a batch method from that of the single method which has it as `call`.
+//!
+//! Clients may call the batch method too, with requests of which the policy says nothing, such as a
+//! conditional transaction. So the rule merges only requests that a sidecar could have made.
+
+use ferry_layers::wire::{Made, Wrap, rules::Missing};
+use prost_reflect::{Cardinality, MessageDescriptor, MethodDescriptor};
+
+use crate::{
+    Method,
+    yaml::{Node, Value},
+};
+
+/// The keys that mean the same for both methods.
+const KEPT: [&str; 14] = [
+    "selector",
+    "mode",
+    "batched_field",
+    "read",
+    "deduplicate",
+    "call_id",
+    "on_duplicate_key",
+    "reply",
+    "on_error",
+    "cheap_entries",
+    "window",
+    "queue",
+    "priority",
+    "max_field_bytes",
+];
+
+/// The item for `target`, to which `method` sends its batches by this `item`.
+pub(super) fn rule(
+    method: &Method,
+    item: &Node,
+    target: &MethodDescriptor,
+) -> Result<Node, String> {
+    if method.plan.rules().generated_id.is_some() {
+        return Err("every sidecar generates the same ids for reply.match".to_owned());
+    }
+    let layout = Layout {
+        wrap: method.plan.wrap().ok_or("it has no call")?,
+        lifted: item.get("lift").and_then(|lift| lift.get("fields")),
+    };
+    let mut rule = item.clone();
+    rule.retain(|key| KEPT.contains(&key));
+    *rule.entry("selector") = Node::of_text(&method.target[1..]);
+    let call_id = item
+        .texts("call_id")
+        .find(|name| target.input().get_field_by_name(name).is_some());
+    if call_id.is_none() {
+        rule.remove(&["call_id"]);
+    }
+    for path in item.texts("entry_key") {
+        rule.push("entry_key", Node::of_text(layout.in_element(path)));
+    }
+    for path in item
+        .texts("discriminator_fields")
+        .filter_map(|path| layout.in_batch(path))
+    {
+        rule.push("discriminator_fields", Node::of_text(path));
+    }
+
+    let mut forward_if = |path: String, state: &str| {
+        let mut condition = Node::unplaced(Value::Null);
+        *condition.entry("field") = Node::of_text(path);
+        *condition.entry("is") = Node::of_text(state);
+        rule.push("unbatchable_if", condition);
+    };
+    for path in layout.unfilled(&target.input()) {
+        if Some(&*path) != call_id {
+            forward_if(path, "present");
+        }
+    }
+    for condition in item.items("unbatchable_if") {
+        let path = condition
+            .texts("field")
+            .find_map(|path| layout.in_batch(path));
+        if let Some((path, state)) = path.zip(condition.texts("is").next()) {
+            forward_if(path, state);
+        }
+    }
+    for path in item.texts("require") {
+        forward_if(
+            format!("{}.{}", layout.wrap.batched, layout.in_element(path)),
+            "empty",
+        );
+    }
+
+    if let Some(reply) = rule.get_mut("reply") {
+        keep_parts_whole(reply, method, &target.output());
+        if let Some(keys) = reply
+            .get_mut("match")
+            .and_then(|matching| matching.get_mut("key"))
+        {
+            for (path, _) in keys.pairs_mut() {
+                path.value = layout.in_element(&path.value);
+            }
+        }
+    }
+    Ok(rule)
+}
+
+/// Removes the keys that turn a part into a single call's answer. That is the sidecar's work.
+fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescriptor) {
+    reply.remove(&["unwrap", "wrap", "fill"]);
+    if method.plan.rules().missing != Some(Missing::Alone) {
+        reply.remove(&["missing"]);
+    }
+    // A list of statuses beside the parts has to be split with them.
+    let beside = reply
+        .texts("status_field")
+        .find_map(|name| message.get_field_by_name(name));
+    if beside.is_none_or(|field| field.cardinality() != Cardinality::Repeated) {
+        reply.remove(&["status_field", "status"]);
+    }
+}
+
+/// Where the fields of a single call are in a batch.
+struct Layout<'a> {
+    wrap: &'a Wrap,
+    /// `lift.fields`.
+    lifted: Option<&'a Node>,
+}
+
+impl Layout<'_> {
+    /// The path from an element of the batch's list to what has this `path` from the entry.
+    fn in_element(&self, path: &str) -> String {
+        match &self.wrap.field {
+            None => path.to_owned(),
+            Some((_, field)) if path == "." => field.clone(),
+            Some((_, field)) => format!("{field}.{path}"),
+        }
+    }
+
+    /// The path from the batch request to what has this `path` from the single one, if a batch has it.
+    fn in_batch(&self, path: &str) -> Option<String> {
+        let list = &self.wrap.batched;
+        let Some(lifted) = self.lifted else {
+            return Some(format!("{list}.{}", self.in_element(path)));
+        };
+        let (first, rest) = path.split_at(path.find('.').unwrap_or(path.len()));
+        match lifted.texts(first).next() {
+            Some(_) if self.lifts_whole_element() => Some(format!("{list}{rest}")),
+            Some(to) => Some(format!("{list}.{to}{rest}")),
+            None => {
+                let shared = self.wrap.share.iter().find(|shared| shared.name == first)?;
+                Some(format!("{}{rest}", shared.to_name))
+            }
+        }
+    }
+
+    const fn lifts_whole_element(&self) -> bool {
+        matches!(self.wrap.entry, Some(Made::Value(_)))
+    }
+
+    /// Whether a sidecar may set the element's field of this `name`.
+    fn fills(&self, name: &str) -> bool {
+        match (&self.wrap.field, self.lifted) {
+            (Some((_, field)), _) => field == name,
+            (None, Some(lifted)) if !self.lifts_whole_element() => lifted
+                .pairs()
+                .iter()
+                .any(|(_, to)| to.as_text() == Some(name)),
+            (None, _) => true,
+        }
+    }
+
+    /// The paths of the fields of a batch `request` that no sidecar sets.
+    fn unfilled(&self, request: &MessageDescriptor) -> Vec<String> {
+        let mut paths = Vec::new();
+        for field in request.fields() {
+            if field.name() != self.wrap.batched {
+                if self
+                    .wrap
+                    .share
+                    .iter()
+                    .all(|shared| shared.to != field.number())
+                {
+                    paths.push(field.name().to_owned());
+                }
+            } else if let Some(element) = field.kind().as_message() {
+                let others = element.fields().filter(|inner| !self.fills(inner.name()));
+                paths.extend(others.map(|inner| format!("{}.{}", field.name(), inner.name())));
+            }
+        }
+        paths
+    }
+}
