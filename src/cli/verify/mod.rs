@@ -3,6 +3,7 @@
 //! The batched calls pass through the real proxy, started in this process with windows that wait.
 
 mod compare;
+mod cost;
 mod report;
 mod samples;
 mod trials;
@@ -20,7 +21,7 @@ use ferry_layers::{
     limit::{Algorithm, LimitSettings},
     wire::rules::Audit,
 };
-use ferry_policy::{AddressOverrides, Descriptors, Listen, Method, Mode, Policy, Source};
+use ferry_policy::{AddressOverrides, Listen, Method, Mode, Policy, Source};
 use ferry_proxy::{
     telemetry::{EXPLAIN, Metrics},
     upstream::RemoteClient,
@@ -38,7 +39,7 @@ use self::{
 use super::{
     bench::{at_least_one, parse_duration},
     check::Format,
-    service::{self, Header},
+    service::{self, Described, Header},
     stderr::say,
 };
 use crate::stack::Stack;
@@ -97,7 +98,13 @@ type Pass<'a> = Vec<(&'a Group, Vec<&'a Sample>)>;
 
 impl Verify {
     pub(super) async fn run(self) -> Result<ExitCode> {
-        let (policy, descriptors) = self.load().await?;
+        let source = Source::new(self.policy.clone(), AddressOverrides::default());
+        let source = source.with_endpoints(Vec::from_iter(self.upstream.clone()));
+        let Described {
+            policy,
+            descriptors,
+            ..
+        } = Described::read(source, &self.header).await?;
         let groups = samples::read(&self.samples, self.method.as_deref(), &policy, &descriptors)?;
         let is_called = |group: &Group| {
             self.allow_writes
@@ -127,18 +134,6 @@ impl Verify {
         } else {
             ExitCode::FAILURE
         })
-    }
-
-    async fn load(&self) -> Result<(Policy, Descriptors)> {
-        let source = Source::new(self.policy.clone(), AddressOverrides::default());
-        let source = source.with_endpoints(Vec::from_iter(self.upstream.clone()));
-        let (mut policy, mut reflected) = (source.read()?, None);
-        if policy.extensions().reflection.is_used {
-            reflected = Some(service::reflect(&policy, &self.header).await?);
-            policy = source.with_reflected(reflected.clone()).read()?;
-        }
-        let descriptors = Descriptors::of(&policy.extensions().descriptors, reflected.as_deref());
-        Ok((policy, descriptors.map_err(anyhow::Error::msg)?))
     }
 
     async fn compare(
@@ -171,7 +166,7 @@ impl Verify {
                 self.reset()?;
                 let (method, headers) = (listed(policy, group), service::headers(&self.header));
                 let allowed = &self.allowed(method);
-                findings.advice = Trials {
+                Trials {
                     to: &direct,
                     method,
                     group,
@@ -179,8 +174,9 @@ impl Verify {
                     headers,
                     timeout: self.timeout,
                 }
-                .advice()
+                .run(findings)
                 .await;
+                findings.advise_on_cost(policy.extensions().cheap_entries.contains(&method.path));
                 findings.advise_on_missing(method.plan.rules());
             }
         }

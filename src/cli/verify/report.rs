@@ -6,7 +6,7 @@ use ferry_layers::wire::rules::{Missing, Rules};
 use ferry_policy::compare::Difference;
 use serde::Serialize;
 
-use super::compare::Answer;
+use super::{compare::Answer, cost::Cost};
 
 /// The most characters of a value that a line shows.
 const SHOWN_CHARS: usize = 120;
@@ -28,6 +28,8 @@ pub(super) struct Findings {
     unbatched: BTreeSet<String>,
     differences: Vec<Found>,
     pub(super) advice: Vec<Advice>,
+    /// What an entry costs, if that could be measured.
+    pub(super) cost: Option<Cost>,
     /// The statuses of the single calls for which a batch had no part.
     #[serde(skip)]
     of_unanswered: BTreeSet<String>,
@@ -143,6 +145,14 @@ impl Findings {
         }
     }
 
+    /// Advises on `cheap_entries`, which `is_set` or not.
+    pub(super) fn advise_on_cost(&mut self, is_set: bool) {
+        if !self.differs() {
+            self.advice
+                .extend(self.cost.as_ref().and_then(|cost| cost.advice(is_set)));
+        }
+    }
+
     pub(super) fn differs(&self) -> bool {
         self.differences.iter().any(|it| it.fails)
     }
@@ -200,6 +210,14 @@ impl fmt::Display for Findings {
                 to,
                 "  {note}line {line}, order {order}: {field}: single {single}, batched {batched}"
             )?;
+        }
+        match &self.cost {
+            Some(cost) => writeln!(to, "  cost: {cost}")?,
+            None if self.has_merged => writeln!(
+                to,
+                "  cost: not measured: that needs several valid samples, or one with {{{{run}}}} in its key"
+            )?,
+            None => {}
         }
         for Advice { why, lines, .. } in &self.advice {
             writeln!(to, "  advice: {why}")?;

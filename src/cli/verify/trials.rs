@@ -1,5 +1,5 @@
 //! Tries what production will bring and samples lack: a full window, a repeated key, and an invalid
-//! call among valid ones. These batches go straight to the server.
+//! call among valid ones. It also times batches. These batches go straight to the server.
 
 use std::time::Duration;
 
@@ -12,10 +12,12 @@ use ferry_layers::wire::{
 use ferry_policy::{Method, compare::differing_fields};
 use ferry_proxy::upstream::RemoteClient;
 use http::HeaderMap;
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
-    report::Advice,
+    cost::{Cost, Timed},
+    report::{Advice, Findings},
     samples::{Group, Sample},
 };
 use crate::cli::service;
@@ -24,6 +26,12 @@ use crate::cli::service;
 const MAX_CALLS: usize = 5_000;
 /// The most samples that are tried for a valid one, or spoiled for an invalid one.
 const MAX_TRIES: usize = 16;
+/// The most calls of a batch that is timed.
+const TIMED_CALLS: usize = 64;
+/// How often a single call and a batch are timed, in turn.
+const TIMED_ROUNDS: usize = 7;
+/// No further round begins after this time.
+const TIMED_FOR: Duration = Duration::from_secs(3);
 
 /// The trials of one method.
 pub(super) struct Trials<'a> {
@@ -40,7 +48,7 @@ fn code(status: &Status) -> &'static str {
 }
 
 impl Trials<'_> {
-    pub(super) async fn advice(mut self) -> Vec<Advice> {
+    pub(super) async fn run(mut self, findings: &mut Findings) {
         let common = self.headers.clone();
         for sample in self.group.samples.iter().take(MAX_TRIES) {
             self.headers.clone_from(&common);
@@ -53,10 +61,13 @@ impl Trials<'_> {
                     self.full_window(sample).await,
                     self.invalid(sample).await,
                 ];
-                return all.into_iter().flatten().collect();
+                findings.advice.extend(all.into_iter().flatten());
+                findings.cost = self.cost(sample).await;
+                return;
             }
         }
-        vec![Advice::note("no full window was tried: that needs a valid sample, for a write with {{run}} in its key".into(), None)]
+        let why = "no full window was tried: that needs a valid sample, for a write with {{run}} in its key";
+        findings.advice.push(Advice::note(why.into(), None));
     }
 
     /// A call of `sample` that can merge, with a new word for `{{run}}`.
@@ -201,6 +212,89 @@ impl Trials<'_> {
             fails: !self.recovers_from(&status),
             ..Advice::note(why, lines)
         })
+    }
+
+    /// Times single calls of a `valid` sample, and batches as large as the server takes.
+    async fn cost(&self, valid: &Sample) -> Option<Cost> {
+        let one = self.piece(valid)?;
+        let window = self.method.window;
+        let fit = (window.max_entries.get() / one.entries().max(1)) as usize;
+        let mut samples = self.distinct(valid, &one).await;
+        samples.truncate(fit.min(window.max_bytes / one.merged_len().max(1)));
+        while samples.len() > 1 {
+            if let Some(cost) = self.time(&samples).await {
+                return Some(cost);
+            }
+            samples.truncate(samples.len() / 2);
+        }
+        None
+    }
+
+    /// Valid samples that make different entries in a batch with `one`, which is of `valid`. A server
+    /// may do the work of equal entries once.
+    async fn distinct<'s>(&'s self, valid: &'s Sample, one: &Piece) -> Vec<&'s Sample> {
+        if valid.differs_by_run() {
+            return vec![valid; TIMED_CALLS];
+        }
+        let mut samples = vec![valid];
+        let mut messages = vec![one.message().clone()];
+        for sample in self.group.samples.iter().take(TIMED_CALLS) {
+            if let Some(piece) = self.piece(sample)
+                && sample.metadata == valid.metadata
+                && piece.partition() == one.partition()
+                && !messages.contains(piece.message())
+                && self.single(&piece).await.is_ok()
+            {
+                messages.push(piece.message().clone());
+                samples.push(sample);
+            }
+        }
+        samples
+    }
+
+    /// Times the first of `samples`, and a batch of all. `None` if either fails.
+    async fn time(&self, samples: &[&Sample]) -> Option<Cost> {
+        let mut sizes = [&samples[..1], samples].map(|samples| {
+            (
+                samples,
+                Timed {
+                    entries: 0,
+                    times: Vec::new(),
+                },
+            )
+        });
+        let began = Instant::now();
+        for round in 0..TIMED_ROUNDS {
+            for (samples, timed) in &mut sizes {
+                let pieces = || {
+                    samples
+                        .iter()
+                        .map(|sample| self.piece(sample))
+                        .collect::<Option<Vec<_>>>()
+                };
+                // An error inside an OK reply may come without the work.
+                if round == 0 && self.refusal(&pieces()?).await.is_some() {
+                    return None;
+                }
+                let pieces = pieces()?;
+                if pieces
+                    .iter()
+                    .any(|piece| piece.partition() != pieces[0].partition())
+                {
+                    return None;
+                }
+                timed.entries = pieces.iter().map(|piece| piece.entries() as usize).sum();
+                let message = self.method.plan.rewritten(&Vec::from_iter(&pieces), false);
+                let sent = Instant::now();
+                self.call(&self.method.target, message.into()).await.ok()?;
+                timed.times.push(sent.elapsed());
+            }
+            if began.elapsed() > TIMED_FOR {
+                break;
+            }
+        }
+        let [(_, call), (_, batch)] = sizes;
+        Some(Cost::of(call, batch))
     }
 
     /// Puts an invalid call between two of a `valid` sample.
