@@ -78,28 +78,48 @@ impl Load {
         content: &Content,
         progress: &Progress,
     ) -> Result<Report, LoadError> {
+        Self::run_across(plan, &[], content, progress)
+    }
+
+    /// [`Load::run_of`] whose connections go to these `targets` in turn, unless there are none.
+    #[doc(hidden)]
+    pub fn run_across(
+        plan: &LoadPlan,
+        targets: &[SocketAddr],
+        content: &Content,
+        progress: &Progress,
+    ) -> Result<Report, LoadError> {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(LoadError::Runtime)?;
-        LocalSet::new().block_on(&runtime, drive(plan, content, progress))
+        LocalSet::new().block_on(&runtime, drive(plan, targets, content, progress))
     }
 }
 
 async fn drive(
     plan: &LoadPlan,
+    targets: &[SocketAddr],
     content: &Content,
     progress: &Progress,
 ) -> Result<Report, LoadError> {
     let target = plan.target;
     let mut connections = Vec::new();
+    let mut plans = Vec::new();
+    let mut targets = targets.iter().copied().cycle();
     for callers in plan.callers_of_each_connection() {
+        let target = targets.next().unwrap_or(target);
+        let plan = LoadPlan {
+            target,
+            ..plan.clone()
+        };
         let callers = (0..callers).map(|_| Caller::default()).collect();
         let crew = Crew {
             callers,
             schedule: None,
         };
-        let connection = Connection::connect(plan, content, crew).await;
+        let connection = Connection::connect(&plan, content, crew).await;
+        plans.push(plan);
         connections.push(connection.map_err(|(_, reason)| LoadError::Connect { target, reason })?);
     }
     let (started, busy) = (Instant::now().into_std(), ThreadTime::now());
@@ -114,9 +134,9 @@ async fn drive(
     }
     let workload = Rc::new(RefCell::new(Workload::new(plan, started).of(content)));
     let mut tasks = JoinSet::new();
-    for connection in connections {
+    for (plan, connection) in plans.into_iter().zip(connections) {
         tasks.spawn_local(serve(
-            plan.clone(),
+            plan,
             content.clone(),
             connection,
             Rc::clone(&workload),

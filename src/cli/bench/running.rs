@@ -1,6 +1,6 @@
 //! Runs a load on a thread of its own and shows its progress bar.
 
-use std::{sync::Arc, thread, time::Duration};
+use std::{net::SocketAddr, sync::Arc, thread, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use ferry_load::{Content, Load, LoadError, LoadPlan, Progress, Report, milliseconds};
@@ -39,6 +39,16 @@ impl Running {
     }
 
     pub(super) fn start_with(plan: LoadPlan, content: Content, name: &str) -> Result<Self> {
+        Self::start_across(plan, Vec::new(), content, name)
+    }
+
+    /// Starts a load whose connections go to these `targets` in turn, unless there are none.
+    pub(in crate::cli) fn start_across(
+        plan: LoadPlan,
+        targets: Vec<SocketAddr>,
+        content: Content,
+        name: &str,
+    ) -> Result<Self> {
         let (sender, report) = oneshot::channel();
         let progress = Arc::new(Progress::default());
         let (count, duration) = (plan.count, plan.duration);
@@ -51,7 +61,7 @@ impl Running {
             .name("ferry-load".into())
             .spawn(move || {
                 // Nobody waits for the report of a load that was dropped.
-                let _ = sender.send(Load::run_of(&plan, &content, &shown));
+                let _ = sender.send(Load::run_across(&plan, &targets, &content, &shown));
             })
             .context("cannot start the load generator's thread")?;
         let style = ProgressStyle::with_template("{prefix:>16} {bar:24.cyan/dim} {msg}")

@@ -10,6 +10,8 @@ use ferry_load::{AfterTimeout, Deadline, Form, LoadPlan};
 pub(super) const CALLERS: u32 = 2_000;
 /// Connections that the callers share.
 const CONNECTIONS: u32 = 8;
+/// The sidecars of a fleet, each with one connection of callers.
+pub(super) const SIDECARS: u32 = 20;
 /// Batches in flight when the clients batch by hand, as in the article.
 const BATCHERS: u32 = 20;
 /// Sessions in each of those batches, as in the article.
@@ -28,6 +30,10 @@ pub(super) enum Entrance {
     Direct,
     /// A ferry sidecar in front of the node, with default settings.
     Ferry,
+    /// [`SIDECARS`] sidecars in front of the node.
+    Fleet,
+    /// The same, with a gateway between them and the node.
+    TwoTiers,
 }
 
 /// Who calls.
@@ -57,7 +63,7 @@ pub(super) struct Leg {
 }
 
 /// Every leg, in the order in which they run.
-pub(super) const LEGS: [Leg; 7] = [
+pub(super) const LEGS: [Leg; 9] = [
     Leg {
         key: "before",
         label: "serial store, direct",
@@ -107,6 +113,20 @@ pub(super) const LEGS: [Leg; 7] = [
         entrance: Entrance::Ferry,
         clients: Clients::Impatient,
     },
+    Leg {
+        key: "fleet",
+        label: "serial store, 20 sidecars",
+        core: Pipeline::Serial,
+        entrance: Entrance::Fleet,
+        clients: Clients::Single,
+    },
+    Leg {
+        key: "fleet_gateway",
+        label: "the same, with a gateway",
+        core: Pipeline::Serial,
+        entrance: Entrance::TwoTiers,
+        clients: Clients::Single,
+    },
 ];
 
 impl Leg {
@@ -126,12 +146,16 @@ impl Leg {
             Clients::Impatient => (duration / 2, IMPATIENCE, AfterTimeout::SameSession),
             Clients::Single | Clients::ByHand => (duration, PATIENCE, AfterTimeout::NextSession),
         };
+        let connections = match self.entrance {
+            Entrance::Direct | Entrance::Ferry => CONNECTIONS,
+            Entrance::Fleet | Entrance::TwoTiers => SIDECARS,
+        };
         let nonzero = |number| NonZeroU32::new(number).expect("the legs' numbers are not zero");
         LoadPlan {
             target,
             form,
             batch_size: nonzero(batch_size),
-            connections: nonzero(CONNECTIONS),
+            connections: nonzero(connections),
             concurrency: nonzero(concurrency),
             rate: None,
             count,

@@ -6,7 +6,7 @@
 use std::{path::Path, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use ferry_load::{PlanError, Sessions};
+use ferry_load::{Content, PlanError, Sessions};
 use tokio::runtime::Runtime;
 
 mod legs;
@@ -161,7 +161,9 @@ async fn run_leg(leg: &Leg, server: &DemoServer, flags: &Demo) -> Result<LegOutc
         .load(server.address(), flags.count, duration)
         .checked()?;
     let sessions = Sessions::new(&plan.client_id_prefix, plan.value_bytes);
-    let report = Running::start(plan, "calling")?.report().await?;
+    let report = Running::start_across(plan, server.sidecars(), Content::default(), "calling")?
+        .report()
+        .await?;
     let (proposals, ghosts, limit) = (server.proposals(), server.ghosts(), server.limit());
     if report.success == 0 && leg.clients != Clients::Impatient {
         bail!("no session was acknowledged: {:?}", report.errors);

@@ -11,10 +11,12 @@ use super::{
 };
 
 /// The table's rows: the key of a leg, and that of the direct leg which it is compared with.
-const ROWS: [(&str, Option<&str>); 7] = [
+const ROWS: [(&str, Option<&str>); 9] = [
     ("before", None),
     ("ferry", Some("before")),
     ("by_hand", Some("before")),
+    ("fleet", Some("before")),
+    ("fleet_gateway", Some("before")),
     ("direct_pipelined", None),
     ("pipelined", Some("direct_pipelined")),
     ("before_impatient", None),
@@ -35,7 +37,7 @@ pub(super) struct LegOutcome {
     /// Entries proposed although their caller had already left.
     pub(super) ghosts: u64,
     /// The limit that ferry had found by the end of the leg, in batches in flight;
-    /// `null` without ferry.
+    /// `null` without ferry. For a fleet, it is the sum over the tier before the store.
     pub(super) limit: Option<f64>,
     /// Whether every acknowledged session is there.
     #[serde(skip)]
@@ -56,6 +58,10 @@ pub(super) struct Ratios {
     pub(super) pipelined_over_ferry: f64,
     /// Sessions/s of single calls to the pipelined group, with ferry over without.
     pub(super) pipelined_over_direct_pipelined: f64,
+    /// Sessions/s.
+    pub(super) fleet_over_before: f64,
+    /// Sessions/s.
+    pub(super) fleet_gateway_over_before: f64,
 }
 
 /// The result of the whole demonstration.
@@ -81,6 +87,8 @@ impl Outcome {
             before_p99_over_ferry_p99: p99("before") / p99("ferry"),
             pipelined_over_ferry: rate("pipelined") / rate("ferry"),
             pipelined_over_direct_pipelined: rate("pipelined") / rate("direct_pipelined"),
+            fleet_over_before: rate("fleet") / rate("before"),
+            fleet_gateway_over_before: rate("fleet_gateway") / rate("before"),
         };
         let verified = legs
             .iter()
@@ -124,6 +132,7 @@ pub(super) fn legend() -> String {
     format!(
         "{} callers write one session per call; a batch by hand has {HAND_BATCH}.\n\
          The serial store syncs one proposal at a time; the pipelined one overlaps them.\n\
+         The sidecars share the callers; the gateway merges their batches again.\n\
          Impatient clients call the serial store, give up after {} ms and retry.\n\
          The gain is in sessions/s, over the direct run above.",
         grouped(f64::from(CALLERS)),

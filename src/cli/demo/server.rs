@@ -1,5 +1,5 @@
-//! The server side of one leg: a new group, and in front of it either its own node or a
-//! ferry sidecar, both with default settings.
+//! The server side of one leg: a new group, and in front of it its own node, one ferry or a
+//! fleet of them, all with default settings.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -10,12 +10,13 @@ use std::{
 
 use anyhow::{Context, Result};
 use ferry_load::{Acknowledged, Sessions};
-use ferry_policy::{Listen, Policy};
+use ferry_policy::{AddressOverrides, Listen, Policy, Source};
 use ferry_proxy::telemetry::Metrics;
 use ferry_store::{GroupSettings, Groups};
+use futures_util::future::join_all;
 
 use super::{
-    legs::{Entrance, Leg},
+    legs::{Entrance, Leg, SIDECARS},
     verify::{Roll, Verified},
 };
 use crate::stack::{self, Stack};
@@ -29,6 +30,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct DemoServer {
     groups: Groups,
     server: Stack,
+    gateway: Option<Stack>,
+    sidecars: Vec<Stack>,
     entrance: Entrance,
 }
 
@@ -43,7 +46,9 @@ impl DemoServer {
         let metrics = Metrics::default();
         let groups = stack::open_node(settings, &metrics).await?;
         let server = match leg.entrance {
-            Entrance::Direct => Stack::node(groups.clone(), ANY_PORT, None, metrics).await?,
+            Entrance::Direct | Entrance::Fleet | Entrance::TwoTiers => {
+                Stack::node(groups.clone(), ANY_PORT, None, metrics).await?
+            }
             Entrance::Ferry => {
                 // The built-in policy, unchanged except for its addresses.
                 let mut policy = Policy::embedded();
@@ -52,7 +57,20 @@ impl DemoServer {
                 Stack::proxy(&policy, Some(groups.clone()), metrics).await?
             }
         };
+        let mut gateway = None;
+        if leg.entrance == Entrance::TwoTiers {
+            gateway = Some(proxy(&policy_before(&server)?).await?);
+        }
+        let mut sidecars = Vec::new();
+        if matches!(leg.entrance, Entrance::Fleet | Entrance::TwoTiers) {
+            let policy = policy_before(gateway.as_ref().unwrap_or(&server))?;
+            for _ in 0..SIDECARS {
+                sidecars.push(proxy(&policy).await?);
+            }
+        }
         Ok(Self {
+            gateway,
+            sidecars,
             groups,
             server,
             entrance: leg.entrance,
@@ -61,7 +79,12 @@ impl DemoServer {
 
     /// Where the clients call.
     pub(super) fn address(&self) -> SocketAddr {
-        self.server.local_addr()
+        self.sidecars.first().unwrap_or(&self.server).local_addr()
+    }
+
+    /// Where the clients of a fleet call.
+    pub(super) fn sidecars(&self) -> Vec<SocketAddr> {
+        self.sidecars.iter().map(Stack::local_addr).collect()
     }
 
     /// Proposals handed to the group's core so far.
@@ -71,12 +94,24 @@ impl DemoServer {
 
     /// Ghosts so far, as counted by the group and by the ferry in front of it.
     pub(super) fn ghosts(&self) -> u64 {
-        self.groups.ghosts() + self.server.ghosts()
+        let fleet: u64 = self
+            .sidecars
+            .iter()
+            .chain(&self.gateway)
+            .map(Stack::ghosts)
+            .sum();
+        self.groups.ghosts() + self.server.ghosts() + fleet
     }
 
     /// ferry's limit, in batches in flight; `None` without ferry.
     pub(super) fn limit(&self) -> Option<f64> {
-        (self.entrance == Entrance::Ferry).then(|| self.server.limit().into())
+        let limit = match self.entrance {
+            Entrance::Direct => None,
+            Entrance::Ferry => Some(self.server.limit()),
+            Entrance::Fleet => Some(self.sidecars.iter().map(Stack::limit).sum()),
+            Entrance::TwoTiers => self.gateway.as_ref().map(Stack::limit),
+        };
+        limit.map(f64::from)
     }
 
     /// Looks every acknowledged session up in the group's state.
@@ -112,10 +147,30 @@ impl DemoServer {
     /// # Errors
     /// If the group's state cannot be made durable.
     pub(super) async fn close(self) -> Result<()> {
+        join_all(
+            self.sidecars
+                .into_iter()
+                .map(|sidecar| sidecar.drain(DRAIN_TIMEOUT)),
+        )
+        .await;
+        if let Some(gateway) = self.gateway {
+            gateway.drain(DRAIN_TIMEOUT).await;
+        }
         self.server.drain(DRAIN_TIMEOUT).await;
         self.groups
             .shutdown()
             .await
             .context("cannot shut down the Raft group")
     }
+}
+
+/// The policy of a sidecar or a gateway that calls `upstream`.
+fn policy_before(upstream: &Stack) -> Result<Policy> {
+    let source = Source::new("the demo's policy".into(), AddressOverrides::default());
+    let source = source.with_endpoints(vec![upstream.local_addr().to_string()]);
+    Ok(source.load(include_str!("fleet.yaml"))?)
+}
+
+async fn proxy(policy: &Policy) -> Result<Stack> {
+    Ok(Stack::proxy(policy, None, Metrics::default()).await?)
 }
