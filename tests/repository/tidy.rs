@@ -70,7 +70,7 @@ fn every_path_that_a_document_names_exists() {
 }
 
 #[test]
-fn the_manual_is_short() {
+fn the_readme_is_short() {
     assert_clean(&manual::lengths(&checkout()));
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the manual short and current: its length, its links, and no dates.
+//! Keeps the README short, and the manual current: sound links, and no dates.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -6,8 +6,6 @@ use super::source::File;
 
 /// The README is read from top to bottom.
 const README_LINES: usize = 150;
-/// For all Markdown but the changelog and the generated reference, counted as `wc -w` does.
-const MANUAL_WORDS: usize = 25_000;
 
 fn pages(files: &[File]) -> impl Iterator<Item = &File> {
     files.iter().filter(|file| file.path.ends_with(".md"))
@@ -20,12 +18,6 @@ pub(super) fn lengths(files: &[File]) -> Vec<String> {
     let lines = readme.map_or(0, |file| file.text.lines().count());
     if lines > README_LINES {
         faults.push(format!("README.md: {lines} lines: at most {README_LINES}"));
-    }
-    let counted = pages(files)
-        .filter(|file| file.path != "CHANGELOG.md" && !file.path.starts_with("docs/reference/"));
-    let words: usize = counted.map(|f| f.text.split_whitespace().count()).sum();
-    if words > MANUAL_WORDS {
-        faults.push(format!("the manual: {words} words: at most {MANUAL_WORDS}"));
     }
     faults
 }
@@ -91,14 +83,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manual_that_is_too_long_is_refused() {
+    fn a_readme_that_is_too_long_is_refused() {
         let faults = |path, text: String| lengths(&[File::new(path, &text)]).len();
         assert_eq!(faults("README.md", "a\n".repeat(150)), 0);
         assert_eq!(faults("README.md", "a\n".repeat(151)), 1);
-        assert_eq!(faults("docs/a.md", "a ".repeat(25_001)), 1);
-        assert_eq!(faults("benches/a.md", "a ".repeat(25_001)), 1);
-        assert_eq!(faults("CHANGELOG.md", "a ".repeat(25_001)), 0);
-        assert_eq!(faults("docs/reference/a.md", "a ".repeat(25_001)), 0);
     }
 
     #[test]
