@@ -147,12 +147,12 @@ bench-library:
 ##: bench-limiter  the limit against modelled upstreams, beside known rules (BENCH_ARGS='--seeds 20')
 .PHONY: bench-limiter
 bench-limiter:
-	cargo bench --locked $(CORE) --bench limiter -- $(BENCH_ARGS)
+	cargo bench --locked --package ferry-simulator -- $(BENCH_ARGS)
 
 ##: bench-limiter-docs  the full evaluation of the limit; writes the tables and plots of docs/limiter.md
 .PHONY: bench-limiter-docs
 bench-limiter-docs:
-	cargo bench --locked $(CORE) --bench limiter -- --write-docs $(BENCH_ARGS)
+	cargo bench --locked --package ferry-simulator -- --write-docs $(BENCH_ARGS)
 
 ##: chaos        kills and cuts off nodes of a real cluster (FERRY_CHAOS_ROUNDS=N, FERRY_CHAOS_SEED=N)
 .PHONY: chaos

@@ -1,11 +1,11 @@
 //! The simulator's flags, and the short run that `cargo test` makes, which passes no flags.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::anchors;
 
 pub(crate) const HELP: &str = "\
-cargo bench --no-default-features --bench limiter -- [FLAGS]
+cargo bench --package ferry-simulator -- [FLAGS]
 
   --scenario FILE     run only this file (may be repeated), and print one line of
                       JSON for each rule and load; default: all of tests/scenarios
@@ -58,16 +58,6 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// What `cargo bench`, which adds `--bench`, or else `cargo test` asks for. `None` if it is a
-    /// test by its name: `cargo test NAME` tells every binary, and this one has no tests.
-    pub(crate) fn asked(given: Vec<String>, folder: &Path) -> Option<Result<Self, String>> {
-        if given.iter().any(|flag| flag == "--bench") {
-            return Some(Self::parse(given.into_iter()));
-        }
-        let names_test = given.iter().any(|word| !word.starts_with('-'));
-        (!names_test).then(|| Ok(Self::short(folder)))
-    }
-
     pub(crate) fn parse(mut given: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut arguments = Self::default();
         while let Some(flag) = given.next() {
@@ -137,20 +127,6 @@ impl Arguments {
         Ok(())
     }
 
-    /// What `cargo test` runs: a few files of `folder`, two of their loads, one seed and
-    /// ferry's own rule. This checks the ranges that the files set.
-    pub(crate) fn short(folder: &Path) -> Self {
-        let file = |name: &&str| folder.join(name).with_extension("yaml");
-        Self {
-            scenarios: SHORT.iter().map(file).collect(),
-            loads: SHORT_LOADS.map(str::to_owned).into(),
-            only: vec!["little".into()],
-            seeds: vec![1],
-            output: Some(Output::Table),
-            ..Self::default()
-        }
-    }
-
     pub(crate) fn rules(&self) -> Vec<&'static str> {
         let asked = |name: &&str| self.only.is_empty() || self.only.iter().any(|o| o == name);
         anchors::NAMES.into_iter().filter(asked).collect()
@@ -165,9 +141,6 @@ impl Arguments {
         })
     }
 }
-
-const SHORT: [&str; 3] = ["serial3ms", "collapse", "gc200ms"];
-const SHORT_LOADS: [&str; 2] = ["closed4k", "leavers60"];
 
 fn number(flag: &str, text: &str) -> Result<u64, String> {
     match text.parse() {
@@ -184,25 +157,11 @@ fn count(flag: &str, text: &str) -> Result<usize, String> {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 
     fn parse(flags: &str) -> Result<Arguments, String> {
         Arguments::parse(flags.split_whitespace().map(str::to_owned))
-    }
-
-    #[test]
-    fn cargo_test_runs_a_test_by_its_name_and_does_not_fail_here() {
-        let asked = |words: &str| {
-            let words = words.split_whitespace().map(str::to_owned);
-            Arguments::asked(words.collect(), Path::new("scenarios"))
-        };
-        assert!(asked("name_of_a_test --nocapture").is_none());
-        let short = asked("--nocapture").expect("it runs").expect("known flags");
-        assert_eq!(short.scenarios.len(), SHORT.len());
-        let bench = asked("--seed 3 --bench").expect("it runs");
-        assert_eq!(bench.expect("known flags").seeds, [3]);
     }
 
     #[test]

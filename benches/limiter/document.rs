@@ -155,7 +155,6 @@ fn splice(text: &str, generated: &str) -> Result<String, String> {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 
@@ -170,9 +169,7 @@ mod tests {
 
     #[test]
     fn the_document_has_its_markers_and_every_plot_its_scenario() {
-        // The test may run in another checkout than the one it was built in.
-        let root = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo says where");
-        let root = Path::new(&root);
+        let root = crate::root();
         for page in [SUMMARY, RESULTS] {
             let text = fs::read_to_string(root.join(page)).expect(page);
             splice(&text, "").expect(page);

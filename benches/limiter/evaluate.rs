@@ -208,7 +208,6 @@ pub(crate) fn threads(asked: Option<usize>) -> usize {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use std::fs;
 

@@ -162,7 +162,6 @@ fn jain(shares: &[f64]) -> f64 {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 

@@ -217,7 +217,6 @@ fn hash_of(value: &(impl Hash + ?Sized)) -> u64 {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 

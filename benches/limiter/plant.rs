@@ -3,7 +3,7 @@
 
 use std::f64::consts::TAU;
 
-use ferry::limit::Outcome;
+use ferry_layers::limit::Outcome;
 use serde::{Deserialize, Serialize};
 
 use super::scenario::within;
@@ -417,7 +417,6 @@ fn pause_end(pause: &Pause, now: f64) -> Option<f64> {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 

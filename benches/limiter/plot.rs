@@ -204,7 +204,6 @@ fn ticks(most: f64, step: f64) -> Vec<f64> {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 

@@ -56,9 +56,8 @@ fn mean_limit(trace: &Trace, (from, to): (f64, f64)) -> f64 {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
-    use ferry::limit::{LimitSettings, Limiter, Rule, Sample};
+    use ferry_layers::limit::{LimitSettings, Limiter, Rule, Sample};
 
     use super::{
         super::{

@@ -64,9 +64,8 @@ pub(crate) fn row(line: &Line) -> String {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
-    use std::{env, fs, path::Path};
+    use std::fs;
 
     use super::{super::scenario::Scenario, *};
 
@@ -82,9 +81,8 @@ mod tests {
 
     #[test]
     fn every_scenario_that_ships_is_sound_and_its_line_has_the_promised_figures() {
-        // The test may run in another checkout than the one it was built in.
-        let root = env::var_os("CARGO_MANIFEST_DIR").expect("cargo says where");
-        let files = fs::read_dir(Path::new(&root).join("tests/scenarios"));
+        let root = crate::root();
+        let files = fs::read_dir(root.join("tests/scenarios"));
         for file in files.expect("they are shipped") {
             let file = file.expect("it can be read").path();
             let scenario = Scenario::read(&file).expect("a sound scenario");

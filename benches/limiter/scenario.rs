@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferry::batch::WindowSettings;
+use ferry_layers::batch::WindowSettings;
 use serde::{Deserialize, Serialize};
 
 use super::{load::LoadShape, plant::PlantShape, sim::ENTRY_BYTES, unseen};
@@ -161,7 +161,6 @@ impl Scenario {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry::{
+use ferry_layers::{
     batch::{
         Caller, Due, Held, LatencyEstimate, Pace, Queue, QueueSettings, Refusals, UpstreamState,
         Weight, Window, WindowSettings,
@@ -526,7 +526,6 @@ fn seconds(nanos: u64) -> f64 {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::{
         super::{

@@ -80,7 +80,6 @@ fn median(own: &[Answered]) -> Option<f64> {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 

@@ -246,7 +246,6 @@ fn round(value: f64) -> f64 {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::*;
 

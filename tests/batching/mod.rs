@@ -5,7 +5,6 @@ mod barrier;
 mod cancellation;
 mod evidence;
 mod fairness;
-mod limiter;
 mod merging;
 mod metadata;
 mod observe;

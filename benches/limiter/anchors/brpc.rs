@@ -18,7 +18,7 @@
 
 use std::time::{Duration, Instant};
 
-use ferry::limit::{Outcome, Rule, Sample};
+use ferry_layers::limit::{Outcome, Rule, Sample};
 
 use super::{clamp, spread};
 
@@ -181,7 +181,6 @@ impl Rule for Auto {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::{super::tests::Serial, *};
 

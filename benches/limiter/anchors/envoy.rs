@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use ferry::limit::{Outcome, Rule, Sample};
+use ferry_layers::limit::{Outcome, Rule, Sample};
 
 use super::clamp;
 
@@ -87,7 +87,6 @@ impl Rule for Gradient {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use super::{super::tests::Serial, *};
 

@@ -8,7 +8,7 @@ mod bbr;
 mod brpc;
 mod envoy;
 
-use ferry::limit::{Algorithm, HeldBack, LimitSettings, Limiter, Rule};
+use ferry_layers::limit::{Algorithm, LimitSettings, Limiter, Rule};
 
 /// The names of all rules, ferry's own first.
 pub(crate) const NAMES: [&str; 8] = [
@@ -65,11 +65,10 @@ fn spread(n: f64) -> f64 {
 }
 
 #[cfg(test)]
-#[allow(dead_code, unused_imports)] // unused by the bench, which has no harness
 mod tests {
     use std::time::{Duration, Instant};
 
-    use ferry::limit::{Outcome, Sample};
+    use ferry_layers::limit::{HeldBack, Outcome, Sample};
 
     use super::*;
 

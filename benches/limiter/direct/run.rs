@@ -8,7 +8,7 @@ use std::{
 };
 
 use fastrand::Rng;
-use ferry::{
+use ferry_layers::{
     batch::{Batch, BatchLayer, Batcher, Coalesce, WindowSettings},
     limit::{Classify, LimitLayer, LimitSettings, Outcome},
 };

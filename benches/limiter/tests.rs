@@ -1,58 +1,10 @@
-//! Runs the tests of the simulator's parts (`benches/limiter`). The simulator itself is a
-//! benchmark without a test harness, so it cannot run them.
-
-// The benchmark's code may print and read the clock, and the tests do not use all of it.
-#![allow(
-    dead_code,
-    clippy::print_stdout,
-    clippy::print_stderr,
-    clippy::disallowed_methods,
-    clippy::cast_precision_loss,
-    clippy::float_cmp
-)]
-
-#[path = "../../benches/limiter/anchors/mod.rs"]
-mod anchors;
-#[path = "../../benches/limiter/arguments.rs"]
-mod arguments;
-#[path = "../../benches/limiter/direct/mod.rs"]
-mod direct;
-#[path = "../../benches/limiter/document.rs"]
-mod document;
-#[path = "../../benches/limiter/evaluate.rs"]
-mod evaluate;
-#[path = "../../benches/limiter/figures.rs"]
-mod figures;
-#[path = "../../benches/limiter/load.rs"]
-mod load;
-#[path = "../../benches/limiter/memory.rs"]
-mod memory;
-#[path = "../../benches/limiter/oracle.rs"]
-mod oracle;
-#[path = "../../benches/limiter/plant.rs"]
-mod plant;
-#[path = "../../benches/limiter/plot.rs"]
-mod plot;
-#[path = "../../benches/limiter/probing.rs"]
-mod probing;
-#[path = "../../benches/limiter/report.rs"]
-mod report;
-#[path = "../../benches/limiter/scenario.rs"]
-mod scenario;
-#[path = "../../benches/limiter/sim.rs"]
-mod sim;
-#[path = "../../benches/limiter/summary.rs"]
-mod summary;
-#[path = "../../benches/limiter/timeline.rs"]
-mod timeline;
-#[path = "../../benches/limiter/trace.rs"]
-mod trace;
-#[path = "../../benches/limiter/unseen.rs"]
-mod unseen;
+//! What the default rule must achieve on the shipped scenarios.
 
 use std::cell::Cell;
 
-use ferry::limit::Limiter;
+use ferry_layers::limit::Limiter;
+
+use super::*;
 
 /// Runs one load of a scenario file for so many `seconds` of virtual time.
 fn run(
@@ -62,7 +14,7 @@ fn run(
     seconds: f64,
     limiter: impl Fn() -> Limiter,
 ) -> trace::Trace {
-    let file = crate::support::root().join(format!("tests/scenarios/{file}.yaml"));
+    let file = root().join(format!("tests/scenarios/{file}.yaml"));
     let scenario = scenario::Scenario::read(&file).expect("a sound scenario");
     let load = scenario.loads.iter().find(|own| own.name == load);
     let job = evaluate::Job {
@@ -93,8 +45,17 @@ fn against_fixed(file: &str, load: &str, fixed: u32, seconds: (f64, f64)) -> [or
 }
 
 #[test]
+fn figures_stay_within_the_ranges_of_their_scenarios() {
+    let flags = "--only little --seed 1 --table --load closed4k --load leavers60";
+    let mut arguments = Arguments::parse(flags.split(' ').map(str::to_owned)).unwrap();
+    let files = ["serial3ms.yaml", "collapse.yaml", "gc200ms.yaml"];
+    arguments.scenarios = files.map(|name| folder().join(name)).into();
+    assert_eq!(evaluate(&arguments), Ok(true));
+}
+
+#[test]
 fn callers_fare_no_worse_than_with_direct_calls() {
-    let file = crate::support::root().join("benches/limiter/direct/cases.yaml");
+    let file = root().join("benches/limiter/direct/cases.yaml");
     for (name, case) in direct::read(&file).unwrap() {
         for (holds, figures) in direct::compare(&case, 1) {
             assert!(holds, "{name}: {figures}");
