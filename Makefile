@@ -1,7 +1,7 @@
 # The commands that the documents name. Each installs what it needs (scripts/setup).
 #
 # What people run and what is measured is built with cargo's release profile; tests, clippy and doc
-# use the dev profile. scripts/dev is cargo with one RocksDB for both.
+# use the dev profile, and the demo has its own. scripts/dev is cargo with one RocksDB for all.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -21,7 +21,7 @@ export CARGO_NET_RETRY ?= 10
 # Property tests draw the same cases on each run; another seed draws others.
 export PROPTEST_RNG_SEED ?= 1
 # Many tests wait for timers or other processes, so more of them run than there are cores.
-export RUST_TEST_THREADS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
+export NEXTEST_TEST_THREADS ?= $(or $(RUST_TEST_THREADS),$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 4))))
 
 CARGO_FLAGS := --release --locked
 # The library core alone: no RocksDB, no sidecar.
@@ -40,7 +40,13 @@ SECONDS ?= 60
 DEMO_ARGS ?=
 BENCH_ARGS ?=
 
-TESTS := FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" scripts/dev test --locked --workspace
+# The environment of the tests: their clients, and cargo-nextest.
+TEST_ENV := FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" \
+	PATH="$$PATH:$$(dirname "$$(scripts/tool cargo-nextest)")"
+# The examples have no test harness, so nextest cannot list them.
+TEST_TARGETS := --lib --test '*'
+# All of the sidecar, and nothing that needs RocksDB.
+SIDECAR_CRATES := --workspace --exclude ferry-store --no-default-features --features ferry/proxy
 
 # Each real server of tests/real has a virtual environment of its own: their pins conflict.
 REAL := $(CACHE)/venv-real
@@ -52,18 +58,23 @@ ISOLATED := unshare -rn sh -c 'PATH=$$PATH:/usr/sbin && ip link set lo up && exe
 ##: demo         single calls to a Raft group, with and without ferry (DEMO_ARGS='--count N')
 .PHONY: demo
 demo:
-	scripts/dev run $(CARGO_FLAGS) --bin ferry -- demo $(DEMO_ARGS)
+	scripts/dev run --profile demo --locked --bin ferry -- demo $(DEMO_ARGS)
+
+##: check        formatting, clippy and the sidecar's tests, without RocksDB (FILTER=batching::)
+.PHONY: check
+check: setup-check $(VENV)/.test $(NODE)/.done
+	cargo fmt --all --check
+	cargo clippy --locked $(SIDECAR_CRATES) --all-targets -- -D warnings
+	$(TEST_ENV) cargo nextest run --locked $(SIDECAR_CRATES) $(TEST_TARGETS) $(FILTER)
 
 ##: test         every check and every test, with real Python clients
 .PHONY: test
 test: lint-files lint-rust deny-fixed doc test-full test-real-quick test-readme
 
-##: test-only    the integration tests whose names contain FILTER, such as FILTER=batching::
+##: test-only    the tests whose names contain FILTER, such as FILTER=batching::
 .PHONY: test-only
 test-only: setup-test $(VENV)/.test $(NODE)/.done
-	$(TESTS) --test main -- --list '$(FILTER)' | grep ': test$$' >/dev/null || \
-	  { echo 'no test matches FILTER=$(FILTER)' >&2; exit 1; }
-	$(TESTS) --test main -- '$(FILTER)'
+	$(TEST_ENV) scripts/dev nextest run --locked --workspace $(TEST_TARGETS) $(FILTER)
 
 ##: install      the binary, units, manual pages, completions and policies (PREFIX=/usr/local, DESTDIR=)
 PREFIX ?= /usr/local
@@ -270,8 +281,9 @@ lint-rust: setup-test
 	scripts/dev clippy --locked --workspace --all-targets -- -D warnings
 	cargo clippy --locked $(CORE) --all-targets -- -D warnings
 	cargo clippy --locked $(SIDECAR) -- -D warnings
+	cargo clippy --locked $(SIDECAR_CRATES) --all-targets -- -D warnings
 	scripts/dev clippy --locked $(CORE) --features store -- -D warnings
-	! cargo tree --locked $(SIDECAR) --edges all | grep -E 'rocksdb|openraft|clang-sys'
+	! cargo tree --locked $(SIDECAR_CRATES) --edges all | grep -E 'rocksdb|openraft|clang-sys'
 	CARGO_TARGET_DIR="$(CACHE)/fuzz/target" cargo clippy --locked --manifest-path fuzz/Cargo.toml \
 	  --examples -- -D warnings
 
@@ -286,7 +298,9 @@ doc: setup-test
 
 .PHONY: test-full
 test-full: setup-test $(VENV)/.test $(NODE)/.done
-	$(TESTS)
+	$(TEST_ENV) scripts/dev nextest run --locked --workspace $(TEST_TARGETS)
+	scripts/dev test --locked --workspace --examples
+	scripts/dev test --locked --workspace --doc
 
 .PHONY: test-real-quick
 test-real-quick: debug-binary $(REAL)-buildgrid/.done $(REAL)-etcd/.done
@@ -304,7 +318,7 @@ debug-binary: setup-test
 test-core:
 	cargo test --locked --package ferry-layers
 test-readme: debug-binary
-	"$(CARGO_TARGET_DIR)/debug/ferry" demo $(DEMO_ARGS)
+	"$(CARGO_TARGET_DIR)/debug/ferry" demo $(or $(DEMO_ARGS),--seconds 1)
 
 .PHONY: lint-files
 lint-files: setup-lint $(VENV)/.lint $(ESLINT)/.done

@@ -17,6 +17,7 @@ use crate::support::{
 };
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn both_generations_on_one_path_are_kept_listed_and_deleted() {
     let served = Served::embedded().await;
     let (old, new) = (served.line().await, served.line().await);
@@ -47,6 +48,7 @@ async fn both_generations_on_one_path_are_kept_listed_and_deleted() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn of_two_sessions_of_one_client_the_later_stays() {
     let served = Served::embedded().await;
     let line = served.line().await;
@@ -331,6 +333,7 @@ async fn a_call_whose_message_is_not_protobuf_goes_alone_and_as_it_came() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn a_single_form_that_goes_alone_is_lifted_whatever_the_reason() {
     let upstream = Upstream::answering().await;
     let (served, embedded) = (
@@ -437,6 +440,7 @@ async fn what_goes_alone_keeps_its_encoding_unless_it_is_lifted() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn a_client_that_compresses_may_call_all_of_the_embedded_group() {
     let served = Served::embedded().await;
     let line = served.line().await;

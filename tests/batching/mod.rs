@@ -1,5 +1,6 @@
 //! Calls that share batches: who shares with whom, each caller's answer, overload and fairness.
 
+#[cfg(feature = "store")]
 mod bad_input;
 mod barrier;
 mod cancellation;

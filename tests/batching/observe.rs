@@ -295,6 +295,7 @@ async fn a_method_changes_its_mode_while_ferry_runs() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn an_embedded_group_takes_as_large_a_message_whatever_the_methods_mode() {
     let served = Served::embedded_by("", |policy| policy.methods[0].max_message_bytes = 8 << 20);
     let served = served.await;

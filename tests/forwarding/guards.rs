@@ -4,5 +4,6 @@
 mod attacked;
 mod bounds;
 mod cost;
+#[cfg(feature = "store")]
 mod own;
 mod unread;

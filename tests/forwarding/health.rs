@@ -110,6 +110,7 @@ async fn a_service_whose_methods_are_switched_off_is_as_healthy_as_before() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn a_method_of_health_that_ferry_does_not_answer_is_told_as_such() {
     let upstream = Upstream::answering().await;
     for served in [own(upstream.address).await, Served::embedded().await] {
@@ -123,6 +124,7 @@ async fn a_method_of_health_that_ferry_does_not_answer_is_told_as_such() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn an_embedded_groups_health_is_told_by_ferry() {
     let served = Served::embedded().await;
     let line = served.line().await;

@@ -87,6 +87,7 @@ fn shipped(name: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn flags_that_make_no_sense_are_refused_in_one_line() {
     let desk = Desk::new();
     let bench = |flags: &[&'static str]| [&["bench", "create-session"], flags].concat();
@@ -131,6 +132,7 @@ fn a_bench_without_a_server_says_where_there_is_none() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn a_bench_whose_server_dies_in_the_run_fails() {
     let sidecar = Sidecar::start().await;
     let port = sidecar.address.port().to_string();
@@ -179,6 +181,7 @@ fn a_policy_that_is_not_there_is_refused_by_its_path() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_port_in_use_is_refused_by_its_address() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
     let taken = taken.local_addr().map(|address| (taken, address));
@@ -198,6 +201,7 @@ fn a_port_in_use_is_refused_by_its_address() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_port_in_use_is_refused_before_a_clusters_node_has_a_data_directory() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
     let address = taken.local_addr().expect("it is bound").to_string();
@@ -287,6 +291,7 @@ fn a_machine_that_trusts_no_authority_is_named_as_the_reason_why_tls_fails() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_directory_that_cannot_be_written_is_refused_by_its_path() {
     let desk = Desk::new();
     let file = desk.write("a-file", "");
@@ -300,6 +305,7 @@ fn a_directory_that_cannot_be_written_is_refused_by_its_path() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn a_second_process_on_the_same_directory_is_refused() {
     let sidecar = Sidecar::start().await;
     let data_dir = sidecar.data_dir();
@@ -519,6 +525,7 @@ fn told(desk: &Desk, flags: &[&str]) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn print_config_names_the_line_of_each_key_and_the_node_that_comes_of_them() {
     let desk = Desk::new();
     let policy = desk.write("policy.yaml", &embedded(&desk.path("ferry-data")));
@@ -547,6 +554,7 @@ fn print_config_names_the_line_of_each_key_and_the_node_that_comes_of_them() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn print_config_names_secrets_by_their_files_and_never_reads_them_out() {
     const SECRET: &str = "correct-horse-battery-staple";
     let desk = Desk::new();
@@ -617,6 +625,7 @@ fn a_log_filter_that_says_nothing_is_refused_before_anything_is_begun() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_variable_forbids_no_flag_that_is_typed() {
     let ran = |variable: &str, value: &str, arguments: &[&str]| {
         let output = Command::new(env!("CARGO_BIN_EXE_ferry"))
@@ -641,6 +650,7 @@ fn a_variable_forbids_no_flag_that_is_typed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_flag_that_outranks_a_variable_is_not_taken_for_another() {
     let output = Command::new(env!("CARGO_BIN_EXE_ferry"))
         .args(["node", "--listen", "127.0.0.1:5", "--print-config"])

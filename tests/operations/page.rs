@@ -80,6 +80,7 @@ fn assert_sound(shown: &Value) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_live_page_at_rest_says_that_nothing_is_sent_and_fits_a_phone() {
     let sidecar = Sidecar::start().await;
     let look = Look {
@@ -106,6 +107,7 @@ async fn the_live_page_at_rest_says_that_nothing_is_sent_and_fits_a_phone() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_live_page_under_load_says_how_many_proposals_are_saved() {
     let sidecar = Sidecar::start().await;
     let loading = Loading::start(sidecar.address, "page-");
@@ -172,6 +174,7 @@ async fn the_live_page_after_an_absence_shows_what_is_and_not_the_mean_since_the
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_live_page_counts_no_proposal_as_saved_because_a_call_brings_many_entries() {
     let sidecar = Sidecar::start().await;
     let line = Line::open(sidecar.address).await;
@@ -200,6 +203,7 @@ async fn the_live_page_counts_no_proposal_as_saved_because_a_call_brings_many_en
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_live_page_of_a_node_or_of_a_sidecar_that_observes_says_what_it_serves_and_not_idle() {
     let mut nodes = Nodes::new();
     nodes.found(&[1]).await;
@@ -228,6 +232,7 @@ async fn the_live_page_of_a_node_or_of_a_sidecar_that_observes_says_what_it_serv
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_live_page_lists_busy_methods_first_says_why_they_are_unbatched_and_keeps_its_history()
 {
     let sidecar = Sidecar::start().await;

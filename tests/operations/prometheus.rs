@@ -179,6 +179,7 @@ impl Prometheus {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn every_panel_of_the_dashboard_has_data_after_a_run_and_the_metrics_are_well_formed() {
     let sidecar = Sidecar::start().await;
     let loading = Loading::start(sidecar.address, "prometheus-");

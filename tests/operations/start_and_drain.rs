@@ -134,6 +134,7 @@ async fn ended_by(process: Child, signals: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn a_sigterm_that_comes_while_groups_are_opened_is_kept_and_ends_it_in_order() {
     for arguments in WITH_GROUPS {
         let home = home_of_groups();
@@ -147,6 +148,7 @@ async fn a_sigterm_that_comes_while_groups_are_opened_is_kept_and_ends_it_in_ord
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn a_second_signal_ends_it_while_groups_are_opened() {
     for arguments in WITH_GROUPS {
         let home = home_of_groups();
@@ -192,6 +194,7 @@ async fn another_signal_ends_a_drain_that_waits_for_an_answer() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn drained_under_load_and_started_again_it_has_every_acknowledged_session() {
     let mut home = tempfile::tempdir().expect("a temporary directory can be made");
     let mut loads = Vec::new();
@@ -214,6 +217,7 @@ async fn drained_under_load_and_started_again_it_has_every_acknowledged_session(
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_admin_address_tells_of_life_readiness_and_what_was_counted() {
     let sidecar = Sidecar::start().await;
     let line = Line::open(sidecar.address).await;
@@ -246,6 +250,7 @@ async fn the_admin_address_tells_of_life_readiness_and_what_was_counted() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn what_waits_for_no_answer_does_not_hold_up_the_end() {
     // No guard cuts a connection that stays; only the patience of the drain would.
     let sidecar = Served::embedded_guarded("frame_timeout: 100s").await;
@@ -373,6 +378,7 @@ async fn a_unix_socket_is_open_to_all_who_reach_its_folder_whatever_the_umask() 
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn a_sidecar_whose_embedded_group_has_stopped_ends_and_loses_nothing() {
     let policy = served::policy_file(
         served::ANY,

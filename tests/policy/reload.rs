@@ -406,6 +406,7 @@ async fn a_file_that_changes_is_reloaded_also_by_kubernetes_swap_of_a_folder() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_process_reloads_at_sighup_and_does_what_its_admin_address_asks() {
     let sidecar = Sidecar::start().await;
     sidecar.hang_up().await;

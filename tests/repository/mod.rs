@@ -3,6 +3,7 @@
 mod getting_started;
 mod readme;
 mod reference;
+#[cfg(feature = "store")]
 mod released_paths;
 mod setup;
 mod tidy;

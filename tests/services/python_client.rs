@@ -26,6 +26,7 @@ pub(crate) async fn python(script: &str, arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn two_thousand_old_form_calls_of_a_foreign_client_are_all_kept() {
     let shipped = std::fs::read_to_string(root().join("policies/embedded.yaml"));
     let sidecar = Sidecar::with_policy(&patient(&shipped.expect("it is shipped"))).await;

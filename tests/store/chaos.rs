@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use crate::support::{
-    WITHIN, cores,
+    WITHIN,
     faults::Rule,
     load::{Loaded, Loading},
     nodes::Nodes,
@@ -219,7 +219,6 @@ async fn kills_and_cuts_at_random_cost_no_acknowledged_write() {
 
 #[tokio::test]
 async fn after_every_deed_of_the_chaos_harness_each_node_has_what_was_acknowledged() {
-    let _cores = cores::for_load().await;
     let mut stage = Stage::set().await;
     for (deed, node) in DEEDS.into_iter().zip([1, 2, 3, 1, 2, 3]) {
         stage.round(deed, node).await;
@@ -230,7 +229,6 @@ async fn after_every_deed_of_the_chaos_harness_each_node_has_what_was_acknowledg
 
 #[tokio::test]
 async fn the_chaos_harness_finds_a_planted_lie() {
-    let _cores = cores::for_load().await;
     // From its fiftieth write on, every node's log acknowledges what it does not write. No
     // snapshot is made, because a snapshot would save those sessions after all.
     let lie = format!("{}@50", crash_point::ACKNOWLEDGE);

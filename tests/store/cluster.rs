@@ -9,7 +9,6 @@ use crate::support::{
     admin,
     authority::Authority,
     client::{CREATE, LIST, Line, frame, grpc, old_form, with},
-    cores,
     faults::{Rule, home_of},
     load::Loading,
     nodes::{Nodes, group_at, member_at},
@@ -90,7 +89,6 @@ async fn nodes_that_are_named_and_not_numbered_find_each_other() {
 
 #[tokio::test]
 async fn a_leader_killed_under_load_costs_no_acknowledged_write_and_catches_up() {
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&nodes.policy([1, 2, 3])).await;
     let loading = Loading::start(sidecar.address, "killed-");
@@ -229,7 +227,6 @@ async fn a_node_that_lost_its_data_elects_nobody() {
 
 #[tokio::test]
 async fn a_node_that_lost_its_data_founds_nothing_and_has_nothing_until_it_is_added_again() {
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::new();
     // Small enough for the log from before the loss to be purged.
     nodes.settings = "snapshot_log_bytes: 1MiB\n".into();
@@ -391,7 +388,6 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing_and_reads_nothing_but_sta
 
 #[tokio::test]
 async fn a_slow_way_to_one_node_slows_nobody_else() {
-    let _cores = cores::for_load().await;
     let nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
     let slow = if leader == 3 { 2 } else { 3 };
@@ -410,7 +406,6 @@ async fn a_slow_way_to_one_node_slows_nobody_else() {
 
 #[tokio::test]
 async fn no_node_is_removed_without_which_the_others_could_commit_nothing() {
-    let _cores = cores::for_load().await;
     let nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
     let behind = if leader == 3 { 2 } else { 3 };
@@ -444,7 +439,6 @@ fn weight(directory: &Path) -> u64 {
 #[tokio::test]
 async fn a_slow_way_to_one_node_does_not_have_the_leader_keep_all_of_its_log() {
     const WRITES: usize = 640;
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::new();
     nodes.settings = "snapshot_log_bytes: 1MiB\n".into();
     nodes.found(&[1, 2, 3]).await;
@@ -469,7 +463,6 @@ async fn a_slow_way_to_one_node_does_not_have_the_leader_keep_all_of_its_log() {
 
 #[tokio::test]
 async fn a_node_whose_disk_is_full_ends_and_the_others_go_on() {
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::three_hasty().await;
     nodes.kill(3).await;
     nodes.start_with_file_limit(3, 256);

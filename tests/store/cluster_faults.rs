@@ -10,7 +10,6 @@ use tonic::Code;
 use crate::support::{
     admin,
     client::{CREATE, LIST, Line, frame, grpc, old_form, with},
-    cores,
     faults::Rule,
     load::Loading,
     nodes::{Nodes, group_at, groups_at, member_at},
@@ -248,7 +247,6 @@ async fn nobody_notices(
 
 #[tokio::test]
 async fn callers_with_time_notice_nothing_of_a_leader_that_is_killed() {
-    let _cores = cores::for_deadlines().await;
     let mut nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&nodes.policy(NODES)).await;
     nobody_notices(&mut nodes, &sidecar, None, async |nodes, loading| {
@@ -269,7 +267,6 @@ async fn callers_with_time_notice_nothing_of_a_leader_that_is_killed() {
 
 #[tokio::test]
 async fn callers_with_time_notice_nothing_of_a_leader_that_is_cut_off() {
-    let _cores = cores::for_load().await;
     let nodes = Nodes::three_hasty().await;
     let long = "batch_timeout: 50s";
     let policy = patient(&nodes.policy(NODES)).replace("batch_timeout: 10s", long);
@@ -302,7 +299,6 @@ async fn callers_with_time_notice_nothing_of_a_leader_that_is_cut_off() {
 
 #[tokio::test]
 async fn callers_at_a_steady_pace_notice_nothing_of_a_leader_that_is_killed() {
-    let _cores = cores::for_deadlines().await;
     let mut nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&nodes.policy(NODES)).await;
     nobody_notices(
@@ -325,7 +321,6 @@ async fn callers_at_a_steady_pace_notice_nothing_of_a_leader_that_is_killed() {
 
 #[tokio::test]
 async fn a_leader_of_several_groups_that_is_killed_costs_none_of_them_a_write() {
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::new();
     nodes.hasty = true;
     nodes.settings = "groups: 2\n".into();
@@ -354,7 +349,6 @@ async fn a_leader_of_several_groups_that_is_killed_costs_none_of_them_a_write() 
 
 #[tokio::test]
 async fn a_node_that_stands_still_is_done_without_and_catches_up() {
-    let _cores = cores::for_deadlines().await;
     let mut nodes = Nodes::three_hasty().await;
     // The shipped policy has no attempt_timeout. Here each key is written only once, so a
     // write that takes effect late does no harm.
@@ -437,7 +431,6 @@ async fn a_slow_disk_slows_nobody_as_long_as_a_majority_has_quick_ones() {
 
 #[tokio::test]
 async fn a_leader_whose_disk_hangs_makes_way_for_another() {
-    let _cores = cores::for_load().await;
     let (nodes, disk, leader) = led_with_a_slow_disk(Nodes::three_hasty().await).await;
     let other = others(leader)[0];
     let line = nodes.line(leader).await;
@@ -507,7 +500,6 @@ async fn a_leader_that_is_killed_and_back_at_once_takes_no_acknowledged_write_ba
 
 #[tokio::test]
 async fn restarts_of_whoever_leads_leave_no_write_of_another_nodes_callers_in_doubt() {
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::new();
     nodes.ungated = true;
     nodes.found(&NODES).await;
@@ -537,7 +529,6 @@ async fn restarts_of_whoever_leads_leave_no_write_of_another_nodes_callers_in_do
 #[tokio::test]
 async fn a_node_is_not_ready_before_it_has_applied_the_log_from_before_its_restart() {
     const MANY: usize = 3_000;
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
     let node = others(leader)[0];

@@ -9,7 +9,6 @@ use futures_util::future::join_all;
 use tonic::transport::Channel;
 
 use crate::support::{
-    cores,
     hot::{
         common, delete, mqtt, offset, offsets, set, subscribe, subscriptions, subscriptions_of,
         unsubscribe,
@@ -95,7 +94,6 @@ async fn saved_at(client: &MetaServiceServiceClient<Channel>) -> u64 {
 #[tokio::test]
 async fn of_conditional_writes_through_all_nodes_each_is_decided_once() {
     const EACH: u64 = 30;
-    let _cores = cores::for_load().await;
     let (nodes, sidecar) = cluster(2).await;
     let mut clients = vec![common(sidecar.address).await];
     for node in NODES {

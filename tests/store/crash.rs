@@ -20,7 +20,6 @@ use tempfile::TempDir;
 
 use crate::support::{
     client::Line,
-    cores,
     load::{Loaded, Loading},
     process::Sidecar,
     served, until,
@@ -99,7 +98,6 @@ async fn die(
 
 #[tokio::test]
 async fn killed_under_load_it_has_every_acknowledged_session() {
-    let _cores = cores::for_load().await;
     let cycles = variable(CYCLES_VARIABLE).unwrap_or(u64::from(CYCLES));
     let seed = variable(SEED_VARIABLE).unwrap_or_else(|| fastrand::u64(..));
     let mut random = fastrand::Rng::with_seed(seed);
@@ -171,7 +169,6 @@ async fn verify_in_the_groups_own_words(home: &TempDir, loads: &[Loaded]) {
 
 #[tokio::test]
 async fn the_crash_harness_finds_a_planted_lie() {
-    let _cores = cores::for_load().await;
     let armed = format!("{}@50", crash_point::ACKNOWLEDGE);
     let sidecar = Sidecar::armed(new_home(), &policy(), &armed).await;
     let sidecar = sidecar.expect("a lie kills nobody");

@@ -9,7 +9,7 @@ use ferry::proto::meta::{
 use serde_json::Value;
 use tonic::transport::Channel;
 
-use crate::support::{admin, cores, load::Loading, nodes::Nodes, until};
+use crate::support::{admin, load::Loading, nodes::Nodes, until};
 
 const MIB: f64 = (1 << 20) as f64;
 
@@ -20,7 +20,6 @@ async fn client(nodes: &Nodes, node: u64) -> MetaServiceServiceClient<Channel> {
 
 #[tokio::test]
 async fn check_finds_the_replica_that_differs_while_writes_go_on() {
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::new();
     nodes.settings = "groups: 2\n".into();
     nodes.found(&[1, 2, 3]).await;
@@ -79,7 +78,6 @@ fn bytes_below(folder: &Path) -> u64 {
 
 #[tokio::test]
 async fn deleted_data_leaves_the_state_the_log_and_the_snapshot() {
-    let _cores = cores::for_load().await;
     let mut nodes = Nodes::new();
     nodes.hasty = true;
     nodes.settings = "snapshot_log_bytes: 16MiB\n".into();

@@ -1,10 +1,12 @@
 //! What the tests of the running system share: a client and an upstream that can be as odd
 //! as a test needs, and waiting for events with a bound.
 
+// Much of it serves the tests of the store alone.
+#![cfg_attr(not(feature = "store"), allow(dead_code))]
+
 pub(crate) mod admin;
 pub(crate) mod authority;
 pub(crate) mod client;
-pub(crate) mod cores;
 pub(crate) mod described;
 pub(crate) mod etcd;
 pub(crate) mod faults;

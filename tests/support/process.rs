@@ -8,6 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+#[cfg(feature = "store")]
 use ferry::raft::crash_point;
 use tempfile::TempDir;
 use tokio::{
@@ -82,6 +83,7 @@ impl Sidecar {
     ///
     /// # Errors
     /// If it dies before it is ready: the directory that it leaves behind.
+    #[cfg(feature = "store")]
     pub(crate) async fn armed(home: TempDir, policy: &str, place: &str) -> Result<Self, TempDir> {
         let path = write_policy(&home, policy);
         Self::run_with(home, &path, Some((crash_point::VARIABLE, place))).await

@@ -5,7 +5,6 @@ use std::{net::SocketAddr, path::Path};
 
 use ferry::{
     policy::{AddressOverrides, Listen, Policy, Source, Upstream},
-    raft::Groups,
     stack::{self, Stack},
     telemetry::Metrics,
 };
@@ -32,7 +31,8 @@ methods:
 pub(crate) struct Served {
     pub(crate) stack: Stack,
     /// The embedded groups, if it has any.
-    pub(crate) groups: Option<Groups>,
+    #[cfg(feature = "store")]
+    pub(crate) groups: Option<ferry::raft::Groups>,
     _home: Option<TempDir>,
 }
 
@@ -97,10 +97,12 @@ impl Served {
     async fn over_groups_in(home: TempDir, policy: Policy) -> Self {
         let metrics = Metrics::default();
         let groups = stack::open_groups(&policy, &metrics).await;
-        let groups = groups.expect("an empty directory").expect("it is embedded");
+        let groups = groups.expect("an empty directory");
+        let stack = Stack::proxy(&policy, groups.clone(), metrics).await;
         let served = Self {
-            stack: serve(&policy, Some(groups.clone()), metrics).await,
-            groups: Some(groups),
+            stack: stack.expect("loopback has free ports"),
+            #[cfg(feature = "store")]
+            groups,
             _home: Some(home),
         };
         let admin = served.admin();
@@ -116,7 +118,8 @@ impl Served {
     pub(crate) async fn before(upstream: SocketAddr) -> Self {
         let policy = policy(&one_at_a_time(upstream));
         Self {
-            stack: serve(&policy, None, Metrics::default()).await,
+            stack: serve(&policy).await,
+            #[cfg(feature = "store")]
             groups: None,
             _home: None,
         }
@@ -141,6 +144,7 @@ impl Served {
         let stack = Stack::of_source(&policy, Some(source), None, Metrics::default()).await;
         Self {
             stack: stack.expect("loopback has free ports"),
+            #[cfg(feature = "store")]
             groups: None,
             _home: None,
         }
@@ -151,7 +155,8 @@ impl Served {
         let policy = Policy::load(yaml, Path::new("test.yaml"));
         let policy = policy.unwrap_or_else(|faults| panic!("{faults}"));
         Self {
-            stack: serve(&policy, None, Metrics::default()).await,
+            stack: serve(&policy).await,
+            #[cfg(feature = "store")]
             groups: None,
             _home: None,
         }
@@ -217,7 +222,7 @@ fn loaded(yaml: &str) -> Policy {
     Policy::load(yaml, Path::new("test.yaml")).unwrap_or_else(|faults| panic!("{faults}"))
 }
 
-async fn serve(policy: &Policy, groups: Option<Groups>, metrics: Metrics) -> Stack {
-    let stack = Stack::proxy(policy, groups, metrics).await;
+async fn serve(policy: &Policy) -> Stack {
+    let stack = Stack::proxy(policy, None, Metrics::default()).await;
     stack.expect("loopback has free ports")
 }

@@ -252,6 +252,7 @@ async fn half_requests_at_the_admin_address_leave_descriptors_for_callers() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn clients_who_take_every_connection_leave_descriptors_for_the_data_files() {
     let policy = policy_file(ANY, ANY, "  embedded: {data_dir: ferry-data}");
     let sidecar = Sidecar::within("-n 256", &policy).await;

@@ -12,6 +12,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn calls_whose_answers_nobody_takes_are_open_calls_and_others_go_on() {
     let served = Served::embedded_guarded("max_streams_total: 500").await;
     others_go_on_under(named("unread answers"), &served).await;

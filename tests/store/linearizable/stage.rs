@@ -6,7 +6,6 @@ use tokio::time;
 
 use super::{callers::Callers, procedures::Origin};
 use crate::support::{
-    cores::{self, Cores},
     faults::{Faults, Rule},
     nodes::Nodes,
     process::Sidecar,
@@ -44,12 +43,10 @@ pub(super) struct Stage {
     links: Faults,
     /// Whether the nodes purge their logs early, so that a new node installs a snapshot.
     pub(super) purges: bool,
-    _cores: Cores,
 }
 
 impl Stage {
     pub(super) async fn set(origin: Origin, purges: bool) -> Self {
-        let cores = cores::for_load().await;
         let mut nodes = Nodes::new();
         nodes.hasty = true;
         let log = if purges { "1MiB" } else { "1GiB" };
@@ -73,7 +70,6 @@ impl Stage {
             sidecars,
             links,
             purges,
-            _cores: cores,
         }
     }
 
