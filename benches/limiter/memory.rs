@@ -25,6 +25,9 @@ const FORMAT: u32 = 1;
 /// and the simulator.
 const SOURCES: &[&str] = &[
     include_str!("../../crates/core/src/batch/queue.rs"),
+    include_str!("../../crates/core/src/batch/scheduler.rs"),
+    include_str!("../../crates/core/src/batch/scheduler/poll.rs"),
+    include_str!("../../crates/core/src/batch/standalone.rs"),
     include_str!("../../crates/core/src/batch/flows.rs"),
     include_str!("../../crates/core/src/batch/settings.rs"),
     include_str!("../../crates/core/src/batch/weight.rs"),

@@ -1,10 +1,5 @@
-//! The event loop: callers → queue → window → limiter → plant → answers, in virtual time. The
-//! queue, which admits callers or refuses them, the window, its pace and the limiter are the ones
-//! that ship; everything around them is modelled here.
-//!
-//! The loop does what `crates/core/src/batch/worker.rs` does, in the same order. A window that is due
-//! asks for a permit, and is sealed when it gets one. The limiter learns of an answer before
-//! the callers do.
+//! The event loop: callers → scheduler → limiter → plant → answers, in virtual time. The scheduler and
+//! the limiter are the ones that ship; everything around them is modelled here.
 
 use std::{
     cmp::Reverse,
@@ -14,10 +9,10 @@ use std::{
 
 use ferry_layers::{
     batch::{
-        Caller, Due, Held, LatencyEstimate, Pace, Queue, QueueSettings, Refusals, UpstreamState,
-        Weight, Window, WindowSettings,
+        Caller, Cut, Flight, Held, QueueSettings, Standalone, Step, Weight, WindowSettings,
+        Windowing,
     },
-    limit::{HeldBack, Limiter, Outcome, Sent},
+    limit::{Limiter, Outcome},
 };
 
 use super::{
@@ -28,8 +23,6 @@ use super::{
 
 /// Payload bytes of an entry.
 pub(crate) const ENTRY_BYTES: usize = 256;
-/// All entries are of one kind.
-const KIND: usize = 0;
 /// Seconds from an answer to the same caller's next call; and from a failure to its next attempt.
 const THINK: f64 = 100e-6;
 const BACK_OFF: f64 = 10e-3;
@@ -77,8 +70,7 @@ type Leaves = Option<Instant>;
 #[derive(Debug)]
 struct Flying {
     side: usize,
-    sent_at: Instant,
-    sent: Sent,
+    flight: Flight<()>,
     entries: u32,
     callers: Vec<Held<Leaves>>,
     outcome: Outcome,
@@ -86,27 +78,30 @@ struct Flying {
 
 #[derive(Debug)]
 struct Side {
-    queue: Queue,
-    window: Window<Leaves>,
-    pace: Pace,
-    upstream: UpstreamState,
-    limiter: Limiter,
-    waited: bool,
-    /// Whether it has waited for a permit since its window was last not due.
-    is_held: bool,
-    refusals: Refusals,
+    ferry: Standalone<(), Leaves>,
     wake: u64,
     /// Until then it waits for a core.
     waits: u64,
 }
 
-impl Side {
-    /// Takes entries from the window, and tells the queue.
-    fn take<T>(&mut self, take: impl FnOnce(&mut Window<Leaves>) -> T) -> T {
-        let waited = self.window.waits();
-        let taken = take(&mut self.window);
-        self.queue.dequeued(KIND, waited - self.window.waits());
-        taken
+impl Windowing<(), Leaves> for Setup<'_> {
+    fn window(&self, (): &()) -> WindowSettings {
+        WindowSettings {
+            max_entries: self.batch.try_into().expect("a batch of 0 was refused"),
+            ..WindowSettings::default()
+        }
+    }
+
+    fn max_wait(&self, (): &()) -> Duration {
+        QueueSettings::default().max_wait
+    }
+
+    fn caller(&self, leaves: &Leaves, now: Instant) -> Caller {
+        if !self.deaf && leaves.is_some_and(|at| at <= now) {
+            Caller::Left
+        } else {
+            Caller::Waiting
+        }
     }
 }
 
@@ -123,31 +118,25 @@ pub(crate) struct Sim<'a> {
     sides: Vec<Side>,
     flying: Vec<Option<Flying>>,
     free: Vec<usize>,
-    bounds: QueueSettings,
     trace: Trace,
 }
 
 /// Runs the simulation, with a limiter made by `limiter` for each sidecar.
 pub(crate) fn run(setup: &Setup<'_>, limiter: impl Fn() -> Limiter) -> Trace {
-    let settings = WindowSettings {
-        max_entries: setup.batch.try_into().expect("a batch of 0 was refused"),
-        ..WindowSettings::default()
-    };
-    let side = || Side {
-        queue: Queue::new(vec![String::new()]),
-        window: Window::new(settings),
-        pace: Pace::default(),
-        upstream: UpstreamState::default(),
-        limiter: limiter(),
-        waited: false,
-        is_held: false,
-        refusals: Refusals::default(),
-        wake: u64::MAX,
-        waits: 0,
+    let base = Instant::now();
+    let between = setup.clocks_ms / 1e3 / (setup.sidecars as f64 - 1.0).max(1.0);
+    let side = |number: usize| {
+        let mut limiter = limiter();
+        limiter.align(base - Duration::from_secs_f64(between * number as f64));
+        Side {
+            ferry: Standalone::new(limiter, vec![false]),
+            wake: u64::MAX,
+            waits: 0,
+        }
     };
     let mut sim = Sim {
         setup,
-        base: Instant::now(),
+        base,
         now: 0,
         order: 0,
         events: BinaryHeap::new(),
@@ -155,22 +144,14 @@ pub(crate) fn run(setup: &Setup<'_>, limiter: impl Fn() -> Limiter) -> Trace {
         calls: fastrand::Rng::with_seed(setup.seed ^ 0x5eed),
         cores: fastrand::Rng::with_seed(setup.seed ^ 0xc0_7e5),
         capacity: setup.plant.capacity(setup.batch),
-        sides: (0..setup.sidecars).map(|_| side()).collect(),
+        sides: (0..setup.sidecars).map(side).collect(),
         flying: Vec::new(),
         free: Vec::new(),
-        bounds: QueueSettings::default(),
         trace: Trace {
             by_sidecar: vec![0.0; setup.sidecars],
             ..Trace::default()
         },
     };
-    let between = setup.clocks_ms / 1e3 / (setup.sidecars as f64 - 1.0).max(1.0);
-    for (n, side) in sim.sides.iter_mut().enumerate() {
-        let behind = Duration::from_secs_f64(between * n as f64);
-        side.limiter.align(sim.base - behind);
-        side.queue
-            .set_spreads(side.limiter.rule().spread().is_some());
-    }
     sim.begin();
     let end = nanos(setup.seconds);
     while let Some(Reverse((at, _, event))) = sim.events.pop() {
@@ -226,22 +207,17 @@ impl Sim<'_> {
         let slack = self.setup.load.deadline_ms;
         let slack = slack.map(|ms| Duration::from_secs_f64(ms / 1e3));
         for _ in 0..groups {
-            let queue = &self.sides[index].queue;
-            let admitted = queue.admit(KIND, weight.bytes as u64, slack, true, self.bounds);
-            if admitted.is_err() {
-                self.gone(index, 1);
-                continue;
-            }
             let held = Held {
                 entry: self.leaves(now),
                 weight,
                 arrived: now,
                 deadline: slack.map(|slack| now + slack),
             };
-            let side = &mut self.sides[index];
-            let waited = side.window.waits();
-            side.window.push(held);
-            side.queue.enqueued(KIND, side.window.waits() - waited);
+            let ferry = &mut self.sides[index].ferry;
+            match ferry.admit(self.setup, &(), &held) {
+                Ok(()) => _ = ferry.push(self.setup, &(), held),
+                Err(_) => self.gone(index, 1),
+            }
         }
         if !self.setup.load.is_closed() {
             self.next_call(index);
@@ -271,51 +247,21 @@ impl Sim<'_> {
 
     /// Sends batches as long as a window is due and a permit is free.
     fn drive(&mut self, index: usize) {
-        let now = self.instant();
         let waits = self.sides[index].waits;
         if waits > self.now {
             return self.wake_at(index, self.base + Duration::from_nanos(waits));
         }
-        let side = &mut self.sides[index];
-        let max_wait = side.queue.longest_wait(KIND, self.bounds.max_wait);
-        let oldest = side.window.oldest();
-        if oldest.is_some_and(|oldest| side.pace.overdue_at(oldest, max_wait) <= now) {
-            let overdue = side.take(|window| window.overdue(now, max_wait));
-            self.gone(index, overdue.len());
-        }
         loop {
-            let side = &mut self.sides[index];
-            let mut upstream = side.upstream;
-            if side.limiter.rule().is_open() {
-                upstream.in_flight = 0;
-            }
-            let due = side.window.due(now, &upstream);
-            side.is_held &= matches!(due, Due::Now(_));
-            if let Due::Now(_) = due {
-                side.limiter.asks(side.window.room() == 0);
-            }
-            match due {
-                Due::Never => return side.queue.set_spacing(None),
-                Due::At(at) => {
-                    side.queue.set_spacing(None);
-                    return self.wake_at(index, at);
+            // As in reality, no two batches leave at the same moment.
+            self.now += 1;
+            let now = self.instant();
+            match self.sides[index].ferry.step(now, self.setup) {
+                Step::Shed(overdue) => {
+                    self.gone(index, overdue.iter().map(|(_, held)| held.len()).sum());
                 }
-                Due::Now(_) if side.limiter.try_admit() || side.limiter.try_pass(now) => {
-                    self.depart(index);
-                }
-                Due::Now(_) => {
-                    (side.waited, side.is_held) = (true, true);
-                    let spacing = side.pace.spacing_of(side.upstream.in_flight);
-                    let is_rising = side.limiter.is_rising();
-                    if is_rising {
-                        side.pace.waits_for_rise(now);
-                    }
-                    side.queue.set_spacing(spacing.filter(|_| !is_rising));
-                    let oldest = side.window.oldest().expect("a due window is not empty");
-                    let look = side.pace.overdue_at(oldest, max_wait);
-                    let late = side.limiter.passes_at().map_or(look, |at| at.min(look));
-                    return self.wake_at(index, late);
-                }
+                Step::Seal(cut) => self.depart(index, cut),
+                Step::Sleep(Some(at)) => return self.wake_at(index, at),
+                Step::Sleep(None) => return,
             }
         }
     }
@@ -330,47 +276,12 @@ impl Sim<'_> {
         }
     }
 
-    fn depart(&mut self, index: usize) {
-        // As in reality, no two batches leave at the same moment. Which of them belong to a drain
-        // depends on it.
-        self.now += 1;
+    fn depart(&mut self, index: usize, Cut { sealed, flight, .. }: Cut<(), Leaves>) {
         let now = self.instant();
-        let side = &mut self.sides[index];
-        let estimate = match side.is_held && !side.limiter.is_rising() {
-            true => side.window.in_flight.estimate(now),
-            false => LatencyEstimate::default(),
-        };
-        let waiting = side.window.count();
-        let is_spread = side
-            .window
-            .size_by(|timeout| side.limiter.batch_size(waiting, timeout));
-        let hears = !self.setup.deaf;
-        let caller = |leaves: &Leaves| match leaves.is_some_and(|at| at <= now) {
-            true if hears => Caller::Left,
-            _ => Caller::Waiting,
-        };
-        let sealed = side.take(|window| window.seal_for(now, &estimate, caller, |_| &[]));
-        side.queue.sealed(KIND, &sealed);
         let fell_out = sealed.expired.len() + sealed.doomed.len() + sealed.cancelled.len();
-        if sealed.entries.is_empty() {
-            side.limiter.release();
+        let Some(flight) = flight else {
             return self.gone(index, fell_out);
-        }
-        let refused = side.queue.has_refused();
-        let refused = side.refusals.leaves(refused, side.upstream.in_flight);
-        let held_back = HeldBack::of(refused, std::mem::take(&mut side.waited));
-        let sent = side
-            .limiter
-            .sent(
-                now,
-                sealed.count,
-                held_back,
-                if is_spread { 0 } else { side.window.count() },
-            )
-            .with_patience(sealed.patience());
-        side.upstream.last_sent = Some(now);
-        side.upstream.in_flight += 1;
-        side.window.in_flight.send(now);
+        };
         let gone = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         let ghosts = sealed.entries.iter();
         let ghosts = ghosts.filter(|held| gone(held.deadline) || gone(held.entry));
@@ -379,8 +290,7 @@ impl Sim<'_> {
         self.trace.cancelled += sealed.cancelled.len() as u64 * u64::from(self.setup.load.grain);
         let flying = Flying {
             side: index,
-            sent_at: now,
-            sent,
+            flight,
             entries: sealed.count,
             callers: sealed.entries,
             outcome: Outcome::Success,
@@ -439,19 +349,12 @@ impl Sim<'_> {
         let flying = self.flying[batch].take().expect("one answer a batch");
         self.free.push(batch);
         let now = self.instant();
-        let side = &mut self.sides[flying.side];
-        side.limiter.answered(now, flying.sent, flying.outcome);
-        side.upstream.in_flight -= 1;
-        side.pace.finished(now, flying.sent_at);
-        side.upstream.spacing = side.pace.spacing();
         let succeeded = flying.outcome == Outcome::Success;
-        // An outage refuses at once, which says nothing about how long the work takes.
-        let rtt = succeeded.then(|| now - flying.sent_at);
-        let (mean, latest) = side.window.in_flight.end(rtt);
         if succeeded {
-            side.queue.learn(KIND, mean, latest);
             self.record(&flying);
         }
+        let ferry = &mut self.sides[flying.side].ferry;
+        ferry.finish(now, self.setup, flying.flight, flying.outcome);
         if self.setup.load.is_closed() {
             let groups = u32::try_from(flying.callers.len()).unwrap_or(u32::MAX);
             let side = flying.side;
@@ -487,9 +390,9 @@ impl Sim<'_> {
         }
         self.trace.answered.push(Answered {
             at,
-            rtt: (now - flying.sent_at).as_secs_f64(),
+            rtt: flying.flight.age(now).as_secs_f64(),
             entries,
-            limit: self.sides[flying.side].limiter.limit(),
+            limit: self.sides[flying.side].ferry.limiter().limit(),
         });
     }
 

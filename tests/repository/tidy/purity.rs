@@ -44,7 +44,6 @@ const DRIVERS: &[&str] = &[
     "crates/core/src/batch/shed.rs",
     "crates/core/src/batch/wakeup.rs",
     "crates/core/src/batch/worker.rs",
-    "crates/core/src/batch/worker/",
     "crates/core/src/limit/ask.rs",
     "crates/core/src/limit/permit.rs",
     "crates/core/src/limit/service.rs",

@@ -247,7 +247,7 @@ impl<Req> Batch<Req> {
     #[doc(hidden)]
     pub async fn until_ready<S: Service<Self>>(&self, below: &mut S) -> Result<(), S::Error> {
         let ask = Ask::Kind(self.limit_kind().unwrap_or_default());
-        std::future::poll_fn(|cx| asking(ask, || below.poll_ready(cx)).0).await
+        std::future::poll_fn(|cx| asking(ask.clone(), || below.poll_ready(cx)).0).await
     }
 }
 

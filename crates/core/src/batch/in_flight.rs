@@ -19,23 +19,12 @@ use tokio::{sync::mpsc, task::yield_now};
 
 use super::{
     Answering, Batch, BatchError, Callers, ClosedBy, Coalesce, Entry, HandedOver, Sealed, Split,
-    callers::Replies, ceiling::Verdicts, queue::Queue, reply::Reply,
+    callers::Replies, ceiling::Verdicts, queue::Queue, reply::Reply, scheduler::Finished,
 };
 use crate::{
     clock::{answered_by, now},
     lock::lock,
 };
-
-/// A finished batch, as its task reports it.
-#[derive(Debug)]
-pub(super) struct Finished<K> {
-    pub(super) partition: K,
-    pub(super) class: usize,
-    pub(super) verdicts: Verdicts,
-    pub(super) sent: Instant,
-    /// From handing over to the answer; `None` if the batch failed or was sent again.
-    pub(super) rtt: Option<Duration>,
-}
 
 /// Reports the end of a batch when dropped, even by a panic, so that a lost batch frees its place.
 pub(super) struct Report<K: Clone> {

@@ -1,8 +1,7 @@
 //! The queue in front of the upstream, as callers see it. Its counts and its pace are one
 //! atomic each, so admitting a request takes no lock and no message to the worker.
 //!
-//! Whoever owns the windows tells it what enters and leaves them, and what the upstream does:
-//! the worker, or the simulator in `benches/limiter`.
+//! The scheduler tells it what leaves the windows, and what the upstream does.
 
 use std::{
     collections::BTreeMap,
@@ -173,21 +172,6 @@ impl Queue {
         let partition = self.shared.hasher.hash_one(partition);
         limit::Kind::new(self.kinds[kind].number, partition)
             .with_cheap_entries(self.cheap_entries.get(kind) == Some(&true))
-    }
-
-    /// The classes that its calls can be of, under a limit with so many classes `by_latency`.
-    pub(super) fn classes(&self, by_latency: usize) -> impl Iterator<Item = usize> + use<> {
-        let cheap = self
-            .cheap_entries
-            .iter()
-            .filter(|is_cheap| **is_cheap)
-            .count();
-        let by_latency = if cheap < self.kinds.len() {
-            by_latency
-        } else {
-            0
-        };
-        (0..by_latency).chain((cheap > 0).then_some(limit::kinds::CHEAP))
     }
 
     pub(super) fn note_merging(&self, kind: usize, why_not: Option<NotMerging>) {

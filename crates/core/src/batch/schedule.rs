@@ -80,11 +80,6 @@ impl<W> Schedule<W> {
         self.priority
     }
 
-    /// Whether none is due.
-    pub(super) const fn is_empty(&self) -> bool {
-        self.busy.is_none() && self.other.is_none()
-    }
-
     /// The window whose turn it is; `after_busy` says whether the last batch came from a busy one.
     pub(super) fn next(self, after_busy: bool) -> Option<W> {
         let others_since = self.other.as_ref().map(|(oldest, _)| *oldest);

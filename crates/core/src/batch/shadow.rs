@@ -1,19 +1,14 @@
 //! The batches that calls would have made if they had been batched. PURE: it keeps a clock
 //! of its own, which its arguments move, and returns data.
 //!
-//! The windows are the real ones, with their bounds, keys, deadlines and partitions. The
-//! upstream is modelled: a batch is in flight for as long as one call of its kind has taken
-//! lately, since a Raft proposal costs one round trip whatever its size. A fixed limit
-//! bounds the batches in flight. If the limit would be found while running, the model has
-//! none: its windows never wait for a permit, so under a load that makes real ones wait,
-//! real batches are larger. Callers are assumed to wait for their answers.
+//! The scheduler and the limiter are the real ones. The upstream is modelled: a batch succeeds after as
+//! long as one call of its kind has taken lately, whatever its size. Callers wait for their answers.
 //!
 //! The model catches up with the time, moment by moment, whenever something arrives. So it
 //! needs no timer, and costs the calls that it observes nothing.
 
 use std::{
-    cmp::Reverse,
-    collections::BinaryHeap,
+    collections::BTreeMap,
     fmt,
     hash::Hash,
     time::{Duration, Instant},
@@ -21,12 +16,14 @@ use std::{
 
 use super::{
     Weight, WindowSettings,
-    latency::{Latency, LatencyEstimate},
-    pace::{Pace, UpstreamState},
-    partitions::{PartitionLimit, Partitions},
+    latency::Latency,
+    partitions::PartitionLimit,
+    scheduler::Windowing,
     settings::earlier,
-    window::{Caller, ClosedBy, Due, Held, Sealed, Window},
+    standalone::{Cut, Flight, Standalone, Step},
+    window::{ClosedBy, Held},
 };
+use crate::limit::{Algorithm, LimitSettings, Limiter, Outcome};
 
 /// A call that has waited for so long counts as expired; no linger is as long. Under a fixed limit
 /// more may come than the modelled batches take, and nothing slows their callers down.
@@ -67,7 +64,7 @@ pub struct ShadowRules<K> {
     pub partition_limit: PartitionLimitOf<K>,
     /// The kind of a partition, as a small number; some kinds take longer than others.
     pub kind: Box<dyn Fn(&K) -> usize + Send>,
-    /// The most batches in flight, if that is fixed.
+    /// The most batches in flight, if that is fixed. Otherwise the default algorithm finds it.
     pub limit: Option<usize>,
 }
 
@@ -79,19 +76,48 @@ impl<K> fmt::Debug for ShadowRules<K> {
     }
 }
 
+/// A shadow's rules, as the scheduler reads them.
+#[derive(Debug)]
+struct Rules<K> {
+    own: ShadowRules<K>,
+    /// Kinds beyond this one count as this one.
+    last_kind: usize,
+}
+
+impl<K: Clone> Windowing<K, ShadowCall> for Rules<K> {
+    fn window(&self, partition: &K) -> WindowSettings {
+        (self.own.window)(partition)
+    }
+
+    fn max_wait(&self, _partition: &K) -> Duration {
+        LONGEST_WAIT
+    }
+
+    fn kind(&self, partition: &K) -> usize {
+        (self.own.kind)(partition).min(self.last_kind)
+    }
+
+    fn partition_limit(&self, partition: &K) -> Option<PartitionLimit<K>> {
+        (self.own.partition_limit)(partition)
+    }
+
+    fn keys<'a>(&self, call: &'a ShadowCall) -> &'a [u64] {
+        &call.keys
+    }
+}
+
 /// The windows in which the observed calls would have waited.
 #[derive(Debug)]
 pub struct Shadow<K> {
-    rules: ShadowRules<K>,
-    partitions: Partitions<K, ShadowCall>,
-    /// When each batch in flight ends and when it was sent; the one that ends next comes first.
-    in_flight: BinaryHeap<Reverse<(Instant, Instant)>>,
+    rules: Rules<K>,
+    ferry: Standalone<K, ShadowCall>,
+    /// The batches in flight, by when they end and by their number.
+    in_flight: BTreeMap<(Instant, u64), Flight<K>>,
+    batches: u64,
     /// By kind; a kind past the end has not been answered yet.
     latencies: Vec<Latency>,
-    pace: Pace,
-    last_sent: Option<Instant>,
     now: Instant,
-    /// Nothing is due before this moment.
+    /// Nothing happens before this moment.
     wake: Option<Instant>,
 }
 
@@ -99,13 +125,32 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
     /// A shadow that has observed nothing yet, at `now`.
     #[must_use]
     pub fn new(rules: ShadowRules<K>, now: Instant) -> Self {
+        let limit = rules.limit.map(|max| LimitSettings {
+            algorithm: Algorithm::Fixed,
+            min: 1,
+            max: u32::try_from(max).unwrap_or(u32::MAX),
+        });
+        Self::with_limit(rules, limit.unwrap_or_default(), &[], now)
+    }
+
+    /// The same under any `limit`. `cheap_entries` says for each kind whether its entries are cheap.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_limit(
+        rules: ShadowRules<K>,
+        limit: LimitSettings,
+        cheap_entries: &[bool],
+        now: Instant,
+    ) -> Self {
         Self {
-            rules,
-            partitions: Partitions::default(),
-            in_flight: BinaryHeap::new(),
+            rules: Rules {
+                own: rules,
+                last_kind: cheap_entries.len(),
+            },
+            ferry: Standalone::new(Limiter::new(limit), [cheap_entries, &[false]].concat()),
+            in_flight: BTreeMap::new(),
+            batches: 0,
             latencies: Vec::new(),
-            pace: Pace::default(),
-            last_sent: None,
             now,
             wake: None,
         }
@@ -122,33 +167,15 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         left: &mut impl FnMut(&K, ShadowBatch),
     ) -> bool {
         self.advance(now, left);
-        let owner = match self.partitions.window_mut(&partition) {
-            Some(_) => (partition, false),
-            None => {
-                let rules = &self.rules;
-                self.partitions
-                    .open(partition, &rules.partition_limit, |of| {
-                        Window::new((rules.window)(of))
-                    })
-            }
-        };
-        let (owner, overflow) = owner;
-        let upstream = self.upstream();
-        let window = self.partitions.window_mut(&owner);
-        let window = window.expect("it was found, or opened");
-        window.push(Held {
+        let held = Held {
             weight: call.weight,
             arrived: self.now,
             deadline: call.deadline,
             entry: call,
-        });
-        // Nothing has changed for the other windows.
-        match window.due(self.now, &upstream) {
-            Due::Never => {}
-            Due::At(at) => self.wake = earlier(self.wake, Some(at)),
-            Due::Now(_) => self.settle(left),
-        }
-        overflow
+        };
+        let is_overflow = self.ferry.push(&self.rules, &partition, held);
+        self.settle(left);
+        is_overflow
     }
 
     /// Learns how long a call of this kind took that was passed on.
@@ -161,99 +188,75 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
 
     /// Moves the clock forward to `now`.
     pub fn advance(&mut self, now: Instant, left: &mut impl FnMut(&K, ShadowBatch)) {
-        while let Some(wake) = self.wake.filter(|wake| *wake <= now) {
-            self.now = self.now.max(wake);
-            while let Some(&Reverse((ends, sent))) = self.in_flight.peek() {
-                if ends > self.now {
-                    break;
-                }
-                self.in_flight.pop();
-                self.pace.finished(ends, sent);
-            }
-            self.settle(left);
+        while let Some(wake) = self.wake
+            && wake <= now
+        {
+            self.wake_up(wake, left);
         }
         self.now = self.now.max(now);
     }
 
-    /// Lets everything leave that still waits.
+    /// Lets everything leave that still waits. No call may arrive afterwards.
     pub fn drain(&mut self, now: Instant, left: &mut impl FnMut(&K, ShadowBatch)) {
         self.advance(now, left);
-        let now = self.now;
-        for (owner, window) in self.partitions.iter_mut() {
-            while !window.is_empty() {
-                left(owner, seal(window, now, ClosedBy::Drain).0);
-            }
+        self.ferry.drain();
+        self.settle(left);
+        while let Some(wake) = self.wake {
+            self.wake_up(wake, left);
         }
     }
 
-    fn upstream(&self) -> UpstreamState {
-        UpstreamState {
-            in_flight: u32::try_from(self.in_flight.len()).unwrap_or(u32::MAX),
-            last_sent: self.last_sent,
-            spacing: self.pace.spacing(),
-            draining: false,
+    fn wake_up(&mut self, at: Instant, left: &mut impl FnMut(&K, ShadowBatch)) {
+        self.now = self.now.max(at);
+        while let Some(first) = self.in_flight.first_entry()
+            && first.key().0 <= self.now
+        {
+            let flight = first.remove();
+            (self.ferry).finish(self.now, &self.rules, flight, Outcome::Success);
         }
+        self.settle(left);
     }
 
-    /// Sends whatever is due, oldest first, and finds out when to look next.
+    /// Sends whatever may leave, and finds out when to look next.
     fn settle(&mut self, left: &mut impl FnMut(&K, ShadowBatch)) {
         loop {
-            let upstream = self.upstream();
-            let may = (self.rules.limit).is_none_or(|limit| self.in_flight.len() < limit);
-            let mut wake = self.in_flight.peek().map(|Reverse((ends, _))| *ends);
-            let mut due: Option<(Instant, &K, &mut Window<ShadowCall>, ClosedBy)> = None;
-            for (owner, window) in self.partitions.iter_mut() {
-                let since = window.leader();
-                match (window.due(self.now, &upstream), since) {
-                    (Due::At(at), _) => wake = earlier(wake, Some(at)),
-                    (Due::Now(why), Some(since))
-                        if may && due.as_ref().is_none_or(|(first, ..)| since < *first) =>
-                    {
-                        due = Some((since, owner, window, why));
+            match self.ferry.step(self.now, &self.rules) {
+                Step::Shed(overdue) => {
+                    for (partition, calls) in overdue {
+                        let batch = ShadowBatch {
+                            calls: 0,
+                            entries: 0,
+                            closed_by: ClosedBy::Deadline,
+                            expired: calls.len(),
+                        };
+                        left(&partition, batch);
                     }
-                    // It waits for a batch to end, and that wakes it.
-                    _ => {}
                 }
-            }
-            let Some((_, owner, window, why)) = due else {
-                self.wake = wake;
-                return;
-            };
-            let (batch, taken) = seal(window, self.now, why);
-            let kind = (self.rules.kind)(owner);
-            left(owner, batch);
-            if taken {
-                self.partitions.taken();
-            }
-            if batch.calls > 0 {
-                let latency = self.latencies.get(kind).map(Latency::mean);
-                let ends = self.now + latency.unwrap_or_default();
-                self.in_flight.push(Reverse((ends, self.now)));
-                self.last_sent = Some(self.now);
+                Step::Seal(cut) => self.send(cut, left),
+                Step::Sleep(timer) => {
+                    let ends = self.in_flight.keys().next().map(|(ends, _)| *ends);
+                    self.wake = earlier(timer, ends);
+                    return;
+                }
             }
         }
     }
-}
 
-/// Seals `window`. Returns the batch, and whether anything was taken out.
-fn seal(window: &mut Window<ShadowCall>, now: Instant, closed_by: ClosedBy) -> (ShadowBatch, bool) {
-    let overdue = window.overdue(now, LONGEST_WAIT).len();
-    let waits = |_: &ShadowCall| Caller::Waiting;
-    let Sealed {
-        entries,
-        count,
-        expired,
-        doomed,
-        ..
-    } = window.seal_for(now, &LatencyEstimate::default(), waits, |call| &call.keys);
-    let expired = overdue + expired.len() + doomed.len();
-    let batch = ShadowBatch {
-        calls: entries.len(),
-        entries: count,
-        closed_by,
-        expired,
-    };
-    (batch, batch.calls + expired > 0)
+    fn send(&mut self, cut: Cut<K, ShadowCall>, left: &mut impl FnMut(&K, ShadowBatch)) {
+        let batch = ShadowBatch {
+            calls: cut.sealed.entries.len(),
+            entries: cut.sealed.count,
+            closed_by: cut.closed_by,
+            expired: cut.sealed.expired.len() + cut.sealed.doomed.len(),
+        };
+        left(&cut.partition, batch);
+        if let Some(flight) = cut.flight {
+            let latency = self.latencies.get((self.rules.own.kind)(&cut.partition));
+            let ends = self.now + latency.map(Latency::mean).unwrap_or_default();
+            self.batches += 1;
+            self.in_flight.insert((ends, self.batches), flight);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
-//! The worker: one task that owns the windows of all partitions of one (upstream, group).
+//! The worker: the task that drives the scheduler of one (upstream, group).
 //!
-//! Because it owns all of them it can share out the permits fairly (`schedule.rs`). It asks
-//! the service below for readiness only while a window is due. Readiness means that a batch
+//! It asks the service below for readiness only while a window is due. Readiness means that a batch
 //! may leave now, and the window is sealed at that moment.
 //!
 //! Every caller waits behind this task. So a panic in a callback of the user's rules, or in
@@ -13,41 +12,31 @@ use std::{
     pin::pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use tokio::{sync::mpsc, task::unconstrained};
 use tower::Service;
 
 use super::{
-    Batch, BatchError, Coalesce, Entry, HandedOver, Held, LatencyEstimate, PartOf, Sealed, Sealing,
-    Split, Weight, Window,
+    Batch, BatchError, Caller, Coalesce, Entry, HandedOver, PartOf, PartitionLimit, Sealed,
+    Sealing, Split, WindowSettings,
     ceiling::Verdicts,
-    flows::FLOWS,
-    in_flight::{Finished, InFlightBatch, Report, unzip},
-    merging::{Merging, NotMerging},
-    pace::{Pace, UpstreamState},
-    partitions::Partitions,
+    in_flight::{InFlightBatch, Report, unzip},
     queue::Queue,
+    scheduler::{Departure, Finished, Next, Scheduler, Windowing},
     service::Submitted,
     settings::{after, earlier},
-    shed::{Refusals, shed_doomed},
-    wakeup::SleepHistory,
-    weight::Scale,
-    window::{Caller, ClosedBy},
+    shed::{shed_doomed, shed_overdue},
+    wakeup::{Sleep, SleepHistory},
 };
 use crate::{
     clock::now,
     limit::{
         SharedLimiter,
         ask::{Ask, asking},
-        kinds::{CLASSES, Sorting},
     },
 };
-
-mod next;
-
-use next::Next;
 
 type EntryOf<Req, S> = Entry<Req, PartOf<S, Req>, <S as Service<Batch<Req>>>::Error>;
 
@@ -60,23 +49,12 @@ type SubmittedOf<Req, C, S> = Submitted<
 
 /// Entries taken from the channel in one go.
 const TAKEN_AT_ONCE: usize = 256;
-/// A timer that is this late shows that the process did not run. That is no overload, so the
-/// entries' waits begin anew.
-const FROZEN: std::time::Duration = std::time::Duration::from_millis(200);
-
-/// What the worker knows of one of the limit's classes of calls.
-#[derive(Debug, Default)]
-struct Class {
-    upstream: UpstreamState,
-    pace: Pace,
-    /// Whether the upstream has shown no queue for it.
-    is_open: bool,
-    is_rising: bool,
-    /// Entries in its windows.
-    waiting: u64,
-    /// Whether it has had to wait for a permit since it last had no window that was due.
-    is_held: bool,
-}
+/// A timer that is this late shows that the process did not run.
+const FROZEN: Duration = Duration::from_millis(200);
+/// Once so many entries arrive between two looks, the worker no longer wakes for each. It looks at
+/// intervals instead, like a network card's interrupt coalescing.
+const BUSY_ENTRIES: u64 = 4;
+const BUSY_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) struct Worker<Req, C, S>
 where
@@ -94,24 +72,13 @@ where
     /// between, and kept for their memory.
     taken: Vec<SubmittedOf<Req, C, S>>,
     sealed: Sealed<EntryOf<Req, S>>,
-    windows: Partitions<C::Partition, EntryOf<Req, S>>,
+    scheduler: Scheduler<C::Partition, EntryOf<Req, S>>,
     finished: mpsc::UnboundedReceiver<Finished<C::Partition>>,
     report: mpsc::UnboundedSender<Finished<C::Partition>>,
-    /// The limit below, once it has been asked, and its classes.
+    /// The limit below, once it has been asked.
     limiter: Option<Arc<SharedLimiter>>,
-    sorting: Option<Sorting>,
-    classes: [Class; CLASSES],
-    draining: bool,
-    refusals: Refusals,
-    /// Whether the last batch came from a busy window (`schedule.rs`).
-    after_busy: bool,
-    /// When each flow last sent a batch.
-    served: Box<[Option<Instant>; FLOWS]>,
-    merging: Merging,
     /// The timeout of a batch applies only to callers without a deadline.
     pub(super) keeps_deadlines: bool,
-    /// Since when at least one window has been due without a break.
-    due_since: Option<Instant>,
     /// Whether the service below was asked for readiness and has not answered yet: we then
     /// hold a place in its line.
     awaits_permit: bool,
@@ -136,66 +103,51 @@ where
         Self {
             below,
             rules,
+            scheduler: Scheduler::new(Arc::clone(&queue)),
             queue,
             intake,
             seen: 0,
             taken: Vec::new(),
             sealed: Sealed::default(),
-            windows: Partitions::default(),
             finished,
             report,
             limiter: None,
-            sorting: None,
-            classes: Default::default(),
-            draining: false,
-            refusals: Refusals::default(),
-            after_busy: false,
-            served: Box::new([None; FLOWS]),
-            merging: Merging::default(),
             keeps_deadlines: false,
-            due_since: None,
             awaits_permit: false,
         }
     }
 
     pub(super) async fn run(mut self) {
         let (queue, mut sleeps) = (Arc::clone(&self.queue), SleepHistory::default());
-        let mut timer: Option<Instant> = None;
+        let (mut timer, mut seen): (Option<Instant>, u64) = (None, 0);
         loop {
             self.take_arrivals();
             self.take_finished();
             let now = now();
             if timer.is_some_and(|at| now.saturating_duration_since(at) >= FROZEN) {
-                self.classes
-                    .iter_mut()
-                    .for_each(|class| class.pace.waits_for_rise(now));
+                self.scheduler.restart_waits(now);
             }
-            let Next {
-                mut due,
-                ask,
-                sleep,
-            } = self.next(now);
+            let next = self.poll_scheduler(now);
+            if self.scheduler.is_done() {
+                return;
+            }
+            let sleep = self.sleep(now, &next, self.seen - seen);
             timer = sleep.timer;
-            let first = due.iter().position(Option::is_some);
-            self.due_since = first.map(|_| self.due_since.unwrap_or(now));
-            if first.is_none() && std::mem::take(&mut self.awaits_permit) {
+            seen = self.seen;
+            let ask = next
+                .priority
+                .map(|priority| Ask::Any(self.scheduler.wants().collect(), priority));
+            if ask.is_none() && self.awaits_permit {
                 // Nothing is due any more, but we still stand in the line for permits, with
                 // others behind us. A fresh clone has no place in that line.
                 self.below = self.below.clone();
             }
-            if first.is_none() && self.is_done() {
-                return;
-            }
-            if first.is_none() {
-                // No window waits for a permit, so what is queued counts as free to leave.
-                self.queue.set_spacing(None);
-            }
-            self.awaits_permit |= first.is_some();
+            self.awaits_permit = ask.is_some();
             // Biased: a window that is due leaves before new entries join it. Otherwise
             // steady traffic would postpone it for ever.
             let permit_or_end = poll_fn(|cx| {
-                if first.is_some()
-                    && let Poll::Ready(ready) = self.poll_permit(ask, &due, cx)
+                if let Some(ask) = &ask
+                    && let Poll::Ready(ready) = self.poll_permit(ask.clone(), cx)
                 {
                     return Poll::Ready(Some(ready));
                 }
@@ -211,24 +163,61 @@ where
             };
             self.awaits_permit &= ready.is_none();
             match ready {
-                Some(Ok(class)) => {
-                    let class = class.or(first).expect("a window is due");
-                    let (partition, closed_by) = due[class].take().expect("it has asked");
-                    self.seal_and_send(class, &partition, closed_by);
-                }
+                Some(Ok(granted)) => self.seal_and_send(granted),
                 Some(Err(error)) => self.fail(&error),
                 None => {}
             }
         }
     }
 
-    /// Asks the service below for readiness. Returns the permit's class, if a limit granted one.
-    fn poll_permit<W>(
+    /// Polls the scheduler, and sheds what has waited too long.
+    fn poll_scheduler(&mut self, now: Instant) -> Next<C::Partition, EntryOf<Req, S>> {
+        self.copy_limit();
+        let mut next = self.scheduler.poll(now, &Rules(&*self.rules));
+        for (partition, overdue) in next.overdue.drain(..) {
+            catch_panic(|| shed_overdue(&*self.rules, &self.queue, &partition, now, overdue));
+        }
+        next
+    }
+
+    fn copy_limit(&mut self) {
+        if let Some(limiter) = &self.limiter {
+            limiter.with(|limiter| limiter.write_state(self.scheduler.limit_mut()));
+        }
+    }
+
+    /// What the worker may sleep through, after so many entries have `arrived` since its last look.
+    fn sleep<T>(&self, now: Instant, next: &Next<C::Partition, T>, arrived: u64) -> Sleep {
+        // When nothing waits the very next entry matters, since it starts a linger.
+        let room = next.room.unwrap_or(0).max(1);
+        let mut sleep = Sleep {
+            seen: self.seen,
+            room: Some(room),
+            awaits_permit: next.priority.is_some(),
+            timer: next.timer,
+            is_paced: next.is_paced,
+        };
+        if sleep.awaits_permit {
+            // A window that is nearly full may wait for long, while entries join others.
+            // Each of them must not cost a look at all windows.
+            sleep.room = (next.room != Some(0)).then_some(room.max(next.open));
+        }
+        if next.may_be_passed && next.open > 0 {
+            if arrived < BUSY_ENTRIES {
+                sleep.room = Some(1);
+            } else {
+                sleep.timer = earlier(sleep.timer, Some(now + BUSY_INTERVAL));
+            }
+        }
+        sleep
+    }
+
+    /// Asks the service below for readiness. Returns which of the scheduler's wants is granted.
+    fn poll_permit(
         &mut self,
         ask: Ask,
-        due: &[Option<W>; CLASSES],
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Option<usize>, BatchError<S::Error>>> {
+    ) -> Poll<Result<usize, BatchError<S::Error>>> {
         let Some((ready, answer)) = catch_panic(|| asking(ask, || self.below.poll_ready(cx)))
         else {
             return Poll::Ready(Err(BatchError::Unanswered));
@@ -236,29 +225,14 @@ where
         let (limiter, granted) = answer.unzip();
         if limiter.is_some() && std::mem::replace(&mut self.limiter, limiter).is_none() {
             // The windows were looked at without knowing the limit.
-            self.look_at_limit(now());
             self.queue.wakeup().wake();
         }
         if ready.is_pending() {
-            let asked = self
-                .classes
-                .iter_mut()
-                .zip(due)
-                .filter(|(_, due)| due.is_some());
-            let spacings = asked.map(|(class, _)| {
-                class.is_held = true;
-                let spacing = class.pace.spacing_of(class.upstream.in_flight);
-                spacing.filter(|_| !class.is_rising)
-            });
-            self.queue.set_spacing(spacings.max().flatten());
+            self.scheduler.on_denied();
         }
         ready
-            .map_ok(|()| granted.flatten())
+            .map_ok(|()| granted.flatten().unwrap_or(0))
             .map_err(BatchError::Upstream)
-    }
-
-    fn is_done(&self) -> bool {
-        self.draining && self.classes.iter().all(|it| it.upstream.in_flight == 0)
     }
 
     /// Moves everything that is in the channel to its window.
@@ -270,12 +244,15 @@ where
         let mut taken = std::mem::take(&mut self.taken);
         while let Poll::Ready(count) = self.poll_arrivals(&mut taken) {
             if count == 0 {
-                self.draining = true;
+                self.scheduler.drain();
                 break;
             }
             for (partition, held) in taken.drain(..) {
-                self.seen += u64::from(held.weight.entries);
-                self.enqueue(partition, held);
+                let entries = held.weight.entries;
+                self.seen += u64::from(entries);
+                if self.scheduler.push(&Rules(&*self.rules), &partition, held) {
+                    catch_panic(|| self.rules.overflowed(&partition, entries));
+                }
             }
         }
         self.taken = taken;
@@ -294,103 +271,24 @@ where
         }
     }
 
-    fn enqueue(&mut self, partition: C::Partition, held: Held<EntryOf<Req, S>>) {
-        let window = match self.windows.window_mut(&partition) {
-            Some(window) => window,
-            None => self.open(&partition, held.weight),
-        };
-        let (kind, entries) = (window.kind, held.weight.entries);
-        window.push(held);
-        self.classes[kind.class(self.sorting.as_ref())].waiting += u64::from(entries);
-    }
-
-    /// The window for an entry of this `weight` whose partition has none.
-    #[cold]
-    fn open(&mut self, partition: &C::Partition, weight: Weight) -> &mut Window<EntryOf<Req, S>> {
-        let (rules, queue) = (&self.rules, &self.queue);
-        let share = |of: &C::Partition| queue.share(rules.kind(of), rules.flow(of));
-        let (owner, is_overflow) = self.windows.open(
-            rules.detached(partition),
-            |partition| rules.partition_limit(partition),
-            |partition| {
-                let mut window = Window::new(rules.window(partition)).with_share(share(partition));
-                window.kind = queue.limit_kind(rules.kind(partition), partition);
-                window
-            },
-        );
-        if is_overflow {
-            catch_panic(|| rules.overflowed(partition, weight.entries));
-            // It leaves by itself, so it counts as a whole batch.
-            let kind = rules.kind(&owner);
-            let scale = |of| Scale::of(&rules.window(of));
-            let amount = |of| scale(of).amount(weight).of_flow(share(of).flow);
-            self.queue.enqueued(kind, amount(&owner));
-            self.queue
-                .dequeued(rules.kind(partition), amount(partition));
-        }
-        let window = self.windows.window_mut(&owner);
-        window.expect("it was just opened")
-    }
-
     /// The permit is granted: seals the window at this last moment, and sends the batch.
-    fn seal_and_send(&mut self, class: usize, partition: &C::Partition, closed_by: ClosedBy) {
+    fn seal_and_send(&mut self, granted: usize) {
         // Entries that have arrived by now still catch this batch.
         self.take_arrivals();
         self.take_finished();
         let now = now();
-        let window = self.windows.window_mut(partition);
-        let window = window.expect("a window that is due is kept until it is sealed");
-        self.after_busy = window.cut_short().is_some();
-        self.served[usize::from(window.share().flow)] = Some(now);
-        let waited = window.waits();
-        let kind = self.rules.kind(partition);
-        let Class {
-            waiting,
-            is_held,
-            is_rising,
-            ..
-        } = self.classes[class];
-        // Nothing is shed while a permit is free, or before the upstream has shown a queue.
-        let estimate = match is_held && !is_rising {
-            true => window.in_flight.estimate(now),
-            false => LatencyEstimate::default(),
-        };
-        let rules = &self.rules;
         let mut sealed = std::mem::take(&mut self.sealed);
-        window.bound_by(|entry| {
-            (
-                rules.max_entries(&entry.request),
-                rules.max_bytes(&entry.request),
-            )
-        });
-        let is_spread = window.size_by(|timeout| {
-            let timeout = timeout.into_iter().chain(rules.timeout(partition)).min();
+        let size = |kind, waiting, timeout| {
             let limiter = self.limiter.as_ref()?;
-            limiter.with_mut(|it| it.select(class, None).batch_size(waiting, timeout))
-        });
-        window.seal_into(
-            &mut sealed,
-            now,
-            &estimate,
-            |entry| match entry.reply.has_left() {
-                true => Caller::Left,
-                false => Caller::Waiting,
-            },
-            |entry| rules.keys(&entry.request),
-        );
-        self.queue.dequeued(kind, waited - window.waits());
-        let gone = waited.entries - if is_spread { 0 } else { window.count() };
-        let (backlog, limit_kind) = (waiting.saturating_sub(gone), window.kind);
-        self.queue.sealed(kind, &sealed);
-        let why_not = match sealed.entries.len() {
-            2.. => None,
-            _ if self.classes[class].is_open => Some(NotMerging::NoQueue),
-            _ if window.full_entries() <= sealed.count => Some(NotMerging::Bounded),
-            _ => Some(NotMerging::NoCompany),
+            limiter.with_mut(|limiter| limiter.select_kind(kind).batch_size(waiting, timeout))
         };
-        self.queue.note_merging(kind, why_not);
-        self.windows.taken();
-        self.merging.leaves(sealed.entries.len());
+        let rules = Rules(&*self.rules);
+        let departure = self.scheduler.seal(now, &rules, granted, size, &mut sealed);
+        let Departure {
+            ref partition,
+            closed_by,
+            ..
+        } = departure;
 
         let arrivals: Vec<Instant> = sealed.entries.iter().map(|held| held.arrived).collect();
         let mut weights = Vec::new();
@@ -430,18 +328,12 @@ where
         }
         let (mut batch, replies) = unzip(&mut sealed, closed_by);
         batch.deadline = earlier(batch.deadline, given_up);
-        batch.backlog = match self.sorting {
-            Some(_) => backlog,
-            None => self.queue.backlog(),
-        };
-        batch.handed_over = HandedOver::of(limit_kind);
-        let refused = self.queue.has_refused();
-        batch.refused = self
-            .refusals
-            .leaves(refused, self.classes[class].upstream.in_flight);
+        batch.backlog = departure.backlog;
+        batch.refused = departure.refused;
+        batch.handed_over = HandedOver::of(departure.kind);
         let in_flight = InFlightBatch {
             partition: partition.clone(),
-            asked: self.asked(&arrivals, now),
+            asked: departure.asked,
             sent: now,
             handed_over: batch.handed_over.clone(),
             entries: batch.entries,
@@ -451,15 +343,7 @@ where
             replies,
         };
         self.sealed = sealed;
-        self.send(class, batch, in_flight);
-    }
-
-    /// When a batch began to wait for its permit: since then some window has been due without
-    /// a break, but it is not before the batch's own first entry arrived.
-    fn asked(&self, arrivals: &[Instant], now: Instant) -> Instant {
-        let oldest = arrivals.first().copied().unwrap_or(now);
-        self.due_since
-            .map_or(now, |since| since.max(oldest).min(now))
+        self.send(departure.class, batch, in_flight);
     }
 
     /// Hands the batch to the service below.
@@ -469,13 +353,6 @@ where
         batch: Batch<Req>,
         in_flight: InFlightBatch<C::Partition, PartOf<S, Req>, S::Error>,
     ) {
-        let upstream = &mut self.classes[class].upstream;
-        upstream.last_sent = Some(in_flight.sent);
-        upstream.in_flight += 1;
-        self.queue.batch_left();
-        if let Some(window) = self.windows.window_mut(&in_flight.partition) {
-            window.in_flight.send(in_flight.sent);
-        }
         let report = Report {
             to: self.report.clone(),
             queue: Arc::clone(&self.queue),
@@ -499,22 +376,7 @@ where
     }
 
     fn finish(&mut self, finished: &Finished<C::Partition>) {
-        let Class { upstream, pace, .. } = &mut self.classes[finished.class];
-        upstream.in_flight -= 1;
-        self.queue.batch_ended();
-        pace.finished(now(), finished.sent);
-        upstream.spacing = pace.spacing();
-        let window = self.windows.window_mut(&finished.partition);
-        let known = window.map(|window| {
-            window.ceiling.learn(now(), finished.verdicts);
-            window.in_flight.end(finished.rtt)
-        });
-        if let Some(rtt) = finished.rtt {
-            let kind = self.rules.kind(&finished.partition);
-            // The window may have been empty, and collected since.
-            let (mean, latest) = known.unwrap_or((rtt, rtt));
-            self.queue.learn(kind, mean, latest);
-        }
+        self.scheduler.finish(now(), &Rules(&*self.rules), finished);
     }
 
     /// The service below is broken for good (in tower an error of `poll_ready` is final), or has
@@ -522,13 +384,58 @@ where
     fn fail(&mut self, error: &BatchError<S::Error>) {
         // It may stand in the line for permits, with others behind it. A fresh clone does not.
         self.below = self.below.clone();
-        for (partition, window) in self.windows.iter_mut() {
-            self.queue
-                .dequeued(self.rules.kind(partition), window.waits());
-            let told = |entry: EntryOf<Req, S>| _ = entry.reply.send(Err(error.clone()));
-            window.clear().for_each(told);
+        let tell = |entry: EntryOf<Req, S>| _ = entry.reply.send(Err(error.clone()));
+        self.scheduler.clear(&Rules(&*self.rules), tell);
+    }
+}
+
+/// A user's rules, as the scheduler reads them.
+struct Rules<'a, C>(&'a C);
+
+impl<Req, C: Coalesce<Req>, P, E> Windowing<C::Partition, Entry<Req, P, E>> for Rules<'_, C> {
+    fn window(&self, partition: &C::Partition) -> WindowSettings {
+        self.0.window(partition)
+    }
+
+    fn max_wait(&self, partition: &C::Partition) -> Duration {
+        self.0.queue(partition).max_wait
+    }
+
+    fn kind(&self, partition: &C::Partition) -> usize {
+        self.0.kind(partition)
+    }
+
+    fn flow(&self, partition: &C::Partition) -> u8 {
+        self.0.flow(partition)
+    }
+
+    fn timeout(&self, partition: &C::Partition) -> Option<Duration> {
+        self.0.timeout(partition)
+    }
+
+    fn partition_limit(&self, partition: &C::Partition) -> Option<PartitionLimit<C::Partition>> {
+        self.0.partition_limit(partition)
+    }
+
+    fn detached(&self, partition: &C::Partition) -> C::Partition {
+        self.0.detached(partition)
+    }
+
+    fn keys<'a>(&self, entry: &'a Entry<Req, P, E>) -> &'a [u64] {
+        self.0.keys(&entry.request)
+    }
+
+    fn bounds(&self, entry: &Entry<Req, P, E>) -> (u32, usize) {
+        let request = &entry.request;
+        (self.0.max_entries(request), self.0.max_bytes(request))
+    }
+
+    fn caller(&self, entry: &Entry<Req, P, E>, _now: Instant) -> Caller {
+        if entry.reply.has_left() {
+            Caller::Left
+        } else {
+            Caller::Waiting
         }
-        self.windows.taken();
     }
 }
 

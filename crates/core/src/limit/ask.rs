@@ -6,32 +6,19 @@
 
 use std::{cell::Cell, sync::Arc};
 
-use super::{
-    kinds::{CLASSES, Kind},
-    permit::SharedLimiter,
-};
-
-/// The batch for which a permit is asked.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Want {
-    /// It gains nothing by waiting ([`Rule::limit_if_full`](super::Rule::limit_if_full)).
-    pub(crate) is_full: bool,
-    /// The calls that wait cannot share batches
-    /// ([`Rule::limit_if_unmerged`](super::Rule::limit_if_unmerged)).
-    pub(crate) is_unmerged: bool,
-}
+use super::{kinds::Kind, permit::SharedLimiter, state::Want};
 
 /// A request for one permit.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Ask {
-    /// For the batch of any one of these classes. It passes those in the line whose priority is
+    /// For any one of these. It passes those in the line whose priority is
     /// lower.
-    Any([Option<Want>; CLASSES], u8),
+    Any(Arc<[Want]>, u8),
     /// For a batch of this kind, such as a retry. It passes nobody and is passed by nobody.
     Kind(Kind),
 }
 
-/// The limiter that was asked, and the class of the permit if it granted one.
+/// The limiter that was asked, and the index of the want if it granted one.
 pub(crate) type Answer = (Arc<SharedLimiter>, Option<usize>);
 
 tokio::task_local! {
@@ -48,7 +35,7 @@ pub(crate) fn asking<T>(ask: Ask, poll_ready: impl FnOnce() -> T) -> (T, Option<
 
 /// What the permit is being asked for.
 pub(super) fn current() -> Ask {
-    (NOTE.try_with(|(ask, _)| *ask)).unwrap_or(Ask::Kind(Kind::default()))
+    (NOTE.try_with(|(ask, _)| ask.clone())).unwrap_or(Ask::Kind(Kind::default()))
 }
 
 pub(super) fn answer(limiter: &Arc<SharedLimiter>, granted: Option<usize>) {

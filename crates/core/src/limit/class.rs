@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    ask::Want,
     paced::{LOST_AFTER, Paced},
     rule::Rule,
+    state::Want,
     stragglers::Stragglers,
 };
 
@@ -54,6 +54,11 @@ impl Class {
     /// Batches in flight that are not late.
     pub(super) const fn counted(&self) -> u32 {
         self.in_flight - self.stragglers.passed()
+    }
+
+    pub(super) fn is_rising(&self) -> bool {
+        let is_prompt = self.stragglers.passed() == 0 || self.rule.is_open();
+        is_prompt && self.rule.is_rising()
     }
 
     pub(super) fn limit(&self) -> f64 {

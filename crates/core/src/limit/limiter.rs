@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use super::{
     aimd::Aimd,
-    ask::Want,
     class::{BatchSize, Class},
     fixed::Fixed,
     gradient2::Gradient2,
@@ -18,6 +17,7 @@ use super::{
     little::Little,
     paced::Paced,
     rule::{HeldBack, Outcome, Patience, Rule, Sample},
+    state::{ClassState, LimitState, Want},
     vegas::Vegas,
 };
 
@@ -99,7 +99,7 @@ pub struct Sent {
     patience: Option<Patience>,
     retuned: u32,
     class: usize,
-    pub(super) kind: Option<Kind>,
+    kind: Option<Kind>,
 }
 
 impl Sent {
@@ -107,6 +107,10 @@ impl Sent {
     #[must_use]
     pub const fn with_patience(self, patience: Option<Patience>) -> Self {
         Self { patience, ..self }
+    }
+
+    pub(crate) const fn with_kind(self, kind: Option<Kind>) -> Self {
+        Self { kind, ..self }
     }
 }
 
@@ -226,6 +230,41 @@ impl Limiter {
         self
     }
 
+    /// Has the next calls refer to the class of this `kind`.
+    pub(crate) fn select_kind(&mut self, kind: Kind) -> &mut Self {
+        self.select(self.class_of(kind), None)
+    }
+
+    /// Takes a permit for `want`, whose class it selects.
+    ///
+    /// # Errors
+    /// When time alone may free one, if ever.
+    pub(crate) fn try_take(
+        &mut self,
+        want: Want,
+        now: impl Fn() -> Instant,
+    ) -> Result<(), Option<Instant>> {
+        self.select(self.class_of(want.kind), Some(want));
+        if self.try_admit() || self.try_pass(now()) {
+            return Ok(());
+        }
+        Err(self.passes_at())
+    }
+
+    pub(crate) fn write_state(&self, state: &mut LimitState) {
+        state.sorting = self.sorting().cloned();
+        state.spreads = self.rule().spread().is_some();
+        state.classes.clear();
+        let cheap = self.cheap.iter().map(|class| (CHEAP, class));
+        for (number, class) in self.classes.iter().enumerate().chain(cheap) {
+            let class = ClassState {
+                is_open: class.rule.is_open(),
+                is_rising: class.is_rising(),
+            };
+            state.classes.push((number, class));
+        }
+    }
+
     pub(super) const fn selected(&self) -> usize {
         self.selected
     }
@@ -279,8 +318,7 @@ impl Limiter {
     /// Whether the limit [is rising](Rule::is_rising), and is open or has no late batch in flight.
     #[must_use]
     pub fn is_rising(&self) -> bool {
-        let is_prompt = self.class().stragglers.passed() == 0 || self.rule().is_open();
-        is_prompt && self.rule().is_rising()
+        self.class().is_rising()
     }
 
     /// Takes a permit, if one is free whatever time it is.

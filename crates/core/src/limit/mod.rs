@@ -22,6 +22,7 @@ mod paced;
 mod permit;
 mod rule;
 mod service;
+mod state;
 mod stragglers;
 mod vegas;
 
@@ -35,3 +36,4 @@ pub use permit::Permit;
 pub(crate) use permit::SharedLimiter;
 pub use rule::{HeldBack, Outcome, Patience, Rule, Sample};
 pub use service::{Classify, Limit, LimitLayer, LimitView, Limited, Load, OkOrFailed, Single};
+pub(crate) use state::{ClassState, LimitState, Want};

@@ -12,11 +12,12 @@ use std::{
 };
 
 use super::{
-    ask::{self, Ask, Want},
-    kinds::{CHEAP, CLASSES, Kind},
+    ask::{self, Ask},
+    kinds::Kind,
     limiter::{LimitSettings, Limiter, Sent},
     rule::{HeldBack, Outcome},
     service::Load,
+    state::Want,
 };
 use crate::lock::lock;
 
@@ -53,7 +54,8 @@ struct Waiter {
     /// When it last asked.
     asked: Instant,
     priority: Option<u8>,
-    wants: [Option<Want>; CLASSES],
+    /// The classes of which it wants a permit, in ascending order.
+    classes: Vec<usize>,
 }
 
 impl SharedLimiter {
@@ -89,46 +91,50 @@ impl SharedLimiter {
             |waiter: &mut Waiter| waiter.ticket != ticket && waiter.asked + 2 * ASKS_AGAIN <= now();
         while state.line.pop_front_if(waits_no_more).is_some() {}
         state.give_up_first(ticket, &now);
-        let (wants, priority) = match ask::current() {
-            Ask::Any(wants, priority) => (wants, Some(priority)),
+        let (asked, single) = (ask::current(), &mut [Want::default()]);
+        let (wants, priority): (&[Want], _) = match &asked {
+            Ask::Any(wants, priority) => (wants, Some(*priority)),
             Ask::Kind(kind) => {
-                let mut wants = [None; CLASSES];
-                wants[state.limiter.class_of(kind)] = Some(Want::default());
-                (wants, None)
+                single[0].kind = *kind;
+                (single, None)
             }
         };
         let (position, place) = state.place_of(ticket, priority);
         // The first asks sooner if its pace allows it before, or a batch in flight will be late.
         let mut late = None;
-        for (class, want) in wants.into_iter().enumerate() {
+        for (index, want) in wants.iter().enumerate() {
+            let class = state.limiter.class_of(want.kind);
             let mut ahead = state.line.iter().take(place);
-            if want.is_none() || ahead.any(|waiter| waiter.holds_up(class, priority)) {
+            if ahead.any(|waiter| waiter.holds_up(class, priority)) {
                 continue;
             }
-            let limiter = state.limiter.select(class, want);
-            if !(limiter.try_admit() || limiter.try_pass(now())) {
-                late = late.into_iter().chain(limiter.passes_at()).min();
+            if let Err(again) = state.limiter.try_take(*want, &now) {
+                late = late.into_iter().chain(again).min();
                 continue;
             }
             let before = position.and_then(|position| state.line.remove(position));
-            let waited = waited && before.is_none_or(|before| before.wants[class].is_some());
+            let waited = waited && before.is_none_or(|before| before.classes.contains(&class));
+            let permit = self.permit(&state.limiter, waited);
             state.untaken = None;
             state.wake_first();
-            ask::answer(self, Some(class));
-            return Ok(self.permit(&state.limiter, waited));
+            ask::answer(self, Some(index));
+            return Ok(permit);
         }
         let now = now();
+        let classes = wants.iter().map(|want| state.limiter.class_of(want.kind));
+        let mut classes: Vec<usize> = classes.collect();
+        classes.sort_unstable();
         let waiter = Waiter {
             ticket,
             waker: cx.waker().clone(),
             asked: now,
             priority,
-            wants,
+            classes,
         };
         match position {
             Some(position) => {
                 let before = std::mem::replace(&mut state.line[position], waiter);
-                if before.wants.map(|it| it.is_some()) != wants.map(|it| it.is_some()) {
+                if before.classes != state.line[position].classes {
                     state.wake_first();
                 }
             }
@@ -145,6 +151,7 @@ impl SharedLimiter {
         state.line.is_empty().then_some(())?;
         let class = state.limiter.class_of(kind);
         let want = Want {
+            kind,
             is_full: false,
             is_unmerged: true,
         };
@@ -181,7 +188,7 @@ impl SharedLimiter {
         self.lock().limiter.align(origin);
     }
 
-    pub(super) fn with<T>(&self, look: impl FnOnce(&Limiter) -> T) -> T {
+    pub(crate) fn with<T>(&self, look: impl FnOnce(&Limiter) -> T) -> T {
         look(&self.lock().limiter)
     }
 
@@ -198,7 +205,7 @@ impl SharedLimiter {
 impl Waiter {
     /// Whether it goes before one behind it that wants a permit of this `class`.
     fn holds_up(&self, class: usize, priority: Option<u8>) -> bool {
-        self.wants[class].is_some() || priority.is_some() && self.priority > priority
+        self.classes.contains(&class) || priority.is_some() && self.priority > priority
     }
 }
 
@@ -227,8 +234,8 @@ impl State {
             return;
         }
         let now = now();
-        let mut wanted = (0..CLASSES).filter(|class| self.line[0].wants[*class].is_some());
-        if !wanted.any(|class| self.limiter.select(class, None).is_free(now)) {
+        let mut wanted = self.line[0].classes.iter();
+        if !wanted.any(|class| self.limiter.select(*class, None).is_free(now)) {
             self.untaken = None;
             return;
         }
@@ -243,19 +250,19 @@ impl State {
 
     /// Wakes whoever is first for each class.
     fn wake_first(&mut self) {
-        if self.line.is_empty() {
-            return;
-        }
-        let last = self.limiter.classes() - 1;
-        let cheap = self.limiter.has_cheap_class().then_some(CHEAP);
-        for class in (0..=last).chain(cheap) {
-            // Under two limits, a waiter may name classes that only the other one has.
-            let named = class..if class == last { CHEAP } else { class + 1 };
-            let wants = |it: &&Waiter| it.wants[named.clone()].iter().any(Option::is_some);
-            if let Some(first) = self.line.iter().find(wants)
-                && self.limiter.select(class, None).is_worth_asking()
-            {
-                first.waker.wake_by_ref();
+        let mut seen = Vec::new();
+        for waiter in &self.line {
+            for class in &waiter.classes {
+                if seen.contains(class) {
+                    continue;
+                }
+                seen.push(*class);
+                if self.limiter.select(*class, None).is_worth_asking() {
+                    waiter.waker.wake_by_ref();
+                }
+            }
+            if !self.limiter.has_several_classes() {
+                return;
             }
         }
     }
@@ -281,7 +288,7 @@ impl Permit {
             let mut state = shared.lock();
             // Whoever stands in the line for a permit waits behind this batch, too.
             let behind = if state.limiter.has_several_classes() {
-                let wants = |waiter: &&Waiter| waiter.wants[self.class].is_some();
+                let wants = |waiter: &&Waiter| waiter.classes.contains(&self.class);
                 state.line.iter().filter(wants).count()
             } else {
                 state.line.len()
@@ -289,9 +296,8 @@ impl Permit {
             let backlog = backlog.max(behind as u64);
             let held_back = HeldBack::of(refused, self.waited);
             let limiter = state.limiter.select(self.class, None);
-            let mut sent = limiter.sent(now, entries, held_back, backlog);
-            sent.kind = kind;
-            self.sent = Some(sent.with_patience(patience));
+            let sent = limiter.sent(now, entries, held_back, backlog);
+            self.sent = Some(sent.with_kind(kind).with_patience(patience));
             // Whoever asked before could not be told yet when this batch will be late.
             state.wake_first();
         }

@@ -1,0 +1,380 @@
+//! Decides when a batch leaves and what it holds. PURE.
+//!
+//! The scheduler owns the windows of all partitions of one upstream. Its driver repeats four steps:
+//!
+//! 1. [`push`](Scheduler::push) what has arrived;
+//! 2. [`poll`](Scheduler::poll) for the permits to ask for, the entries to shed and the time to sleep;
+//! 3. [`seal`](Scheduler::seal) a window when the limit grants its permit, and send the batch;
+//! 4. [`finish`](Scheduler::finish) the batch when it ends.
+//!
+//! The worker drives it on tokio. Observe mode and the simulator drive it through `standalone.rs`.
+
+use std::{
+    collections::BTreeMap,
+    hash::Hash,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use super::{
+    Held, LatencyEstimate, PartitionLimit, Sealed, Weight, Window, WindowSettings,
+    ceiling::Verdicts,
+    flows::FLOWS,
+    merging::{Merging, NotMerging},
+    pace::{Pace, UpstreamState},
+    partitions::Partitions,
+    queue::Queue,
+    shed::Refusals,
+    weight::Scale,
+    window::{Caller, ClosedBy},
+};
+use crate::limit::{BatchSize, ClassState, Kind, LimitState, Want};
+
+mod poll;
+
+pub(super) use poll::Next;
+
+/// What a policy says about partitions `K` and their entries `T`. The methods are those of
+/// [`Coalesce`](super::Coalesce), which needs bounds that only a task has to meet.
+pub trait Windowing<K: Clone, T> {
+    /// The bounds of a partition's window.
+    fn window(&self, partition: &K) -> WindowSettings;
+
+    /// The longest that its entries may wait.
+    fn max_wait(&self, partition: &K) -> Duration;
+
+    /// Its index among the queue's kinds.
+    fn kind(&self, _partition: &K) -> usize {
+        0
+    }
+
+    /// The flow with which it takes turns.
+    fn flow(&self, _partition: &K) -> u8 {
+        0
+    }
+
+    /// How long its batches may take.
+    fn timeout(&self, _partition: &K) -> Option<Duration> {
+        None
+    }
+
+    /// What bounds the number of partitions like it.
+    fn partition_limit(&self, _partition: &K) -> Option<PartitionLimit<K>> {
+        None
+    }
+
+    /// A copy of it that keeps no request alive.
+    fn detached(&self, partition: &K) -> K {
+        partition.clone()
+    }
+
+    /// Hashes of the entry's keys that may occur only once in a batch.
+    fn keys<'a>(&self, _entry: &'a T) -> &'a [u64] {
+        &[]
+    }
+
+    /// The most entries and bytes of a batch that this entry leads.
+    fn bounds(&self, _entry: &T) -> (u32, usize) {
+        (u32::MAX, usize::MAX)
+    }
+
+    /// Whether the entry's caller still waits.
+    fn caller(&self, _entry: &T, _now: Instant) -> Caller {
+        Caller::Waiting
+    }
+}
+
+/// What the scheduler knows of one of the limit's classes of calls.
+#[derive(Debug, Default)]
+struct Class {
+    limit: ClassState,
+    upstream: UpstreamState,
+    pace: Pace,
+    /// Entries in its windows.
+    waiting: u64,
+    /// Whether it has had to wait for a permit since it last had no window that was due.
+    is_held: bool,
+}
+
+/// The window that leaves with the next permit of its class.
+#[derive(Debug)]
+struct Candidate<K> {
+    partition: K,
+    class: usize,
+    closed_by: ClosedBy,
+    want: Want,
+}
+
+/// A sealed window. If it had an entry left to send, the batch is in flight from now on.
+#[derive(Debug)]
+pub(super) struct Departure<K> {
+    pub(super) partition: K,
+    pub(super) class: usize,
+    pub(super) kind: Kind,
+    pub(super) closed_by: ClosedBy,
+    /// When the batch began to wait for its permit.
+    pub(super) asked: Instant,
+    /// Entries that wait behind it.
+    pub(super) backlog: u64,
+    /// Whether callers are being turned away.
+    pub(super) refused: bool,
+}
+
+/// A batch that has ended.
+#[derive(Debug)]
+pub(super) struct Finished<K> {
+    pub(super) partition: K,
+    pub(super) class: usize,
+    pub(super) verdicts: Verdicts,
+    pub(super) sent: Instant,
+    /// From handing over to the answer; `None` if the batch failed or was sent again.
+    pub(super) rtt: Option<Duration>,
+}
+
+/// The windows in front of one upstream.
+#[derive(Debug)]
+pub(super) struct Scheduler<K, T> {
+    /// Callers count their entries in, and the scheduler counts them out.
+    queue: Arc<Queue>,
+    windows: Partitions<K, T>,
+    limit: LimitState,
+    classes: BTreeMap<usize, Class>,
+    /// One for each class that has a window due, in the order of their turns.
+    candidates: Vec<Candidate<K>>,
+    /// Since when there has been a candidate without a break.
+    due_since: Option<Instant>,
+    is_draining: bool,
+    refusals: Refusals,
+    /// Whether the last batch came from a busy window (`schedule.rs`).
+    after_busy: bool,
+    /// When each flow last sent a batch.
+    served: Box<[Option<Instant>; FLOWS]>,
+    merging: Merging,
+}
+
+impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
+    pub(super) fn new(queue: Arc<Queue>) -> Self {
+        Self {
+            queue,
+            windows: Partitions::default(),
+            limit: LimitState::default(),
+            classes: BTreeMap::new(),
+            candidates: Vec::new(),
+            due_since: None,
+            is_draining: false,
+            refusals: Refusals::default(),
+            after_busy: false,
+            served: Box::new([None; FLOWS]),
+            merging: Merging::default(),
+        }
+    }
+
+    /// The driver copies the limit's state here before each poll.
+    pub(super) const fn limit_mut(&mut self) -> &mut LimitState {
+        &mut self.limit
+    }
+
+    /// Adds an entry to its window. Returns whether its partition found no room, so that it leaves
+    /// by itself.
+    pub(super) fn push(
+        &mut self,
+        rules: &impl Windowing<K, T>,
+        partition: &K,
+        held: Held<T>,
+    ) -> bool {
+        let (window, is_overflow) = match self.windows.window_mut(partition) {
+            Some(window) => (window, false),
+            None => self.open(rules, partition, held.weight),
+        };
+        let (kind, entries) = (window.kind, held.weight.entries);
+        window.push(held);
+        let class = self.classes.entry(self.limit.class_of(kind)).or_default();
+        class.waiting += u64::from(entries);
+        is_overflow
+    }
+
+    /// The window for an entry of this `weight` whose partition has none, and whether it is the one
+    /// for overflow.
+    #[cold]
+    fn open(
+        &mut self,
+        rules: &impl Windowing<K, T>,
+        partition: &K,
+        weight: Weight,
+    ) -> (&mut Window<T>, bool) {
+        let queue = &self.queue;
+        let share = |of: &K| queue.share(rules.kind(of), rules.flow(of));
+        let (owner, is_overflow) = self.windows.open(
+            rules.detached(partition),
+            |partition| rules.partition_limit(partition),
+            |partition| {
+                let mut window = Window::new(rules.window(partition)).with_share(share(partition));
+                window.kind = queue.limit_kind(rules.kind(partition), partition);
+                window
+            },
+        );
+        if is_overflow {
+            // It leaves by itself, so it counts as a whole batch.
+            let scale = |of| Scale::of(&rules.window(of));
+            let amount = |of| scale(of).amount(weight).of_flow(share(of).flow);
+            queue.enqueued(rules.kind(&owner), amount(&owner));
+            queue.dequeued(rules.kind(partition), amount(partition));
+        }
+        let window = self.windows.window_mut(&owner);
+        (window.expect("it was just opened"), is_overflow)
+    }
+
+    /// The permits that the last poll asks for.
+    pub(super) fn wants(&self) -> impl Iterator<Item = Want> {
+        self.candidates.iter().map(|candidate| candidate.want)
+    }
+
+    /// The limit granted none of them.
+    pub(super) fn on_denied(&mut self) {
+        let mut longest = None;
+        for candidate in &self.candidates {
+            let class = self.classes.entry(candidate.class).or_default();
+            class.is_held = true;
+            if !class.limit.is_rising {
+                longest = longest.max(class.pace.spacing_of(class.upstream.in_flight));
+            }
+        }
+        self.queue.set_spacing(longest);
+    }
+
+    /// The limit granted the permit with this index among the [wants](Self::wants): cuts its batch
+    /// into the emptied `sealed`. `size` returns what the limit allows a batch of a kind, given the
+    /// entries that wait in its class and its callers' timeout.
+    pub(super) fn seal(
+        &mut self,
+        now: Instant,
+        rules: &impl Windowing<K, T>,
+        granted: usize,
+        size: impl FnOnce(Kind, u64, Option<Duration>) -> Option<BatchSize>,
+        sealed: &mut Sealed<T>,
+    ) -> Departure<K> {
+        let Candidate {
+            partition,
+            class: number,
+            closed_by,
+            ..
+        } = self.candidates.swap_remove(granted);
+        self.candidates.clear();
+        let class = self.classes.entry(number).or_default();
+        let window = self.windows.window_mut(&partition);
+        let window = window.expect("a window that is due is kept until it is sealed");
+        self.after_busy = window.cut_short().is_some();
+        self.served[usize::from(window.share().flow)] = Some(now);
+
+        // Nothing is shed while a permit is free, or before the upstream has shown a queue.
+        let estimate = if class.is_held && !class.limit.is_rising {
+            window.in_flight.estimate(now)
+        } else {
+            LatencyEstimate::default()
+        };
+        let (waited, kind) = (window.waits(), window.kind);
+        window.bound_by(|entry| rules.bounds(entry));
+        let is_spread = window.size_by(|timeout| {
+            let timeout = timeout.into_iter().chain(rules.timeout(&partition)).min();
+            size(kind, class.waiting, timeout)
+        });
+        window.seal_into(
+            sealed,
+            now,
+            &estimate,
+            |entry| rules.caller(entry, now),
+            |entry| rules.keys(entry),
+        );
+
+        let method = rules.kind(&partition);
+        self.queue.dequeued(method, waited - window.waits());
+        self.queue.sealed(method, sealed);
+        let why_not = match sealed.entries.len() {
+            2.. => None,
+            _ if class.limit.is_open => Some(NotMerging::NoQueue),
+            _ if window.full_entries() <= sealed.count => Some(NotMerging::Bounded),
+            _ => Some(NotMerging::NoCompany),
+        };
+        self.queue.note_merging(method, why_not);
+        self.merging.leaves(sealed.entries.len());
+
+        let backlog = if self.limit.has_classes() {
+            let gone = waited.entries - if is_spread { 0 } else { window.count() };
+            class.waiting.saturating_sub(gone)
+        } else {
+            self.queue.backlog()
+        };
+        let mut refused = false;
+        if !sealed.entries.is_empty() {
+            let has_refused = self.queue.has_refused();
+            refused = self.refusals.leaves(has_refused, class.upstream.in_flight);
+            class.upstream.last_sent = Some(now);
+            class.upstream.in_flight += 1;
+            window.in_flight.send(now);
+            self.queue.batch_left();
+        }
+        self.windows.taken();
+        let oldest = sealed.entries.first().map_or(now, |held| held.arrived);
+        Departure {
+            partition,
+            class: number,
+            kind,
+            closed_by,
+            asked: self.due_since.unwrap_or(now).max(oldest).min(now),
+            backlog,
+            refused,
+        }
+    }
+
+    pub(super) fn finish(
+        &mut self,
+        now: Instant,
+        rules: &impl Windowing<K, T>,
+        finished: &Finished<K>,
+    ) {
+        let Class { upstream, pace, .. } = self.classes.entry(finished.class).or_default();
+        upstream.in_flight -= 1;
+        self.queue.batch_ended();
+        pace.finished(now, finished.sent);
+        upstream.spacing = pace.spacing();
+        let window = self.windows.window_mut(&finished.partition);
+        let known = window.map(|window| {
+            window.ceiling.learn(now, finished.verdicts);
+            window.in_flight.end(finished.rtt)
+        });
+        if let Some(rtt) = finished.rtt {
+            // The window may have been empty, and collected since.
+            let (mean, latest) = known.unwrap_or((rtt, rtt));
+            self.queue
+                .learn(rules.kind(&finished.partition), mean, latest);
+        }
+    }
+
+    /// The process did not run for a while. That is no overload, so the entries' waits begin anew.
+    pub(super) fn restart_waits(&mut self, now: Instant) {
+        for class in self.classes.values_mut() {
+            class.pace.waits_for_rise(now);
+        }
+    }
+
+    /// No more entries will come, so none waits for company.
+    pub(super) const fn drain(&mut self) {
+        self.is_draining = true;
+    }
+
+    /// Whether it drains, and the last poll left nothing to wait for.
+    pub(super) fn is_done(&self) -> bool {
+        let is_idle = |class: &Class| class.upstream.in_flight == 0 && class.waiting == 0;
+        self.is_draining && self.classes.values().all(is_idle)
+    }
+
+    /// Takes every entry out of the windows.
+    pub(super) fn clear(&mut self, rules: &impl Windowing<K, T>, mut each: impl FnMut(T)) {
+        for (partition, window) in self.windows.iter_mut() {
+            self.queue.dequeued(rules.kind(partition), window.waits());
+            window.clear().for_each(&mut each);
+        }
+        self.windows.taken();
+        self.candidates.clear();
+    }
+}

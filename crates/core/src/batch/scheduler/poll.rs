@@ -1,0 +1,198 @@
+//! The scheduler's look at all of its windows: which of them leaves next, and until when nothing
+//! changes. PURE.
+
+use std::{hash::Hash, time::Instant};
+
+use super::{Candidate, Scheduler, Windowing};
+use crate::{
+    batch::{
+        Close, Held,
+        schedule::{Schedule, Turn},
+        settings::earlier,
+        window::Due,
+    },
+    limit::Want,
+};
+
+/// What the windows need next.
+#[derive(Debug)]
+pub(crate) struct Next<K, T> {
+    /// The priority of the [permits to ask for](Scheduler::wants); `None` if no window is due.
+    pub(crate) priority: Option<u8>,
+    /// The entries that have waited too long, by partition.
+    pub(crate) overdue: Vec<(K, Vec<Held<T>>)>,
+    /// When to poll again, unless an entry arrives or a batch ends before.
+    pub(crate) timer: Option<Instant>,
+    /// How many windows hold entries.
+    pub(crate) open: u64,
+    /// The fewest entries that would fill one of them.
+    pub(crate) room: Option<u64>,
+    /// Whether one of them closes at the upstream's pace.
+    pub(crate) is_paced: bool,
+    /// Whether the next entry may be free to leave although these are not.
+    pub(crate) may_be_passed: bool,
+}
+
+/// The windows of one class that are due.
+struct Contest<K> {
+    class: usize,
+    schedule: Schedule<(Turn, Candidate<K>)>,
+    /// The candidate counts as full if one that waits behind it is.
+    is_full: bool,
+}
+
+impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
+    /// Sheds what has waited too long, and chooses for each class the next of the windows that are due.
+    pub(crate) fn poll(&mut self, now: Instant, rules: &impl Windowing<K, T>) -> Next<K, T> {
+        self.queue.set_spreads(self.limit.spreads);
+        for (number, class) in &mut self.classes {
+            class.limit = self.limit.class(*number);
+            class.waiting = 0;
+            if class.limit.is_rising {
+                class.pace.waits_for_rise(now);
+            }
+        }
+        let mut next = Next {
+            priority: None,
+            overdue: Vec::new(),
+            timer: None,
+            open: 0,
+            room: None,
+            is_paced: false,
+            may_be_passed: self.limit.has_classes(),
+        };
+        let contests = self.look(now, rules, &mut next);
+        if !next.overdue.is_empty() {
+            self.windows.taken();
+        }
+        self.queue.set_unmerged(self.merging.is_futile());
+        next.timer = earlier(next.timer, self.merging.until());
+        next.priority = self.choose(contests);
+        if next.priority.is_some() {
+            self.due_since.get_or_insert(now);
+        } else {
+            self.due_since = None;
+            // No window waits for a permit, so what is queued counts as free to leave.
+            self.queue.set_spacing(None);
+        }
+        next
+    }
+
+    /// Visits every window that holds entries. Returns those that are due.
+    fn look(
+        &mut self,
+        now: Instant,
+        rules: &impl Windowing<K, T>,
+        next: &mut Next<K, T>,
+    ) -> Vec<Contest<K>> {
+        let mut contests: Vec<Contest<K>> = Vec::new();
+        let (mut lone, mut mergeable) = (0, 0);
+        let is_futile = self.merging.is_futile();
+        for (partition, window) in self.windows.iter_mut() {
+            let Some(oldest) = window.oldest() else {
+                continue;
+            };
+            let number = self.limit.class_of(window.kind);
+            let class = self.classes.entry(number).or_default();
+            let method = rules.kind(partition);
+            let max_wait = self.queue.longest_wait(method, rules.max_wait(partition));
+            if class.pace.overdue_at(oldest, max_wait) <= now {
+                let waited = window.waits();
+                let overdue = window.overdue(now, max_wait);
+                self.queue.dequeued(method, waited - window.waits());
+                next.overdue.push((partition.clone(), overdue));
+            }
+            let Some(oldest) = window.oldest() else {
+                continue;
+            };
+            next.timer = earlier(next.timer, Some(class.pace.overdue_at(oldest, max_wait)));
+            next.open += 1;
+            next.room = next.room.into_iter().chain([window.room()]).min();
+            next.is_paced |= window.closes() == Close::Adaptive;
+            class.waiting += window.count();
+            if let Some(is_lone) = window.is_lone() {
+                mergeable += window.count();
+                lone += window.count() * u64::from(is_lone);
+            }
+
+            let mut upstream = class.upstream;
+            upstream.draining = self.is_draining;
+            if is_futile || class.limit.is_open {
+                // Windows wait for company no more than they do in front of an idle upstream.
+                upstream.in_flight = 0;
+            }
+            let closed_by = match window.due(now, &upstream) {
+                Due::Now(closed_by) => closed_by,
+                Due::At(at) => {
+                    next.timer = earlier(next.timer, Some(at));
+                    continue;
+                }
+                Due::Never => continue,
+            };
+
+            // Not the oldest entry: it may have to wait for its key, however many batches leave.
+            let mut since = window.leader().unwrap_or(oldest);
+            if self.limit.has_classes() {
+                // A window with a backlog takes turns with the others.
+                since = since.max(window.served.unwrap_or(since));
+            }
+            let share = window.share();
+            let turn = Turn::new(since, self.served[usize::from(share.flow)]);
+            let candidate = || Candidate {
+                partition: partition.clone(),
+                class: number,
+                closed_by,
+                want: Want {
+                    kind: window.kind,
+                    is_full: false,
+                    is_unmerged: window.is_lone().is_none(),
+                },
+            };
+            let contest = contest_of(&mut contests, number);
+            contest.is_full |= window.room() == 0;
+            let schedule = &mut contest.schedule;
+            schedule.add(share.priority, turn, window.cut_short(), || {
+                (turn, candidate())
+            });
+        }
+        self.merging.look(now, lone, mergeable);
+        contests
+    }
+
+    /// Makes candidates of the winners that have the highest priority, and returns that priority.
+    fn choose(&mut self, contests: Vec<Contest<K>>) -> Option<u8> {
+        for (number, class) in &mut self.classes {
+            class.is_held &= contests.iter().any(|contest| contest.class == *number);
+        }
+        let priorities = contests.iter().map(|contest| contest.schedule.priority());
+        let priority = priorities.max();
+        let mut winners = Vec::new();
+        for contest in contests {
+            if Some(contest.schedule.priority()) == priority
+                && let Some((turn, mut candidate)) = contest.schedule.next(self.after_busy)
+            {
+                candidate.want.is_full = contest.is_full;
+                candidate.want.is_unmerged |= self.merging.is_futile();
+                winners.push((turn, candidate));
+            }
+        }
+        winners.sort_by_key(|(turn, _)| *turn);
+        self.candidates.clear();
+        let winners = winners.into_iter().map(|(_, candidate)| candidate);
+        self.candidates.extend(winners);
+        priority
+    }
+}
+
+fn contest_of<K>(contests: &mut Vec<Contest<K>>, class: usize) -> &mut Contest<K> {
+    let known = contests.iter().position(|contest| contest.class == class);
+    let place = known.unwrap_or_else(|| {
+        contests.push(Contest {
+            class,
+            schedule: Schedule::new(),
+            is_full: false,
+        });
+        contests.len() - 1
+    });
+    &mut contests[place]
+}

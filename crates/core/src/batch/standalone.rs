@@ -1,0 +1,213 @@
+//! A scheduler with a limiter of its own, for drivers that keep their own clock: observe mode and the
+//! simulator. PURE.
+
+use std::{
+    hash::Hash,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use super::{
+    ClosedBy, Held, QueueSettings, Sealed, ShedReason,
+    ceiling::Verdicts,
+    queue::Queue,
+    scheduler::{Departure, Finished, Scheduler, Windowing},
+    settings::earlier,
+    weight::{Amount, Scale},
+};
+use crate::limit::{HeldBack, Limiter, Outcome, Sent, Want};
+
+/// What the driver has to do next.
+#[derive(Debug)]
+pub enum Step<K, T> {
+    /// Fail these entries, which have waited too long, and step again.
+    Shed(Vec<(K, Vec<Held<T>>)>),
+    /// Send the batch if there is one, fail the entries that were dropped, and step again.
+    Seal(Cut<K, T>),
+    /// Step again at this time, or when an entry arrives or a batch ends.
+    Sleep(Option<Instant>),
+}
+
+/// What was cut from a window.
+#[derive(Debug)]
+pub struct Cut<K, T> {
+    /// Whose window it was.
+    pub partition: K,
+    /// Why it closed.
+    pub closed_by: ClosedBy,
+    /// The batch, and the entries that were dropped.
+    pub sealed: Sealed<T>,
+    /// `None` if no entry was left to send.
+    pub flight: Option<Flight<K>>,
+}
+
+/// A batch in flight, to be given to [`Standalone::finish`].
+#[derive(Debug)]
+pub struct Flight<K> {
+    finished: Finished<K>,
+    sent: Sent,
+}
+
+/// Everything between a ferry's callers and its upstream, without tasks or timers.
+#[derive(Debug)]
+pub struct Standalone<K, T> {
+    queue: Arc<Queue>,
+    scheduler: Scheduler<K, T>,
+    limiter: Limiter,
+    /// Whether the last permit that was asked for was denied.
+    has_waited: bool,
+}
+
+impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
+    /// `cheap_entries` has an item for each kind of partition, which says whether a batch costs about
+    /// what one call does.
+    #[must_use]
+    pub fn new(limiter: Limiter, cheap_entries: Vec<bool>) -> Self {
+        let names = (0..cheap_entries.len()).map(|kind| kind.to_string());
+        let mut queue = Queue::new(names.collect());
+        queue.cheap_entries = cheap_entries;
+        let queue = Arc::new(queue);
+        Self {
+            scheduler: Scheduler::new(Arc::clone(&queue)),
+            queue,
+            limiter,
+            has_waited: false,
+        }
+    }
+
+    /// Its limiter.
+    #[must_use]
+    pub const fn limiter(&self) -> &Limiter {
+        &self.limiter
+    }
+
+    /// Judges an arrival as [`Batcher`](super::Batcher) does.
+    ///
+    /// # Errors
+    /// The reason why it would be refused.
+    pub fn admit(
+        &self,
+        rules: &impl Windowing<K, T>,
+        partition: &K,
+        held: &Held<T>,
+    ) -> Result<(), ShedReason> {
+        let bounds = QueueSettings {
+            max_wait: rules.max_wait(partition),
+            ..QueueSettings::default()
+        };
+        let slack = held
+            .deadline
+            .map(|deadline| deadline.saturating_duration_since(held.arrived));
+        let (kind, amount) = (rules.kind(partition), self.amount(rules, partition, held));
+        match self.queue.admit_amount(kind, amount, slack, true, bounds) {
+            Ok(_) => Ok(()),
+            Err((reason, _)) => Err(reason),
+        }
+    }
+
+    /// Adds an entry. Returns whether its partition found no room, so that it leaves by itself.
+    pub fn push(&mut self, rules: &impl Windowing<K, T>, partition: &K, held: Held<T>) -> bool {
+        let amount = self.amount(rules, partition, &held);
+        self.queue.enqueued(rules.kind(partition), amount);
+        self.scheduler.push(rules, partition, held)
+    }
+
+    fn amount(&self, rules: &impl Windowing<K, T>, partition: &K, held: &Held<T>) -> Amount {
+        let share = self
+            .queue
+            .share(rules.kind(partition), rules.flow(partition));
+        let scale = Scale::of(&rules.window(partition));
+        scale.amount(held.weight).of_flow(share.flow)
+    }
+
+    /// Polls the scheduler, and asks the limiter for the permits that it wants.
+    pub fn step(&mut self, now: Instant, rules: &impl Windowing<K, T>) -> Step<K, T> {
+        self.limiter.write_state(self.scheduler.limit_mut());
+        let next = self.scheduler.poll(now, rules);
+        if !next.overdue.is_empty() {
+            return Step::Shed(next.overdue);
+        }
+        if next.priority.is_none() {
+            self.has_waited = false;
+            return Step::Sleep(next.timer);
+        }
+        let mut timer = next.timer;
+        let take = |want: Want| match self.limiter.try_take(want, || now) {
+            Ok(()) => true,
+            Err(again) => {
+                timer = earlier(timer, again);
+                false
+            }
+        };
+        let granted = self.scheduler.wants().position(take);
+        if let Some(granted) = granted {
+            return Step::Seal(self.seal(now, rules, granted));
+        }
+        self.has_waited = true;
+        self.scheduler.on_denied();
+        Step::Sleep(timer)
+    }
+
+    fn seal(&mut self, now: Instant, rules: &impl Windowing<K, T>, granted: usize) -> Cut<K, T> {
+        let mut sealed = Sealed::default();
+        let size = |_, waiting, timeout| self.limiter.batch_size(waiting, timeout);
+        let departure = self.scheduler.seal(now, rules, granted, size, &mut sealed);
+        let has_waited = std::mem::take(&mut self.has_waited);
+        let flight = if sealed.entries.is_empty() {
+            self.limiter.release();
+            None
+        } else {
+            let held_back = HeldBack::of(departure.refused, has_waited);
+            let sent = (self.limiter).sent(now, sealed.count, held_back, departure.backlog);
+            let sent = sent.with_patience(sealed.patience());
+            Some(Flight::new(now, &departure, sent))
+        };
+        Cut {
+            partition: departure.partition,
+            closed_by: departure.closed_by,
+            sealed,
+            flight,
+        }
+    }
+
+    /// A batch has ended.
+    pub fn finish(
+        &mut self,
+        now: Instant,
+        rules: &impl Windowing<K, T>,
+        Flight { mut finished, sent }: Flight<K>,
+        outcome: Outcome,
+    ) {
+        self.limiter.answered(now, sent, outcome);
+        if outcome == Outcome::Success {
+            finished.rtt = Some(now.saturating_duration_since(finished.sent));
+        }
+        self.scheduler.finish(now, rules, &finished);
+    }
+
+    /// No more entries will come, so none waits for company.
+    pub(super) const fn drain(&mut self) {
+        self.scheduler.drain();
+    }
+}
+
+impl<K: Clone> Flight<K> {
+    fn new(now: Instant, departure: &Departure<K>, sent: Sent) -> Self {
+        Self {
+            finished: Finished {
+                partition: departure.partition.clone(),
+                class: departure.class,
+                verdicts: Verdicts::default(),
+                sent: now,
+                rtt: None,
+            },
+            sent: sent.with_kind(Some(departure.kind)),
+        }
+    }
+
+    /// For how long the batch has been in flight.
+    #[must_use]
+    pub fn age(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.finished.sent)
+    }
+}
