@@ -25,9 +25,13 @@ cargo bench --package ferry-simulator -- [FLAGS]
                       sum up ferry's own rule (for another, add --only); to run one of
                       them again: --scenario random-SEED-INDEX --seed SEED
   --write DIR         with --random: also write what is drawn as scenario files
-  --write-docs        the full evaluation: run all scenarios and rules with seeds 1
-                      to 3 (or --seeds N), and write the tables of docs/limiter.md
-                      and benches/limiter/results.md, and the plots in docs/limiter";
+  --scoreboard N      grade ferry's own rule (for others, add --only) on N drawn fleets
+                      for each row, from --seed [1] on; for one rule, list its misses
+  --write-docs        write the scoreboard of 300 seeds from 500001 on into
+                      docs/limiter.md and benches/limiter/results.md";
+
+/// The first seed of the scoreboard in the documents, and their number. No constant was tuned on these.
+const PUBLISHED: (u64, u64) = (500_001, 300);
 
 /// How to print the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +56,8 @@ pub(crate) struct Arguments {
     /// How many scenarios to draw.
     pub(crate) random: Option<u64>,
     pub(crate) write: Option<PathBuf>,
+    /// How many scenarios to draw for each row of the scoreboard.
+    pub(crate) scoreboard: Option<u64>,
     pub(crate) write_docs: bool,
     pub(crate) help: bool,
     output: Option<Output>,
@@ -74,6 +80,7 @@ impl Arguments {
                 "--oracle-cache" => arguments.oracle_cache = Some(value()?.into()),
                 "--keep-oracle" => arguments.keep_oracle = true,
                 "--random" => arguments.random = Some(number(&flag, &value()?)?),
+                "--scoreboard" => arguments.scoreboard = Some(number(&flag, &value()?)?),
                 "--write" => arguments.write = Some(value()?.into()),
                 "--direct" => arguments.direct = Some(value()?.into()),
                 "--write-docs" => arguments.write_docs = true,
@@ -108,18 +115,19 @@ impl Arguments {
         if self.write.is_some() && !drawn {
             return Err("--write: only what --random draws is written".into());
         }
-        let partly =
-            drawn || !(self.scenarios.is_empty() && self.loads.is_empty() && self.only.is_empty());
-        if self.write_docs && partly {
-            return Err("--write-docs: runs all scenarios, loads and rules".into());
+        if self.write_docs {
+            self.scoreboard.get_or_insert(PUBLISHED.1);
+            if self.seeds.is_empty() {
+                self.seeds.push(PUBLISHED.0);
+            }
         }
+        let has_plants = drawn || !(self.scenarios.is_empty() && self.loads.is_empty());
+        if self.scoreboard.is_some() && (has_plants || self.seeds.len() > 1) {
+            return Err("the scoreboard draws its own scenarios, from one --seed on".into());
+        }
+        let drawn = drawn || self.scoreboard.is_some();
         if self.seeds.is_empty() {
-            let last = match (drawn, self.write_docs) {
-                (true, _) => 1,
-                (_, true) => 3,
-                _ => 5,
-            };
-            self.seeds = (1..=last).collect();
+            self.seeds = (1..=if drawn { 1 } else { 5 }).collect();
         }
         if drawn && self.only.is_empty() {
             self.only.push("little".into());
@@ -183,10 +191,7 @@ mod tests {
             ("--scenarios", "--scenario FILE"),
             ("--random 3 --seeds 2", "by one --seed"),
             ("--write folder", "--random draws"),
-            (
-                "--write-docs --only little",
-                "all scenarios, loads and rules",
-            ),
+            ("--scoreboard 9 --seeds 2", "from one --seed"),
         ] {
             let fault = parse(flags).expect_err(flags);
             assert!(fault.contains(remedy), "{flags}: {fault}");

@@ -23,15 +23,14 @@ mod load;
 mod memory;
 mod oracle;
 mod plant;
-mod plot;
 mod probing;
 mod report;
 mod scenario;
+mod scoreboard;
 mod sim;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod timeline;
 mod trace;
 mod unseen;
 
@@ -42,6 +41,7 @@ use load::LoadShape;
 use memory::Memory;
 use report::Line;
 use scenario::Scenario;
+use scoreboard::Board;
 
 /// Does what the command line asks for. Its paths are relative to the checkout.
 pub fn run() -> ExitCode {
@@ -66,6 +66,9 @@ fn evaluate(arguments: &Arguments) -> Result<bool, String> {
     }
     if let Some(file) = &arguments.direct {
         return direct::print(file, &arguments.loads, &arguments.seeds);
+    }
+    if let Some(count) = arguments.scoreboard {
+        return scoreboard(arguments, count).map(|()| true);
     }
     let scenarios = scenarios(arguments)?;
     let all = arguments.loads.is_empty();
@@ -104,13 +107,25 @@ fn evaluate(arguments: &Arguments) -> Result<bool, String> {
         }
         tell(job, outcomes.spent, seeds.len());
     });
-    if arguments.write_docs {
-        document::write(&root(), &scenarios, &lines, &rules, &memory)?;
-    }
     if output == Output::Table {
         println!("\n{}", summary::table(&lines, &rules));
     }
     Ok(held)
+}
+
+/// Draws `count` scenarios for each row, and prints or writes their grades.
+fn scoreboard(arguments: &Arguments, count: u64) -> Result<(), String> {
+    let first = arguments.seeds[0];
+    let board = Board::draw(first..first + count, evaluate::threads(arguments.threads));
+    if arguments.write_docs {
+        return document::write(&root(), &board);
+    }
+    let rules = arguments.rules();
+    if let [rule] = rules[..] {
+        println!("{}", board.misses(rule));
+    }
+    println!("{}", board.rules(&rules));
+    Ok(())
 }
 
 /// Reads the scenarios that were asked for, or draws them.
@@ -186,7 +201,6 @@ fn line(job: &Job<'_>, rule: &'static str, figures: &[Figures], seeds: &[u64]) -
             file.strip_prefix(root()).unwrap_or(file).display(),
             job.load.name
         ),
-        is_closed: job.load.is_closed(),
     }
 }
 

@@ -14,8 +14,6 @@ pub(crate) struct Line {
     pub(crate) figures: Figures,
     pub(crate) seeds: Vec<u64>,
     pub(crate) replay: String,
-    #[serde(skip)]
-    pub(crate) is_closed: bool,
 }
 
 /// One line of JSON.
@@ -94,7 +92,6 @@ mod tests {
                 figures: Figures::default(),
                 seeds: vec![1],
                 replay: String::new(),
-                is_closed: load.is_closed(),
             });
             let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
             for name in PROMISED {

@@ -40,35 +40,3 @@ fn median(values: &[f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
-
-/// A rule's figures under each load, as a Markdown table.
-pub(crate) fn loads(lines: &[Line], rule: &str) -> String {
-    let mut table = String::from(
-        "| plant | load | throughput / oracle | latency / oracle | p99 / oracle | p99, ms | limit | oracle’s limit | s below 95 % | start, RTT | probing, % |\n\
-         |---|---|---|---|---|---|---|---|---|---|---|",
-    );
-    for line in lines.iter().filter(|line| line.algorithm == rule) {
-        let f = &line.figures;
-        // An open load sets its own pace, so there is none to reach.
-        let start = match line.is_closed {
-            true => format!("{:.0}", f.start_rtts),
-            false => String::new(),
-        };
-        let probing = f.probing_cost;
-        let probing = probing.map_or(String::new(), |cost| format!("{:.2}", cost * 100.0));
-        let _ = write!(
-            table,
-            "\n| {} | {} | {:.3} | {:.2} | {:.2} | {:.1} | {:.1} | {:.1} | {:.2} | {start} | {probing} |",
-            line.scenario,
-            line.load,
-            f.throughput_ratio,
-            f.latency_ratio,
-            f.p99_ratio,
-            f.p99_ms,
-            f.mean_limit,
-            f.oracle_limit,
-            f.seconds_below_95,
-        );
-    }
-    table
-}

@@ -4,56 +4,18 @@
 mod case;
 mod run;
 
-use std::{collections::BTreeMap, fmt, fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
-use self::{
-    case::{Case, Expect},
-    run::Made,
-};
+use self::case::{Case, Expect};
+use crate::scoreboard::Seen;
 
-/// What the callers of one load saw. Latencies are in milliseconds.
-struct Seen {
-    goodput: f64,
-    failed: f64,
-    p50: f64,
-    p99: f64,
-}
-
-impl Seen {
-    fn of(made: &[Made], from: f64, to: f64) -> Self {
-        let made = made.iter().filter(|(at, _)| (from..to).contains(at));
-        let mut took: Vec<f64> = made.clone().filter_map(|(_, took)| *took).collect();
-        took.sort_by(f64::total_cmp);
-        let at = |percent: usize| {
-            took.get(took.len() * percent / 100)
-                .map_or(f64::INFINITY, |it| it * 1e3)
-        };
-        Self {
-            goodput: took.len() as f64 / (to - from),
-            failed: 1.0 - took.len() as f64 / made.count().max(1) as f64,
-            p50: at(50),
-            p99: at(99),
-        }
-    }
-
-    fn is_as_good(&self, direct: &Self, expect: Expect) -> bool {
-        self.goodput >= expect.goodput_x.unwrap_or(0.85) * direct.goodput
-            && self.failed <= expect.failed.unwrap_or(direct.failed + 0.01)
-            && self.p50 <= expect.p50_ms.unwrap_or(1.2 * direct.p50 + 6.0)
-            && self.p99 <= expect.p99_ms.unwrap_or(1.5 * direct.p99 + 30.0)
-    }
-}
-
-impl fmt::Display for Seen {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            goodput, p50, p99, ..
-        } = self;
-        write!(
-            f,
-            "{goodput:5.0}/s, {:3.0} % failed, p50 {p50:4.0}, p99 {p99:4.0} ms",
-            self.failed * 100.0
-        )
+/// The worst figures that count as no worse than `direct`.
+fn bounds(direct: &Seen, expect: Expect) -> Seen {
+    Seen {
+        goodput: expect.goodput_x.unwrap_or(0.85) * direct.goodput,
+        failed: expect.failed.unwrap_or(direct.failed + 0.01),
+        p50_ms: expect.p50_ms.unwrap_or(1.2 * direct.p50_ms + 6.0),
+        p99_ms: expect.p99_ms.unwrap_or(1.5 * direct.p99_ms + 30.0),
     }
 }
 
@@ -72,7 +34,7 @@ pub(crate) fn compare(case: &Case, seed: u64) -> Vec<(bool, String)> {
     let loads = case.loads.iter().enumerate().map(|(at, (name, load))| {
         let [direct, own] = [&direct, &own].map(|made| Seen::of(&made[at], from, to));
         let line = format!("{name:7} seed {seed}: direct {direct}; ferry {own}");
-        (own.is_as_good(&direct, load.expect), line)
+        (own.is_within(&bounds(&direct, load.expect)), line)
     });
     loads.collect()
 }

@@ -1,0 +1,497 @@
+//! Runs a scenario in virtual time. Each sidecar is the scheduler and the limiter that ship.
+
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, VecDeque},
+    num::NonZeroU32,
+    time::{Duration, Instant},
+};
+
+use fastrand::Rng;
+use ferry_layers::{
+    batch::{Caller, Cut, Flight, Held, Standalone, Step, Weight, WindowSettings, Windowing},
+    limit::{Limiter, Outcome},
+};
+
+use super::{
+    scenario::{Load, Scenario},
+    server::{Request, Server},
+};
+use crate::plant::lognormal;
+
+/// A policy's default `batch_timeout`.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Seconds from a failed attempt to the next, and from a failed call to its caller's next.
+const RETRY_AFTER: f64 = 0.2;
+const BACK_OFF: f64 = 0.05;
+/// Seconds that a reply takes on the wire, at least and at most.
+const WIRE: (f64, f64) = (0.5e-3, 1.5e-3);
+/// Seconds from a batch's reply to its first caller, and to each further one.
+const FAN_OUT: (f64, f64) = (200e-6, 30e-6);
+/// Callers in a closed loop begin within so many seconds.
+const RAMP_UP: f64 = 0.1;
+
+/// How calls reach the upstream.
+#[derive(Clone, Copy)]
+pub(crate) enum Path<'a> {
+    Direct,
+    Sidecars {
+        limiter: &'a (dyn Fn() -> Limiter + Sync),
+        max_wait: Duration,
+    },
+}
+
+/// When a call was made, and its latency if it succeeded, in seconds.
+pub(crate) type Made = (f64, Option<f64>);
+
+/// What became of a scenario's calls.
+#[derive(Debug, Default)]
+pub(crate) struct Record {
+    /// By load.
+    pub(crate) calls: Vec<Vec<Made>>,
+    /// Entries that were sent after their callers had left.
+    pub(crate) ghosts: usize,
+}
+
+/// A method and a tenant.
+type Partition = (usize, u32);
+
+/// One attempt at a call. All times are in seconds.
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    load: usize,
+    client: usize,
+    tenant: u32,
+    /// Its cost relative to the load's mean, and the further time that it takes if it is slow.
+    scale: f64,
+    slow: f64,
+    /// When the call's first attempt began, and how many may follow this one.
+    began: f64,
+    retries: u32,
+    deadline: f64,
+    is_over: bool,
+}
+
+/// An attempt in a window.
+#[derive(Debug)]
+struct Waiting {
+    attempt: usize,
+    leaves: Instant,
+}
+
+struct Policy<'a> {
+    scenario: &'a Scenario,
+    max_wait: Duration,
+}
+
+impl Windowing<Partition, Waiting> for Policy<'_> {
+    fn window(&self, partition: &Partition) -> WindowSettings {
+        let is_limited = |load: &Load| load.limited && load.method == partition.0;
+        let mut max_entries = NonZeroU32::MIN;
+        if !self.scenario.loads.iter().any(is_limited) {
+            max_entries = NonZeroU32::new(self.scenario.max_entries).unwrap_or(max_entries);
+        }
+        WindowSettings {
+            max_entries,
+            ..WindowSettings::default()
+        }
+    }
+
+    fn max_wait(&self, _: &Partition) -> Duration {
+        self.max_wait
+    }
+
+    fn kind(&self, partition: &Partition) -> usize {
+        partition.0
+    }
+
+    fn timeout(&self, _: &Partition) -> Option<Duration> {
+        Some(BATCH_TIMEOUT)
+    }
+
+    fn caller(&self, waiting: &Waiting, now: Instant) -> Caller {
+        if waiting.leaves <= now {
+            Caller::Left
+        } else {
+            Caller::Waiting
+        }
+    }
+}
+
+struct Sidecar {
+    ferry: Standalone<Partition, Waiting>,
+    /// When it is next woken, in nanoseconds.
+    wake: u64,
+}
+
+/// A request on its way, and the sidecar that sent it.
+struct Sent {
+    attempts: Vec<usize>,
+    from: Option<(usize, Flight<Partition>)>,
+    outcome: Outcome,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Event {
+    /// The next calls of an open load arrive.
+    Arrive {
+        load: usize,
+    },
+    /// A caller of a closed load calls.
+    Call {
+        load: usize,
+        client: usize,
+    },
+    Retry {
+        attempt: usize,
+    },
+    /// The oldest attempts of a load may have run out of time.
+    Expire {
+        load: usize,
+    },
+    Reach {
+        request: usize,
+    },
+    End {
+        request: usize,
+    },
+    Wake {
+        sidecar: usize,
+    },
+}
+
+struct Fleet<'a> {
+    scenario: &'a Scenario,
+    policy: Policy<'a>,
+    origin: Instant,
+    /// In nanoseconds.
+    now: u64,
+    events: BinaryHeap<Reverse<(u64, Event)>>,
+    servers: Vec<Server>,
+    sidecars: Vec<Sidecar>,
+    attempts: Vec<Attempt>,
+    requests: Vec<Option<Sent>>,
+    /// By load: the source of its calls, and its attempts in the order of their deadlines.
+    sources: Vec<Rng>,
+    open: Vec<VecDeque<usize>>,
+    wire: Rng,
+    record: Record,
+}
+
+/// Every path gets the same arrivals for a `seed`.
+pub(crate) fn run(scenario: &Scenario, path: Path<'_>, seed: u64) -> Record {
+    let (mut rng, loads) = (Rng::with_seed(seed), &scenario.loads);
+    let pools = loads.iter().map(|load| load.pool).max().unwrap_or(0) + 1;
+    let mut fleet = Fleet {
+        scenario,
+        policy: Policy {
+            scenario,
+            max_wait: Duration::ZERO,
+        },
+        origin: Instant::now(),
+        now: 0,
+        events: BinaryHeap::new(),
+        servers: (0..pools).map(|_| Server::new(scenario.upstream)).collect(),
+        sidecars: Vec::new(),
+        attempts: Vec::new(),
+        requests: Vec::new(),
+        sources: loads.iter().map(|_| rng.fork()).collect(),
+        open: vec![VecDeque::new(); loads.len()],
+        wire: rng.fork(),
+        record: Record {
+            calls: vec![Vec::new(); loads.len()],
+            ghosts: 0,
+        },
+    };
+    if let Path::Sidecars { limiter, max_wait } = path {
+        fleet.policy.max_wait = max_wait;
+        fleet.start_sidecars(limiter, &mut rng);
+    }
+    fleet.start_loads();
+    while let Some(Reverse((at, event))) = fleet.events.pop() {
+        fleet.now = fleet.now.max(at);
+        fleet.happen(event);
+    }
+    fleet.record
+}
+
+impl Fleet<'_> {
+    fn start_sidecars(&mut self, limiter: &dyn Fn() -> Limiter, rng: &mut Rng) {
+        let scenario = self.scenario;
+        let methods = scenario.loads.iter().map(|load| load.method).max();
+        let cheap_entries = vec![scenario.cheap_entries; methods.unwrap_or(0) + 1];
+        let generations = 1 + usize::from(scenario.roll.is_some());
+        for _ in 0..scenario.ferries * generations {
+            let mut limiter = limiter();
+            let behind = Duration::from_secs_f64(rng.f64() * scenario.clocks_ms / 1e3);
+            limiter.align(self.origin - behind);
+            self.sidecars.push(Sidecar {
+                ferry: Standalone::new(limiter, cheap_entries.clone()),
+                wake: u64::MAX,
+            });
+        }
+    }
+
+    fn start_loads(&mut self) {
+        for (load, shape) in self.scenario.loads.iter().enumerate() {
+            if shape.callers == 0 {
+                self.at(shape.from_s, Event::Arrive { load });
+            }
+            for caller in 0..shape.callers {
+                let client = caller % self.scenario.ferries;
+                let begins = shape.from_s + RAMP_UP * self.sources[load].f64();
+                self.at(begins, Event::Call { load, client });
+            }
+        }
+    }
+
+    fn happen(&mut self, event: Event) {
+        match event {
+            Event::Arrive { load } => self.arrive(load),
+            Event::Call { load, client } => self.call(load, client),
+            Event::Retry { attempt } => {
+                let failed = self.attempts[attempt];
+                let retries = failed.retries - 1;
+                self.attempt(Attempt { retries, ..failed });
+            }
+            Event::Expire { load } => self.expire(load),
+            Event::Reach { request } => self.reach(request),
+            Event::End { request } => self.end(request),
+            Event::Wake { sidecar } if self.sidecars[sidecar].wake <= self.now => {
+                self.sidecars[sidecar].wake = u64::MAX;
+                self.drive(sidecar);
+            }
+            Event::Wake { .. } => {}
+        }
+    }
+
+    fn arrive(&mut self, load: usize) {
+        let (shape, now) = (&self.scenario.loads[load], self.seconds());
+        let is_on = |on_s| (now - shape.from_s) % shape.every_s < on_s;
+        if shape.on_s.is_none_or(is_on) {
+            for _ in 0..shape.burst.max(1) {
+                let client = self.sources[load].usize(..self.scenario.ferries);
+                self.call(load, client);
+            }
+        }
+        let gap = match shape.burst {
+            0 => -(1.0 - self.sources[load].f64()).ln() / shape.rate,
+            _ => shape.every_s,
+        };
+        if now + gap < shape.until_s.unwrap_or(self.scenario.seconds) {
+            self.at(now + gap, Event::Arrive { load });
+        }
+    }
+
+    fn call(&mut self, load: usize, client: usize) {
+        let (shape, began) = (&self.scenario.loads[load], self.seconds());
+        let rng = &mut self.sources[load];
+        let (slow_share, slow_ms) = shape.slow;
+        let attempt = Attempt {
+            load,
+            client,
+            tenant: shape.tenant + rng.u32(..=shape.tenants),
+            scale: lognormal(rng, shape.jitter),
+            slow: f64::from(rng.f64() < slow_share) * slow_ms / 1e3,
+            began,
+            retries: shape.attempts - 1,
+            deadline: 0.0,
+            is_over: false,
+        };
+        self.attempt(attempt);
+    }
+
+    fn attempt(&mut self, mut attempt: Attempt) {
+        let (load, number) = (attempt.load, self.attempts.len());
+        let shape = &self.scenario.loads[load];
+        attempt.deadline = self.seconds() + shape.deadline_s;
+        attempt.is_over = false;
+        self.attempts.push(attempt);
+        if self.open[load].is_empty() {
+            self.at(attempt.deadline, Event::Expire { load });
+        }
+        self.open[load].push_back(number);
+        if self.sidecars.is_empty() || shape.direct {
+            return self.send(vec![number], None);
+        }
+        let leaves = self.origin + Duration::from_nanos(nanos(attempt.deadline));
+        let held = Held {
+            entry: Waiting {
+                attempt: number,
+                leaves,
+            },
+            weight: Weight {
+                entries: 1,
+                overhead: 0,
+                bytes: 16,
+            },
+            arrived: self.instant(),
+            deadline: (!shape.untold).then_some(leaves),
+        };
+        let (sidecar, partition) = (
+            self.sidecar_of(attempt.client),
+            (shape.method, attempt.tenant),
+        );
+        let ferry = &mut self.sidecars[sidecar].ferry;
+        if ferry.admit(&self.policy, &partition, &held).is_err() {
+            return self.answer(number, self.seconds(), false);
+        }
+        ferry.push(&self.policy, &partition, held);
+        self.drive(sidecar);
+    }
+
+    fn sidecar_of(&self, client: usize) -> usize {
+        let has_rolled =
+            |(first, every): (f64, f64)| self.seconds() >= first + client as f64 * every;
+        client + self.scenario.ferries * usize::from(self.scenario.roll.is_some_and(has_rolled))
+    }
+
+    fn expire(&mut self, load: usize) {
+        while let Some(&number) = self.open[load].front() {
+            let attempt = self.attempts[number];
+            if !attempt.is_over && nanos(attempt.deadline) > self.now {
+                return self.at(attempt.deadline, Event::Expire { load });
+            }
+            self.open[load].pop_front();
+            self.answer(number, self.seconds(), false);
+        }
+    }
+
+    /// Does what the sidecar's scheduler asks for, until it sleeps.
+    fn drive(&mut self, sidecar: usize) {
+        loop {
+            // As in reality, no two batches leave at the same moment.
+            self.now += 1;
+            let now = self.instant();
+            match self.sidecars[sidecar].ferry.step(now, &self.policy) {
+                Step::Shed(overdue) => {
+                    for held in overdue.into_iter().flat_map(|(_, held)| held) {
+                        self.answer(held.entry.attempt, self.seconds(), false);
+                    }
+                }
+                Step::Seal(cut) => self.depart(sidecar, cut),
+                Step::Sleep(None) => return,
+                Step::Sleep(Some(at)) => {
+                    let at = (at - self.origin).as_nanos() as u64;
+                    if at < self.sidecars[sidecar].wake {
+                        self.sidecars[sidecar].wake = at;
+                        self.events.push(Reverse((at, Event::Wake { sidecar })));
+                    }
+                    return;
+                }
+            }
+        }
+    }
+
+    fn depart(&mut self, sidecar: usize, Cut { sealed, flight, .. }: Cut<Partition, Waiting>) {
+        for held in sealed.doomed {
+            self.answer(held.entry.attempt, self.seconds(), false);
+        }
+        let (now, entries) = (self.instant(), sealed.entries.iter());
+        let ghosts = entries.clone().filter(|held| held.entry.leaves <= now);
+        self.record.ghosts += ghosts.count();
+        if let Some(flight) = flight {
+            let attempts = entries.map(|held| held.entry.attempt).collect();
+            self.send(attempts, Some((sidecar, flight)));
+        }
+    }
+
+    fn send(&mut self, attempts: Vec<usize>, from: Option<(usize, Flight<Partition>)>) {
+        let request = self.requests.len();
+        self.requests.push(Some(Sent {
+            attempts,
+            from,
+            outcome: Outcome::Success,
+        }));
+        let reorder = self.scenario.upstream.reorder_ms / 1e3;
+        if reorder == 0.0 {
+            return self.reach(request);
+        }
+        let reaches = self.seconds() + reorder * self.wire.f64();
+        self.at(reaches, Event::Reach { request });
+    }
+
+    fn reach(&mut self, request: usize) {
+        let now = self.seconds();
+        let sent = self.requests[request].as_mut().expect("it has not ended");
+        let first = self.attempts[sent.attempts[0]];
+        let shape = &self.scenario.loads[first.load];
+        let mut work = Request {
+            entries: sent.attempts.len(),
+            fixed: shape.fixed_ms * first.scale / 1e3,
+            ..Request::default()
+        };
+        let mut slow: f64 = 0.0;
+        for attempt in sent.attempts.iter().map(|number| self.attempts[*number]) {
+            work.variable += self.scenario.loads[attempt.load].entry_ms * attempt.scale / 1e3;
+            work.deadline = work.deadline.max(attempt.deadline);
+            slow = slow.max(attempt.slow);
+        }
+        work.variable += slow;
+        let done = if shape.refused {
+            None
+        } else {
+            self.servers[shape.pool].book(now, work)
+        };
+        let wire = WIRE.0 + (WIRE.1 - WIRE.0) * self.wire.f64();
+        let ends = done.unwrap_or(now) + self.scenario.upstream.net_ms / 1e3 + wire;
+        if ends > work.deadline {
+            sent.outcome = Outcome::TimedOut;
+        } else if done.is_none() {
+            sent.outcome = Outcome::Exhausted;
+        }
+        self.at(ends.min(work.deadline), Event::End { request });
+    }
+
+    fn end(&mut self, request: usize) {
+        let sent = self.requests[request].take().expect("it ends once");
+        for (place, attempt) in sent.attempts.into_iter().enumerate() {
+            let at = self.seconds() + FAN_OUT.0 + FAN_OUT.1 * place as f64;
+            self.answer(attempt, at, sent.outcome == Outcome::Success);
+        }
+        if let Some((sidecar, flight)) = sent.from {
+            let now = self.instant();
+            let ferry = &mut self.sidecars[sidecar].ferry;
+            ferry.finish(now, &self.policy, flight, sent.outcome);
+            self.drive(sidecar);
+        }
+    }
+
+    /// Ends an attempt `at` this second, unless it has ended.
+    fn answer(&mut self, number: usize, at: f64, is_ok: bool) {
+        let attempt = self.attempts[number];
+        if std::mem::replace(&mut self.attempts[number].is_over, true) {
+            return;
+        }
+        let is_ok = is_ok && at <= attempt.deadline;
+        if !is_ok && attempt.retries > 0 {
+            return self.at(at + RETRY_AFTER, Event::Retry { attempt: number });
+        }
+        let Attempt { load, client, .. } = attempt;
+        if attempt.slow == 0.0 {
+            let latency = is_ok.then_some(at - attempt.began);
+            self.record.calls[load].push((attempt.began, latency));
+        }
+        let shape = &self.scenario.loads[load];
+        if shape.callers > 0 && at < shape.until_s.unwrap_or(self.scenario.seconds) {
+            let pause = if is_ok { 0.0 } else { BACK_OFF };
+            self.at(at + pause, Event::Call { load, client });
+        }
+    }
+
+    fn instant(&self) -> Instant {
+        self.origin + Duration::from_nanos(self.now)
+    }
+
+    fn seconds(&self) -> f64 {
+        self.now as f64 / 1e9
+    }
+
+    fn at(&mut self, second: f64, event: Event) {
+        self.events.push(Reverse((nanos(second), event)));
+    }
+}
+
+fn nanos(seconds: f64) -> u64 {
+    (seconds * 1e9) as u64
+}

@@ -1,0 +1,141 @@
+//! A fleet of sidecars, its loads and their upstream.
+
+use serde::Deserialize;
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Scenario {
+    pub(crate) about: String,
+    /// How many clients there are, each with its sidecar.
+    pub(crate) ferries: usize,
+    pub(crate) max_entries: u32,
+    /// Whether the policy says that entries are cheap.
+    pub(crate) cheap_entries: bool,
+    /// From the first second on, a client changes to a new sidecar at intervals of the second.
+    pub(crate) roll: Option<(f64, f64)>,
+    /// The sidecars' clocks are up to this far apart.
+    pub(crate) clocks_ms: f64,
+    pub(crate) upstream: Upstream,
+    /// The first is graded.
+    pub(crate) loads: Vec<Load>,
+    pub(crate) seconds: f64,
+}
+
+impl Default for Scenario {
+    fn default() -> Self {
+        Self {
+            about: String::new(),
+            ferries: 1,
+            max_entries: 500,
+            cheap_entries: false,
+            roll: None,
+            clocks_ms: 0.0,
+            upstream: Upstream::default(),
+            loads: Vec::new(),
+            seconds: 15.0,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Upstream {
+    /// `None` for as many as there are requests.
+    pub(crate) workers: Option<usize>,
+    pub(crate) net_ms: f64,
+    /// Whether it works on after the callers have left.
+    pub(crate) finishes: bool,
+    /// Whether all requests that wait share the next fixed cost, as in a group commit.
+    pub(crate) group: bool,
+    /// It refuses requests beyond so many.
+    pub(crate) holds: Option<usize>,
+    /// Its first pause, their length and their interval, in seconds.
+    pub(crate) pause: Option<(f64, f64, f64)>,
+    /// Quotas, beyond which it refuses.
+    pub(crate) requests_per_s: Option<f64>,
+    pub(crate) entries_per_s: Option<f64>,
+    /// Requests are delayed by up to this much on their way, and so pass each other.
+    pub(crate) reorder_ms: f64,
+}
+
+/// The calls of one kind.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Load {
+    /// Calls share batches if their methods and tenants are equal.
+    pub(crate) method: usize,
+    pub(crate) tenant: u32,
+    /// Each call draws one of so many further tenants.
+    pub(crate) tenants: u32,
+    /// Its method has no batch form.
+    pub(crate) limited: bool,
+    /// Its clients have no sidecars.
+    pub(crate) direct: bool,
+    /// Each pool has workers of its own.
+    pub(crate) pool: usize,
+    /// All of its calls get RESOURCE_EXHAUSTED.
+    pub(crate) refused: bool,
+    /// Arrivals of the whole fleet: a closed loop, bursts, or a Poisson process that may come in waves.
+    pub(crate) callers: usize,
+    pub(crate) burst: usize,
+    pub(crate) rate: f64,
+    pub(crate) on_s: Option<f64>,
+    pub(crate) every_s: f64,
+    pub(crate) from_s: f64,
+    pub(crate) until_s: Option<f64>,
+    /// A request takes `fixed_ms`, plus `entry_ms` for each entry, with lognormal `jitter`.
+    pub(crate) fixed_ms: f64,
+    pub(crate) entry_ms: f64,
+    pub(crate) jitter: f64,
+    /// The share of calls that are slow, and by how many milliseconds. They are not graded.
+    pub(crate) slow: (f64, f64),
+    /// For each of its attempts.
+    pub(crate) deadline_s: f64,
+    pub(crate) attempts: u32,
+    /// Whether clients send no deadline, and only cancel.
+    pub(crate) untold: bool,
+}
+
+impl Default for Load {
+    fn default() -> Self {
+        Self {
+            method: 0,
+            tenant: 0,
+            tenants: 0,
+            limited: false,
+            direct: false,
+            pool: 0,
+            refused: false,
+            callers: 0,
+            burst: 0,
+            rate: 0.0,
+            on_s: None,
+            every_s: 0.0,
+            from_s: 0.0,
+            until_s: None,
+            fixed_ms: 0.0,
+            entry_ms: 0.0,
+            jitter: 0.1,
+            slow: (0.0, 0.0),
+            deadline_s: 3.0,
+            attempts: 1,
+            untold: false,
+        }
+    }
+}
+
+impl Load {
+    /// What a single call takes.
+    pub(crate) fn service_ms(&self) -> f64 {
+        self.fixed_ms + self.entry_ms
+    }
+
+    /// The same load with all costs multiplied by `factor`.
+    pub(crate) fn scaled(self, factor: f64) -> Self {
+        Self {
+            fixed_ms: self.fixed_ms * factor,
+            entry_ms: self.entry_ms * factor,
+            ..self
+        }
+    }
+}

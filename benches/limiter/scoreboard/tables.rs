@@ -1,0 +1,63 @@
+//! The scoreboard as Markdown: rules side by side, and the default rule without each mechanism.
+
+use std::{fmt::Write as _, ops::Range};
+
+use super::{Contender, Drawn, Row, draw, score};
+use crate::anchors;
+
+/// The scenarios of all rows.
+pub(crate) struct Board {
+    seeds: Range<u64>,
+    rows: Vec<Vec<Drawn>>,
+    threads: usize,
+}
+
+impl Board {
+    pub(crate) fn draw(seeds: Range<u64>, threads: usize) -> Self {
+        let rows = Row::ALL.map(|row| draw(row, seeds.clone(), threads));
+        Self {
+            seeds,
+            rows: rows.into(),
+            threads,
+        }
+    }
+
+    fn heading(&self, subject: &str) -> String {
+        let (first, last) = (self.seeds.start, self.seeds.end - 1);
+        let names = Row::ALL.map(Row::name).join(" | ");
+        let rule = "---|".repeat(Row::ALL.len() + 1);
+        format!(
+            "Per cent good / collapsed, on seeds {first} to {last}:\n\n| {subject} | {names} |\n|{rule}"
+        )
+    }
+
+    fn line(&self, name: &str, limiter: Option<Contender<'_>>) -> String {
+        let mut line = format!("\n| {name} |");
+        for row in &self.rows {
+            _ = write!(line, " {} |", score(row, limiter, self.threads));
+        }
+        line
+    }
+
+    /// Direct calls, a fixed limit of 1, and the rules with these `names`.
+    pub(crate) fn rules(&self, names: &[&str]) -> String {
+        let mut table = self.heading("rule");
+        table += &self.line("direct calls", None);
+        table += &self.line("`fixed`, 1", Some(&|| anchors::fixed(1)));
+        for name in names {
+            table += &self.line(&format!("`{name}`"), Some(&|| anchors::limiter(name)));
+        }
+        table
+    }
+
+    /// A line for each scenario in which the rule of this `name` is not good.
+    pub(crate) fn misses(&self, name: &str) -> String {
+        let mut lines = String::new();
+        for (row, drawn) in Row::ALL.iter().zip(&self.rows) {
+            for miss in score(drawn, Some(&|| anchors::limiter(name)), self.threads).misses {
+                _ = writeln!(lines, "{} {miss}", row.name());
+            }
+        }
+        lines
+    }
+}
