@@ -10,7 +10,6 @@ mod readiness;
 mod reflection;
 mod sidecar;
 mod sockets;
-mod time_of_day;
 mod upstreams;
 
 use std::{

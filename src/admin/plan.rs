@@ -14,7 +14,7 @@ use ferry_layers::batch::NotMerging;
 use ferry_policy::{self as policy, Mode};
 use ferry_proxy::{
     breaker::Breakers,
-    telemetry::{Forecast, ObservedCounts, SeparatingKey, reasons},
+    telemetry::{Forecast, LingerForecast, ObservedCounts, SeparatingKey, reasons},
 };
 use serde::{Serialize, Serializer};
 
@@ -35,6 +35,8 @@ pub(crate) struct MethodCounts {
     pub(crate) observed: Option<ObservedCounts>,
     /// The range of that, of which `observed` is the low end.
     pub(crate) forecast: Option<Forecast>,
+    /// What a fixed linger would save, wherever there is a forecast.
+    pub(crate) linger_forecast: Option<LingerForecast>,
 }
 
 /// One method of the current policy.
@@ -90,6 +92,9 @@ impl MethodPlan {
         }
         if let Some(forecast) = &counts.forecast {
             line("forecast", &forecast.to_string());
+        }
+        if let Some(forecast) = &counts.linger_forecast {
+            line("linger", &forecast.to_string());
         }
         if let Some(observed) = &counts.observed {
             line("observed", &observed.line());
@@ -150,7 +155,9 @@ fn why_not_merging(mode: Mode, counts: &MethodCounts) -> Option<&'static str> {
     Some(match counts.not_merging? {
         NotMerging::NoCalls if counts.alone.is_empty() => "it has had no call yet",
         NotMerging::NoCalls => "all of its calls were unbatched",
-        NotMerging::NoQueue => "the upstream shows no queue, so calls are sent at once",
+        NotMerging::NoQueue => {
+            "entries are costly and the upstream shows no queue, so calls are sent at once"
+        }
         NotMerging::Bounded => "a larger batch would exceed a bound or miss its deadline",
         NotMerging::NoCompany => "no calls that may share a batch wait at the same time",
     })

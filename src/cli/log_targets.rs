@@ -6,7 +6,7 @@
 const TARGETS: &[(&str, &str)] = &[
     ("accept::connection", "ferry_proxy::accept::connection"),
     ("accept::http1", "ferry_proxy::accept::connection::http1"),
-    ("accept::observe", "ferry_proxy::accept::request::observe"),
+    ("accept::observe", "ferry_proxy::accept::request::shadows"),
     ("policy::reload", "ferry_policy::reload"),
     ("raft::backup", "ferry_store::state::checkpoint"),
     ("raft::crash_point", "ferry_store::disk::crash_point"),

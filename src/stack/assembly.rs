@@ -13,7 +13,7 @@ use std::{
 
 use ferry_layers::{
     batch::{BatchLayer, NotMerging, Queue},
-    limit::{Algorithm, LimitLayer, LimitView},
+    limit::{LimitLayer, LimitView},
     lock::lock,
     wire::KeyUse,
 };
@@ -43,7 +43,6 @@ use tower::ServiceBuilder;
 use super::{
     StackError,
     readiness::Readiness,
-    time_of_day::{common_origin, keep_aligned},
     upstreams::{self, Lanes},
 };
 use crate::admin::MethodCounts;
@@ -97,14 +96,9 @@ impl Assembly {
         readiness: &Arc<Readiness>,
         metrics: &Metrics,
     ) -> Result<Self, StackError> {
-        let origin = common_origin();
-        let limit = || match origin {
-            Some(origin) => LimitLayer::classified(policy.limit, ByStatus).aligned(origin),
-            None => LimitLayer::classified(policy.limit, ByStatus),
-        };
         let lane = |group| Lane {
             group,
-            limit: limit(),
+            limit: LimitLayer::classified(policy.limit, ByStatus),
             queue: Mutex::default(),
         };
         Ok(Self {
@@ -195,9 +189,6 @@ impl Assembly {
                 // Merges and sends. The permit is returned with the answer.
                 .service(upstream);
             lane.limit.retune(policy.limit);
-            if cheap.contains(&true) {
-                lane.limit.expect_cheap_entries();
-            }
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             // Only endpoints admit single calls, and they have one lane.
             if matches!(policy.upstream, Upstream::Remote { .. }) {
@@ -270,12 +261,14 @@ impl Assembly {
             return Ok(None);
         }
         let rules = call_rules(policy, methods, &self.counters.methods(methods)?);
-        let fixed = policy.limit.algorithm == Algorithm::Fixed;
-        Ok(Some(Observer::start(
+        let has_cheap_entries = |method: &&Method| policy.has_cheap_entries(&method.path);
+        let cheap_entries: Vec<_> = methods.iter().map(has_cheap_entries).collect();
+        Ok(Some(Observer::with_limit(
             dispatch_methods(methods, &self.counters.observed(methods)?),
             rules,
             policy.metadata.clone(),
-            fixed.then_some(policy.limit.max as usize),
+            policy.limit,
+            &cheap_entries,
             Arc::clone(&self.kept),
         )))
     }
@@ -292,12 +285,6 @@ impl Assembly {
     /// The metadata keys that have kept calls apart under the present rules.
     pub(super) fn separating_keys(&self) -> Vec<SeparatingKey> {
         lock(&self.separating).found()
-    }
-
-    /// Keeps all limiters aligned to the time of day.
-    pub(super) async fn keep_aligned(&self) {
-        let limits: Vec<_> = self.lanes.iter().map(|lane| lane.limit.clone()).collect();
-        keep_aligned(&limits).await;
     }
 
     /// What was counted of the calls of `path`.
@@ -423,6 +410,7 @@ impl MethodCounters {
                 .map(|counters| counters.alone())
                 .unwrap_or_default(),
             forecast: observed.as_ref().and_then(|it| it.forecast()),
+            linger_forecast: observed.as_ref().and_then(|it| it.linger_forecast()),
             observed: observed.map(|observed| observed.counts()),
         }
     }

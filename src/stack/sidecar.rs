@@ -101,16 +101,12 @@ impl Sidecar {
                 .upgrade()
                 .is_some_and(|live| !live.policy().extensions().reflection.pending.is_empty())
         })?;
-        let (watched, aligned) = (Arc::clone(&live), Arc::clone(&assembly));
+        let watched = Arc::clone(&live);
         Ok(Self {
             assembly,
             live,
             watch: tokio::spawn(async move {
-                tokio::join!(
-                    watched.watch(),
-                    aligned.keep_aligned(),
-                    keep_reflected(&watched, &in_force)
-                );
+                tokio::join!(watched.watch(), keep_reflected(&watched, &in_force));
             }),
         })
     }

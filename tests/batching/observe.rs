@@ -227,7 +227,7 @@ async fn what_would_share_a_batch_is_counted_and_what_would_not_with_its_reason(
     for sentence in [
         "  mode       observe: calls are forwarded one by one",
         "both forms may share a batch",
-        "100 would have left as at most 3 batches of 50.0 entries on average, saving at least 97 upstream calls",
+        "100 would have left as 3 batches of 50.0 entries on average, saving 97 upstream calls",
         "2 would have been unbatched (entries: compressed 1; metadata 2, the last for x-tenant)",
         "2 would have been refused",
     ] {

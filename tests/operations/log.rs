@@ -179,7 +179,7 @@ async fn what_observed_calls_would_have_saved_is_in_the_log() {
     // It is said once a minute, and when the method is observed no longer.
     let off = format!("{} off", &CREATE[1..]);
     assert_eq!(admin::post(sidecar.admin, "/mode", &off).await.0, 200);
-    let report = "observed: 1 calls: 1 would have left as at most 1 batches";
+    let report = "observed: 1 calls: 1 would have left as 1 batches";
     soon("the report is in the log", async {
         while let Some(line) = told.next_line().await.expect("text") {
             if line.contains(report) {

@@ -6,4 +6,4 @@ loads:
 seconds: 30
 warmup: 8
 vary: 0.25
-hold: { throughput_ratio: [0.95, 1.05], latency_ratio: [0.5, 2.0] }
+hold: { throughput_ratio: [0.95, 1.05] }

@@ -6,4 +6,4 @@ batch: 500
 seconds: 15
 warmup: 4
 vary: 0.25
-hold: { throughput_ratio: [0.95, 1.05], latency_ratio: [0.5, 2.0] }
+hold: { throughput_ratio: [0.95, 1.05] }

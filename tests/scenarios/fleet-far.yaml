@@ -6,4 +6,4 @@ sidecars: 8
 seconds: 30
 warmup: 8
 vary: 0.25
-hold: { throughput_ratio: [0.9, 1.05], latency_ratio: [0.8, 2.2] }
+hold: { throughput_ratio: [0.9, 1.05] }

@@ -1,4 +1,4 @@
-expect: Full batches of 1,000, and a serial stage behind the proposer; held back while the rule was tuned.
+expect: Full batches of 1,000, and a serial stage behind the proposer.
 plant: { base_ms: 2, entry_us: 3, jitter: 0.2, delay_ms: 3, delay_jitter: 0.4, apply: { base_ms: 0.5, entry_us: 2 } }
 loads:
   - { name: closed20k, kind: { closed: { clients: 20000 } }, grain: 50 }

@@ -1,4 +1,4 @@
-expect: Full batches of 500, on a plant whose time goes mostly into entries; held back while the rule was tuned.
+expect: Full batches of 500, on a plant whose time goes mostly into entries.
 plant: { base_ms: 1.2, entry_us: 6, jitter: 0.3, delay_ms: 8, delay_jitter: 0.3 }
 loads:
   - { name: closed20k, kind: { closed: { clients: 20000 } }, grain: 50 }

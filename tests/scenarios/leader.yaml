@@ -1,4 +1,4 @@
-expect: While the plant has no leader, one batch at a time asks for one; once there is one, the limit is soon back.
+expect: Now and then the plant has no leader; once there is one, the throughput is soon back.
 plant: { base_ms: 0.5, entry_us: 4, jitter: 0.2, delay_ms: 4, delay_jitter: 0.2, outage: { every_s: 20, for_ms: 1500 } }
 loads:
   - { name: closed4k, kind: { closed: { clients: 4000 } }, grain: 10 }

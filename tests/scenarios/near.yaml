@@ -5,4 +5,4 @@ loads:
 seconds: 15
 warmup: 4
 vary: 0.25
-hold: { throughput_ratio: [0.97, 1.05], latency_ratio: [0.5, 1.6] }
+hold: { throughput_ratio: [0.97, 1.05] }

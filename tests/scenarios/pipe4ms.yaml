@@ -1,4 +1,4 @@
-expect: The limit covers the network path in both directions, and hardly anything queues at the serial stage behind it.
+expect: The limit covers the network path in both directions.
 plant: { base_ms: 0.5, entry_us: 4, jitter: 0.2, delay_ms: 4, delay_jitter: 0.2, apply: { base_ms: 0.2, entry_us: 3 } }
 loads:
   - { name: closed4k, kind: { closed: { clients: 4000 } }, grain: 10 }

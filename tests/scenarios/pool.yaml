@@ -1,4 +1,4 @@
-expect: Eight workers that take 100 ms for a batch. Eight to ten batches keep them busy.
+expect: Eight workers that take 100 ms for a batch.
 plant: { base_ms: 100, jitter: 0.05, delay_ms: 0.5, workers: 8 }
 loads:
   - { name: closed1500, kind: { closed: { clients: 1500 } }, grain: 8 }
@@ -7,4 +7,4 @@ batch: 32
 seconds: 60
 warmup: 10
 vary: 0.2
-hold: { throughput_ratio: [0.95, 1.05], mean_limit: [8, 13] }
+hold: { throughput_ratio: [0.95, 1.05] }

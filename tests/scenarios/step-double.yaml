@@ -1,4 +1,4 @@
-expect: The network path becomes twice as long, between two probes. Latencies grow by less than a jump, since a part of them was a queue; the throughput shows it.
+expect: The network path becomes twice as long.
 plant:
   base_ms: 0.5
   entry_us: 4

@@ -1,4 +1,4 @@
-expect: On a busy machine the next batch leaves long after an answer; another one has to wait upstream, and probes must be rare.
+expect: On a busy machine the next batch leaves long after an answer; another one has to wait upstream.
 plant: { entry_us: 200, delay_ms: 3, delay_jitter: 1.0 }
 loads:
   - { name: closed4k, kind: { closed: { clients: 4000 } }, grain: 10 }

@@ -2,6 +2,8 @@
 
 use std::{fmt::Write as _, ops::Range};
 
+use ferry_layers::limit::{LimitSettings, Limiter, Little, Mechanism};
+
 use super::{Contender, Drawn, Row, draw, score};
 use crate::anchors;
 
@@ -46,6 +48,18 @@ impl Board {
         table += &self.line("`fixed`, 1", Some(&|| anchors::fixed(1)));
         for name in names {
             table += &self.line(&format!("`{name}`"), Some(&|| anchors::limiter(name)));
+        }
+        table
+    }
+
+    pub(crate) fn mechanisms(&self) -> String {
+        let mut table = self.heading("without");
+        table += &self.line("nothing", Some(&|| anchors::limiter("little")));
+        let settings = LimitSettings::default();
+        for mechanism in Mechanism::ALL {
+            let rule = || Box::new(Little::without(settings.min, settings.max, *mechanism));
+            let name = format!("{mechanism:?}").to_lowercase();
+            table += &self.line(&name, Some(&|| Limiter::with_rule(settings, rule())));
         }
         table
     }

@@ -374,8 +374,10 @@
     const list = (id, items) => { byId(id).replaceChildren(...items); byId(id + "-section").hidden = !items.length; };
     const observed = told.methods.filter((one) => one.mode === "observe");
     const forecasts = observed.filter((one) => one.forecast).sort((a, b) => b.forecast.calls - a.forecast.calls);
-    list("forecast", forecasts.map(({ method, forecast: { calls, calls_per_batch: [small, large], calls_saved: [least, most] } }) =>
-      item(short(method), `${number(small, 1)} to ${number(large, 1)} calls a batch, which would save ${number(least)} to ${number(most)} of ${number(calls)} calls.`)));
+    list("forecast", forecasts.map(({ method, forecast: { calls, calls_saved: [present, most] }, linger_forecast: linger }) =>
+      item(short(method), `At the present load, batching would save ${present ? `${number(present)} of ${number(calls)} calls` : "nothing"}.`
+        + (most > present ? ` If the upstream is the bottleneck, it would save up to ${number(most)}.` : "")
+        + ` A fixed linger of ${linger.linger_ms} ms would save ${number(linger.calls_saved)}.`)));
     say("assumption", forecasts.length ? forecasts[0].forecast.assumption : "");
     const reasons = told.methods.flatMap((one) => Object.entries((one.mode === "observe" && one.observed ? one.observed : one).alone)
       .map(([reason, count]) => ({ method: one.method, reason, count }))).sort((a, b) => b.count - a.count);

@@ -93,6 +93,7 @@ pub struct LatencyEstimate {
 #[derive(Debug, Default)]
 pub struct InFlightBatches {
     latency: Latency,
+    last: Duration,
     in_flight: u32,
     /// When the last of them was sent.
     sent: Option<Instant>,
@@ -112,8 +113,14 @@ impl InFlightBatches {
         self.in_flight = self.in_flight.saturating_sub(1);
         if let Some(rtt) = rtt {
             self.latency.learn(rtt);
+            self.last = rtt;
         }
         (self.latency.mean(), self.latency.latest())
+    }
+
+    /// The latency that the next batch is as likely to exceed as not. The mean lags while batches grow.
+    pub(super) fn likely(&self) -> Duration {
+        self.latency.mean().max(self.last)
     }
 
     /// What a batch that leaves now can expect.

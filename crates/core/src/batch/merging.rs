@@ -21,7 +21,7 @@ pub enum NotMerging {
     /// There has been no batch.
     #[default]
     NoCalls,
-    /// The upstream shows no queue.
+    /// The upstream shows no queue that would make merging worth its delay.
     NoQueue,
     /// A larger batch would be refused, or answered too late.
     Bounded,

@@ -38,6 +38,7 @@
 //! ```
 
 mod builder;
+mod cadence;
 mod callers;
 mod ceiling;
 mod entry;

@@ -6,17 +6,23 @@
 
 use std::time::{Duration, Instant};
 
+/// Overload lasts if, for so many waits in a row, at least one call is shed for so many that are served.
+/// A closed loop sheds that many only while it recovers from a stall.
+const PERIODS: u32 = 2;
+const SERVED_PER_SHED: usize = 2;
 /// LIFO lasts so many times as long as FIFO did before it, but no longer than so many of the waits
 /// after which calls are shed.
 const TIMES_FIFO: u32 = 4;
 const MAX_WAITS: u32 = 12;
 
+/// The time from a call that is shed until the calls that waited with it have left.
 #[derive(Clone, Copy, Debug)]
-struct Shedding {
+struct Period {
     since: Instant,
-    last: Instant,
-    /// How long the last call had waited.
+    /// How long that call had waited.
     wait: Duration,
+    shed: usize,
+    served: usize,
 }
 
 /// The history of a queue since it was last empty.
@@ -24,33 +30,51 @@ struct Shedding {
 pub(super) struct Overload {
     /// When FIFO began, or will begin again.
     fifo_from: Option<Instant>,
-    shedding: Option<Shedding>,
-    served: Option<Instant>,
+    period: Option<Period>,
+    /// Overloaded periods in a row.
+    periods: u32,
 }
 
 impl Overload {
-    /// A call is shed after this `wait`.
-    pub(super) fn shed(&mut self, now: Instant, wait: Duration) {
-        // An upstream that stands still is not overloaded.
-        let is_serving = self.served.is_some_and(|at| now - at < wait);
-        let ongoing = self
-            .shedding
-            .filter(|it| is_serving && now - it.last < wait);
-        self.shedding = Some(Shedding {
-            since: ongoing.map_or(now, |it| it.since),
-            last: now,
+    /// So many `calls` are shed after this `wait`.
+    pub(super) fn shed(&mut self, now: Instant, wait: Duration, calls: usize) {
+        if self.fifo_from.is_some_and(|from| now < from) {
+            return;
+        }
+        let period = self.period.get_or_insert(Period {
+            since: now,
             wait,
+            shed: 0,
+            served: 0,
         });
+        period.shed += calls;
+    }
+
+    /// Whether the last period was overloaded.
+    pub(super) fn is_lasting(&self, now: Instant) -> bool {
+        self.periods > 0 || self.fifo_from.is_some_and(|from| now < from)
+    }
+
+    pub(super) const fn served(&mut self, calls: usize) {
+        if let Some(period) = &mut self.period {
+            period.served += calls;
+        }
     }
 
     /// A batch leaves. Returns whether it takes the newest calls.
     pub(super) fn serves_newest(&mut self, now: Instant) -> bool {
-        self.served = Some(now);
         let fifo_from = self.fifo_from.get_or_insert(now);
-        if let Some(Shedding { since, last, wait }) = self.shedding
-            && last - since.max(*fifo_from) > wait
+        if let Some(period) = self
+            .period
+            .take_if(|period| now - period.since > period.wait)
         {
-            *fifo_from = now + ((now - *fifo_from) * TIMES_FIFO).min(wait * MAX_WAITS);
+            // An upstream that stands still is not overloaded.
+            let is_overloaded = (1..=period.shed * SERVED_PER_SHED).contains(&period.served);
+            self.periods = if is_overloaded { self.periods + 1 } else { 0 };
+            if self.periods == PERIODS {
+                self.periods = 0;
+                *fifo_from = now + ((now - *fifo_from) * TIMES_FIFO).min(period.wait * MAX_WAITS);
+            }
         }
         now < *fifo_from
     }

@@ -17,7 +17,7 @@ use std::{
 };
 
 use super::{
-    Held, LatencyEstimate, PartitionLimit, Sealed, Weight, Window, WindowSettings,
+    Close, Held, LatencyEstimate, PartitionLimit, Sealed, Weight, Window, WindowSettings,
     ceiling::Verdicts,
     flows::FLOWS,
     merging::{Merging, NotMerging},
@@ -28,7 +28,7 @@ use super::{
     weight::Scale,
     window::{Caller, ClosedBy},
 };
-use crate::limit::{BatchSize, ClassState, Kind, LimitState, Want};
+use crate::limit::{BatchSize, ClassState, Kind, LimitState, Pacing, Want};
 
 mod poll;
 
@@ -96,6 +96,24 @@ struct Class {
     is_held: bool,
 }
 
+impl Class {
+    /// The latencies by which a sealing of `window` sheds calls that would be answered too late.
+    fn estimate<T>(&self, now: Instant, window: &Window<T>) -> LatencyEstimate {
+        let is_paced = self.limit.pacing.is_some();
+        let has_backlog = is_paced && window.count() > u64::from(window.full_entries());
+        // Nothing is shed while a permit is free, or before the upstream has shown a queue.
+        if self.limit.is_rising || !(self.is_held || has_backlog) {
+            return LatencyEstimate::default();
+        }
+        let mut estimate = window.in_flight.estimate(now);
+        if is_paced && !window.is_overloaded(now) {
+            // An even chance is enough: callers in a closed loop would all be served in order.
+            estimate.latest = estimate.latest.min(window.in_flight.likely());
+        }
+        estimate
+    }
+}
+
 /// The window that leaves with the next permit of its class.
 #[derive(Debug)]
 struct Candidate<K> {
@@ -139,7 +157,7 @@ pub(super) struct Scheduler<K, T> {
     windows: Partitions<K, T>,
     limit: LimitState,
     classes: BTreeMap<usize, Class>,
-    /// One for each class that has a window due, in the order of their turns.
+    /// The next window for each sort of permit, in the order of their turns.
     candidates: Vec<Candidate<K>>,
     /// Since when there has been a candidate without a break.
     due_since: Option<Instant>,
@@ -235,6 +253,11 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         for candidate in &self.candidates {
             let class = self.classes.entry(candidate.class).or_default();
             class.is_held = true;
+            if candidate.want.is_scout
+                && let Some(window) = self.windows.window_mut(&candidate.partition)
+            {
+                window.cadence.owes_scout = false;
+            }
             if !class.limit.is_rising {
                 longest = longest.max(class.pace.spacing_of(class.upstream.in_flight));
             }
@@ -257,7 +280,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             partition,
             class: number,
             closed_by,
-            ..
+            want,
         } = self.candidates.swap_remove(granted);
         self.candidates.clear();
         let class = self.classes.entry(number).or_default();
@@ -266,18 +289,14 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         self.after_busy = window.cut_short().is_some();
         self.served[usize::from(window.share().flow)] = Some(now);
 
-        // Nothing is shed while a permit is free, or before the upstream has shown a queue.
-        let estimate = if class.is_held && !class.limit.is_rising {
-            window.in_flight.estimate(now)
-        } else {
-            LatencyEstimate::default()
-        };
+        let estimate = class.estimate(now, window);
         let (waited, kind) = (window.waits(), window.kind);
         window.bound_by(|entry| rules.bounds(entry));
         let is_spread = window.size_by(|timeout| {
             let timeout = timeout.into_iter().chain(rules.timeout(&partition)).min();
             size(kind, class.waiting, timeout)
         });
+        let is_scouted = plan_scout(window, want, class.limit.pacing);
         window.seal_into(
             sealed,
             now,
@@ -286,12 +305,15 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             |entry| rules.keys(entry),
         );
 
+        window.cadence.owes_scout = is_scouted && !sealed.entries.is_empty() && !window.is_empty();
+
         let method = rules.kind(&partition);
         self.queue.dequeued(method, waited - window.waits());
         self.queue.sealed(method, sealed);
+        let is_costly = class.limit.pacing.is_some_and(|pacing| pacing.full == 1);
         let why_not = match sealed.entries.len() {
             2.. => None,
-            _ if class.limit.is_open => Some(NotMerging::NoQueue),
+            _ if class.limit.is_open || is_costly => Some(NotMerging::NoQueue),
             _ if window.full_entries() <= sealed.count => Some(NotMerging::Bounded),
             _ => Some(NotMerging::NoCompany),
         };
@@ -311,6 +333,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             class.upstream.last_sent = Some(now);
             class.upstream.in_flight += 1;
             window.in_flight.send(now);
+            window.cadence.on_sent(now);
             self.queue.batch_left();
         }
         self.windows.taken();
@@ -340,6 +363,9 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         let window = self.windows.window_mut(&finished.partition);
         let known = window.map(|window| {
             window.ceiling.learn(now, finished.verdicts);
+            window
+                .cadence
+                .on_ended(finished.sent, finished.rtt.is_some());
             window.in_flight.end(finished.rtt)
         });
         if let Some(rtt) = finished.rtt {
@@ -377,4 +403,22 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         self.windows.taken();
         self.candidates.clear();
     }
+}
+
+/// Sizes the next batch if it is a scout, or keeps a call back if one is to follow it. Returns whether
+/// one is.
+fn plan_scout<T>(window: &mut Window<T>, want: Want, pacing: Option<Pacing>) -> bool {
+    if want.is_scout {
+        window.take_only(1);
+        return false;
+    }
+    let all_but_one = u32::try_from(window.count().saturating_sub(1)).unwrap_or(u32::MAX);
+    let entries = all_but_one.min(window.full_entries());
+    let scout_from = pacing.and_then(|pacing| pacing.scout_from);
+    let is_due =
+        window.closes() == Close::Adaptive && scout_from.is_some_and(|from| entries >= from);
+    if is_due {
+        window.take_only(entries);
+    }
+    is_due
 }

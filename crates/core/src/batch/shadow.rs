@@ -294,6 +294,9 @@ mod tests {
         Shadow::new(rules, start)
     }
 
+    /// A limit that never binds, so that only the windows decide.
+    const AMPLE: Option<usize> = Some(256);
+
     fn one(keys: &[u64]) -> ShadowCall {
         ShadowCall {
             weight: Weight {
@@ -333,18 +336,24 @@ mod tests {
     #[test]
     fn calls_that_come_while_one_is_in_flight_would_share_the_next_batch() {
         // The first finds an idle upstream; three gather for the linger.
-        let sent = batches(None, 5 * MS, &[(0, 7), (100, 7), (200, 7), (2_000, 7)]);
+        let sent = batches(AMPLE, 5 * MS, &[(0, 7), (100, 7), (200, 7), (2_000, 7)]);
         assert_eq!(sent, [(7, 1), (7, 3)]);
         // Of five, four fill a window at once.
         let calls = [(0, 7), (10, 7), (20, 7), (30, 7), (40, 7), (50, 7)];
-        assert_eq!(batches(None, 5 * MS, &calls), [(7, 1), (7, 4), (7, 1)]);
+        assert_eq!(batches(AMPLE, 5 * MS, &calls), [(7, 1), (7, 4), (7, 1)]);
     }
 
     #[test]
     fn calls_of_different_partitions_would_never_share_a_batch() {
         let calls = [(0, 7), (10, 8), (20, 7), (30, 8)];
-        let sent = batches(None, 5 * MS, &calls);
+        let sent = batches(AMPLE, 5 * MS, &calls);
         assert_eq!(sent, [(7, 1), (8, 2), (7, 1)]);
+    }
+
+    #[test]
+    fn under_the_default_rule_calls_wait_for_the_first_reply_and_a_scout_follows() {
+        let calls: Vec<_> = (0..4).map(|n| (n * 3_000, 7)).collect();
+        assert_eq!(batches(None, 20 * MS, &calls), [(7, 1), (7, 2), (7, 1)]);
     }
 
     #[test]
@@ -383,7 +392,7 @@ mod tests {
     #[test]
     fn two_calls_of_one_key_would_never_share_a_batch() {
         let start = Instant::now();
-        let mut shadow = shadow(start, None);
+        let mut shadow = shadow(start, AMPLE);
         shadow.answered(0, 5 * MS);
         let mut sent = Vec::new();
         let mut left = |_: &u32, batch: ShadowBatch| sent.push(batch.calls);
@@ -397,7 +406,7 @@ mod tests {
     #[test]
     fn past_the_bound_of_partitions_a_call_would_have_gone_alone() {
         let start = Instant::now();
-        let mut shadow = shadow(start, None);
+        let mut shadow = shadow(start, AMPLE);
         shadow.answered(0, 5 * MS);
         let mut sent = Vec::new();
         let mut left = |of: &u32, batch: ShadowBatch| sent.push((*of, batch.calls));
@@ -413,7 +422,7 @@ mod tests {
     #[test]
     fn a_call_leaves_well_before_its_deadline() {
         let start = Instant::now();
-        let mut shadow = shadow(start, None);
+        let mut shadow = shadow(start, AMPLE);
         shadow.answered(0, 500 * MS);
         let mut sent = Vec::new();
         let mut left = |_: &u32, batch: ShadowBatch| sent.push(batch.closed_by);

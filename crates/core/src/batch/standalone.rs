@@ -19,6 +19,7 @@ use crate::limit::{HeldBack, Limiter, Outcome, Sent, Want};
 
 /// What the driver has to do next.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // It is matched at once, and never stored.
 pub enum Step<K, T> {
     /// Fail these entries, which have waited too long, and step again.
     Shed(Vec<(K, Vec<Held<T>>)>),

@@ -13,6 +13,7 @@ use std::{
 
 use super::{
     Close, UpstreamState, Weight, WindowSettings,
+    cadence::Cadence,
     ceiling::Ceiling,
     flows::Share,
     latency::{InFlightBatches, LatencyEstimate},
@@ -22,7 +23,7 @@ use super::{
     unique_keys::UniqueKeys,
     weight::{Amount, Scale},
 };
-use crate::limit::{BatchSize, Kind, Patience};
+use crate::limit::{BatchSize, Kind, Pacing, Patience};
 
 /// How many entries of busy keys a sealing looks past at most: each sealing walks over them again.
 const LOOKAHEAD: usize = 2_048;
@@ -166,6 +167,7 @@ pub struct Window<T> {
     size: Option<BatchSize>,
     overload: Overload,
     pub(super) ceiling: Ceiling,
+    pub(super) cadence: Cadence,
     /// The batches that were cut from it.
     pub in_flight: InFlightBatches,
 }
@@ -191,6 +193,7 @@ impl<T> Window<T> {
             served: None,
             size: None,
             ceiling: Ceiling::default(),
+            cadence: Cadence::default(),
             overload: Overload::default(),
             in_flight: InFlightBatches::default(),
         }
@@ -237,6 +240,26 @@ impl<T> Window<T> {
         let fit = self.count().saturating_mul(self.max_bytes as u64) / self.bytes.max(1) as u64;
         self.size
             .is_some_and(|size| size.share < self.full_entries() && u64::from(size.share) < fit)
+    }
+
+    pub(super) fn is_overloaded(&self, now: Instant) -> bool {
+        self.overload.is_lasting(now)
+    }
+
+    /// Has the next batch take only so many entries, after [`size_by`](Self::size_by).
+    pub(super) fn take_only(&mut self, entries: u32) {
+        if let Some(size) = &mut self.size {
+            size.share = entries;
+        }
+    }
+
+    /// Whether its next batch need not keep a distance from its last: it has none unanswered, waiting
+    /// cannot make the next any larger, or its own settings say when it closes.
+    pub(super) fn is_unpaced(&self, pacing: &Pacing) -> bool {
+        self.cadence.is_below_floor(pacing)
+            || self.max_entries == 1
+            || self.cut_short.is_some() && self.was_lone
+            || self.settings.close == Close::Fixed
     }
 
     /// The most entries that a batch may have, however many wait.
@@ -351,6 +374,24 @@ impl<T> Window<T> {
         }
     }
 
+    /// [`Window::due`] for a window that holds entries and closes adaptively, under a rule that paces it.
+    pub(super) fn due_if_paced(
+        &self,
+        now: Instant,
+        pacing: &Pacing,
+        batch_timeout: Option<Duration>,
+    ) -> Due {
+        if self.is_full() || self.count() >= u64::from(pacing.full) {
+            return Due::Now(ClosedBy::Full);
+        }
+        let is_free = self.is_unpaced(pacing) || self.cadence.owes_scout;
+        let timeout = self.line.front().and_then(timeout_of).or(batch_timeout);
+        match self.cadence.next_at(now, pacing, timeout) {
+            at if at <= now || is_free => Due::Now(ClosedBy::Ready),
+            at => Due::At(at),
+        }
+    }
+
     /// [`Window::seal_for`] for entries without keys, and an upstream about which nothing is
     /// known.
     pub fn seal(&mut self, now: Instant, caller: impl Fn(&T) -> Caller) -> Sealed<T> {
@@ -418,7 +459,8 @@ impl<T> Window<T> {
                 && served.arrived > arrived
                 && timeout_of(served).is_some_and(|served| served < timeout * 2)
             {
-                self.overload.shed(now, now - arrived);
+                let shed = sealed.doomed.len() + sealed.expired.len();
+                self.overload.shed(now, now - arrived, shed);
             }
         }
         // If more than a batch is left the window is due whatever its deadlines say. The lower
@@ -427,6 +469,7 @@ impl<T> Window<T> {
             self.urgent = self.line.iter().filter_map(urgent_at).min();
         }
         self.served = Some(now);
+        self.overload.served(sealed.entries.len());
         self.shrink();
     }
 
@@ -549,7 +592,7 @@ impl<T> Window<T> {
             self.count_out(held.weight);
         }
         if !overdue.is_empty() {
-            self.overload.shed(now, max_wait);
+            self.overload.shed(now, max_wait, overdue.len());
         }
         self.shrink();
         overdue

@@ -82,6 +82,8 @@ where
     /// Whether the service below was asked for readiness and has not answered yet: we then
     /// hold a place in its line.
     awaits_permit: bool,
+    /// Whether it has not slept since the last batch, whose task may not have run yet.
+    has_just_sent: bool,
 }
 
 impl<Req, C, S> Worker<Req, C, S>
@@ -114,6 +116,7 @@ where
             limiter: None,
             keeps_deadlines: false,
             awaits_permit: false,
+            has_just_sent: false,
         }
     }
 
@@ -165,7 +168,7 @@ where
             match ready {
                 Some(Ok(granted)) => self.seal_and_send(granted),
                 Some(Err(error)) => self.fail(&error),
-                None => {}
+                None => self.has_just_sent = false,
             }
         }
     }
@@ -373,6 +376,11 @@ where
             Arc::clone(&self.rules),
             report,
         ));
+        if std::mem::replace(&mut self.has_just_sent, true) {
+            // tokio runs the newest task first, so this batch would pass the one before. The rule
+            // would take that for parallel work upstream.
+            tokio::spawn(async {});
+        }
     }
 
     fn finish(&mut self, finished: &Finished<C::Partition>) {

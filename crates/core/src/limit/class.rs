@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    paced::{LOST_AFTER, Paced},
+    kinds::has_cheap_entries,
     rule::Rule,
     state::Want,
-    stragglers::Stragglers,
+    stragglers::{LOST_AFTER, Stragglers},
 };
 
 /// The bounds of the next batch, in entries.
@@ -20,6 +20,8 @@ pub struct BatchSize {
 
 #[derive(Debug)]
 pub(super) struct Class {
+    /// What [`Kind::class`](super::Kind::class) calls it.
+    pub(super) number: usize,
     pub(super) rule: Box<dyn Rule>,
     /// Batches that hold a permit, and the entries of those that have left.
     pub(super) in_flight: u32,
@@ -32,23 +34,28 @@ pub(super) struct Class {
 }
 
 impl Class {
-    pub(super) fn new(rule: Box<dyn Rule>) -> Self {
-        Self {
+    pub(super) fn new(number: usize, rule: Box<dyn Rule>) -> Self {
+        let mut class = Self {
+            number,
             rule,
             in_flight: 0,
             entries: 0,
             stragglers: Stragglers::default(),
             paced: None,
             want: Want::default(),
-        }
+        };
+        class.adopt_rule();
+        class
     }
 
-    /// The class of calls with cheap entries.
-    pub(super) fn cheap(min: u32, max: u32) -> Self {
-        Self {
-            stragglers: Stragglers::not_before(LOST_AFTER),
-            ..Self::new(Box::new(Paced::new(min, max)))
+    /// Fits the class to a rule that it has just got.
+    pub(super) fn adopt_rule(&mut self) {
+        if has_cheap_entries(self.number) {
+            self.rule.expect_cheap_entries();
         }
+        let least_patience = self.rule.pacing().map_or(Duration::ZERO, |_| LOST_AFTER);
+        self.stragglers.set_least_patience(least_patience);
+        self.paced = None;
     }
 
     /// Batches in flight that are not late.
@@ -71,9 +78,12 @@ impl Class {
     /// The limit, or the higher one for calls that cannot merge. That one is often `max`, which in
     /// the metrics would look like a limit at its bound.
     pub(super) fn permits(&self) -> f64 {
-        match self.want.is_unmerged {
-            true => self.rule.limit_if_unmerged(),
-            false => self.limit(),
+        if self.want.is_scout {
+            f64::INFINITY
+        } else if self.want.is_unmerged {
+            self.rule.limit_if_unmerged()
+        } else {
+            self.limit()
         }
     }
 

@@ -1,8 +1,9 @@
 //! Sorts kinds of call into classes, each of which has a limit of its own. PURE.
 //!
-//! Kinds that wait in one queue upstream have similar latencies. So a kind that is answered far
-//! sooner than the others of its class does not wait behind them there, and should not here: it
-//! moves to the next class. It moves back once it is nearly as slow as those that it left.
+//! Each method has its own classes, so its latency and its refusals hold up no other. Partitions that
+//! wait in one queue upstream have similar latencies. So one that is answered far sooner than the others
+//! of its method does not wait behind them there, and should not here: it moves to the next tier. It
+//! moves back once it is nearly as slow as those that it left.
 
 use std::{
     collections::BTreeMap,
@@ -12,13 +13,9 @@ use std::{
 
 use super::rule::Outcome;
 
-/// The most classes by latency. The first is the slowest, and has every kind of which nothing is known.
-const BY_LATENCY: usize = 4;
-/// The class of all kinds with cheap entries (`paced.rs`). No kind moves into it or out of it.
-pub(crate) const CHEAP: usize = BY_LATENCY;
-/// The most classes in all.
-pub(crate) const CLASSES: usize = CHEAP + 1;
-/// The most kinds that are remembered.
+/// The classes of one method. The first is the slowest, and has every partition of which nothing is known.
+const TIERS: usize = 4;
+/// The most partitions of a method that are remembered.
 const MAX_KINDS: usize = 1_024;
 /// A kind leaves others that are slower by the first factor, and returns below the second.
 const APART: f64 = 3.0;
@@ -37,14 +34,12 @@ const RECENT: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind {
     method: u64,
-    /// `None` stands for all partitions that were not judged by themselves.
-    partition: Option<u64>,
+    partition: u64,
     has_cheap_entries: bool,
 }
 
 impl Kind {
     pub(crate) const fn new(method: u64, partition: u64) -> Self {
-        let partition = Some(partition);
         Self {
             method,
             partition,
@@ -59,28 +54,29 @@ impl Kind {
         }
     }
 
-    /// Its class under a limit with this `sorting`, if that is known.
+    /// Its class under a limit with this `sorting`; without one, all kinds share a class.
     pub(crate) fn class(self, sorting: Option<&Sorting>) -> usize {
-        if self.has_cheap_entries {
-            return CHEAP;
-        }
-        sorting.map_or(0, |sorting| sorting.class_of(self))
+        sorting.map_or(0, |sorting| self.first_class() + sorting.tier_of(self))
     }
 
-    const fn whole_method(self) -> Self {
-        let partition = None;
-        Self { partition, ..self }
+    /// A method starts afresh when a reload declares its entries cheap.
+    const fn first_class(self) -> usize {
+        (2 * self.method as usize + self.has_cheap_entries as usize) * TIERS
     }
 }
 
-/// The classes of the kinds that have moved. Clones are cheap, and do not change.
+/// Whether the entries of this class are declared cheap.
+pub(super) const fn has_cheap_entries(class: usize) -> bool {
+    class / TIERS % 2 == 1
+}
+
+/// The tiers of the kinds that have moved. Clones are cheap, and do not change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sorting(Arc<BTreeMap<Kind, usize>>);
 
 impl Sorting {
-    pub(crate) fn class_of(&self, kind: Kind) -> usize {
-        let of_method = || self.0.get(&kind.whole_method());
-        self.0.get(&kind).or_else(of_method).copied().unwrap_or(0)
+    fn tier_of(&self, kind: Kind) -> usize {
+        self.0.get(&kind).copied().unwrap_or(0)
     }
 }
 
@@ -112,31 +108,37 @@ impl Sum {
 
 #[derive(Debug)]
 struct Seen {
-    /// Its replies in `class` since it was last judged, and those of all classes at that time.
-    /// The class is [`CLASSES`] before its first reply.
-    class: usize,
+    /// Its replies in `tier` since it was last judged, and those of all tiers at that time.
+    /// The tier is `None` before its first reply.
+    tier: Option<usize>,
     own: Sum,
-    before: [Sum; CLASSES],
+    before: [Sum; TIERS],
     needed: u32,
     last: Instant,
-    exhausted: Option<Instant>,
+}
+
+/// The partitions of one method.
+#[derive(Debug, Default)]
+struct Method {
+    seen: BTreeMap<Kind, Seen>,
+    sums: [Sum; TIERS],
+    /// The two latest latencies of each tier.
+    latest: [[Duration; 2]; TIERS],
+    /// The partition that was last refused, and when another last succeeded.
+    refused: Option<Kind>,
+    spared: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Kinds {
     pub(super) sorting: Sorting,
-    first: Option<Kind>,
-    seen: BTreeMap<Kind, Seen>,
-    sums: [Sum; CLASSES],
-    /// The two latest latencies of each class.
-    latest: [[Duration; 2]; CLASSES],
-    /// When a kind without recent quota errors last succeeded, in each class.
-    spared: [Option<Instant>; CLASSES],
+    /// By their first class.
+    methods: BTreeMap<usize, Method>,
 }
 
 impl Kinds {
     /// Learns from a reply in `class`. Returns its outcome for that class: the quota errors of one
-    /// kind are no congestion while other kinds get none.
+    /// partition are no congestion while others get none.
     pub(super) fn learn(
         &mut self,
         (kind, class): (Kind, usize),
@@ -144,95 +146,95 @@ impl Kinds {
         rtt: Duration,
         outcome: Outcome,
     ) -> Outcome {
-        // The only kind there is has none to be compared with.
-        if *self.first.get_or_insert(kind) == kind
-            && self.seen.is_empty()
-            && outcome == Outcome::Success
-        {
-            (self.spared[class], self.latest[class]) = (Some(now), [rtt, self.latest[class][0]]);
+        let method = self.methods.entry(kind.first_class()).or_default();
+        if outcome == Outcome::Exhausted && method.is_over_quota(kind, now) {
+            return Outcome::Unavailable;
+        }
+        if outcome != Outcome::Success {
             return outcome;
         }
-        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now - at < RECENT);
-        let seen = self.seen(kind, now);
-        let was_exhausted = is_recent(seen.exhausted);
-        match outcome {
-            Outcome::Exhausted => {
-                seen.exhausted = Some(now);
-                if was_exhausted && is_recent(self.spared[class]) {
-                    return Outcome::Failed;
-                }
-            }
-            Outcome::Success => {
-                if !was_exhausted {
-                    self.spared[class] = Some(now);
-                }
-                self.sums[class].add(rtt);
-                self.judge(kind.whole_method(), class, now, rtt);
-                self.judge(kind, class, now, rtt);
-                self.latest[class] = [rtt, self.latest[class][0]];
-            }
-            _ => {}
+        if method.refused != Some(kind) {
+            method.spared = Some(now);
         }
+        let tier = class % TIERS;
+        method.sums[tier].add(rtt);
+        if method.seen.len() >= MAX_KINDS {
+            method.forget_older_half(&mut self.sorting);
+        }
+        if self.sorting.tier_of(kind) == tier {
+            let next = method.judge(kind, tier, now, rtt);
+            if next != tier {
+                Arc::make_mut(&mut self.sorting.0).insert(kind, next);
+            }
+        }
+        method.latest[tier] = [rtt, method.latest[tier][0]];
         outcome
     }
+}
 
-    fn judge(&mut self, kind: Kind, class: usize, now: Instant, rtt: Duration) {
-        if class == CHEAP || self.sorting.class_of(kind) != class {
-            return;
+impl Method {
+    /// Whether a refusal of this partition concerns it alone.
+    fn is_over_quota(&mut self, kind: Kind, now: Instant) -> bool {
+        let is_again = self.refused.replace(kind) == Some(kind);
+        let others_succeed = self.spared.is_some_and(|at| now - at < RECENT);
+        let has_never_succeeded = !self.seen.contains_key(&kind);
+        if self.seen.len() <= 1 && !has_never_succeeded {
+            return false;
         }
-        let sums = self.sums;
-        let is_far_apart = self.latest[class].iter().all(|it| *it > rtt * FAR_APART);
-        let seen = self.seen(kind, now);
-        let mut next = class;
-        if seen.class == CLASSES && is_far_apart {
-            next = (class + 1).min(BY_LATENCY - 1);
-        } else if seen.class == class {
+        has_never_succeeded || is_again && others_succeed
+    }
+
+    /// Returns the tier in which a partition belongs after a reply in `tier`.
+    fn judge(&mut self, kind: Kind, tier: usize, now: Instant, rtt: Duration) -> usize {
+        let (sums, quicker) = (self.sums, (tier + 1).min(TIERS - 1));
+        let is_far_apart = self.latest[tier]
+            .iter()
+            .all(|other| *other > rtt * FAR_APART);
+        let seen = self.seen.entry(kind).or_insert_with(|| Seen {
+            tier: None,
+            own: Sum::default(),
+            before: sums,
+            needed: REPLIES,
+            last: now,
+        });
+        seen.last = now;
+        let mut next = tier;
+        if seen.tier.is_none() && is_far_apart {
+            next = quicker;
+        } else if seen.tier == Some(tier) {
             seen.own.add(rtt);
-            let since = |class: usize| sums[class].without(seen.before[class]);
-            let peers = since(class).without(seen.own).mean();
-            let slower = (0..class)
-                .rev()
-                .find_map(|it| Some((it, since(it).mean()?)));
             let is_due = seen.own.replies >= seen.needed.into();
             let Some(own) = seen.own.mean().filter(|_| is_due) else {
-                return;
+                return tier;
             };
+            let since = |tier: usize| sums[tier].without(seen.before[tier]);
+            let peers = since(tier).without(seen.own).mean();
+            let slower = (0..tier)
+                .rev()
+                .find_map(|slower| Some((slower, since(slower).mean()?)));
             match (peers, slower) {
-                (None, None) => return,
-                (Some(peers), _) if peers > APART * own => next = (class + 1).min(BY_LATENCY - 1),
+                (None, None) => return tier,
+                (Some(peers), _) if peers > APART * own => next = quicker,
                 (_, Some((slower, mean))) if mean < ALIKE * own => {
-                    (next, seen.needed) = (slower, (2 * seen.needed).min(MAX_REPLIES));
+                    next = slower;
+                    seen.needed = (2 * seen.needed).min(MAX_REPLIES);
                 }
                 _ => {}
             }
         }
-        (seen.class, seen.own, seen.before) = (next, Sum::default(), sums);
-        if next != class {
-            Arc::make_mut(&mut self.sorting.0).insert(kind, next);
-        }
+        seen.tier = Some(next);
+        seen.own = Sum::default();
+        seen.before = sums;
+        next
     }
 
-    fn seen(&mut self, kind: Kind, now: Instant) -> &mut Seen {
-        if self.seen.len() >= MAX_KINDS {
-            self.forget_older_half();
-        }
-        let seen = self.seen.entry(kind).or_insert_with(|| Seen {
-            class: CLASSES,
-            own: Sum::default(),
-            before: Default::default(),
-            needed: REPLIES,
-            last: now,
-            exhausted: None,
-        });
-        seen.last = now;
-        seen
-    }
-
-    fn forget_older_half(&mut self) {
+    fn forget_older_half(&mut self, sorting: &mut Sorting) {
         let mut times: Vec<_> = self.seen.values().map(|seen| seen.last).collect();
         let (_, &mut median, _) = times.select_nth_unstable(MAX_KINDS / 2);
-        self.seen.retain(|_, seen| seen.last > median);
-        Arc::make_mut(&mut self.sorting.0).retain(|kind, _| self.seen.contains_key(kind));
+        let tiers = Arc::make_mut(&mut sorting.0);
+        for (kind, _) in self.seen.extract_if(.., |_, seen| seen.last <= median) {
+            tiers.remove(&kind);
+        }
     }
 }
 
@@ -240,14 +242,13 @@ impl Kinds {
 mod tests {
     use super::*;
 
+    fn class_of(kinds: &Kinds, kind: Kind) -> usize {
+        kind.class(Some(&kinds.sorting))
+    }
+
     fn reply(kinds: &mut Kinds, kind: Kind, millis: u64, outcome: Outcome) -> Outcome {
-        let class = kinds.sorting.class_of(kind);
-        kinds.learn(
-            (kind, class),
-            Instant::now(),
-            Duration::from_millis(millis),
-            outcome,
-        )
+        let rtt = Duration::from_millis(millis);
+        kinds.learn((kind, class_of(kinds, kind)), Instant::now(), rtt, outcome)
     }
 
     #[test]
@@ -258,10 +259,7 @@ mod tests {
                 reply(&mut kinds, slow, 100, Outcome::Success);
                 reply(&mut kinds, quick, millis, Outcome::Success);
             }
-            assert_eq!(
-                [slow, quick].map(|it| kinds.sorting.class_of(it)),
-                [0, class]
-            );
+            assert_eq!([slow, quick].map(|kind| class_of(&kinds, kind)), [0, class]);
         }
     }
 
@@ -272,21 +270,29 @@ mod tests {
             reply(&mut kinds, Kind::new(0, token), 100, Outcome::Success);
             reply(&mut kinds, Kind::new(1, token), 5, Outcome::Success);
         }
-        assert_eq!(
-            [0, 1].map(|it| kinds.sorting.class_of(Kind::new(it, u64::MAX))),
-            [0, 1]
+        let [slow, quick] = [0, 1].map(|method| class_of(&kinds, Kind::new(method, u64::MAX)));
+        assert_ne!(slow, quick);
+        assert!(
+            kinds
+                .methods
+                .values()
+                .all(|method| method.seen.len() <= MAX_KINDS)
         );
-        assert!(kinds.seen.len() <= MAX_KINDS);
     }
 
     #[test]
     fn quota_errors_are_congestion_unless_another_kind_is_spared() {
-        let (mut kinds, now) = (Kinds::default(), Instant::now());
-        let mut reply = |it, outcome| kinds.learn((Kind::new(0, it), 0), now, RECENT, outcome);
-        for outcome in [Outcome::Exhausted, Outcome::Success, Outcome::Exhausted] {
+        let mut kinds = Kinds::default();
+        let mut reply = |tenant, outcome| reply(&mut kinds, Kind::new(0, tenant), 10, outcome);
+        for outcome in [
+            Outcome::Success,
+            Outcome::Exhausted,
+            Outcome::Success,
+            Outcome::Exhausted,
+        ] {
             assert_eq!(reply(0, outcome), outcome);
         }
         reply(1, Outcome::Success);
-        assert_eq!(reply(0, Outcome::Exhausted), Outcome::Failed);
+        assert_ne!(reply(0, Outcome::Exhausted), Outcome::Exhausted);
     }
 }

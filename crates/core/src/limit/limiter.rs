@@ -13,9 +13,8 @@ use super::{
     class::{BatchSize, Class},
     fixed::Fixed,
     gradient2::Gradient2,
-    kinds::{CHEAP, Kind, Kinds, Sorting},
+    kinds::{Kind, Kinds, Sorting},
     little::Little,
-    paced::Paced,
     rule::{HeldBack, Outcome, Patience, Rule, Sample},
     state::{ClassState, LimitState, Want},
     vegas::Vegas,
@@ -59,7 +58,7 @@ macro_rules! algorithms {
 
 // To add an algorithm, add a file with its `Rule`, and a line here.
 algorithms! {
-    Little, "little", "found by Little's law and trimmed by the throughput's elasticity";
+    Little, "little", "found by Little's law, with partial batches paced by the upstream's queue";
     Aimd, "aimd", "raised by one for each answer, cut by a tenth for each failure";
     Vegas, "vegas", "held where a few batches queue upstream, as judged by the lowest latency seen";
     Gradient2, "gradient2", "scaled by the ratio of the long-term latency to the present one";
@@ -120,9 +119,7 @@ pub struct Limiter {
     settings: LimitSettings,
     /// One, unless the rule judges kinds of call apart.
     classes: Vec<Class>,
-    /// The class [`CHEAP`], once it has been selected.
-    cheap: Option<Class>,
-    /// The class that permits are taken from, and given back to.
+    /// The index of the class that permits are taken from, and given back to.
     selected: usize,
     kinds: Option<Kinds>,
     /// Whether the rule is the user's own, and not the one that the settings name.
@@ -150,8 +147,7 @@ impl Limiter {
         Self {
             settings,
             kinds: rule.for_other_kinds().map(|_| Kinds::default()),
-            classes: vec![Class::new(rule)],
-            cheap: None,
+            classes: vec![Class::new(0, rule)],
             selected: 0,
             is_own: true,
             origin: None,
@@ -168,11 +164,7 @@ impl Limiter {
             (self.settings, self.retuned) = (settings, self.retuned.wrapping_add(1));
             for class in &mut self.classes {
                 class.rule = settings.algorithm.rule(settings.min, settings.max);
-                class.paced = None;
-            }
-            if let Some(class) = &mut self.cheap {
-                class.rule = Box::new(Paced::new(settings.min, settings.max));
-                class.paced = None;
+                class.adopt_rule();
             }
             self.kinds = self.classes[0]
                 .rule
@@ -217,17 +209,24 @@ impl Limiter {
 
     /// Has the next calls refer to this `class`, and to a batch like `want` if there is one.
     pub(crate) fn select(&mut self, class: usize, want: Option<Want>) -> &mut Self {
-        self.selected = if class == CHEAP {
-            let LimitSettings { min, max, .. } = self.settings;
-            self.cheap.get_or_insert_with(|| Class::cheap(min, max));
-            CHEAP
-        } else {
-            class.min(self.classes.len() - 1)
-        };
+        let known = self.classes.iter().position(|own| own.number == class);
+        self.selected = known.unwrap_or_else(|| self.add_class(class));
         if let Some(want) = want {
             self.class_mut().want = want;
         }
         self
+    }
+
+    /// Returns the index of the new class, or of the first if the rule has no others.
+    fn add_class(&mut self, number: usize) -> usize {
+        let Some(mut rule) = self.classes[0].rule.for_other_kinds() else {
+            return 0;
+        };
+        if let Some(origin) = self.origin {
+            rule.align(origin);
+        }
+        self.classes.push(Class::new(number, rule));
+        self.classes.len() - 1
     }
 
     /// Has the next calls refer to the class of this `kind`.
@@ -255,49 +254,36 @@ impl Limiter {
         state.sorting = self.sorting().cloned();
         state.spreads = self.rule().spread().is_some();
         state.classes.clear();
-        let cheap = self.cheap.iter().map(|class| (CHEAP, class));
-        for (number, class) in self.classes.iter().enumerate().chain(cheap) {
-            let class = ClassState {
+        for class in &self.classes {
+            let own = ClassState {
                 is_open: class.rule.is_open(),
                 is_rising: class.is_rising(),
+                pacing: class.rule.pacing(),
             };
-            state.classes.push((number, class));
+            state.classes.push((class.number, own));
         }
     }
 
-    pub(super) const fn selected(&self) -> usize {
-        self.selected
+    /// The number of the selected class.
+    pub(super) fn selected(&self) -> usize {
+        self.class().number
+    }
+
+    /// The batch of the selected class that asked last.
+    pub(super) fn want(&self) -> Want {
+        self.class().want
     }
 
     fn class(&self) -> &Class {
-        match &self.cheap {
-            Some(cheap) if self.selected == CHEAP => cheap,
-            _ => &self.classes[self.selected],
-        }
+        &self.classes[self.selected]
     }
 
     fn class_mut(&mut self) -> &mut Class {
-        match &mut self.cheap {
-            Some(cheap) if self.selected == CHEAP => cheap,
-            _ => &mut self.classes[self.selected],
-        }
-    }
-
-    fn all_classes(&self) -> impl Iterator<Item = &Class> {
-        self.classes.iter().chain(&self.cheap)
-    }
-
-    pub(super) const fn has_cheap_class(&self) -> bool {
-        self.cheap.is_some()
+        &mut self.classes[self.selected]
     }
 
     pub(super) const fn has_several_classes(&self) -> bool {
-        self.classes() > 1 || self.has_cheap_class()
-    }
-
-    /// How many classes by latency there are.
-    pub(crate) const fn classes(&self) -> usize {
-        self.classes.len()
+        self.classes.len() > 1
     }
 
     pub(crate) fn sorting(&self) -> Option<&Sorting> {
@@ -323,7 +309,7 @@ impl Limiter {
 
     /// Takes a permit, if one is free whatever time it is.
     pub fn try_admit(&mut self) -> bool {
-        let admitted = self.is_below_limit() && self.paced_at().is_none();
+        let admitted = self.is_below_limit() && self.class().paced.is_none();
         self.class_mut().in_flight += u32::from(admitted);
         admitted
     }
@@ -347,25 +333,18 @@ impl Limiter {
     #[must_use]
     pub fn passes_at(&self) -> Option<Instant> {
         if self.is_below_limit() {
-            return self.paced_at();
+            return self.class().paced;
         }
         let late_at = self
             .class()
             .stragglers
             .late_at()
             .filter(|_| self.has_room())?;
-        Some(self.paced_at().map_or(late_at, |paced| paced.max(late_at)))
-    }
-
-    /// When the gap after the last batch ends, if the batch that asks has to wait for that. Cheap
-    /// entries wait only so that others can join them, and not below `min`.
-    fn paced_at(&self) -> Option<Instant> {
-        let class = self.class();
-        let gains_nothing = class.want.is_full || class.want.is_unmerged;
-        if self.selected == CHEAP && (gains_nothing || class.counted() < self.settings.min) {
-            return None;
-        }
-        class.paced
+        Some(
+            self.class()
+                .paced
+                .map_or(late_at, |paced| paced.max(late_at)),
+        )
     }
 
     /// Whether it is worthwhile to ask for a permit again: there is one, or there is a moment
@@ -387,7 +366,11 @@ impl Limiter {
     /// Whether one more may be in flight: late or not, there are never more than `max`.
     fn has_room(&self) -> bool {
         let max = self.bounded(f64::MAX);
-        let reserve = if self.has_several_classes() && self.kinds.is_some() {
+        let in_use = self
+            .classes
+            .iter()
+            .filter(|class| class.stragglers.has_sent());
+        let reserve = if self.kinds.is_some() && in_use.count() > 1 {
             max / RESERVE
         } else {
             0
@@ -410,11 +393,14 @@ impl Limiter {
         };
         class.entries += u64::from(entries);
         class.rule.leaves(now, entries, backlog);
+        if class.want.is_scout {
+            class.rule.was_scout();
+        }
         let gap = class.rule.gap().filter(|_| !class.want.is_unmerged);
         class.paced = gap.and_then(|gap| now.checked_add(gap));
         Sent {
             number: class.stragglers.sent(now),
-            class: self.selected,
+            class: self.selected(),
             kind: None,
             at: now,
             entries,
@@ -479,12 +465,6 @@ impl Limiter {
         };
         let before = kind.class(Some(&kinds.sorting));
         let outcome = kinds.learn((kind, sent.class), now, rtt, outcome);
-        if (self.classes()..CHEAP).contains(&self.class_of(kind))
-            && let Some(mut rule) = self.rule().for_other_kinds()
-        {
-            self.origin.inspect(|origin| rule.align(*origin));
-            self.classes.push(Class::new(rule));
-        }
         let class = self.class_of(kind);
         if class > before {
             self.class_mut().rule.kind_left();
@@ -508,10 +488,6 @@ impl Limiter {
     /// was late.
     pub fn lost(&mut self, sent: Sent) -> bool {
         self.select(sent.class, None).release();
-        // Whatever is still in flight has been overtaken, so it stands in no queue.
-        if sent.class == CHEAP && self.class().stragglers.is_last(sent.number) {
-            self.class_mut().paced = None;
-        }
         self.class_mut().entries -= u64::from(sent.entries);
         self.class_mut().stragglers.gone(sent.number)
     }
@@ -520,7 +496,7 @@ impl Limiter {
     /// the sum over the classes of calls that are in use.
     #[must_use]
     pub fn limit(&self) -> u32 {
-        let busy = self.all_classes().filter(|class| class.in_flight > 0);
+        let busy = self.classes.iter().filter(|class| class.in_flight > 0);
         let sum = busy.map(|class| class.limit().floor()).reduce(|a, b| a + b);
         self.bounded(sum.unwrap_or_else(|| self.class().limit()))
     }
@@ -539,7 +515,7 @@ impl Limiter {
     /// Batches that hold a permit.
     #[must_use]
     pub fn in_flight(&self) -> u32 {
-        self.all_classes().map(|class| class.in_flight).sum()
+        self.classes.iter().map(|class| class.in_flight).sum()
     }
 
     /// The rule, to read its estimates.

@@ -4,8 +4,7 @@
 //! fewer calls are in flight than the limit, and a rule moves the limit by what it learns
 //! from the answers.
 //!
-//! `little.rs` is the default rule, and `paced.rs` takes its place for cheap entries.
-//! `aimd.rs`, `vegas.rs`, `gradient2.rs` and `fixed.rs`
+//! `little.rs` is the default rule. `aimd.rs`, `vegas.rs`, `gradient2.rs` and `fixed.rs`
 //! are others that a policy may ask for; `limiter.rs` keeps the count, for each class of
 //! calls (`kinds.rs`, `class.rs`). All of these are pure, and
 //! `service.rs` and `permit.rs` drive them under a tower service.
@@ -18,7 +17,6 @@ mod gradient2;
 pub(crate) mod kinds;
 mod limiter;
 mod little;
-mod paced;
 mod permit;
 mod rule;
 mod service;
@@ -32,8 +30,13 @@ pub use class::BatchSize;
 pub use kinds::Kind;
 pub use limiter::{Algorithm, LimitSettings, Limiter, Sent};
 pub use little::Little;
+#[doc(hidden)]
+pub use little::Mechanism;
 pub use permit::Permit;
 pub(crate) use permit::SharedLimiter;
 pub use rule::{HeldBack, Outcome, Patience, Rule, Sample};
 pub use service::{Classify, Limit, LimitLayer, LimitView, Limited, Load, OkOrFailed, Single};
+#[doc(hidden)]
+pub use state::Pacing;
 pub(crate) use state::{ClassState, LimitState, Want};
+pub(crate) use stragglers::LOST_AFTER;

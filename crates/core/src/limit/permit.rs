@@ -54,8 +54,8 @@ struct Waiter {
     /// When it last asked.
     asked: Instant,
     priority: Option<u8>,
-    /// The classes of which it wants a permit, in ascending order.
-    classes: Vec<usize>,
+    /// What it wants a permit for, each with its class.
+    wants: Vec<(usize, Want)>,
 }
 
 impl SharedLimiter {
@@ -113,7 +113,7 @@ impl SharedLimiter {
                 continue;
             }
             let before = position.and_then(|position| state.line.remove(position));
-            let waited = waited && before.is_none_or(|before| before.classes.contains(&class));
+            let waited = waited && before.is_none_or(|before| before.wants_class(class));
             let permit = self.permit(&state.limiter, waited);
             state.untaken = None;
             state.wake_first();
@@ -121,20 +121,20 @@ impl SharedLimiter {
             return Ok(permit);
         }
         let now = now();
-        let classes = wants.iter().map(|want| state.limiter.class_of(want.kind));
-        let mut classes: Vec<usize> = classes.collect();
-        classes.sort_unstable();
+        let with_class = |want: &Want| (state.limiter.class_of(want.kind), *want);
+        let wants = wants.iter().map(with_class).collect();
         let waiter = Waiter {
             ticket,
             waker: cx.waker().clone(),
             asked: now,
             priority,
-            classes,
+            wants,
         };
         match position {
             Some(position) => {
                 let before = std::mem::replace(&mut state.line[position], waiter);
-                if before.classes != state.line[position].classes {
+                let mut classes = before.wants.iter().map(|(class, _)| *class);
+                if !classes.all(|class| state.line[position].wants_class(class)) {
                     state.wake_first();
                 }
             }
@@ -152,8 +152,8 @@ impl SharedLimiter {
         let class = state.limiter.class_of(kind);
         let want = Want {
             kind,
-            is_full: false,
             is_unmerged: true,
+            ..Want::default()
         };
         let is_admitted = state.limiter.select(class, Some(want)).try_admit();
         is_admitted.then(|| self.permit(&state.limiter, false))
@@ -164,6 +164,7 @@ impl SharedLimiter {
         Permit {
             shared: Some(Arc::clone(self)),
             class: limiter.selected(),
+            want: limiter.want(),
             sent: None,
             waited,
         }
@@ -203,9 +204,13 @@ impl SharedLimiter {
 }
 
 impl Waiter {
+    fn wants_class(&self, class: usize) -> bool {
+        self.wants.iter().any(|(own, _)| *own == class)
+    }
+
     /// Whether it goes before one behind it that wants a permit of this `class`.
     fn holds_up(&self, class: usize, priority: Option<u8>) -> bool {
-        self.classes.contains(&class) || priority.is_some() && self.priority > priority
+        self.wants_class(class) || priority.is_some() && self.priority > priority
     }
 }
 
@@ -234,8 +239,8 @@ impl State {
             return;
         }
         let now = now();
-        let mut wanted = self.line[0].classes.iter();
-        if !wanted.any(|class| self.limiter.select(*class, None).is_free(now)) {
+        let mut wanted = self.line[0].wants.iter();
+        if !wanted.any(|(class, want)| self.limiter.select(*class, Some(*want)).is_free(now)) {
             self.untaken = None;
             return;
         }
@@ -250,17 +255,18 @@ impl State {
 
     /// Wakes whoever is first for each class.
     fn wake_first(&mut self) {
-        let mut seen = Vec::new();
+        let mut taken = Vec::new();
         for waiter in &self.line {
-            for class in &waiter.classes {
-                if seen.contains(class) {
-                    continue;
-                }
-                seen.push(*class);
-                if self.limiter.select(*class, None).is_worth_asking() {
-                    waiter.waker.wake_by_ref();
-                }
+            let mut wants = waiter
+                .wants
+                .iter()
+                .filter(|(class, _)| !taken.contains(class));
+            if wants.any(|(class, want)| self.limiter.select(*class, Some(*want)).is_worth_asking())
+            {
+                waiter.waker.wake_by_ref();
             }
+            taken.extend(waiter.wants.iter().map(|(class, _)| *class));
+            taken.dedup();
             if !self.limiter.has_several_classes() {
                 return;
             }
@@ -274,6 +280,8 @@ pub struct Permit {
     /// `None` once it has gone back.
     shared: Option<Arc<SharedLimiter>>,
     class: usize,
+    /// What it was granted for. Others may ask between the grant and the sending.
+    want: Want,
     sent: Option<Sent>,
     waited: bool,
 }
@@ -288,14 +296,14 @@ impl Permit {
             let mut state = shared.lock();
             // Whoever stands in the line for a permit waits behind this batch, too.
             let behind = if state.limiter.has_several_classes() {
-                let wants = |waiter: &&Waiter| waiter.classes.contains(&self.class);
+                let wants = |waiter: &&Waiter| waiter.wants_class(self.class);
                 state.line.iter().filter(wants).count()
             } else {
                 state.line.len()
             };
             let backlog = backlog.max(behind as u64);
             let held_back = HeldBack::of(refused, self.waited);
-            let limiter = state.limiter.select(self.class, None);
+            let limiter = state.limiter.select(self.class, Some(self.want));
             let sent = limiter.sent(now, entries, held_back, backlog);
             self.sent = Some(sent.with_kind(kind).with_patience(patience));
             // Whoever asked before could not be told yet when this batch will be late.

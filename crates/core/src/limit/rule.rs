@@ -9,6 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use super::state::Pacing;
+
 /// How a batch ended, as far as the limit has to know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -112,7 +114,7 @@ impl Sample {
     /// Whether at least as much waited behind it as was in it.
     #[must_use]
     pub fn is_pressed(&self) -> bool {
-        is_pressing(self.entries, self.backlog)
+        self.backlog >= u64::from(self.entries.max(1))
     }
 }
 
@@ -178,11 +180,25 @@ pub trait Rule: Send + fmt::Debug {
     /// A kind of call that is far quicker than the others is no longer this rule's.
     fn kind_left(&mut self) {}
 
-    /// A new rule for kinds of call that do not queue behind this one's. With `None`, all kinds
-    /// share one limit.
+    /// A new rule for another method, or for partitions that do not queue behind this rule's. With
+    /// `None`, all calls share one limit.
     fn for_other_kinds(&self) -> Option<Box<dyn Rule>> {
         None
     }
+
+    /// How each window spaces its batches. With `None`, windows close by their own settings.
+    #[doc(hidden)]
+    fn pacing(&self) -> Option<Pacing> {
+        None
+    }
+
+    /// The batch that has just left is a scout, as [`pacing`](Self::pacing) asked for.
+    #[doc(hidden)]
+    fn was_scout(&mut self) {}
+
+    /// The policy says that a batch of this rule's calls costs about what one call does.
+    #[doc(hidden)]
+    fn expect_cheap_entries(&mut self) {}
 
     /// The estimated bandwidth-delay product in batches: how many the upstream has in work
     /// when it is busy and nothing queues. 0 if unknown.
@@ -194,12 +210,6 @@ pub trait Rule: Send + fmt::Debug {
     fn slowdown(&self) -> f64 {
         0.0
     }
-}
-
-/// Callers press if at least as much waits behind a batch as is in it: another batch could
-/// leave at once. With less, the next batch had better go on filling.
-pub(super) fn is_pressing(entries: u32, backlog: u64) -> bool {
-    backlog >= u64::from(entries.max(1))
 }
 
 /// The range that a rule must not leave, in batches.

@@ -17,7 +17,7 @@ use tokio::time::Sleep;
 use tower::{Layer, Service};
 
 use super::{
-    kinds::{CHEAP, Kind},
+    kinds::Kind,
     limiter::{LimitSettings, Limiter},
     permit::{Permit, SharedLimiter},
     rule::{Outcome, Patience, Rule},
@@ -197,13 +197,6 @@ impl<C> LimitLayer<C> {
     pub fn renew(&self) {
         let mut current = lock(&self.current);
         *current = SharedLimiter::new(current.with(Limiter::anew));
-    }
-
-    /// Says that calls with cheap entries will come. Other calls then leave room for them, and the
-    /// [view](Self::view) shows their limit.
-    #[doc(hidden)]
-    pub fn expect_cheap_entries(&self) {
-        lock(&self.current).with_mut(|limiter| _ = limiter.select(CHEAP, None));
     }
 
     /// Admits a call that cannot share a batch and leaves now, unless it would have to wait.

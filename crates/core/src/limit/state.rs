@@ -1,5 +1,7 @@
 //! What the scheduler and the limit tell each other. PURE.
 
+use std::time::Duration;
+
 use super::kinds::{Kind, Sorting};
 
 /// The batch for which a permit is asked.
@@ -11,6 +13,25 @@ pub(crate) struct Want {
     /// The calls that wait cannot share batches
     /// ([`Rule::limit_if_unmerged`](super::Rule::limit_if_unmerged)).
     pub(crate) is_unmerged: bool,
+    /// It is a scout, which is worthless unless it leaves at once.
+    pub(crate) is_scout: bool,
+}
+
+/// How a rule has each window space its batches.
+#[derive(Clone, Copy, Debug)]
+pub struct Pacing {
+    /// So many batches of a window may be unanswered whatever the upstream does.
+    pub(crate) floor: usize,
+    /// The time from a batch to a further one that is not full.
+    pub(crate) gap: Duration,
+    /// No such batch follows while several are unanswered, the first of them for this long.
+    pub(crate) overdue: Option<Duration>,
+    /// None follows before a reply has come.
+    pub(crate) is_at_floor: bool,
+    /// The entries at which a batch is full.
+    pub(crate) full: u32,
+    /// The fewest entries of a batch that a scout follows.
+    pub(crate) scout_from: Option<u32>,
 }
 
 /// What a rule says about its class of calls.
@@ -19,6 +40,7 @@ pub(crate) struct ClassState {
     /// Whether the upstream has shown no queue.
     pub(crate) is_open: bool,
     pub(crate) is_rising: bool,
+    pub(crate) pacing: Option<Pacing>,
 }
 
 /// A copy of what the scheduler has to know of a limiter, so that it needs no lock.

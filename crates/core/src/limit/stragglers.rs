@@ -14,13 +14,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// Under a rule that paces batches, none is presumed lost sooner. When a storm begins, a whole fleet's
+/// batches are late at once, and each one that is sent past them lengthens the queue.
+pub(crate) const LOST_AFTER: Duration = Duration::from_secs(2);
+
 /// The usual latency rises by this factor with each batch that takes longer. Every other
 /// batch lowers it, by so little that it settles where the share `ABOVE` of all batches takes
 /// longer.
 const STEP: f64 = 1.5;
 const ABOVE: f64 = 0.05;
-/// A batch is late after this many times the usual latency, plus this many seconds. At the
-/// same point a silence becomes a stall (`faults.rs`).
+/// A batch is late after this many times the usual latency, plus this many seconds.
 const LATE_LATENCIES: f64 = 4.0;
 const LATE_SECONDS: f64 = 0.002;
 /// Seconds after which a batch is late while no latency is known.
@@ -55,16 +58,12 @@ pub(super) struct Stragglers {
 }
 
 impl Stragglers {
-    pub(super) fn not_before(least_patience: Duration) -> Self {
-        Self {
-            least_patience,
-            ..Self::default()
-        }
+    pub(super) const fn set_least_patience(&mut self, least_patience: Duration) {
+        self.least_patience = least_patience;
     }
 
-    /// Whether no batch has left after the one with this `number`.
-    pub(super) const fn is_last(&self, number: u64) -> bool {
-        number == self.next
+    pub(super) const fn has_sent(&self) -> bool {
+        self.next > 0
     }
 
     /// A batch leaves. Returns its number.

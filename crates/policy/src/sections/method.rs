@@ -131,8 +131,8 @@ pub(super) static METHOD: Keys = Keys::new(&[
         .example("{atomic: true, bisect: [INVALID_ARGUMENT]}")
         .help("What to do with a batch that fails."),
     key("cheap_entries", Flag).default("false").example("true").help(
-        "true: a batch costs the upstream about what one call does. The method then starts with one \
-         batch in flight, which takes all calls that wait. Only the algorithm little uses this.",
+        "true: a batch costs the upstream about what one call does. A batch then takes all calls that \
+         wait, and ferry does not measure the cost of entries. Only the algorithm little uses this.",
     ),
     key("window", Map(&bounds::WINDOW))
         .example("{max_entries: 128}")

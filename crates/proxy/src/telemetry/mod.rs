@@ -21,7 +21,7 @@ pub(crate) use call_record::{OwnMetadata, ReplyMetadata};
 pub use endpoints::EndpointMetrics;
 pub use limits::LimitMetrics;
 pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};
-pub use observed::{Forecast, ObservedCounts, ObservedMetrics, reasons};
+pub use observed::{Forecast, LingerForecast, ObservedCounts, ObservedMetrics, reasons};
 pub use recent::{Recent, RecentBatch};
 pub use separating_keys::{SeparatingKey, SeparatingKeys};
 pub use traces::{BatchSpan, Traces, TracesError};

@@ -5,6 +5,7 @@ use std::{
     collections::BTreeMap,
     fmt::Write as _,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
 };
 
 use ferry_base::telemetry::{names, opts};
@@ -33,9 +34,13 @@ pub struct ObservedMetrics {
     alone_key: LastEvent,
     /// The calls and the batches of the model with one batch in flight.
     backlogged: [AtomicU64; 2],
+    /// The calls that the model with a fixed linger has saved, and that linger in microseconds.
+    lingering_saved: AtomicU64,
+    linger_micros: AtomicU64,
 }
 
-/// The range within which `enforce` is expected to lie. Each pair is its low end and its high end.
+/// What `enforce` would have done. Each pair has the smaller figure first: one is for the present load,
+/// and the other for an upstream that is the bottleneck.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Forecast {
     /// The calls that would have been batched.
@@ -46,23 +51,49 @@ pub struct Forecast {
     pub calls_per_batch: [f64; 2],
     /// Calls that the upstream would have been spared.
     pub calls_saved: [u64; 2],
-    /// What the two ends assume.
+    /// What the figures assume.
     pub assumption: &'static str,
 }
 
-const ASSUMPTION: &str = "The low end holds if the upstream has capacity to spare. The high end holds \
-    if it is the bottleneck, a batch costs it little more than a call, and as many callers wait at \
-    once as now.";
+/// What a method would have saved with `window.close: fixed`.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct LingerForecast {
+    /// Its `window.linger`, in milliseconds.
+    linger_ms: f64,
+    calls_saved: u64,
+}
+
+const ASSUMPTION: &str = "These figures assume that a batch takes as long as a call does now. If each \
+    entry adds work, ferry merges less.";
 
 impl std::fmt::Display for Forecast {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let ([small, large], [few, many]) = (self.calls_per_batch, self.batches);
-        let (calls, [least, most]) = (self.calls, self.calls_saved);
+        let (calls, [present, bottleneck]) = (self.calls, self.calls_saved);
+        write!(to, "at the present load, batching would save ")?;
+        match present {
+            0 => write!(to, "nothing: none of {calls} calls would share a batch.")?,
+            _ => write!(
+                to,
+                "{present} of {calls} upstream calls, with {:.1} calls a batch.",
+                self.calls_per_batch[0]
+            )?,
+        }
+        if bottleneck > present {
+            write!(
+                to,
+                " If the upstream is the bottleneck, it would save up to {bottleneck}."
+            )?;
+        }
+        write!(to, " {}", self.assumption)
+    }
+}
+
+impl std::fmt::Display for LingerForecast {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             to,
-            "{small:.1} to {large:.1} calls a batch: {calls} calls in {few} to {many} batches, \
-             saving {least} to {most} upstream calls. {}",
-            self.assumption
+            "window.close: fixed would save {} upstream calls, and delay calls by up to its linger of {} ms",
+            self.calls_saved, self.linger_ms
         )
     }
 }
@@ -115,6 +146,8 @@ impl Metrics {
             refusal: LastEvent::default(),
             alone_key: LastEvent::default(),
             backlogged: Default::default(),
+            lingering_saved: AtomicU64::new(0),
+            linger_micros: AtomicU64::new(0),
         })
     }
 }
@@ -188,6 +221,22 @@ impl ObservedMetrics {
         let [calls, batches] = &self.backlogged;
         calls.fetch_add(batch.calls as u64, Relaxed);
         batches.fetch_add(u64::from(batch.calls > 0), Relaxed);
+    }
+
+    /// Counts a batch that would have been sent if windows always waited for this `linger`.
+    pub(crate) fn on_lingering_batch(&self, batch: &ShadowBatch, linger: Duration) {
+        let saved = batch.calls.saturating_sub(1) as u64;
+        self.lingering_saved.fetch_add(saved, Relaxed);
+        self.linger_micros.store(linger.as_micros() as u64, Relaxed);
+    }
+
+    /// What a fixed linger would have saved so far; `None` until a call would have been batched.
+    #[doc(hidden)]
+    pub fn linger_forecast(&self) -> Option<LingerForecast> {
+        (self.batch_entries.get_sample_count() > 0).then(|| LingerForecast {
+            linger_ms: self.linger_micros.load(Relaxed) as f64 / 1e3,
+            calls_saved: self.lingering_saved.load(Relaxed),
+        })
     }
 
     /// What `enforce` would have done so far; `None` until a call would have been batched.
@@ -292,8 +341,8 @@ impl ObservedCounts {
         };
         if batches > 0 {
             add(format_args!(
-                ": {} would have left as at most {batches} batches of {:.1} entries on average, saving \
-                 at least {} upstream calls",
+                ": {} would have left as {batches} batches of {:.1} entries on average, saving \
+                 {} upstream calls",
                 of(BATCHED),
                 self.entries as f64 / batches as f64,
                 self.calls_saved
@@ -357,8 +406,8 @@ mod tests {
         let line = counts.since(&before).expect("calls were seen");
         assert_eq!(
             line,
-            "13 calls: 10 would have left as at most 2 batches of 5.0 entries on average, saving at \
-             least 8 upstream calls; 1 would have been unbatched (entries: metadata 3, the last for \
+            "13 calls: 10 would have left as 2 batches of 5.0 entries on average, saving \
+             8 upstream calls; 1 would have been unbatched (entries: metadata 3, the last for \
              x-real-ip; partitions 1); 1 would have been refused; 1 could not be examined completely"
         );
         assert_eq!(counts.line(), line);
@@ -367,7 +416,7 @@ mod tests {
         observed.on_batch(&batch(2, ClosedBy::Full));
         let later = observed.counts().since(&counts).expect("more was seen");
         assert!(
-            later.starts_with("2 calls: 2 would have left as at most 1 batches"),
+            later.starts_with("2 calls: 2 would have left as 1 batches"),
             "{later}"
         );
         assert_eq!(observed.counts().since(&observed.counts()), None);

@@ -33,9 +33,18 @@ pub(crate) struct Next<K, T> {
     pub(crate) may_be_passed: bool,
 }
 
-/// The windows of one class that are due.
-struct Contest<K> {
+/// What windows compete for. Under a rule that paces them, a window's first batch has another limit than
+/// its further ones, and must not wait behind those of other windows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Permit {
     class: usize,
+    is_unpaced: bool,
+    is_scout: bool,
+}
+
+/// The windows that are due and want the same.
+struct Contest<K> {
+    permit: Permit,
     schedule: Schedule<(Turn, Candidate<K>)>,
     /// The candidate counts as full if one that waits behind it is.
     is_full: bool,
@@ -96,7 +105,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let class = self.classes.entry(number).or_default();
             let method = rules.kind(partition);
             let max_wait = self.queue.longest_wait(method, rules.max_wait(partition));
-            if class.pace.overdue_at(oldest, max_wait) <= now {
+            let since = window.cadence.blocked_since(now, oldest);
+            if class.pace.overdue_at(since, max_wait) <= now {
                 let waited = window.waits();
                 let overdue = window.overdue(now, max_wait);
                 self.queue.dequeued(method, waited - window.waits());
@@ -105,15 +115,16 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let Some(oldest) = window.oldest() else {
                 continue;
             };
-            next.timer = earlier(next.timer, Some(class.pace.overdue_at(oldest, max_wait)));
+            let overdue_at = class.pace.overdue_at(since.max(oldest), max_wait);
+            next.timer = earlier(next.timer, Some(overdue_at));
             next.open += 1;
-            next.room = next.room.into_iter().chain([window.room()]).min();
-            next.is_paced |= window.closes() == Close::Adaptive;
+            let pacing = class.limit.pacing;
+            let full = pacing.map_or(u64::MAX, |pacing| pacing.full.into());
+            let room = window.room().min(full.saturating_sub(window.count()));
+            next.room = next.room.into_iter().chain([room]).min();
+            let is_adaptive = window.closes() == Close::Adaptive;
+            next.is_paced |= is_adaptive;
             class.waiting += window.count();
-            if let Some(is_lone) = window.is_lone() {
-                mergeable += window.count();
-                lone += window.count() * u64::from(is_lone);
-            }
 
             let mut upstream = class.upstream;
             upstream.draining = self.is_draining;
@@ -121,7 +132,20 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 // Windows wait for company no more than they do in front of an idle upstream.
                 upstream.in_flight = 0;
             }
-            let closed_by = match window.due(now, &upstream) {
+            let due = match &pacing {
+                Some(pacing) if is_adaptive && !self.is_draining => {
+                    let due = window.due_if_paced(now, pacing, rules.timeout(partition));
+                    window.cadence.is_waiting = matches!(due, Due::At(_));
+                    due
+                }
+                _ => window.due(now, &upstream),
+            };
+            if let Some(is_lone) = window.is_lone() {
+                // A call that waits for its pace may still get company.
+                mergeable += window.count();
+                lone += window.count() * u64::from(is_lone && !window.cadence.is_waiting);
+            }
+            let closed_by = match due {
                 Due::Now(closed_by) => closed_by,
                 Due::At(at) => {
                     next.timer = earlier(next.timer, Some(at));
@@ -138,6 +162,11 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             }
             let share = window.share();
             let turn = Turn::new(since, self.served[usize::from(share.flow)]);
+            let permit = Permit {
+                class: number,
+                is_unpaced: pacing.is_some_and(|pacing| window.is_unpaced(&pacing)),
+                is_scout: window.cadence.owes_scout,
+            };
             let candidate = || Candidate {
                 partition: partition.clone(),
                 class: number,
@@ -145,11 +174,12 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 want: Want {
                     kind: window.kind,
                     is_full: false,
-                    is_unmerged: window.is_lone().is_none(),
+                    is_unmerged: permit.is_unpaced || window.is_lone().is_none(),
+                    is_scout: permit.is_scout,
                 },
             };
-            let contest = contest_of(&mut contests, number);
-            contest.is_full |= window.room() == 0;
+            let contest = contest_of(&mut contests, permit);
+            contest.is_full |= room == 0;
             let schedule = &mut contest.schedule;
             schedule.add(share.priority, turn, window.cut_short(), || {
                 (turn, candidate())
@@ -162,7 +192,9 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     /// Makes candidates of the winners that have the highest priority, and returns that priority.
     fn choose(&mut self, contests: Vec<Contest<K>>) -> Option<u8> {
         for (number, class) in &mut self.classes {
-            class.is_held &= contests.iter().any(|contest| contest.class == *number);
+            class.is_held &= contests
+                .iter()
+                .any(|contest| contest.permit.class == *number);
         }
         let priorities = contests.iter().map(|contest| contest.schedule.priority());
         let priority = priorities.max();
@@ -172,11 +204,13 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 && let Some((turn, mut candidate)) = contest.schedule.next(self.after_busy)
             {
                 candidate.want.is_full = contest.is_full;
-                candidate.want.is_unmerged |= self.merging.is_futile();
+                candidate.want.is_unmerged |=
+                    self.merging.is_futile() && self.limit.class(candidate.class).pacing.is_none();
                 winners.push((turn, candidate));
             }
         }
-        winners.sort_by_key(|(turn, _)| *turn);
+        // Nothing may come between a batch and its scout.
+        winners.sort_by_key(|(turn, candidate)| (!candidate.want.is_scout, *turn));
         self.candidates.clear();
         let winners = winners.into_iter().map(|(_, candidate)| candidate);
         self.candidates.extend(winners);
@@ -184,11 +218,11 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     }
 }
 
-fn contest_of<K>(contests: &mut Vec<Contest<K>>, class: usize) -> &mut Contest<K> {
-    let known = contests.iter().position(|contest| contest.class == class);
+fn contest_of<K>(contests: &mut Vec<Contest<K>>, permit: Permit) -> &mut Contest<K> {
+    let known = contests.iter().position(|contest| contest.permit == permit);
     let place = known.unwrap_or_else(|| {
         contests.push(Contest {
-            class,
+            permit,
             schedule: Schedule::new(),
             is_full: false,
         });

@@ -47,8 +47,8 @@ async fn bursts(bursts: &[&[u32]], workers: usize, millis: u64) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_that_a_fixed_limit_would_serve_is_served() {
-    // Eight workers take 0.9 s for 72 batches, and 9 s for direct calls. The first 32 calls are
-    // sent singly, which adds 0.4 s.
+    // Eight workers take 0.9 s for 72 batches, and 9 s for direct calls. The limit begins at one, and
+    // takes a few round trips to rise.
     let took = bursts(&[&[0; 720]], 8, 100).await;
     assert!(took < Duration::from_millis(1_600), "{took:?}");
 }

@@ -400,5 +400,5 @@ fn calls_that_cannot_merge_pass_a_limit_that_is_not_reported_at_its_bound() {
     let mut limiter = Limiter::new(LimitSettings::default());
     limiter.class_mut().want.is_unmerged = true;
     let admitted = (0..1_000).filter(|_| limiter.try_admit()).count();
-    assert_eq!((admitted, limiter.limit()), (256, 32));
+    assert_eq!((admitted, limiter.limit()), (256, 1));
 }

@@ -8,6 +8,7 @@ mod observe;
 mod read_body;
 mod relayed;
 pub mod response;
+mod shadows;
 
 pub use call_future::CallFuture;
 pub use dispatch::{DispatchMethod, Dispatcher};

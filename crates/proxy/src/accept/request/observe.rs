@@ -3,7 +3,8 @@
 //!
 //! The caller's frames go on as they come. References to them are kept, up to the method's
 //! bound, until the last one has come. Then the message is judged as the dispatcher would
-//! judge it, and the result is sent to the shadow's task, which models the windows.
+//! judge it, and the result is sent to the shadow's task, which models the windows
+//! (`shadows.rs`).
 //!
 //! Nothing here waits. A call goes unseen, and is counted as unseen, if the shadow's task is
 //! behind, if too much is kept of calls that have not come whole, or if enough has been
@@ -22,8 +23,9 @@ use std::{
 
 use bytes::Bytes;
 use ferry_layers::{
-    batch::{Coalesce as _, Shadow, ShadowBatch, ShadowCall, ShadowRules, Weight},
+    batch::{ShadowCall, Weight},
     clock::now,
+    limit::{Algorithm, LimitSettings},
     wire::{
         KeyUse, Plan,
         frame::{self, HEADER},
@@ -34,7 +36,12 @@ use http::request::Parts;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
-use super::{dispatch::DispatchMethod, incoming_body::IncomingBody, read_body::BodyBuffer};
+use super::{
+    dispatch::DispatchMethod,
+    incoming_body::IncomingBody,
+    read_body::BodyBuffer,
+    shadows::{ShadowEvent, Shadows},
+};
 use crate::{
     call::Call,
     clients::ReadBudget,
@@ -52,12 +59,6 @@ const QUEUE_MAX: usize = 4_096;
 /// Bytes that may be kept of all calls that have not come whole. Past it, calls go unseen:
 /// memory is not there for what is only observed.
 const KEPT_MAX: usize = 64 << 20;
-/// Calls that the shadow's task takes at once.
-const AT_ONCE: usize = 256;
-/// How often the shadow's time advances when nobody calls.
-const CATCH_UP: Duration = Duration::from_secs(1);
-/// How often the log says what was observed.
-const REPORT: Duration = Duration::from_secs(60);
 
 /// Looks at calls of observed methods.
 #[derive(Debug)]
@@ -66,16 +67,6 @@ pub struct Observer {
     metadata: MetadataRules,
     shadow: mpsc::Sender<ShadowEvent>,
     kept: Arc<AtomicUsize>,
-}
-
-/// What the shadow's task is told.
-#[derive(Debug)]
-enum ShadowEvent {
-    /// A call that would have stood in a window.
-    Call(Instant, Partition, ShadowCall),
-    /// The head of the upstream's answer came this long after a call of this method was passed
-    /// on.
-    Answer(usize, Duration),
 }
 
 impl Observer {
@@ -91,22 +82,31 @@ impl Observer {
         limit: Option<usize>,
         kept: Arc<AtomicUsize>,
     ) -> Arc<Self> {
+        let limit = limit.map(|max| LimitSettings {
+            algorithm: Algorithm::Fixed,
+            min: 1,
+            max: u32::try_from(max).unwrap_or(u32::MAX),
+        });
+        let cheap_entries = vec![false; methods.len()];
+        let limit = limit.unwrap_or_default();
+        Self::with_limit(methods, rules, metadata, limit, &cheap_entries, kept)
+    }
+
+    /// The same under any `limit`. `cheap_entries` says for each method whether its entries are cheap.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_limit(
+        methods: Vec<DispatchMethod<ObservedMetrics>>,
+        rules: CallRules,
+        metadata: MetadataRules,
+        limit: LimitSettings,
+        cheap_entries: &[bool],
+        kept: Arc<AtomicUsize>,
+    ) -> Arc<Self> {
         let (shadow, events) = mpsc::channel(QUEUE_MAX);
         let metrics = methods.iter().map(|method| Arc::clone(&method.metrics));
-        let metrics = metrics.collect();
-        let model = |limit| {
-            let (window, partitions) = (rules.clone(), rules.clone());
-            let rules = ShadowRules {
-                window: Box::new(move |partition| window.window(partition)),
-                partition_limit: Box::new(move |partition| partitions.partition_limit(partition)),
-                kind: Box::new(Partition::method),
-                limit,
-            };
-            Shadow::new(rules, now())
-        };
-        // Each method has its own, since its calls share no batch with the others'.
-        let backlogged = methods.iter().map(|_| model(Some(1))).collect();
-        tokio::spawn(run_shadow(model(limit), backlogged, events, metrics));
+        let shadows = Shadows::new(&rules, limit, cheap_entries, metrics.collect(), now());
+        tokio::spawn(shadows.run(events));
         Arc::new(Self {
             methods,
             metadata,
@@ -342,135 +342,5 @@ impl Body for ObservedBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-/// Models the windows of the observed calls until the observer is gone.
-///
-/// `shadow` assumes an upstream with room for all batches. `backlogged` has one batch in flight for
-/// as long as a call takes now, so by Little's law it gathers all calls that are in flight at once.
-async fn run_shadow(
-    mut shadow: Shadow<Partition>,
-    mut backlogged: Vec<Shadow<Partition>>,
-    mut events: mpsc::Receiver<ShadowEvent>,
-    metrics: Vec<Arc<ObservedMetrics>>,
-) {
-    let mut left = |partition: &Partition, batch: ShadowBatch| {
-        metrics[partition.method()].on_batch(&batch);
-    };
-    let mut left_backlogged = |partition: &Partition, batch: ShadowBatch| {
-        metrics[partition.method()].on_backlogged_batch(&batch);
-    };
-    let mut has_latency = vec![false; metrics.len()];
-    let mut reported: Vec<_> = metrics.iter().map(|method| method.counts()).collect();
-    let mut report_at = tokio::time::Instant::now() + REPORT;
-    let mut calls = Vec::with_capacity(AT_ONCE);
-    loop {
-        let taken = events.recv_many(&mut calls, AT_ONCE);
-        let taken = tokio::time::timeout(CATCH_UP, taken).await;
-        for event in calls.drain(..) {
-            match event {
-                ShadowEvent::Answer(method, latency) => {
-                    shadow.answered(method, latency);
-                    backlogged[method].answered(method, latency);
-                    has_latency[method] = true;
-                }
-                ShadowEvent::Call(at, partition, call) => {
-                    let (method, entries) = (partition.method(), call.weight.entries);
-                    if has_latency[method] {
-                        let (partition, call) = (partition.clone(), call.clone());
-                        backlogged[method].arrived(at, partition, call, &mut left_backlogged);
-                    }
-                    if shadow.arrived(at, partition, call, &mut left) {
-                        metrics[method].on_overflowed(entries);
-                    }
-                }
-            }
-        }
-        // Only when no call waits to be seen: one that still does would come too late.
-        if taken.is_err() {
-            shadow.advance(now(), &mut left);
-            for shadow in &mut backlogged {
-                shadow.advance(now(), &mut left_backlogged);
-            }
-        }
-        let over = taken == Ok(0);
-        if over {
-            shadow.drain(now(), &mut left);
-        }
-        if over || report_at <= tokio::time::Instant::now() {
-            report_at = tokio::time::Instant::now() + REPORT;
-            for (method, reported) in metrics.iter().zip(&mut reported) {
-                let counts = method.counts();
-                if let Some(line) = counts.since(reported) {
-                    let range = method
-                        .forecast()
-                        .map(|it| format!("; since the start: {it}"));
-                    let range = range.unwrap_or_default();
-                    tracing::info!("{}: observed: {line}{range}", method.path());
-                }
-                *reported = counts;
-            }
-        }
-        if over {
-            return;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ferry_layers::batch::WindowSettings;
-
-    use super::*;
-    use crate::telemetry::Metrics;
-
-    /// The forecast for `callers` in a closed loop at an upstream that takes 5 ms for one call at a
-    /// time.
-    async fn calls_per_batch(callers: u32) -> [f64; 2] {
-        let metrics = Arc::new(Metrics::default().observed("/s.S/M").unwrap());
-        let (start, service) = (now(), Duration::from_millis(5));
-        let model = |limit| {
-            let rules = ShadowRules {
-                window: Box::new(|_| WindowSettings::default()),
-                partition_limit: Box::new(|_| None),
-                kind: Box::new(Partition::method),
-                limit,
-            };
-            Shadow::new(rules, start)
-        };
-        let (events, taken) = mpsc::channel(QUEUE_MAX);
-        for n in 0..1_500 {
-            let call = ShadowCall {
-                weight: Weight {
-                    entries: 1,
-                    overhead: 0,
-                    bytes: 10,
-                },
-                deadline: None,
-                keys: Box::default(),
-            };
-            let partition = Partition::of(0, 0, None, None, Bytes::new());
-            let arrives = ShadowEvent::Call(start + n * service, partition, call);
-            for event in [arrives, ShadowEvent::Answer(0, callers * service)] {
-                events.try_send(event).unwrap();
-            }
-        }
-        drop(events);
-        run_shadow(
-            model(None),
-            vec![model(Some(1))],
-            taken,
-            vec![Arc::clone(&metrics)],
-        )
-        .await;
-        metrics.forecast().unwrap().calls_per_batch
-    }
-
-    #[tokio::test]
-    async fn the_forecast_for_a_closed_loop_reaches_up_to_its_callers() {
-        let [low, high] = calls_per_batch(50).await;
-        assert!(low < 2.0 && (40.0..=50.0).contains(&high), "{low} {high}");
-        assert_eq!(calls_per_batch(1).await, [1.0; 2]);
     }
 }

@@ -1,0 +1,79 @@
+//! When a window's next batch may follow its last ones, under a rule that paces them. PURE.
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use super::settings::after;
+use crate::limit::{LOST_AFTER, Pacing};
+
+/// A window that [stays at the floor](Pacing::is_at_floor) gives up after this fraction of its callers'
+/// timeout. That leaves them time if only that one batch hangs.
+const PATIENCE_OF_TIMEOUT: f64 = 0.7;
+
+/// What a window has in flight.
+#[derive(Debug, Default)]
+pub(super) struct Cadence {
+    /// When its batches left that have neither ended nor been overtaken, oldest first.
+    unanswered: VecDeque<Instant>,
+    /// Whether its next batch is one call that follows the last batch at once.
+    pub(super) owes_scout: bool,
+    /// Whether it waited for its pace when it was last looked at, and until when it last did.
+    pub(super) is_waiting: bool,
+    waited_until: Option<Instant>,
+}
+
+impl Cadence {
+    pub(super) fn on_sent(&mut self, now: Instant) {
+        self.unanswered.push_back(now);
+    }
+
+    /// The batch that was `sent` then has ended. If it `was_served`, those before it stand in no queue.
+    pub(super) fn on_ended(&mut self, sent: Instant, was_served: bool) {
+        let place = self.unanswered.partition_point(|at| *at < sent);
+        if self.unanswered.get(place) == Some(&sent) {
+            self.unanswered.remove(place);
+        }
+        if was_served {
+            self.unanswered.drain(..place);
+        }
+    }
+
+    /// Since when an entry that `arrived` then has waited for anything but the window's pace. That
+    /// wait is ferry's choice and no overload, so it sheds nobody.
+    pub(super) fn blocked_since(&mut self, now: Instant, arrived: Instant) -> Instant {
+        if std::mem::take(&mut self.is_waiting) {
+            self.waited_until = Some(now);
+        }
+        self.waited_until
+            .map_or(arrived, |until| until.max(arrived))
+    }
+
+    /// Whether it has fewer in flight than it always may.
+    pub(super) fn is_below_floor(&self, pacing: &Pacing) -> bool {
+        self.unanswered.len() < pacing.floor
+    }
+
+    /// When a partial batch may follow, unless a batch ends before.
+    pub(super) fn next_at(
+        &self,
+        now: Instant,
+        pacing: &Pacing,
+        timeout: Option<Duration>,
+    ) -> Instant {
+        let (Some(&oldest), Some(&last)) = (self.unanswered.front(), self.unanswered.back()) else {
+            return now;
+        };
+        // One late batch may hang. Several are a queue that no reply has shown yet.
+        let is_late = |usual: Duration| self.unanswered.len() > 1 && after(oldest, usual) < now;
+        let mut gap = pacing.gap;
+        if pacing.overdue.is_some_and(is_late) {
+            gap = gap.max(LOST_AFTER).max(2 * (last - oldest));
+        }
+        if pacing.is_at_floor {
+            gap = gap.max(timeout.map_or(LOST_AFTER, |all| all.mul_f64(PATIENCE_OF_TIMEOUT)));
+        }
+        after(last, gap)
+    }
+}

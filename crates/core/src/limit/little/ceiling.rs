@@ -1,0 +1,81 @@
+//! How many batches an upstream holds before it answers RESOURCE_EXHAUSTED (AIMD). PURE.
+//!
+//! The same status also stands for a quota or for one oversized call, against which a lower limit does
+//! nothing but delay the other callers.
+
+use std::time::{Duration, Instant};
+
+use crate::limit::{Outcome, Sample};
+
+/// A refusal lowers the ceiling to this fraction of the batches in flight.
+const DECREASE: f64 = 0.7;
+/// A success raises it by so many batches, and by as much again for every so many successes in a row.
+const INCREASE: f64 = 0.02;
+const STREAK: f64 = 100.0;
+/// Refusals are no accident above this share of the latest replies, of which the newest has this weight.
+const FREQUENT: f64 = 0.1;
+const GAIN: f64 = 0.03;
+/// The part of the most in flight that is remembered with each success.
+const CARRIED_KEPT: f64 = 0.999;
+/// For how long a quota lifts the ceiling.
+const QUOTA_HOLDS: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Ceiling {
+    batches: f64,
+    /// Successes since it was last lowered.
+    streak: f64,
+    /// The most batches that were lately in flight with one that succeeded.
+    carried: f64,
+    /// The share of refusals among all batches, and among those that were alone in flight.
+    refused: f64,
+    refused_alone: f64,
+    /// Until when refusals count as a quota, because batches that were alone got them too.
+    quota_until: Option<Instant>,
+}
+
+impl Default for Ceiling {
+    fn default() -> Self {
+        Self {
+            batches: f64::INFINITY,
+            streak: 0.0,
+            carried: 0.0,
+            refused: 0.0,
+            refused_alone: 0.0,
+            quota_until: None,
+        }
+    }
+}
+
+impl Ceiling {
+    pub(super) const fn batches(&self) -> f64 {
+        match self.quota_until {
+            Some(_) => f64::INFINITY,
+            None => self.batches,
+        }
+    }
+
+    pub(super) fn learn(&mut self, sample: &Sample, is_queueing: bool) {
+        let in_flight = f64::from(sample.in_flight);
+        let is_refused = sample.outcome == Outcome::Exhausted;
+        self.refused += GAIN * (f64::from(is_refused) - self.refused);
+        self.quota_until.take_if(|until| *until <= sample.now);
+        if sample.in_flight <= 1 {
+            self.refused_alone += GAIN * (f64::from(is_refused) - self.refused_alone);
+            if is_refused && self.refused_alone > FREQUENT {
+                self.quota_until = Some(sample.now + QUOTA_HOLDS);
+            }
+        }
+        if sample.outcome == Outcome::Success {
+            self.carried = (CARRIED_KEPT * self.carried).max(in_flight);
+            self.streak += 1.0;
+            self.batches += INCREASE * (1.0 + self.streak / STREAK);
+        }
+        let is_congestion =
+            is_queueing || in_flight > self.carried.ceil() || self.refused > FREQUENT;
+        if is_refused && is_congestion {
+            self.batches = self.batches.min(DECREASE * in_flight).max(1.0);
+            self.streak = 0.0;
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Measures what an entry adds to a batch's latency, by packet pair. PURE.
+//!
+//! Now and then a single call, the *scout*, follows a merged batch. Both meet the same queue, so it
+//! cancels out of their difference. Before one worker the scout trails, and entries count as free:
+//! there, merging is right whatever they cost.
+
+use std::{collections::VecDeque, time::Instant};
+
+use crate::limit::Sample;
+
+/// A scout is due after so many batches, or behind one that is larger by this factor than the last
+/// that had a scout.
+const SCOUT_EVERY: u32 = 32;
+const SCOUT_GROWTH: u32 = 3;
+/// The part of the pairs before it that a new pair keeps.
+const KEPT: f64 = 0.8;
+/// An entry counts as at most so many single calls. One that is slow says nothing of the others.
+const MAX_OF_CALL: f64 = 2.0;
+/// Where requests share a CPU, each in flight stretches the others. So before an upstream whose calls take
+/// less than so many seconds, entries never count as costlier than they were with at most so many in
+/// flight. Before a slower one, a batch that is too large does more harm than one that is too small.
+const QUICK: f64 = 0.03;
+const FEW_IN_FLIGHT: u32 = 4;
+/// The most pairs that are awaited. One whose batch was lost is never complete.
+const MAX_PAIRS: usize = 4;
+
+/// A batch that was sent, and its latency in seconds once it has ended.
+#[derive(Clone, Copy, Debug)]
+struct Timed {
+    sent: Instant,
+    entries: u32,
+    rtt: Option<f64>,
+    in_flight: u32,
+}
+
+/// Fading sums of what batches had more than their scouts.
+#[derive(Debug, Default)]
+struct Extra {
+    seconds: f64,
+    entries: f64,
+}
+
+impl Extra {
+    fn add(&mut self, seconds: f64, entries: f64) {
+        self.seconds = KEPT * self.seconds + seconds;
+        self.entries = KEPT * self.entries + entries;
+    }
+
+    fn per_entry(&self) -> Option<f64> {
+        (self.entries > 0.0).then(|| (self.seconds / self.entries).max(0.0))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct EntryCost {
+    /// The two batches that were sent last, the older one first.
+    latest: [Option<Timed>; 2],
+    pairs: VecDeque<[Timed; 2]>,
+    /// Batches since the last scout, and the entries of the batch that it followed.
+    batches: u32,
+    scouted: u32,
+    /// The entries of the last call that is known to have left singly. A request may hold many.
+    call_entries: u32,
+    /// Of all pairs, and of those with few batches in flight.
+    all: Extra,
+    calm: Extra,
+}
+
+impl EntryCost {
+    pub(super) fn is_known(&self) -> bool {
+        self.all.per_entry().is_some()
+    }
+
+    pub(super) fn call_entries(&self) -> f64 {
+        self.call_entries.max(1).into()
+    }
+
+    pub(super) const fn is_stale(&self) -> bool {
+        self.batches >= SCOUT_EVERY
+    }
+
+    /// What an entry adds; 0 while unknown.
+    pub(super) fn seconds(&self) -> f64 {
+        let all = self.all.per_entry().unwrap_or(0.0);
+        self.calm.per_entry().map_or(all, |calm| calm.min(all))
+    }
+
+    /// The fewest entries of a batch that a scout follows. If that `is_risky`, only at intervals.
+    pub(super) fn scout_from(&self, is_risky: bool) -> Option<u32> {
+        if self.is_stale() {
+            return Some(2);
+        }
+        let grown = self.scouted.saturating_mul(SCOUT_GROWTH).max(2);
+        (!is_risky || self.seconds() > 0.0).then_some(grown)
+    }
+
+    pub(super) const fn on_sent(&mut self, sent: Instant, entries: u32) {
+        if self.call_entries == 0 {
+            self.call_entries = entries;
+        }
+        self.latest = [
+            self.latest[1],
+            Some(Timed {
+                sent,
+                entries,
+                rtt: None,
+                in_flight: 0,
+            }),
+        ];
+        self.batches = self.batches.saturating_add(1);
+    }
+
+    /// The batch that was sent last is a scout.
+    pub(super) fn on_scout(&mut self) {
+        let [Some(batch), Some(scout)] = self.latest else {
+            return;
+        };
+        self.batches = 0;
+        self.scouted = batch.entries;
+        self.call_entries = scout.entries;
+        if self.pairs.len() == MAX_PAIRS {
+            self.pairs.pop_front();
+        }
+        if batch.entries > scout.entries {
+            self.pairs.push_back([batch, scout]);
+        }
+    }
+
+    /// A single `call` usually takes so many seconds.
+    pub(super) fn learn(&mut self, sample: &Sample, call: f64) {
+        let mut awaited = self.pairs.iter_mut().flatten();
+        let is_this = |own: &&mut Timed| own.sent == sample.sent && own.entries == sample.entries;
+        let Some(timed) = awaited.find(is_this) else {
+            return;
+        };
+        timed.rtt = Some(sample.rtt().as_secs_f64());
+        timed.in_flight = sample.in_flight;
+        self.pairs.retain(|[batch, scout]| {
+            let (Some(merged), Some(single)) = (batch.rtt, scout.rtt) else {
+                return true;
+            };
+            let entries = f64::from(batch.entries - scout.entries);
+            let most = MAX_OF_CALL * call * entries;
+            let seconds = (merged - single).clamp(-most, most);
+            self.all.add(seconds, entries);
+            if scout.in_flight <= FEW_IN_FLIGHT || call >= QUICK {
+                self.calm.add(seconds, entries);
+            }
+            false
+        });
+    }
+}

@@ -1,0 +1,75 @@
+//! The largest batch that will be answered in time. All times are in seconds. PURE.
+//!
+//! Before one worker no scout shows what entries cost. So this assumes the worst: that all of a batch's
+//! latency above the least one was the work on its entries.
+
+use crate::limit::{Outcome, Sample};
+
+/// The bound in calls, until a batch is late.
+const FIRST_CALLS: f64 = 20.0;
+/// Batches grow until they would take this fraction of the timeout, by at most this factor at a time.
+const AIM_OF_TIMEOUT: f64 = 0.5;
+const MAX_GROWTH: f64 = 4.0;
+/// A batch that takes more than this fraction of the timeout lowers the bound to a fraction of its size.
+const LATE_OF_TIMEOUT: f64 = 0.7;
+const DECREASE: f64 = 0.8;
+/// A batch and its scout.
+const WITH_SCOUT: u32 = 2;
+/// The batch before the first scout would take this fraction of the timeout if merging saved nothing,
+/// but has at least so many calls. Other calls wait for its result.
+const PROBE_OF_TIMEOUT: f64 = 0.2;
+const PROBE_CALLS: f64 = 3.0;
+
+#[derive(Debug, Default)]
+pub(super) struct Growth {
+    /// The bound that replies have shown.
+    entries: f64,
+    was_late: bool,
+    has_timed_out: bool,
+}
+
+impl Growth {
+    pub(super) const fn has_timed_out(&self) -> bool {
+        self.has_timed_out
+    }
+
+    /// The most entries of the next batch, where a single call has `call_entries`. If it `is_probe`,
+    /// the first scout will follow it.
+    pub(super) fn most(
+        &self,
+        least: Option<f64>,
+        timeout: f64,
+        call_entries: f64,
+        is_probe: bool,
+    ) -> u32 {
+        let calls_in_timeout = least.map_or(0.0, |least| timeout / least);
+        let fewest = if self.was_late { 2.0 } else { FIRST_CALLS };
+        let calls = (AIM_OF_TIMEOUT * calls_in_timeout).max(fewest);
+        let most = self.entries.max(calls * call_entries);
+        let probe = PROBE_OF_TIMEOUT * calls_in_timeout;
+        if is_probe && probe > 1.0 {
+            return most.min(probe.max(PROBE_CALLS) * call_entries) as u32;
+        }
+        most as u32
+    }
+
+    pub(super) fn learn(&mut self, sample: &Sample, least: Option<f64>, timeout: f64) {
+        let (rtt, entries) = (sample.rtt().as_secs_f64(), f64::from(sample.entries));
+        self.has_timed_out |= sample.outcome == Outcome::TimedOut;
+        if rtt > LATE_OF_TIMEOUT * timeout {
+            // With more in flight it may have queued behind them, and the limit falls first. A
+            // batch far below the bound was not late for its size.
+            if sample.in_flight <= WITH_SCOUT && entries >= DECREASE * self.entries {
+                self.entries = DECREASE * entries;
+                self.was_late = true;
+            }
+        } else if sample.outcome == Outcome::Success && entries > 1.0 {
+            let least = least.unwrap_or(0.0);
+            let per_entry = (rtt - least).max(f64::MIN_POSITIVE) / (entries - 1.0);
+            let in_time = (AIM_OF_TIMEOUT * timeout - least) / per_entry;
+            self.entries = self
+                .entries
+                .max(in_time.clamp(entries, MAX_GROWTH * entries));
+        }
+    }
+}

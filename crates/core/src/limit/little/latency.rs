@@ -1,0 +1,223 @@
+//! Splits latencies into the unloaded part and the queueing delay. All times are in seconds. PURE.
+//!
+//! One queue before one worker neither reorders replies nor sends two together. Replies that do show
+//! parallel work. Their difference is scatter and no queue, and only they may raise the least latency.
+
+use std::time::{Duration, Instant};
+
+use super::Tuning;
+use crate::limit::{Outcome, Sample};
+
+/// A latency shows no queue within this factor of the least one, plus so many times the scatter.
+const TOLERANCE: f64 = 1.1;
+const SCATTERS: f64 = 1.75;
+/// The weight of the newest reply in the queueing delay.
+const QUEUE_GAIN: f64 = 0.15;
+
+/// A queueing delay below this fraction of the least latency is what is left of one long ago.
+const TRACE_OF_LEAST: f64 = 0.02;
+/// The last reply says nothing of the queue after so many times its latency.
+const OUTDATED_LATENCIES: f64 = 4.0;
+
+/// Replies this close came together, unless that is more than this fraction of the least latency.
+const TOGETHER: f64 = 0.002;
+const TOGETHER_OF_LEAST: f64 = 0.125;
+/// The scatter is a mean over about so many pairs of replies, and at most so many least latencies.
+const SCATTER_PAIRS: u32 = 5;
+const MAX_SCATTER_OF_LEAST: f64 = 2.0;
+/// A pair shows parallel work for so many further replies, and pairs add up to at most so many. A
+/// network may reorder requests too, so no pair is proof for good.
+const EVIDENCE_REPLIES: u32 = 64;
+const MAX_EVIDENCE_REPLIES: u32 = 256;
+/// A reply that came in order after so many least latencies has probably waited for the one before. It
+/// counts as so many replies against that evidence, and once none is left, keeps this part of the scatter.
+const WAITED_OF_LEAST: f64 = 1.5;
+const WAITED_REPLIES: u32 = 8;
+const SCATTER_KEPT: f64 = 0.8;
+
+/// The least latency rises by at most this fraction in a round trip, and only with so few batches in
+/// flight that they cannot be the cause.
+const LEAST_RISE: f64 = 0.03;
+const FEW_IN_FLIGHT: u32 = 3;
+
+#[derive(Clone, Copy, Debug)]
+struct Reply {
+    sent: Instant,
+    ended: Instant,
+    /// Its latency, without what its further entries added.
+    net: f64,
+}
+
+/// The least latency of this round trip and of the one before.
+#[derive(Clone, Copy, Debug)]
+struct Rounds {
+    began: Instant,
+    this: f64,
+    before: f64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Latency {
+    measures_scatter: bool,
+    /// The least latency of two successes in a row. A single quick reply may come from a cache.
+    least: Option<f64>,
+    last_success: f64,
+    /// By how much latencies differ without a queue, and from how many pairs that is known.
+    scatter: f64,
+    pairs: u32,
+    /// For so many more replies the upstream counts as parallel.
+    evidence: u32,
+    /// The smoothed queueing delay.
+    queued: f64,
+    /// Of the batches that have ended, the one that was sent last.
+    newest: Option<Reply>,
+    rounds: Option<Rounds>,
+}
+
+impl Latency {
+    pub(super) fn new(tuning: &Tuning) -> Self {
+        Self {
+            measures_scatter: tuning.measures_scatter,
+            ..Self::default()
+        }
+    }
+
+    pub(super) const fn least(&self) -> Option<f64> {
+        self.least
+    }
+
+    /// What a single call usually takes without a queue; 0 while unknown.
+    pub(super) fn typical(&self) -> f64 {
+        self.least.unwrap_or(0.0) + self.scatter
+    }
+
+    /// The longest latency of a single call that shows no queue.
+    pub(super) fn unloaded(&self) -> Option<f64> {
+        Some(TOLERANCE * self.least? + SCATTERS * self.scatter)
+    }
+
+    pub(super) const fn queued(&self) -> f64 {
+        self.queued
+    }
+
+    /// After how long an unanswered batch suggests a queue: at once, if there has lately been one.
+    pub(super) fn overdue_after(&self) -> Option<Duration> {
+        if self.queued > TRACE_OF_LEAST * self.least? {
+            return Some(Duration::ZERO);
+        }
+        self.unloaded().map(Duration::from_secs_f64)
+    }
+
+    pub(super) fn is_outdated(&self, now: Instant) -> bool {
+        let silence = |reply: Reply| now.saturating_duration_since(reply.ended).as_secs_f64();
+        self.newest.map_or(0.0, silence) > OUTDATED_LATENCIES * self.last()
+    }
+
+    /// Whether the queue is more than noise.
+    pub(super) fn is_queueing(&self) -> bool {
+        self.queued > (TOLERANCE - 1.0) * self.typical()
+    }
+
+    /// The latency that no reply of the last two round trips fell below, as in CoDel (RFC 8289).
+    pub(super) fn standing(&self) -> f64 {
+        self.rounds
+            .map_or(0.0, |rounds| rounds.this.min(rounds.before))
+    }
+
+    /// The latest latency; 0 before the first.
+    pub(super) fn last(&self) -> f64 {
+        let rtt = |reply: Reply| (reply.ended - reply.sent).as_secs_f64();
+        self.newest.map_or(0.0, rtt)
+    }
+
+    pub(super) const fn is_parallel(&self) -> bool {
+        self.evidence > 0
+    }
+
+    pub(super) const fn forget_queue(&mut self) {
+        self.queued = 0.0;
+        self.rounds = None;
+    }
+
+    /// Whether the sample's time says anything about the upstream's work.
+    pub(super) fn is_shown_by(&self, sample: &Sample) -> bool {
+        let rtt = sample.rtt().as_secs_f64();
+        match sample.outcome {
+            // Unless the clock stood still.
+            Outcome::Success | Outcome::Failed => rtt > 0.0,
+            // Unless its callers allowed less time than an idle upstream needs.
+            Outcome::TimedOut => rtt > self.least.unwrap_or(0.0),
+            Outcome::Exhausted | Outcome::Unavailable => false,
+        }
+    }
+
+    /// Each entry after the first adds `per_entry` to a batch. Returns the sample's queueing delay.
+    pub(super) fn learn(&mut self, sample: &Sample, per_entry: f64) -> f64 {
+        let rtt = sample.rtt().as_secs_f64();
+        let entries = per_entry * f64::from(sample.entries.saturating_sub(1));
+        let reply = Reply {
+            sent: sample.sent,
+            ended: sample.now,
+            net: rtt - entries,
+        };
+        self.evidence = self.evidence.saturating_sub(1);
+        if sample.outcome == Outcome::Success {
+            let twice = rtt.max(std::mem::replace(&mut self.last_success, rtt));
+            self.least = Some(self.least.map_or(rtt, |least| least.min(twice)));
+            self.compare_with_newest(reply, sample.in_flight);
+        }
+        self.learn_rounds(sample);
+        let unloaded = self.unloaded().unwrap_or(rtt) + TOLERANCE * entries;
+        let queued = (rtt - unloaded).max(0.0);
+        // A reply that was overtaken is out of date.
+        if self.newest.is_none_or(|newest| newest.sent <= reply.sent) {
+            self.queued += QUEUE_GAIN * (queued - self.queued);
+            self.newest = Some(reply);
+        }
+        queued
+    }
+
+    fn learn_rounds(&mut self, sample: &Sample) {
+        let rtt = sample.rtt().as_secs_f64();
+        self.rounds = Some(match self.rounds {
+            Some(rounds) if sample.sent <= rounds.began => Rounds {
+                this: rounds.this.min(rtt),
+                ..rounds
+            },
+            ended => Rounds {
+                began: sample.now,
+                this: rtt,
+                before: ended.map_or(rtt, |rounds| rounds.this),
+            },
+        });
+    }
+
+    fn compare_with_newest(&mut self, reply: Reply, in_flight: u32) {
+        let (Some(least), Some(newest)) = (self.least, self.newest) else {
+            return;
+        };
+        let is_overtaken = reply.sent < newest.sent;
+        let between = reply.ended.saturating_duration_since(newest.ended);
+        let came_together = between.as_secs_f64() < TOGETHER.min(TOGETHER_OF_LEAST * least);
+        if !(self.measures_scatter && (is_overtaken || came_together)) {
+            if reply.sent < newest.ended && reply.net > WAITED_OF_LEAST * least {
+                self.evidence = self.evidence.saturating_sub(WAITED_REPLIES);
+                if !self.is_parallel() {
+                    self.scatter *= SCATTER_KEPT;
+                }
+            }
+            return;
+        }
+        self.evidence = (self.evidence + EVIDENCE_REPLIES).min(MAX_EVIDENCE_REPLIES);
+        self.pairs = (self.pairs + 1).min(SCATTER_PAIRS);
+        let apart = (reply.net - newest.net).abs();
+        let scatter = apart.min(MAX_SCATTER_OF_LEAST * least);
+        self.scatter += (scatter - self.scatter) / f64::from(self.pairs);
+        // A group commit also sends replies together, but the earlier request waited longer.
+        let ran_side_by_side = is_overtaken || apart < LEAST_RISE * reply.net;
+        if ran_side_by_side && in_flight <= FEW_IN_FLIGHT {
+            let risen = least * (1.0 + LEAST_RISE / f64::from(in_flight.max(1)));
+            self.least = Some(least.max(risen.min(reply.net).min(newest.net)));
+        }
+    }
+}
