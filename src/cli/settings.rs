@@ -185,6 +185,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(feature = "store"), ignore = "needs the store")]
     fn every_flag_of_every_command_has_a_variable_of_its_own() {
         let mut names = Vec::new();
         variables(&crate::cli::command(), &mut names);

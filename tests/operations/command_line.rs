@@ -323,6 +323,7 @@ async fn a_second_process_on_the_same_directory_is_refused() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn the_shipped_policies_pass_their_own_check() {
     let output = Desk::new().run(&[
         "check",
@@ -337,6 +338,7 @@ fn the_shipped_policies_pass_their_own_check() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_check_for_scripts_gives_every_fault_with_its_line_and_column() {
     let desk = Desk::new();
     let bad = "version: 2\nlisten: []\nupstraem: {}\n";
@@ -363,6 +365,7 @@ fn a_check_for_scripts_gives_every_fault_with_its_line_and_column() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_policy_with_whose_files_no_tls_can_be_spoken_fails_its_check() {
     let desk = Desk::new();
     let policy = embedded(&desk.path("ferry-data")).replace(
@@ -375,6 +378,7 @@ fn a_policy_with_whose_files_no_tls_can_be_spoken_fails_its_check() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_policy_is_checked_that_comes_through_a_pipe() {
     let mut check = Command::new(env!("CARGO_BIN_EXE_ferry"))
         .args(["check", "/dev/stdin"])
@@ -433,6 +437,7 @@ fn whether_calls_would_go_round_is_judged_by_where_ferry_listens_in_the_end() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn a_reader_that_has_seen_enough_is_no_failure() {
     for format in ["text", "json"] {
         let mut check = Command::new(env!("CARGO_BIN_EXE_ferry"))
@@ -473,6 +478,7 @@ fn a_check_that_fails_has_its_exit_code_if_nobody_reads_why() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn one_bad_policy_among_good_ones_fails_the_check() {
     let desk = Desk::new();
     let bad = desk.write("bad.yaml", "version: 2\n").display().to_string();

@@ -94,6 +94,7 @@ fn sentence(text: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 fn the_cli_page_is_current() {
     let (mut page, mut of_flags) = (String::new(), BTreeSet::new());
     describe(&Cli::command(), &["ferry"], &mut page, &mut of_flags);

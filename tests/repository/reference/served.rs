@@ -66,6 +66,7 @@ fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_metrics_page_is_current() {
     let (upstream, authority) = (Upstream::answering().await, Authority::new());
     let sidecars = exercised(&upstream, &authority).await;
