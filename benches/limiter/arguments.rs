@@ -31,7 +31,8 @@ cargo bench --package ferry-simulator -- [FLAGS]
                       docs/limiter.md and benches/limiter/results.md";
 
 /// The first seed of the scoreboard in the documents, and their number. No constant was tuned on these.
-const PUBLISHED: (u64, u64) = (500_001, 300);
+const PUBLISHED_FIRST_SEED: u64 = 500_001;
+const PUBLISHED_SEEDS: u64 = 300;
 
 /// How to print the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,9 +117,9 @@ impl Arguments {
             return Err("--write: only what --random draws is written".into());
         }
         if self.write_docs {
-            self.scoreboard.get_or_insert(PUBLISHED.1);
+            self.scoreboard.get_or_insert(PUBLISHED_SEEDS);
             if self.seeds.is_empty() {
-                self.seeds.push(PUBLISHED.0);
+                self.seeds.push(PUBLISHED_FIRST_SEED);
             }
         }
         let has_plants = drawn || !(self.scenarios.is_empty() && self.loads.is_empty());

@@ -5,7 +5,8 @@ use fastrand::Rng;
 use super::scenario::{Load, Scenario, Upstream};
 
 /// Calls a second, outside of which a scenario is too light to tell anything, or too slow to run.
-const RATES: (f64, f64) = (15.0, 4_000.0);
+const MIN_RATE: f64 = 15.0;
+const MAX_RATE: f64 = 4_000.0;
 /// What counts as no bound on the workers when capacities are computed.
 const UNBOUNDED: usize = 4_096;
 
@@ -123,7 +124,7 @@ impl Dice {
         loop {
             let mut draft = self.draft();
             self.add_arrivals(&mut draft);
-            if (RATES.0..=RATES.1).contains(&draft.rate) && self.fits(&draft) {
+            if (MIN_RATE..=MAX_RATE).contains(&draft.rate) && self.fits(&draft) {
                 return self.complete(draft);
             }
         }

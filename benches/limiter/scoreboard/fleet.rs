@@ -25,9 +25,11 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: f64 = 0.2;
 const BACK_OFF: f64 = 0.05;
 /// Seconds that a reply takes on the wire, at least and at most.
-const WIRE: (f64, f64) = (0.5e-3, 1.5e-3);
+const MIN_WIRE: f64 = 0.5e-3;
+const MAX_WIRE: f64 = 1.5e-3;
 /// Seconds from a batch's reply to its first caller, and to each further one.
-const FAN_OUT: (f64, f64) = (200e-6, 30e-6);
+const FIRST_ANSWER: f64 = 200e-6;
+const NEXT_ANSWER: f64 = 30e-6;
 /// Callers in a closed loop begin within so many seconds.
 const RAMP_UP: f64 = 0.1;
 
@@ -433,7 +435,7 @@ impl Fleet<'_> {
         } else {
             self.servers[shape.pool].book(now, work)
         };
-        let wire = WIRE.0 + (WIRE.1 - WIRE.0) * self.wire.f64();
+        let wire = MIN_WIRE + (MAX_WIRE - MIN_WIRE) * self.wire.f64();
         let ends = done.unwrap_or(now) + self.scenario.upstream.net_ms / 1e3 + wire;
         if ends > work.deadline {
             sent.outcome = Outcome::TimedOut;
@@ -446,7 +448,7 @@ impl Fleet<'_> {
     fn end(&mut self, request: usize) {
         let sent = self.requests[request].take().expect("it ends once");
         for (place, attempt) in sent.attempts.into_iter().enumerate() {
-            let at = self.seconds() + FAN_OUT.0 + FAN_OUT.1 * place as f64;
+            let at = self.seconds() + FIRST_ANSWER + NEXT_ANSWER * place as f64;
             self.answer(attempt, at, sent.outcome == Outcome::Success);
         }
         if let Some((sidecar, flight)) = sent.from {

@@ -383,9 +383,9 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         }
     }
 
-    /// No more entries will come, so none waits for company.
-    pub(super) const fn drain(&mut self) {
-        self.is_draining = true;
+    /// While it drains, no entry waits for company.
+    pub(super) const fn set_draining(&mut self, is_draining: bool) {
+        self.is_draining = is_draining;
     }
 
     /// Whether it drains, and the last poll left nothing to wait for.

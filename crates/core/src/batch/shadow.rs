@@ -196,14 +196,15 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         self.now = self.now.max(now);
     }
 
-    /// Lets everything leave that still waits. No call may arrive afterwards.
+    /// Lets everything leave that still waits.
     pub fn drain(&mut self, now: Instant, left: &mut impl FnMut(&K, ShadowBatch)) {
         self.advance(now, left);
-        self.ferry.drain();
+        self.ferry.set_draining(true);
         self.settle(left);
         while let Some(wake) = self.wake {
             self.wake_up(wake, left);
         }
+        self.ferry.set_draining(false);
     }
 
     fn wake_up(&mut self, at: Instant, left: &mut impl FnMut(&K, ShadowBatch)) {
@@ -387,6 +388,21 @@ mod tests {
         }
         shadow.advance(start + 5 * MS, &mut left);
         assert_eq!(sent, [1; 3], "each finds the one before answered");
+    }
+
+    #[test]
+    fn calls_merge_again_after_a_drain() {
+        let start = Instant::now();
+        let mut shadow = shadow(start, AMPLE);
+        shadow.answered(0, 5 * MS);
+        let mut sent = Vec::new();
+        let mut left = |_: &u32, batch: ShadowBatch| sent.push(batch.calls);
+        shadow.drain(start, &mut left);
+        for _ in 0..3 {
+            shadow.arrived(start, 7, one(&[]), &mut left);
+        }
+        shadow.drain(start, &mut left);
+        assert_eq!(sent, [1, 2]);
     }
 
     #[test]

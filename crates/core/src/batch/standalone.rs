@@ -186,9 +186,9 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
         self.scheduler.finish(now, rules, &finished);
     }
 
-    /// No more entries will come, so none waits for company.
-    pub(super) const fn drain(&mut self) {
-        self.scheduler.drain();
+    /// While it drains, no entry waits for company.
+    pub(super) const fn set_draining(&mut self, is_draining: bool) {
+        self.scheduler.set_draining(is_draining);
     }
 }
 

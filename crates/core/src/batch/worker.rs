@@ -247,7 +247,7 @@ where
         let mut taken = std::mem::take(&mut self.taken);
         while let Poll::Ready(count) = self.poll_arrivals(&mut taken) {
             if count == 0 {
-                self.scheduler.drain();
+                self.scheduler.set_draining(true);
                 break;
             }
             for (partition, held) in taken.drain(..) {

@@ -174,7 +174,7 @@ impl<C> LimitLayer<C> {
     ///
     /// `origin` is a moment in the past on which they all agree, for example a whole multiple
     /// of 64 s of the time of day. The moments at which they look are counted from it. Rules
-    /// that do not look together with others ignore it.
+    /// that do not look together with others ignore it, as all of ferry's own do.
     ///
     /// [`Instant`] does not notice when the time of day is set, nor how long a machine was
     /// suspended. After either, align a clone of this layer again: a process that looks at other
