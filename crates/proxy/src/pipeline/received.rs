@@ -19,7 +19,7 @@ use crate::{
     },
     memory::Reading,
     telemetry::ReplyMetadata,
-    upstream::pool::{is_connection_lost, not_grpc, status_in, unless_lost},
+    upstream::pool::{is_connection_lost, not_grpc, status_in, unless_lost, unless_marked},
 };
 
 /// The most compressed bytes that are decoded while the thread's other tasks wait.
@@ -81,6 +81,7 @@ where
             let status = status_in(&trailers);
             let status =
                 status.ok_or_else(|| Status::unknown("the upstream's reply has no grpc-status"))?;
+            let status = unless_marked(response.headers(), status)?;
             let headers = Some(std::mem::take(response.headers_mut()));
             (status, body, ReplyMetadata { headers, trailers })
         }
@@ -181,4 +182,30 @@ async fn joined(
         }
     }
     Ok(all.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Empty;
+
+    use super::*;
+    use crate::call::{Cause, OUTCOME_UNKNOWN, cause};
+
+    #[tokio::test]
+    async fn a_lost_call_is_recognised_wherever_its_marker_stands() {
+        // 0 is the headers, and 1 the trailers.
+        for (status, marker) in [(0, 0), (1, 0), (1, 1)] {
+            let mut blocks = [HeaderMap::new(), HeaderMap::new()];
+            blocks[status].insert("grpc-status", 14.into());
+            blocks[marker].insert(OUTCOME_UNKNOWN, 1.into());
+            let [headers, trailers] = blocks;
+            let body = Empty::<Bytes>::new().with_trailers(std::future::ready(Some(Ok(trailers))));
+            let mut response = Response::new(body);
+            *response.headers_mut() = headers;
+            let Err(Unread::Broken(lost)) = read(&mut response, 0, None).await else {
+                panic!("status in block {status}, marker in block {marker}");
+            };
+            assert!(matches!(cause(&lost), Some(Cause::LostBeyond)));
+        }
+    }
 }

@@ -182,12 +182,26 @@ pub(crate) fn unless_lost(http: StatusCode, status: Status) -> Result<Status, St
         502 | 504 => return Err(not_grpc(http)),
         _ => true,
     };
-    match is_lost && status.code() == Code::Unavailable {
-        true => Err(Cause::LostBeyond.of(Status::unknown(format!(
-            "{said}: the batch may have taken effect"
-        )))),
-        false => Ok(status),
+    if is_lost && status.code() == Code::Unavailable {
+        return Err(lost_beyond(&status));
     }
+    Ok(status)
+}
+
+/// The `status` in the trailers of an answer with these `headers`, unless another ferry lost the call.
+pub(crate) fn unless_marked(headers: &HeaderMap, status: Status) -> Result<Status, Status> {
+    if status.code() == Code::Unavailable
+        && (status.metadata().contains_key(OUTCOME_UNKNOWN)
+            || headers.contains_key(OUTCOME_UNKNOWN))
+    {
+        return Err(lost_beyond(&status));
+    }
+    Ok(status)
+}
+
+fn lost_beyond(status: &Status) -> Status {
+    let text = format!("{}: the batch may have taken effect", status.message());
+    Cause::LostBeyond.of(Status::unknown(text))
 }
 
 #[cfg(test)]

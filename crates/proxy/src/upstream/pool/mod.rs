@@ -20,7 +20,9 @@ mod resets;
 
 #[cfg(test)]
 pub(crate) use balance::Ready;
-pub(crate) use call_error::{CallError, is_connection_lost, not_grpc, status_in, unless_lost};
+pub(crate) use call_error::{
+    CallError, is_connection_lost, not_grpc, status_in, unless_lost, unless_marked,
+};
 pub(crate) use connection::{CallGuard, Connection, ConnectionState};
 pub(crate) use connection_pool::{ConnectionPool, PoolSettings};
 pub(crate) use dial::Target;
