@@ -1,7 +1,6 @@
 //! One breaker, of a method or of a model: it weighs what replies show, and says how calls may leave.
 
 use std::{
-    collections::HashMap,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
@@ -14,10 +13,11 @@ use ferry_layers::{
     lock::lock,
     wire::{
         Piece, key_hash,
-        rules::{Doubt, Guess},
+        rules::{Doubt, Guess, Matching},
     },
 };
 use ferry_policy::kserve;
+use tonic::Code;
 
 use super::{
     Subject,
@@ -35,8 +35,6 @@ const FEW_IN_DOUBT: usize = 4;
 /// finding holds for the second time.
 const BACKLOGGED_AFTER: Duration = Duration::from_millis(250);
 const BACKLOGGED_FOR: Duration = Duration::from_secs(1);
-/// The most error codes whose reliability is remembered.
-const MAX_CODES: usize = 64;
 /// The same finding is logged again after this time, and at most so many others within it.
 const LOG_AGAIN: Duration = Duration::from_secs(60);
 const MAX_LOGGED: usize = 8;
@@ -63,8 +61,8 @@ struct State {
     is_contested: bool,
     model: Option<Model>,
     backlogged_until: Option<Instant>,
-    /// By code, whether single calls confirm the errors that shared replies report.
-    errors: HashMap<i32, Proof>,
+    /// Whether single calls confirm the NOT_FOUND of parts that are matched by key.
+    not_found: Proof,
     logged: Vec<(String, Instant)>,
 }
 
@@ -373,20 +371,26 @@ impl Breaker {
 
     /// Whether single calls have shown that an error with this `code` in a shared reply is its call's own.
     pub(crate) fn is_reliable(&self, code: i32) -> bool {
-        let state = lock(&self.state);
-        state.errors.get(&code).is_some_and(Proof::holds)
+        self.may_become_reliable(code) && lock(&self.state).not_found.holds()
     }
 
-    /// A single call has confirmed such an error, or has not.
+    /// A part that names its key and says NOT_FOUND is about that key. Any other error may spread to
+    /// neighbours, however many were their callers' own before.
+    fn may_become_reliable(&self, code: i32) -> bool {
+        code == Code::NotFound as i32
+            && matches!(self.subject.plan.rules().matching, Matching::Key(_))
+    }
+
+    /// A single call has confirmed an error with this `code`, or has not.
     pub(crate) fn on_confirmation(&self, code: i32, agrees: bool) {
-        let errors = &mut lock(&self.state).errors;
-        if errors.len() < MAX_CODES || errors.contains_key(&code) {
-            let proof = errors.entry(code).or_default();
-            if agrees {
-                proof.agree();
-            } else {
-                proof.refute();
-            }
+        if !self.may_become_reliable(code) {
+            return;
+        }
+        let proof = &mut lock(&self.state).not_found;
+        if agrees {
+            proof.agree();
+        } else {
+            proof.refute();
         }
     }
 

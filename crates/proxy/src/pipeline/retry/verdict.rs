@@ -121,10 +121,6 @@ impl<S: Below> Recovering<S> {
         if had_company || !agrees {
             breaker.on_confirmation(code, agrees);
         }
-        if had_company && agrees {
-            // Such tests come to an end, so they are no cost of merging.
-            self.upstream_calls.fetch_sub(1, Relaxed);
-        }
     }
 }
 
