@@ -205,19 +205,6 @@ def distinct_calls(rng):
     }
 
 
-def compare_answered(pair, method, requests):
-    """Most calls are answered through ferry, and those as they are directly."""
-    direct = answers(pair.direct, method, requests)
-    through = answers(pair.ferry, method, requests)
-    rows = zip(requests, direct, through, strict=True)
-    answered = [row for row in rows if row[2][0] == "OK"]
-    harness.assert_same(*zip(*answered, strict=True))
-    assert len(answered) > 0.8 * len(requests)
-    # Callers repeat what failed, so that both servers hold the same blobs.
-    retried = [row for row in zip(requests, through, strict=True) if row[1][0] != "OK"]
-    answers(pair.behind, method, [request for request, _ in retried])
-
-
 def test_a_policy_without_match_gives_no_wrong_answer(rng, tmp_path, tmp_path_factory):
     """A caller may get an error where ferry finds no part, but never another caller's part."""
     descriptors = tmp_path / "cas.binpb"
@@ -245,14 +232,19 @@ def test_a_policy_without_match_gives_no_wrong_answer(rng, tmp_path, tmp_path_fa
         "BatchReadBlobs": lookups(rng, blobs, api.BatchReadBlobsRequest, "digests"),
     }
     with harness.pair(harness.buildgrid, policy, True, tmp_path_factory) as pair:
-        # Until single calls have confirmed the guessed key, ferry withholds reordered parts.
-        for method, requests in distinct_calls(rng).items():
-            compare_answered(pair, method, requests)
         for method, requests in distinct_calls(rng).items():
             assert len(codes(compare(pair, method, requests))) > 1
         # BuildGrid answers a repeated digest once, which may suspend merging.
         for method, requests in calls.items():
-            compare_answered(pair, method, requests)
+            direct = answers(pair.direct, method, requests)
+            through = answers(pair.ferry, method, requests)
+            rows = zip(requests, direct, through, strict=True)
+            answered = [row for row in rows if row[2][0] == "OK"]
+            harness.assert_same(*zip(*answered, strict=True))
+            assert len(answered) > 0.8 * len(requests)
+            # Callers repeat what failed, so that both servers hold the same blobs.
+            retried = [row for row in zip(requests, through, strict=True) if row[1][0] != "OK"]
+            answers(pair.behind, method, [request for request, _ in retried])
 
 
 def test_init_finds_the_preset_by_reflection_and_verify_passes_it(tmp_path):

@@ -74,7 +74,15 @@ impl Subject {
         let mut audited = policy.extensions().audited.iter();
         let audited = audited.find(|(path, _)| *path == method.path);
         let is_observed = method.mode == Mode::Observe;
-        let guess = method.plan.guess().filter(|_| !is_observed);
+        let rules = method.plan.rules();
+        // A write that returns its records has their own keys, so a fixed linger needs no test.
+        let is_trusted =
+            method.window.close == Close::Fixed && rules.returns_entries && !rules.read;
+        let guess = if is_observed || is_trusted {
+            None
+        } else {
+            method.plan.guess()
+        };
         let is_fixed =
             method.window.close == Close::Fixed || policy.limit.algorithm == Algorithm::Fixed;
         Self {
@@ -90,10 +98,16 @@ impl Subject {
         }
     }
 
+    /// Whether it merges after one test. A write that turns out to be reordered cannot be resent.
+    fn is_eager_write(&self) -> bool {
+        self.is_eager && !self.plan.rules().read
+    }
+
     fn is_like(&self, other: &Self) -> bool {
         let audited = [self, other].map(|it| it.audited.as_ref().map(|it| it.descriptor_proto()));
         self.plan.is_like(&other.plan)
             && audited[0] == audited[1]
+            && self.guess == other.guess
             && (&self.target, &self.on_error) == (&other.target, &other.on_error)
             && (self.is_eager, self.is_observed) == (other.is_eager, other.is_observed)
     }

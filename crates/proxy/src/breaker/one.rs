@@ -76,13 +76,20 @@ impl State {
         self.backlogged_until.is_some_and(|until| now < until)
     }
 
-    /// Whether calls may share batches before the guess is proved. A guessed key is then only checked
-    /// against the positions. Rows have no such check.
-    fn may_merge_unproven(&self, now: Instant, is_eager: bool) -> bool {
-        let has_begun = self.proof.as_ref().is_some_and(Proof::has_begun);
-        self.model.is_none()
-            && !self.is_contested
-            && (is_eager || has_begun && self.is_backlogged(now))
+    fn has_agreed(&self) -> bool {
+        self.proof.as_ref().is_some_and(Proof::has_begun)
+    }
+
+    /// Whether calls may share batches before the guess is proved. Each reply then checks a guessed
+    /// key. Rows have no such check.
+    fn may_merge_unproven(&self, now: Instant, subject: &Subject) -> bool {
+        if self.model.is_some() || self.is_contested {
+            false
+        } else if subject.is_eager {
+            self.has_agreed() || !subject.is_eager_write()
+        } else {
+            self.has_agreed() && self.is_backlogged(now)
+        }
     }
 
     fn objection(&self) -> Option<&Evidence> {
@@ -155,8 +162,7 @@ impl Breaker {
                 Some(Trigger::Conflict) => state.is_backlogged(now),
                 Some(_) => false,
             };
-            let is_trusted =
-                state.is_proven() || state.may_merge_unproven(now, self.subject.is_eager);
+            let is_trusted = state.is_proven() || state.may_merge_unproven(now, &self.subject);
             if !(may_merge && is_trusted) {
                 return 1;
             }
@@ -182,6 +188,7 @@ impl Breaker {
             // Clues need their proof only for calls that could merge, or once parts seem reordered.
             let keeps_lone_path = self.subject.guess == Some(Guess::Clues)
                 && (self.subject.is_eager || !has_company)
+                && (state.has_agreed() || !self.subject.is_eager_write())
                 && !state.is_contested
                 && self.subject.plan.rules().lone_path.is_some();
             let is_test = !state.is_proven() && !keeps_lone_path;
@@ -312,7 +319,7 @@ impl Breaker {
                 return self.log(state, now);
             }
             proof.agree();
-            if proof.holds() {
+            if proof.holds() || self.subject.is_eager_write() {
                 plan.prove_guess();
             } else if state.model.is_none() && !state.is_contested {
                 // One caller's odd key stops nobody else for long.
@@ -432,8 +439,7 @@ impl Breaker {
 
     pub(super) fn knows_nothing(&self) -> bool {
         self.with(|state, _| {
-            let has_begun = state.proof.as_ref().is_some_and(Proof::has_begun);
-            state.ledger.is_empty() && !has_begun && state.objection().is_none()
+            state.ledger.is_empty() && !state.has_agreed() && state.objection().is_none()
         })
     }
 
@@ -441,7 +447,7 @@ impl Breaker {
     pub(super) fn may_merge(&self) -> bool {
         self.with(|state, now| {
             !matches!(state.ledger.widest(now), Some((Level::Method, _)))
-                && (state.is_proven() || state.may_merge_unproven(now, self.subject.is_eager))
+                && (state.is_proven() || state.may_merge_unproven(now, &self.subject))
         })
     }
 
@@ -468,7 +474,7 @@ impl Breaker {
             };
             let evidence = suspension.evidence.describe(may_see_data);
             format!("merging is suspended{whose} {end}: {evidence}")
-        } else if state.is_proven() || state.may_merge_unproven(now, self.subject.is_eager) {
+        } else if state.is_proven() || state.may_merge_unproven(now, &self.subject) {
             return None;
         } else if let Some(objection) = state.objection() {
             let evidence = objection.describe(may_see_data);

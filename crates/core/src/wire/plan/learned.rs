@@ -25,6 +25,8 @@ pub(crate) struct Learned {
     pub(crate) is_tested: AtomicBool,
     pub(crate) is_proven: AtomicBool,
     pub(crate) echoes: Vec<Echoes>,
+    /// Whether a single call has contradicted an inferred key.
+    pub(crate) is_contradicted: AtomicBool,
     /// For how many more replies an entry without a part may have been answered under another key.
     pub(crate) rewrites: AtomicU32,
     /// A bit for each unexplained field that a complete reply has had.

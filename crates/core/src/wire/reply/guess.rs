@@ -36,7 +36,7 @@ impl Plan {
         }
     }
 
-    /// From now on the guess reorders no parts until it [is proven](Self::prove_guess). A clue also
+    /// From now on the guess is not trusted until it [is proven](Self::prove_guess). A clue also
     /// needs [`echoes_keys`](Self::echoes_keys) to have seen it echoed.
     pub fn test_guess(&self) {
         self.learned.is_tested.store(true, Relaxed);
@@ -50,6 +50,12 @@ impl Plan {
     /// Enough single calls have agreed with the guess.
     pub fn prove_guess(&self) {
         self.learned.is_proven.store(true, Relaxed);
+    }
+
+    /// Whether a guess that is not yet proven may reorder parts whose keys pair off one to one. A read
+    /// is resent instead.
+    pub(super) fn may_reorder_unproven(&self) -> bool {
+        !self.rules.read && !self.learned.is_contradicted.load(Relaxed)
     }
 
     /// Learns from the `reply` to one `piece`. Returns whether it agrees with the key to match by;
@@ -76,9 +82,13 @@ impl Plan {
             Matching::Key(_) if parts.is_empty() && self.rules.missing == Some(Missing::Alone) => {
                 return None;
             }
-            Matching::Key(key) => key
-                .iter()
-                .all(|it| is_echoed(it, &entries, &parts) != Some(false)),
+            Matching::Key(key) => {
+                let agrees = key
+                    .iter()
+                    .all(|pair| is_echoed(pair, &entries, &parts) != Some(false));
+                self.learned.is_contradicted.fetch_or(!agrees, Relaxed);
+                agrees
+            }
             Matching::Index(_) => true,
             Matching::Position(clues) => {
                 for (clue, echoes) in clues.iter().zip(&self.learned.echoes) {

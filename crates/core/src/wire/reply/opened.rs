@@ -85,7 +85,11 @@ impl<'a> Opened<'a> {
                 let mut owned = by_key(key, &all(), parts, may_fail, doubt).map_err(malformed)?;
                 let is_guessed = plan.rules.is_inferred && !plan.learned.trusts_guess();
                 let in_place = |(entry, owned): (usize, &Owned)| *owned == Owned::Part(entry);
-                if is_guessed && pieces.len() > 1 && !owned.iter().enumerate().all(in_place) {
+                let pairs_off = doubt.is_none()
+                    && parts.len() == sent
+                    && owned.iter().all(|owned| matches!(owned, Owned::Part(_)));
+                let may_reorder = !is_guessed || pairs_off && plan.may_reorder_unproven();
+                if !may_reorder && pieces.len() > 1 && !owned.iter().enumerate().all(in_place) {
                     *doubt = Some(Doubt::Reordered);
                     owned.fill(Owned::Unclear);
                 }
@@ -107,8 +111,7 @@ impl<'a> Opened<'a> {
                         survivors.iter().map(|entry| all[*entry]).collect()
                     }
                 };
-                let owned =
-                    by_clues(clues, &plan.learned, answered, parts, doubt).map_err(malformed)?;
+                let owned = by_clues(clues, plan, answered, parts, doubt).map_err(malformed)?;
                 match (survivors, owned) {
                     (None, None) if parts.len() != sent => {
                         return Err(SplitError::Count {

@@ -14,7 +14,7 @@ use std::{
 use super::doubt::Doubt;
 use crate::wire::{
     encoding::{Malformed, Path, ValueType, composite},
-    plan::{Clue, KeyPair, Learned},
+    plan::{Clue, KeyPair, Plan},
 };
 
 /// A field that held a result, and not its entry's value, counts as a clue again after this many
@@ -116,11 +116,12 @@ pub(super) fn by_key(
 /// only if a part has a clue.
 pub(super) fn by_clues<'a>(
     clues: &[Clue],
-    learned: &Learned,
+    plan: &Plan,
     entries: impl FnOnce() -> Vec<&'a [u8]>,
     parts: &[&[u8]],
     doubt: &mut Option<Doubt>,
 ) -> Result<Option<Vec<Owned>>, Malformed> {
+    let learned = &plan.learned;
     let mut has_clue = false;
     for (part, clue) in parts.iter().flat_map(|p| clues.iter().map(move |c| (p, c))) {
         has_clue = clue.key.part.find(part)?.is_some();
@@ -140,8 +141,7 @@ pub(super) fn by_clues<'a>(
             continue;
         }
         let mut column = Column::of(&clue.key, &entries, parts)?;
-        column.is_key =
-            learned.trusts_guess() && (echoes.is_key() || !learned.is_tested.load(Relaxed));
+        column.is_key = echoes.is_key() || !learned.is_tested.load(Relaxed);
         let is_number = matches!(column.value, ValueType::Number(_));
         is_proven |= same_count
             && (clue.identifies || !is_number)
@@ -167,7 +167,10 @@ pub(super) fn by_clues<'a>(
     if moved.iter().any(|column| column.has_assigned_number()) {
         return Ok(Some(vec![Owned::Unclear; entries.len()]));
     }
-    columns.retain(|column| column.is_key);
+    columns.retain(|column| {
+        column.is_key
+            && (learned.trusts_guess() || plan.may_reorder_unproven() && column.pairs_off())
+    });
     if columns.is_empty() {
         *doubt = Some(Doubt::Reordered);
         return Ok(Some(vec![Owned::Unclear; entries.len()]));
@@ -311,6 +314,18 @@ impl<'a> Column<'a> {
     fn is_distinct(&self) -> bool {
         let mut seen = HashSet::with_capacity(self.entries.len());
         self.entries.iter().all(|key| seen.insert(key))
+    }
+
+    /// Whether the entries have distinct keys, and the parts have exactly those.
+    fn pairs_off(&self) -> bool {
+        let count = self.entries.len();
+        count == self.parts.len()
+            && self.likenesses().iter().any(|&likeness| {
+                let mut keys: HashSet<_> = (0..count)
+                    .map(|entry| self.entry(entry, likeness))
+                    .collect();
+                (0..count).all(|part| keys.remove(&self.part(part, likeness)))
+            })
     }
 
     /// Whether two entries have the same key, other than the empty one.
