@@ -108,6 +108,7 @@ pub(crate) struct Breaker {
     /// The batch method has succeeded, so the failure of a batch of one is its caller's own.
     has_worked: AtomicBool,
     lacks_own_method: AtomicBool,
+    own_method_has_worked: AtomicBool,
     calls_until_audit: AtomicI64,
 }
 
@@ -127,6 +128,7 @@ impl Breaker {
             has_conflicts: false.into(),
             has_worked: false.into(),
             lacks_own_method: false.into(),
+            own_method_has_worked: false.into(),
             calls_until_audit: 0.into(),
         }
     }
@@ -271,6 +273,17 @@ impl Breaker {
     /// Whether it has said so of the callers' own method, and not since of the batch method.
     pub(crate) fn lacks_own_method(&self) -> bool {
         self.lacks_own_method.load(Relaxed)
+    }
+
+    /// Whether an UNIMPLEMENTED from the callers' own method may mean that the server has only the
+    /// batch method. Once the former has worked, that status is about the call.
+    pub(crate) fn may_lack_own_method(&self) -> bool {
+        self.subject.plan.rules().own_path.is_some() && !self.own_method_has_worked.load(Relaxed)
+    }
+
+    pub(crate) fn on_own_success(&self) {
+        self.own_method_has_worked.store(true, Relaxed);
+        self.set_lacks_own_method(false);
     }
 
     pub(crate) fn set_lacks_own_method(&self, lacks: bool) {

@@ -5,19 +5,6 @@ use tonic::{Code, Status};
 
 /// How servers in C++, Go, Java and Rust say that they will not handle a message because of its size.
 const TOO_LARGE: [&str; 3] = ["larger than max", "too large", "exceeds maximum size"];
-/// How gRPC's libraries and generated stubs say that a server lacks a method, in lower case. Those of
-/// C++ and Rust say nothing.
-const NO_SUCH_METHOD: [&str; 9] = [
-    "unknown method",
-    "unknown service",
-    "method not found",
-    "method not implemented",
-    "does not implement the method",
-    "method is unimplemented",
-    "service is unimplemented",
-    "not yet implemented",
-    "http 404",
-];
 
 /// What a status code is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,19 +59,4 @@ impl Topic {
 pub(crate) fn is_too_large(status: &Status) -> bool {
     matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange)
         && TOO_LARGE.iter().any(|text| status.message().contains(text))
-}
-
-/// Whether `status` says that the server lacks the method. Any other UNIMPLEMENTED may be about one
-/// entry, after others were applied.
-pub(crate) fn is_no_such_method(status: &Status) -> bool {
-    if status.code() != Code::Unimplemented {
-        return false;
-    }
-    let text = status.message().to_lowercase();
-    // Go's stubs say "method Name not implemented".
-    let is_of_go = matches!(
-        text.split(' ').collect::<Vec<_>>()[..],
-        ["method", _, "not", "implemented"]
-    );
-    text.is_empty() || is_of_go || NO_SUCH_METHOD.iter().any(|words| text.contains(words))
 }

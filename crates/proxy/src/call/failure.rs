@@ -24,6 +24,9 @@ pub(crate) enum Cause {
         sent: Option<ReplyMetadata>,
         form: Asked,
     },
+    /// A request without entries got the same UNIMPLEMENTED, so no entry was applied.
+    #[error("the server lacks the batch method")]
+    NoBatchMethod,
     /// An OK reply reports it for one entry, with this number.
     #[error("the status of one entry")]
     Entry(i32),

@@ -109,6 +109,14 @@ impl Delivery<'_> {
         } = match received {
             Ok(received) => received,
             Err(Unread::Broken(status)) => return Err(status),
+            Err(Unread::Refused(status)) => {
+                let cause = Cause::Upstream {
+                    code: status.code() as i32,
+                    sent: None,
+                    form: self.asked(),
+                };
+                return Err(cause.of(status));
+            }
             Err(Unread::TooLarge(bytes)) => return Err(self.too_large(bytes)),
         };
         let is_shared = self.batch.requests.len() > 1;
@@ -150,6 +158,11 @@ impl Delivery<'_> {
         }
         self.learn_size(&status);
         Err(status)
+    }
+
+    /// Whether the batch went to another method than its callers' own.
+    pub(super) fn is_converted(&self) -> bool {
+        self.sending.unchanged.is_none() && self.method.plan.rules().own_path.is_some()
     }
 
     fn asked(&self) -> Asked {

@@ -21,7 +21,7 @@ use tower::{Layer as _, service_fn};
 use super::{
     cancel::UsualTime,
     deliver::{Delivery, Sending, reply_bound},
-    model_config,
+    model_config, probe,
     prune::Pruned,
     received,
     record_calls::{REQUEST_ID, batch_id, traceparent},
@@ -32,8 +32,8 @@ use super::{
 use crate::{
     breaker::Verdict,
     call::{
-        BatchMethod, BatchReply, Batches, Call, Failure, fingerprint, is_from_upstream,
-        own_metadata,
+        BatchMethod, BatchReply, Batches, Call, Failure, codes::Topic, fingerprint,
+        is_from_upstream, own_metadata,
     },
     memory,
     telemetry::{OwnMetadata, TRACEPARENT},
@@ -197,6 +197,13 @@ fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
         Err(failure) if failure.asked().is_some() && !failure.topic().is_transient() => true,
         Err(_) => return,
     };
+    if answer
+        .as_ref()
+        .err()
+        .is_none_or(|status| Topic::of(status.code()) == Topic::Record)
+    {
+        breaker.on_own_success();
+    }
     if call.is_retry() && !has_failed {
         breaker.forget_conflict(fingerprint(
             call.scope(),
@@ -256,9 +263,22 @@ async fn send(
             .filter(|_| all.sending.unchanged.is_none()),
     );
     let reply = received::read(&mut response, bound, stream).await;
+    let reply = match (Delivery { batch: sent, ..all }).of(reply) {
+        Err(status)
+            if status.code() == Code::Unimplemented
+                && is_from_upstream(&status)
+                && all.is_converted() =>
+        {
+            let origin = response.into_body().origin.clone();
+            let request = self::request(method, batch, None);
+            // Boxed: few batches are probed, and every batch pays for the size of its future.
+            return Err(Box::pin(probe::examined(status, origin, request, deadline)).await);
+        }
+        reply => reply,
+    };
     // Its end wakes the connection's task.
     batch.handed_over.keep(response);
-    let reply = Delivery { batch: sent, ..all }.of(reply)?;
+    let reply = reply?;
     Ok(match &pruned {
         None => reply,
         Some(pruned) => pruned.expand_reply(batch, reply),

@@ -8,6 +8,7 @@ mod direct;
 mod grpc;
 mod model_config;
 mod partition;
+mod probe;
 mod prune;
 mod received;
 mod record_calls;

@@ -40,6 +40,8 @@ pub(super) struct Received {
 pub(super) enum Unread {
     /// The reply has at least this many bytes, which is more than its bound.
     TooLarge(usize),
+    /// A plain HTTP status refuses the path or the credentials.
+    Refused(Status),
     Broken(Status),
 }
 
@@ -72,6 +74,9 @@ where
                 Bytes::new(),
                 metadata,
             )
+        }
+        None if matches!(response.status().as_u16(), 401 | 403 | 404) => {
+            return Err(Unread::Refused(not_grpc(response.status())));
         }
         None if response.status() != http::StatusCode::OK => {
             return Err(not_grpc(response.status()).into());

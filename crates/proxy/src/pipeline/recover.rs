@@ -10,7 +10,7 @@ use crate::call::rpc_status::Throttle;
 use crate::{
     call::{
         Asked, Cause, Failure,
-        codes::{Topic, is_no_such_method, is_too_large},
+        codes::{Topic, is_too_large},
     },
     telemetry::Unbatched,
 };
@@ -37,7 +37,7 @@ pub(super) struct Attempts {
     pub(super) made: u32,
     /// The call has left its batch for good.
     pub(super) is_unbatched: bool,
-    /// The server may have the batch method although it lacks the caller's own.
+    /// The caller's own method has never succeeded, and the server may have the batch method.
     pub(super) may_convert: bool,
     /// The time that is left for all further attempts.
     pub(super) remains: Duration,
@@ -88,7 +88,7 @@ pub(super) fn recover(
         Recovery::Answer
     } else if failure.asked() == Some(Asked::Unchanged)
         && attempts.may_convert
-        && is_no_such_method(failure.status)
+        && failure.topic() == Topic::Feature
     {
         Recovery::Convert
     } else if let Some(pause) = method.pause_before_retry(failure, attempts) {
@@ -158,18 +158,17 @@ impl MethodErrors {
         let is_unanswered = match failure.cause? {
             Cause::Unconfirmed(_) => return Some(Unbatched::Doubt),
             Cause::Unmatched { is_in_doubt: true } if is_read => return Some(Unbatched::Doubt),
-            Cause::NoPart => true,
+            Cause::NoPart | Cause::NoBatchMethod => true,
             Cause::Unmatched { .. } => is_read,
             Cause::ReplyTooLarge => is_read && !is_shared,
             Cause::Upstream { .. } => {
                 let rules = self.rules()?;
                 let says = |text: &str| failure.status.message().contains(text);
-                let lacks_method = rules.own_path.is_some() && is_no_such_method(failure.status);
                 // The caller's own method may word the error of a read differently.
                 let is_about_call =
                     failure.topic().may_blame_entries() || is_too_large(failure.status);
                 rules.unbatch_on.iter().any(|rule| says(&rule.message))
-                    || failure.topic() == Topic::Feature && (is_read || lacks_method)
+                    || failure.topic() == Topic::Feature && is_read
                     || is_read && !is_shared && is_about_call
             }
             _ => false,

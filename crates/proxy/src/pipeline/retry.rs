@@ -258,8 +258,9 @@ impl<S: Below> Recovering<S> {
         let call = &self.batch.requests[share.places.start];
         let may_convert = share.unbatched.is_none()
             && call.breaker().is_some_and(|breaker| {
-                let has_two_forms = breaker.subject.plan.rules().own_path.is_some();
-                has_two_forms && calls == 1 && !breaker.lacks_batch_method(call.scope())
+                calls == 1
+                    && breaker.may_lack_own_method()
+                    && !breaker.lacks_batch_method(call.scope())
             });
         let attempts = Attempts {
             calls,
@@ -311,9 +312,7 @@ impl<S: Below> Recovering<S> {
                         continue;
                     }
                     Recovery::Convert => {
-                        let breaker = self.batch.requests[0].breaker();
-                        breaker.inspect(|it| it.set_lacks_own_method(true));
-                        last = self.send(&share).await.ok_or(status)?;
+                        last = self.convert(&share).await.ok_or(status)?;
                         continue;
                     }
                     Recovery::Bisect => self.bisect(share, &status).await,
@@ -327,6 +326,22 @@ impl<S: Below> Recovering<S> {
                 return Ok(BatchReply::Each(parts));
             }
         })
+    }
+
+    /// Sends the one call of `share` to the batch method, after UNIMPLEMENTED from its own. `None` if
+    /// that status stands.
+    async fn convert(&self, share: &Share) -> Option<Attempt> {
+        let breaker = self.batch.requests[0].breaker()?;
+        breaker.set_lacks_own_method(true);
+        let made = self.send(share).await?;
+        match &made.answer {
+            Err(status) if status.code() == Code::Unimplemented => {
+                breaker.set_lacks_own_method(false);
+                self.book_unbatching(status);
+                None
+            }
+            _ => Some(made),
+        }
     }
 
     /// Gives the callers of `share` the `status` of an attempt with so many `calls`.

@@ -23,13 +23,14 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
 use tonic::Status;
 
+use super::origin::Origin;
 use super::{
     late_end::read_late_end,
     replay::{Recording, Replayable},
 };
 use crate::{
     http2::Inbox,
-    upstream::pool::{CallError, CallGuard, ConnectionState, HealthSignal, PickedEndpoint},
+    upstream::pool::{CallError, CallGuard, ConnectionState, HealthSignal},
 };
 
 /// What went wrong with a body that is being passed on.
@@ -286,7 +287,7 @@ fn reason_of(error: &(dyn Error + 'static)) -> Reason {
 pub struct ReplyBody {
     inbox: Inbox,
     carried: CallGuard,
-    picked: PickedEndpoint,
+    pub(crate) origin: Origin,
     /// Its first data will show that the endpoint serves: it is no page of a proxy.
     is_news: bool,
     _pump: Option<Pump>,
@@ -296,7 +297,7 @@ impl ReplyBody {
     pub(super) fn new(
         stream: RecvStream,
         is_answer: bool,
-        (picked, carried): (PickedEndpoint, CallGuard),
+        (origin, carried): (Origin, CallGuard),
         pump: Option<Pump>,
     ) -> Self {
         let mut inbox = Inbox::new(stream);
@@ -304,7 +305,7 @@ impl ReplyBody {
         Self {
             inbox,
             carried,
-            picked,
+            origin,
             is_news: is_answer,
             _pump: pump,
         }
@@ -319,7 +320,7 @@ impl ReplyBody {
     /// its error is kept as the status' source, so that a server can pass the same reset
     /// on.
     fn broken(&self, error: h2::Error) -> Status {
-        let upstream = &self.picked.pool.target.name;
+        let upstream = &self.origin.picked.pool.target.name;
         let mut status = CallError::of(upstream, &error, &self.carried.connection).status;
         // Envoy breaks replies off with NO_ERROR, which some clients take for a good end. So
         // callers get the status instead.
@@ -332,14 +333,16 @@ impl ReplyBody {
 
     fn checked(&mut self, frame: Frame<Bytes>) -> Result<Frame<Bytes>, Status> {
         if let Some(trailers) = frame.trailers_ref() {
-            if let Some(error) = CallError::malformed(&self.picked.pool.target.name, trailers) {
+            if let Some(error) =
+                CallError::malformed(&self.origin.picked.pool.target.name, trailers)
+            {
                 return Err(error.status);
             }
-            self.picked.learn_from(StatusCode::OK, trailers);
+            self.origin.picked.learn_from(StatusCode::OK, trailers);
         } else if std::mem::take(&mut self.is_news) {
             // Its trailers say so too, but a stream may go on for days before they come.
             if frame.data_ref().is_some_and(|part| !part.is_empty()) {
-                self.picked.pool.report(HealthSignal::Serving);
+                self.origin.picked.pool.report(HealthSignal::Serving);
             }
         }
         Ok(frame)

@@ -28,6 +28,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use super::{
     body::{BodyError, ReplyBody, RequestBody},
     late_end::read_late_end,
+    origin::Origin,
     repeat::Repeats,
 };
 use crate::upstream::pool::{
@@ -471,8 +472,12 @@ impl RemoteClient {
                 }
                 picked.learn_from(response.status(), response.headers());
                 let is_answer = response.status().is_success();
+                let origin = Origin {
+                    picked,
+                    connection: Arc::downgrade(&connection),
+                };
                 Ok(response
-                    .map(|stream| ReplyBody::new(stream, is_answer, (picked, carried), pump)))
+                    .map(|stream| ReplyBody::new(stream, is_answer, (origin, carried), pump)))
             }
             Err(error) => {
                 let call_error = CallError::of(upstream, &error, &connection.state);
@@ -530,7 +535,7 @@ async fn before_deadline<T>(
 
 /// The call's head for this `pool`. It is a copy, since the call may have to be sent
 /// again.
-fn addressed(
+pub(super) fn addressed(
     head: &Parts,
     pool: &ConnectionPool,
     deadline: Option<Instant>,

@@ -252,7 +252,7 @@ impl<S: Submit> Dispatcher<S> {
         let idle = route.admission.as_ref().filter(|it| it.are_windows_idle());
         let may_skip = || {
             let breaker = inspected.breaker.as_ref();
-            !route.is_in_outage() && breaker.is_none_or(|it| !it.lacks_own_method())
+            !route.is_in_outage() && breaker.is_none_or(|it| !it.may_lack_own_method())
         };
         let idle = idle.filter(|_| may_skip());
         let windows = idle.map_or(Windows::InUse, |_| Windows::Idle);

@@ -9,7 +9,7 @@ use tonic::Status;
 use super::{Below, Recovering, attempt::Share};
 use crate::{
     breaker::{Evidence, Trigger, Verdict},
-    call::{BatchReply, Call, Cause, Failure, codes::is_no_such_method, fingerprint},
+    call::{BatchReply, Call, Cause, Failure, cause, fingerprint},
 };
 
 impl<S: Below> Recovering<S> {
@@ -65,7 +65,7 @@ impl<S: Below> Recovering<S> {
             // Batches become smaller until they fit, so this one is no cost of merging.
             self.upstream_calls.fetch_sub(1, Relaxed);
         }
-        if rules.own_path.is_some() && is_no_such_method(status) {
+        if matches!(cause(status), Some(Cause::NoBatchMethod)) {
             let evidence = Evidence::new(Trigger::Unimplemented, "a batch failed");
             breaker.set_lacks_own_method(false);
             breaker.suspend_all(evidence.with_status(status).see("call"));

@@ -280,6 +280,11 @@ impl Connection {
         (before < self.streams()).then(|| (self.calls.clone(), carried))
     }
 
+    /// The same for a call that no other connection may take, and that waits in this one if it is full.
+    pub(crate) fn take_or_queue(&self, pool: &Arc<CallCount>) -> (SendRequest<Bytes>, CallGuard) {
+        (self.calls.clone(), self.carry(pool).1)
+    }
+
     /// Counts one more call, and returns how many there were before it.
     fn carry(&self, pool: &Arc<CallCount>) -> (usize, CallGuard) {
         self.used.store(true, Ordering::Relaxed);

@@ -1,0 +1,48 @@
+//! Finds out whether a batch's UNIMPLEMENTED is about its method, or about one of its entries.
+//!
+//! A server may apply some entries before it refuses another, and the wording does not show that.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ferry_layers::wire::frame::framed;
+use http::Request;
+use http_body_util::Full;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+use super::received::{self, Unread};
+use crate::{call::Cause, upstream::Origin};
+
+/// The longest wait for a probe's answer. A stub may share its server's queue with real work.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The `status` that `request` got from `origin`. Its cause is [`Cause::NoBatchMethod`] if an empty
+/// message gets the same there. Another connection might reach a replica of another version.
+///
+/// The message lacks the batch's shared fields too: a server may refuse one of those after its work.
+pub(super) async fn examined(
+    status: Status,
+    origin: Origin,
+    request: Request<Full<Bytes>>,
+    deadline: Option<Instant>,
+) -> Status {
+    let refusal = async {
+        let mut response = origin.send(request.map(|_| framed(&[]))).await?;
+        match received::read(&mut response, 0, None).await {
+            Ok(received) => received.failure,
+            Err(Unread::Refused(status)) => Some(status),
+            Err(Unread::Broken(_) | Unread::TooLarge(_)) => None,
+        }
+    };
+    let latest = Instant::now() + PROBE_TIMEOUT;
+    let end = deadline.map_or(latest, |deadline| deadline.min(latest));
+    match timeout_at(end, refusal).await {
+        Ok(Some(refusal))
+            if refusal.code() == status.code() && refusal.message() == status.message() =>
+        {
+            Cause::NoBatchMethod.of(status)
+        }
+        _ => status,
+    }
+}

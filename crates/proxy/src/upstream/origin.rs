@@ -1,0 +1,34 @@
+//! Sends a request on the connection that an earlier reply came from.
+
+use std::sync::Weak;
+
+use bytes::Bytes;
+use http::{Request, Response};
+
+use super::{
+    body::ReplyBody,
+    client::addressed,
+    pool::{Connection, PendingAnswer, PickedEndpoint},
+};
+
+/// Where a reply came from. It does not keep that connection open.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    pub(super) picked: PickedEndpoint,
+    pub(super) connection: Weak<Connection>,
+}
+
+impl Origin {
+    /// Sends a small request once. `None` if the connection has closed, or the call breaks off.
+    pub(crate) async fn send(self, request: Request<Bytes>) -> Option<Response<ReplyBody>> {
+        let (head, body) = request.into_parts();
+        let pool = &self.picked.pool;
+        let (mut calls, carried) = self.connection.upgrade()?.take_or_queue(&pool.call_count);
+        let request = addressed(&head, pool, None).ok()?;
+        let (answer, mut stream) = calls.send_request(request, false).ok()?;
+        // The server may answer without reading the message.
+        _ = stream.send_data(body, true);
+        let (response, carried) = PendingAnswer::new(answer, carried).await.ok()?;
+        Some(response.map(|stream| ReplyBody::new(stream, false, (self, carried), None)))
+    }
+}
