@@ -39,6 +39,17 @@ pub(super) struct Suspension {
     failed_singles: u64,
 }
 
+impl Suspension {
+    pub(super) const fn new(evidence: Evidence, until: Option<Instant>) -> Self {
+        Self {
+            evidence,
+            until,
+            singles: 0,
+            failed_singles: 0,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Account {
     /// In upstream calls.
@@ -216,11 +227,6 @@ impl Account {
     }
 
     fn set(&mut self, evidence: Evidence, until: Option<Instant>) {
-        self.suspension = Some(Suspension {
-            evidence,
-            until,
-            singles: 0,
-            failed_singles: 0,
-        });
+        self.suspension = Some(Suspension::new(evidence, until));
     }
 }

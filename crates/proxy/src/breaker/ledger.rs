@@ -11,6 +11,7 @@ use std::{
 use super::{
     account::{Account, Suspension},
     evidence::{Evidence, Scope, Trigger, Verdict},
+    hold::Hold,
 };
 
 /// The most accounts. Beyond that, the one that has been quiet for longest goes.
@@ -18,6 +19,9 @@ const MAX_ACCOUNTS: usize = 1_024;
 /// The most calls of conflicts that are remembered, and for how long.
 const MAX_CONFLICTS: usize = 8_192;
 const CONFLICT_REMEMBERED: Duration = Duration::from_secs(30);
+/// The first hold of a partition whose writes were in doubt, and of an identity that was denied.
+const HOLD_IN_DOUBT: Duration = Duration::from_secs(600);
+const HOLD_DENIED: Duration = Duration::from_secs(60);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// Whose account it is.
@@ -40,6 +44,8 @@ const fn levels(scope: Scope) -> [(Level, u64); 3] {
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     accounts: HashMap<Level, Account>,
+    /// Partitions whose writes were in doubt, and identities that were denied the batch method.
+    holds: HashMap<Level, Hold>,
     /// The hashes of calls that are to get their own answers when they are made again, and until when.
     conflicts: HashMap<u64, Instant>,
     /// The partition that was first seen to get wrong answers.
@@ -49,7 +55,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn is_empty(&self) -> bool {
-        self.accounts.is_empty() && self.conflicts.is_empty()
+        self.accounts.is_empty() && self.holds.is_empty() && self.conflicts.is_empty()
     }
 
     /// Forgets what has lapsed.
@@ -57,6 +63,7 @@ impl Ledger {
         if self.swept.is_none_or(|at| now >= at + SWEEP_EVERY) {
             self.swept = Some(now);
             self.accounts.retain(|_, account| !account.is_settled(now));
+            self.holds.retain(|_, hold| !hold.is_settled(now));
             self.conflicts.retain(|_, until| now < *until);
         }
     }
@@ -81,7 +88,10 @@ impl Ledger {
 
     /// Why the calls of `scope` may not merge now.
     pub(super) fn suspended(&self, now: Instant, scope: Scope) -> Option<Trigger> {
-        let widest = self.of(scope).find_map(|account| account.suspension(now));
+        let widest = levels(scope).into_iter().find_map(|(level, _)| {
+            let held = self.holds.get(&level).and_then(|hold| hold.suspension(now));
+            held.or_else(|| self.accounts.get(&level)?.suspension(now))
+        });
         widest.map(|suspension| suspension.evidence.trigger)
     }
 
@@ -89,7 +99,11 @@ impl Ledger {
     pub(super) fn widest(&self, now: Instant) -> Option<(Level, &Suspension)> {
         let all = self.accounts.iter();
         let suspended = all.filter_map(|(level, it)| Some((*level, it.suspension(now)?)));
-        suspended.min_by_key(|(level, _)| *level)
+        let held = self
+            .holds
+            .iter()
+            .filter_map(|(level, hold)| Some((*level, hold.suspension(now)?)));
+        suspended.chain(held).min_by_key(|(level, _)| *level)
     }
 
     pub(super) fn wants_probe(&self, scope: Scope) -> bool {
@@ -129,6 +143,52 @@ impl Ledger {
             }
         }
         suspended
+    }
+
+    fn hold(&mut self, level: Level) -> &mut Hold {
+        if self.holds.len() >= MAX_ACCOUNTS
+            && !self.holds.contains_key(&level)
+            && let Some((&oldest, _)) = self.holds.iter().min_by_key(|(_, hold)| hold.last)
+        {
+            self.holds.remove(&oldest);
+        }
+        self.holds.entry(level).or_default()
+    }
+
+    /// Several writes of a batch were in doubt. Returns whether that suspends their partition.
+    pub(super) fn on_writes_in_doubt(
+        &mut self,
+        now: Instant,
+        scope: Scope,
+        evidence: Evidence,
+    ) -> bool {
+        self.hold(Level::Partition(scope.partition))
+            .strike(now, HOLD_IN_DOUBT, evidence)
+    }
+
+    /// A call was shed. Single calls of any partition may be the cause.
+    pub(super) fn on_shed(&mut self, now: Instant) {
+        for (level, hold) in &mut self.holds {
+            if matches!(level, Level::Partition(_)) {
+                hold.on_shed(now);
+            }
+        }
+    }
+
+    /// The batch method denied an identity that it has never served. Returns whether that suspends it.
+    pub(super) fn on_denied(&mut self, now: Instant, scope: Scope, evidence: Evidence) -> bool {
+        self.hold(Level::Identity(scope.identity))
+            .strike(now, HOLD_DENIED, evidence)
+    }
+
+    pub(super) fn on_permitted(&mut self, scope: Scope) {
+        self.holds.remove(&Level::Identity(scope.identity));
+    }
+
+    pub(super) fn on_own_access(&mut self, scope: Scope, is_denied: bool) {
+        if let Some(hold) = self.holds.get_mut(&Level::Identity(scope.identity)) {
+            hold.on_single(is_denied);
+        }
     }
 
     /// Suspends all calls for a while. Returns whether that is news.

@@ -3,9 +3,11 @@
 
 mod account;
 mod evidence;
+mod hold;
 mod ledger;
 mod model;
 mod one;
+mod permitted;
 mod proof;
 
 use std::{

@@ -17,13 +17,14 @@ use ferry_layers::{
     },
 };
 use ferry_policy::kserve;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::{
     Subject,
     evidence::{Evidence, Scope, Trigger, Verdict, quoted},
     ledger::{Ledger, Level},
     model::{ConfigAnswer, Model, Rows},
+    permitted::Permitted,
     proof::Proof,
 };
 
@@ -107,6 +108,7 @@ pub(crate) struct Breaker {
     has_conflicts: AtomicBool,
     /// The batch method has succeeded, so the failure of a batch of one is its caller's own.
     has_worked: AtomicBool,
+    permitted: Permitted,
     lacks_own_method: AtomicBool,
     own_method_has_worked: AtomicBool,
     calls_until_audit: AtomicI64,
@@ -127,6 +129,7 @@ impl Breaker {
             is_clear: false.into(),
             has_conflicts: false.into(),
             has_worked: false.into(),
+            permitted: Permitted::default(),
             lacks_own_method: false.into(),
             own_method_has_worked: false.into(),
             calls_until_audit: 0.into(),
@@ -265,6 +268,41 @@ impl Breaker {
         self.has_worked.store(true, Relaxed);
     }
 
+    /// The batch method, which is not the callers' own, has served this `scope`.
+    pub(crate) fn on_permitted(&self, scope: Scope) {
+        if self.permitted.insert(scope.identity) && !self.is_clear() {
+            self.with(|state, _| state.ledger.on_permitted(scope));
+        }
+    }
+
+    /// It has denied this `scope`. A client's role may list only the methods that the client calls.
+    pub(crate) fn on_denied(&self, scope: Scope, status: &Status) {
+        if self.permitted.contains(scope.identity) {
+            return;
+        }
+        let evidence = Evidence::new(Trigger::Failures, "all its batches have failed");
+        let evidence = evidence.with_status(status).see("call");
+        self.with(|state, now| {
+            if state.ledger.on_denied(now, scope, evidence) {
+                self.log(state, now);
+            }
+        });
+    }
+
+    /// The callers' own method has answered this `scope`.
+    pub(crate) fn on_own_access(&self, scope: impl FnOnce() -> Scope, is_denied: bool) {
+        if !self.is_clear() {
+            let scope = scope();
+            self.with(|state, _| state.ledger.on_own_access(scope, is_denied));
+        }
+    }
+
+    pub(crate) fn on_shed(&self) {
+        if !self.is_clear() {
+            self.with(|state, now| state.ledger.on_shed(now));
+        }
+    }
+
     /// Whether the server has lately said that it lacks the batch method.
     pub(crate) fn lacks_batch_method(&self, scope: Scope) -> bool {
         self.with(|state, now| state.ledger.suspended(now, scope) == Some(Trigger::Unimplemented))
@@ -382,10 +420,17 @@ impl Breaker {
             // A write cannot be resent, so its callers have had replies without that field.
             Doubt::UnknownField(_) if !is_read => self.condemn(scope, evidence),
             _ if is_read && concerned * FEW_IN_DOUBT < calls => {}
-            _ => self.book(
-                || scope,
-                &Verdict::failed(concerned.max(1), now(), evidence),
-            ),
+            _ => {
+                let verdict = Verdict::failed(concerned.max(1), now(), evidence.clone());
+                self.book(|| scope, &verdict);
+                if !is_read && concerned > 1 {
+                    self.with(|state, now| {
+                        if state.ledger.on_writes_in_doubt(now, scope, evidence) {
+                            self.log(state, now);
+                        }
+                    });
+                }
+            }
         }
     }
 

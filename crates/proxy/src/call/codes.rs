@@ -60,3 +60,11 @@ pub(crate) fn is_too_large(status: &Status) -> bool {
     matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange)
         && TOO_LARGE.iter().any(|text| status.message().contains(text))
 }
+
+/// Whether `status` refuses the caller's credentials, or what they allow.
+pub(crate) fn is_denied(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::PermissionDenied | Code::Unauthenticated
+    )
+}

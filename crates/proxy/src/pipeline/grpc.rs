@@ -32,8 +32,9 @@ use super::{
 use crate::{
     breaker::Verdict,
     call::{
-        BatchMethod, BatchReply, Batches, Call, Failure, codes::Topic, fingerprint,
-        is_from_upstream, own_metadata,
+        BatchMethod, BatchReply, Batches, Call, Failure,
+        codes::{Topic, is_denied},
+        fingerprint, is_from_upstream, own_metadata,
     },
     memory,
     telemetry::{OwnMetadata, TRACEPARENT},
@@ -129,6 +130,8 @@ impl RemoteBatches {
         if sending.unchanged.is_some() || batch.requests.len() == 1 && method.plan.wrap().is_none()
         {
             report_single(first, &answer);
+        } else if method.plan.rules().own_path.is_some() {
+            report_access(first, &answer);
         }
         match answer {
             Ok(reply) => {
@@ -187,6 +190,20 @@ fn holds_barrier(method: &BatchMethod, batch: &Batch<Call>) -> bool {
     !method.plan.rules().read && batch.requests[0].barrier_guard.is_some()
 }
 
+/// Shows the breaker whether the batch method accepts the identity of `call`.
+fn report_access(call: &Call, answer: &Result<BatchReply, Status>) {
+    let Some(breaker) = call.breaker() else {
+        return;
+    };
+    match answer {
+        Ok(_) => breaker.on_permitted(call.scope()),
+        Err(status) if is_denied(status) && is_from_upstream(status) => {
+            breaker.on_denied(call.scope(), status)
+        }
+        Err(_) => {}
+    }
+}
+
 /// Shows the breaker the `answer` to a caller's own `call`.
 fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
     let Some(breaker) = call.breaker() else {
@@ -204,6 +221,7 @@ fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
     {
         breaker.on_own_success();
     }
+    breaker.on_own_access(|| call.scope(), answer.as_ref().is_err_and(is_denied));
     if call.is_retry() && !has_failed {
         breaker.forget_conflict(fingerprint(
             call.scope(),

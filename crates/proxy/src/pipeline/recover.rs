@@ -169,6 +169,7 @@ impl MethodErrors {
                     failure.topic().may_blame_entries() || is_too_large(failure.status);
                 rules.unbatch_on.iter().any(|rule| says(&rule.message))
                     || failure.topic() == Topic::Feature && is_read
+                    || failure.topic() == Topic::Credentials && is_read && rules.own_path.is_some()
                     || is_read && !is_shared && is_about_call
             }
             _ => false,

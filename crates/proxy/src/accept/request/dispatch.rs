@@ -585,6 +585,11 @@ impl<S: Submit> Dispatcher<S> {
                 if let Some(Cause::Unmatched { .. }) = cause {
                     metrics.on_unmatched(entries);
                 }
+                if matches!(error, BatchError::Shed { .. })
+                    && let Some(breaker) = record.and_then(|record| record.common.breaker.as_ref())
+                {
+                    breaker.on_shed();
+                }
                 let outcome = outcome_name(&error, refused);
                 let (reason, shed) = (shed_reason(&error), &self.table().shed);
                 let error = match error {

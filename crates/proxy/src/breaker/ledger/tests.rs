@@ -141,3 +141,67 @@ fn wrong_answers_outlast_a_flood_of_partitions() {
     books.ledger.condemn(books.now, scope(1, 2), wrong());
     assert!(!books.merges(scope(3, 1)));
 }
+
+impl Books {
+    fn doubt_writes(&mut self, scope: Scope) {
+        let evidence = Evidence::new(Trigger::Doubt, "");
+        self.ledger.on_writes_in_doubt(self.now, scope, evidence);
+    }
+
+    fn deny(&mut self, scope: Scope) {
+        let evidence = Evidence::new(Trigger::Failures, "");
+        self.ledger.on_denied(self.now, scope, evidence);
+    }
+
+    /// Waits until `scope` merges again, and returns the seconds.
+    fn sit_out(&mut self, scope: Scope) -> u64 {
+        let began = self.now;
+        while !self.merges(scope) {
+            self.book(scope, &Verdict::Saved(100));
+        }
+        (self.now - began).as_secs()
+    }
+}
+
+#[test]
+fn writes_in_doubt_are_not_paid_off() {
+    let (mut books, own) = (Books::new(), scope(1, 1));
+    for (after, held) in [(0, 0), (601, 0), (590, 600), (1, 1_200), (601, 0), (1, 600)] {
+        books.now += after * SECOND;
+        books.book(own, &Verdict::Saved(1_000));
+        books.doubt_writes(own);
+        assert!(books.merges(scope(1, 2)));
+        assert_eq!(books.sit_out(own), held);
+    }
+}
+
+#[test]
+fn shedding_ends_a_hold_for_doubt_only() {
+    let (mut books, own, denied) = (Books::new(), scope(1, 1), scope(2, 1));
+    for _ in 0..2 {
+        books.doubt_writes(own);
+        books.deny(denied);
+    }
+    books.ledger.on_shed(books.now);
+    books.doubt_writes(own);
+    assert!(books.merges(own) && !books.merges(denied));
+    books.now += 30 * SECOND;
+    books.doubt_writes(own);
+    assert_eq!(books.sit_out(own), 600);
+}
+
+#[test]
+fn a_denied_identity_is_held_unless_its_own_calls_were_denied_too() {
+    let (mut books, own) = (Books::new(), scope(1, 1));
+    for held in [0, 60, 120] {
+        books.deny(own);
+        books.ledger.on_own_access(own, false);
+        assert!(books.merges(scope(2, 1)));
+        assert_eq!(books.sit_out(scope(1, 2)), held);
+    }
+    books.deny(own);
+    for is_denied in [true, true, true, false] {
+        books.ledger.on_own_access(own, is_denied);
+    }
+    assert!(books.merges(own));
+}
