@@ -43,28 +43,29 @@ impl Plan {
             .map(|record| record.payload(&piece.message).into())
     }
 
-    /// The record that names the batch of `pieces`. A server may take it for an idempotency key, so
-    /// it is a hash of all their messages, in the form of a UUID.
-    pub(super) fn batch_id(&self, pieces: &[&Piece]) -> Vec<u8> {
+    /// Adds the id of the batch of `pieces` to its `message`. A server may take it for an idempotency
+    /// key, so it is a hash of all their messages, in the form of a UUID.
+    pub(super) fn with_batch_id(&self, mut message: Vec<u8>, pieces: &[&Piece]) -> Vec<u8> {
         if !self.rules.has_call_id() {
-            return Vec::new();
+            return message;
         }
         let Some(mut id) = pieces.iter().find_map(|piece| self.call_id(piece)) else {
-            return Vec::new();
+            return message;
         };
         if pieces.len() > 1 {
             let hash = key_hash(pieces.iter().map(|piece| &piece.message[..]));
             let shared = format!("{:08x}-0000-4000-8000-0000{:08x}", hash >> 32, hash as u32);
             id = shared.into_bytes().into();
         }
-        let mut record = Vec::new();
         if let Some(number) = self.rules.call_id.and_then(|it| it.batch) {
-            put_record(&mut record, number, WireType::Len, &id);
+            put_record(&mut message, number, WireType::Len, &id);
         }
-        // A decoder merges this message into the one with the calls' other fields.
+        // Of two records of one message field, grpc-js keeps only the last.
         let nested = self.rules.nested_call_id.as_ref();
-        let nested = nested.and_then(|it| it.batch.as_ref());
-        nested.map_or(record, |path| path.replace(&[], Some(&id)))
+        match nested.and_then(|id| id.batch.as_ref()) {
+            Some(path) => path.replace(&message, Some(&id)),
+            None => message,
+        }
     }
 
     /// Whether replies have a field for the id of their call.

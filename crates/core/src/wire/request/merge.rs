@@ -97,8 +97,7 @@ impl Plan {
         if let Some(holder) = &self.rules.entries_holder {
             message = holder.replace(&[], Some(&message));
         }
-        message.extend(self.batch_id(pieces));
-        message
+        self.with_batch_id(message, pieces)
     }
 
     /// Writes the entries of `pieces` to `rest`, and returns how many of its bytes are left.
