@@ -28,6 +28,7 @@ pub(super) fn plans() -> Vec<Plan> {
         is_whole_entry: false,
     };
     let statuses = |matching, wire, status| StatusList {
+        holder: None,
         number: 2,
         name: "statuses".into(),
         wire,
@@ -51,7 +52,17 @@ pub(super) fn plans() -> Vec<Plan> {
         bisect: Some(vec![3]),
         ..ErrorRule::default()
     };
+    let within = |number| Some(Path::field(number, ValueType::Message(Vec::new())));
     let listed = [
+        Rules {
+            parts_holder: within(1),
+            status_lists: vec![StatusList {
+                holder: within(3),
+                ..statuses(Matching::Index(number(1)), WireType::Len, status().into())
+            }],
+            errors: vec![error.clone()],
+            ..Rules::default()
+        },
         Rules {
             matching: Matching::Position(vec![
                 clue(pair(text(1), text(1)), true),

@@ -56,7 +56,7 @@ pub(super) static REPLY: Keys = Keys::new(&[
     ),
     key("status_field", Text).example("status").help(
         "The status of a single entry: a field of its part, a dot for the part itself, or a list \
-         of the reply beside the parts.",
+         of the reply, by its dotted path.",
     ),
     key("status", Map(&STATUS))
         .example("{code: [code], message: reason}")
@@ -116,7 +116,7 @@ static ERROR: Keys = Keys::new(&[
     key("field", Text)
         .required("name the reply's field with the error")
         .example("region_error")
-        .help("The reply's field that reports an error of the whole batch."),
+        .help("The reply's field that reports an error of the whole batch, by its dotted path."),
     CODE,
     MESSAGE,
     OK,

@@ -3,6 +3,7 @@
 mod batches;
 mod clues;
 mod editions;
+mod envelopes;
 mod faults;
 mod forms;
 mod hostile;

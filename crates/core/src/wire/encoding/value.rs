@@ -107,6 +107,26 @@ impl Path {
         Ok(Some(within))
     }
 
+    /// The field numbers that lead to a oneof member which `message` has instead of one of the steps.
+    pub(crate) fn rival(&self, message: &[u8]) -> Option<Vec<u32>> {
+        let mut within = message.to_vec();
+        let mut numbers = Vec::new();
+        for step in &self.steps {
+            let Some(inner) = step.find(&within, &ValueType::Message(Vec::new())).ok()? else {
+                let present = records(&within).flatten().map(|record| record.number);
+                numbers.push(
+                    present
+                        .filter(|number| step.rivals.contains(number))
+                        .last()?,
+                );
+                return Some(numbers);
+            };
+            within = inner.into_owned();
+            numbers.push(step.number);
+        }
+        None
+    }
+
     /// `message` with this string, bytes or message as the value, or without one. The messages on the
     /// way are made if a value needs them.
     pub(crate) fn replace(&self, message: &[u8], value: Option<&[u8]>) -> Vec<u8> {

@@ -61,6 +61,8 @@ pub struct Rules {
     pub status_lists: Vec<StatusList>,
     /// Where a reply reports that the whole batch failed.
     pub errors: Vec<ErrorRule>,
+    /// Fields that may report failures, and that neither ferry nor a caller reads.
+    pub unread_errors: Vec<String>,
     /// Numbers of `grpc-status` beyond the standard ones after which a batch is bisected.
     pub bisect_codes: Vec<i32>,
     /// Errors after which the calls of a batch are forwarded one by one.
@@ -125,11 +127,13 @@ impl Rules {
     }
 }
 
-/// Field numbers at the three levels of a reply; `None` where callers get all fields.
+/// Field numbers at the levels of a reply; `None` where callers get all fields.
 #[derive(Clone, Debug, Default)]
 pub struct KnownFields {
     /// Of the batch's reply.
     pub reply: Option<Vec<u32>>,
+    /// Of each message around the one that holds the parts.
+    pub around: Vec<(Path, Vec<u32>)>,
     /// Of the element from which a part is unwrapped.
     pub element: Option<Vec<u32>>,
     /// Of a part that is renumbered.
@@ -286,10 +290,12 @@ pub enum Fails {
     IfPresent,
 }
 
-/// A list of statuses beside the list of parts.
+/// A list of statuses for single entries.
 #[derive(Clone, Debug)]
 pub struct StatusList {
-    /// Its number in the reply.
+    /// The message of the reply that holds it; `None` if it lies beside the parts.
+    pub holder: Option<Path>,
+    /// Its number in that message.
     pub number: u32,
     /// Its name, for errors and descriptions.
     pub name: String,
@@ -306,6 +312,8 @@ pub struct StatusList {
 pub struct ErrorRule {
     /// The field's name, for descriptions.
     pub name: String,
+    /// The numbers of the fields that lead to it, outermost first.
+    pub numbers: Vec<u32>,
     /// How to read it from the reply.
     pub status: StatusRule,
     /// Callers get the field in their replies, as in a direct call, and not a gRPC status.

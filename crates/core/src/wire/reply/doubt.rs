@@ -70,6 +70,12 @@ impl Doubt {
         sign.map(|path| Self::More(path.name.clone()))
     }
 
+    /// For the messages of a `reply` around the one that holds its parts.
+    pub(super) fn of_envelope(plan: &Plan, reply: &[u8]) -> Option<Self> {
+        let mut levels = plan.rules.known.around.iter();
+        levels.find_map(|(path, known)| Self::of_fields(&path.find(reply).ok()??, Some(known)))
+    }
+
     /// For a `message` of which only the `known` fields would be kept.
     pub(super) fn of_fields(message: &[u8], known: Option<&Vec<u32>>) -> Option<Self> {
         let known = known?;

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, cell::OnceCell, ops::Range, sync::atomic::Ordering::Relaxed};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use super::{
     doubt::Doubt,
@@ -11,7 +11,8 @@ use super::{
 };
 use crate::wire::{
     encoding::{
-        Malformed, Record, WireType, elements_of, put_len, put_record, put_tag, records, unpack,
+        Malformed, Record, Step, WireType, elements_of, put_len, put_record, put_tag, records,
+        unpack,
     },
     plan::{Matching, Plan, SplitError, SplitShape, StatusList},
     request::{Entries, Piece},
@@ -75,6 +76,9 @@ impl<'a> Opened<'a> {
         };
         let all = || entries().iter().collect::<Vec<_>>();
         for statuses in &mut opened.statuses {
+            if let Some(holder) = &statuses.list.holder {
+                statuses.gather(plan, &holder.steps, reply.whole)?;
+            }
             statuses.read(sent, all).map_err(malformed)?;
         }
         let parts = &opened.parts;
@@ -210,7 +214,6 @@ impl<'a> Opened<'a> {
         };
         for record in records(reply) {
             let record = record.map_err(|why| plan.no_reply(why))?;
-            let payload = record.payload(reply);
             if record.number == shape.subresponse {
                 if record.wire != WireType::Len && record.wire != opened.wire {
                     return Err(not_a_message(&shape.name));
@@ -220,13 +223,9 @@ impl<'a> Opened<'a> {
                 continue;
             }
             let mut lists = opened.statuses.iter_mut();
-            match lists.find(|statuses| statuses.list.number == record.number) {
+            match lists.find(|own| own.list.holder.is_none() && own.list.number == record.number) {
                 None => opened.others.push(record),
-                Some(own) if own.list.wire == record.wire => own.elements.push(payload),
-                Some(own) if (own.list.wire, record.wire) == (WireType::Varint, WireType::Len) => {
-                    unpack(payload, &mut own.elements).map_err(|why| plan.no_reply(why))?;
-                }
-                Some(own) => return Err(not_a_message(&own.list.name)),
+                Some(own) => own.add(plan, &record, reply)?,
             }
         }
         Ok(opened)
@@ -316,19 +315,77 @@ impl<'a> Opened<'a> {
             Some(owned) => parts.write_all(sent.clone(), owned, out),
         }
         for statuses in &self.statuses {
-            let list = List {
-                number: statuses.list.number,
-                wire: statuses.list.wire,
-                matching: &statuses.list.matching,
-                elements: &statuses.elements,
-                keeps_order: statuses.keeps_order,
+            if statuses.list.holder.is_none() {
+                statuses.write(sent.clone(), out);
+            }
+        }
+    }
+
+    /// Reduces the lists of statuses elsewhere in a caller's `reply` to those of its entries `own`.
+    pub(super) fn keep_own_statuses(&self, own: Range<usize>, reply: &mut Bytes) {
+        for statuses in &self.statuses {
+            let Some(holder) = &statuses.list.holder else {
+                continue;
             };
-            list.write_all(sent.clone(), &statuses.owned, out);
+            let Ok(Some(within)) = holder.find(reply) else {
+                continue;
+            };
+            let mut kept = BytesMut::new();
+            for record in records(&within).flatten() {
+                if record.number != statuses.list.number {
+                    kept.extend_from_slice(&within[record.start..record.end]);
+                }
+            }
+            statuses.write(own.clone().map(|entry| self.sent(entry)), &mut kept);
+            *reply = holder.replace(reply, Some(&kept)).into();
         }
     }
 }
 
-impl Statuses<'_> {
+impl<'r> Statuses<'r> {
+    /// Adds the elements in one `record` of the list.
+    fn add(&mut self, plan: &Plan, record: &Record, holder: &'r [u8]) -> Result<(), SplitError> {
+        let payload = record.payload(holder);
+        match (self.list.wire, record.wire) {
+            (expected, wire) if expected == wire => self.elements.push(payload),
+            (WireType::Varint, WireType::Len) => {
+                unpack(payload, &mut self.elements).map_err(|why| plan.no_reply(why))?;
+            }
+            _ => {
+                let field = self.list.name.clone();
+                return Err(SplitError::NotAMessage { field });
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the elements of the list whose holder lies these `steps` below `message`.
+    fn gather(&mut self, plan: &Plan, steps: &[Step], message: &'r [u8]) -> Result<(), SplitError> {
+        for record in records(message) {
+            let record = record.map_err(|why| plan.no_reply(why))?;
+            match steps {
+                [] if record.number == self.list.number => self.add(plan, &record, message)?,
+                [step, further @ ..] if record.number == step.number => {
+                    self.gather(plan, further, record.payload(message))?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the elements of one caller's entries.
+    fn write(&self, sent: impl Iterator<Item = usize>, out: &mut BytesMut) {
+        let list = List {
+            number: self.list.number,
+            wire: self.list.wire,
+            matching: &self.list.matching,
+            elements: &self.elements,
+            keeps_order: self.keeps_order,
+        };
+        list.write_all(sent, &self.owned, out);
+    }
+
     /// Reads the elements, and finds out which of the `sent` entries they belong to.
     fn read<'a>(
         &mut self,

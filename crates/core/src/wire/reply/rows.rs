@@ -30,6 +30,11 @@ impl Table {
     ) -> Divided {
         let rows = rows_of(pieces);
         let Some((_, tree)) = read::tree(&self.reply, reply, Some(rows)) else {
+            // The message around a nested error may hold the rows of all callers.
+            let is_among_rows = |rule: &ErrorRule| {
+                rule.numbers.len() > 1 && self.reply.iter().any(|(own, _)| *own == rule.numbers[0])
+            };
+            let error = error.filter(|rule| !is_among_rows(rule));
             if let Some(step) = error.and_then(|rule| rule.status.field()) {
                 let own = records(reply).flatten().filter(|r| r.number == step);
                 let own: Vec<_> = own.map(|r| &reply[r.start..r.end]).collect();

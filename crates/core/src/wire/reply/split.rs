@@ -190,10 +190,22 @@ impl Plan {
         let mut out = BytesMut::with_capacity(2 * reply.len());
         let holder = self.rules.parts_holder.as_ref();
         let within = holder.map(|path| path.find(reply)).transpose();
-        let within = match within.map_err(|why| self.no_reply(why))? {
+        let within = within.map_err(|why| self.no_reply(why))?;
+        let has_holder = matches!(within, Some(Some(_)));
+        let explains_absence = |error: &ErrorRule| {
+            let rival = holder.and_then(|path| path.rival(reply));
+            rival.is_none_or(|numbers| numbers == error.numbers)
+        };
+        let within = match within {
             None => Cow::Borrowed(&reply[..]),
             Some(Some(within)) => within,
-            Some(None) if failed.is_some() => return Ok(Divided::Same(reply.clone())),
+            Some(None)
+                if failed
+                    .as_ref()
+                    .is_some_and(|(rule, ..)| explains_absence(rule)) =>
+            {
+                Cow::default()
+            }
             // Another member of its oneof may hold the answers of all callers.
             Some(None) => return Ok(Divided::Each(vec![Err(unclear()); pieces.len()])),
         };
@@ -205,6 +217,7 @@ impl Plan {
         let mut unknown = opened.others.iter().find_map(|it| {
             Doubt::of_fields(&within[it.start..it.end], self.rules.known.reply.as_ref())
         });
+        unknown = unknown.or_else(|| Doubt::of_envelope(self, reply));
         let missing = match (failed, is_whole) {
             (_, false) => Err(()),
             (Some(_), true) => Ok(Some(Missing::Empty)),
@@ -234,15 +247,22 @@ impl Plan {
         }
         *doubt = doubt.take().or(unknown);
         let out = out.freeze();
+        let parts = drafts.into_iter().map(|draft| Ok(out.slice(draft?)));
+        let mut parts: Vec<Result<Bytes, Failure>> = parts.collect();
         // Callers of the batch's own method get their parts in the same envelope.
-        let envelope = holder.filter(|_| self.wrap().is_none());
-        let part = |draft: Draft| {
-            draft.map(|range| match envelope {
-                Some(path) => path.replace(reply, Some(&out[range])).into(),
-                None => out.slice(range),
-            })
-        };
-        Ok(Divided::Each(drafts.into_iter().map(part).collect()))
+        if self.wrap().is_none() && (holder.is_some() || !self.rules.status_lists.is_empty()) {
+            let mut next = 0;
+            for (part, piece) in parts.iter_mut().zip(pieces) {
+                let own = next..next + piece.entries() as usize;
+                next = own.end;
+                let Ok(part) = part else { continue };
+                if let Some(path) = holder {
+                    *part = path.replace(reply, has_holder.then_some(&part[..])).into();
+                }
+                opened.keep_own_statuses(own, part);
+            }
+        }
+        Ok(Divided::Each(parts))
     }
 
     /// The error of the whole batch that `reply` reports: its rule, its own code and its status.

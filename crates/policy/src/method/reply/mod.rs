@@ -1,6 +1,7 @@
 //! Resolves the `reply` key, from names to field numbers: how a batch's reply is split among
 //! its callers.
 
+mod envelope;
 mod fit;
 mod matching;
 mod parts;
@@ -17,6 +18,7 @@ use ferry_layers::wire::{
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use self::{
+    envelope::Envelope,
     fit::Fit,
     parts::{Parts, Splitting},
 };
@@ -59,7 +61,8 @@ pub(super) fn check(
         has_default_bound: file.max_bytes.is_none(),
         ..Rules::default()
     };
-    let mut holder = Place::root(Kind::Message(reply.clone()));
+    let root = Place::root(Kind::Message(reply.clone()));
+    let mut holder = root.clone();
     let (split, lacks, unread) = match &file.subresponse {
         Some(_) if let (Some(at), false) = (file.replicate, is_same) => {
             let what = "cannot be combined with subresponse_field: keep one of them";
@@ -122,51 +125,36 @@ pub(super) fn check(
     }
     let require: Vec<ReplyCheck> = held.into_iter().collect::<Option<_>>()?;
     // Callers of another method get nothing but their parts, and what fills them.
-    let filled: Vec<_> = split.iter().flat_map(|s| &s.fill).map(|f| f.from).collect();
-    let gets =
-        |number| is_same || split.is_none() || holder.steps.is_empty() && filled.contains(&number);
-    statuses::errors(whole, &reply, gets, &mut rules, found)?;
+    let envelope = Envelope {
+        reply: &root,
+        holder: &holder,
+        is_copied: is_same || split.is_none(),
+        copies_lists: !is_same || file.replicate.is_some(),
+        filled: split.iter().flat_map(|s| &s.fill).map(|f| f.from).collect(),
+    };
+    statuses::errors(whole, &envelope, &mut rules, found)?;
     let (mut for_all, mut unread_of_reply) = (Vec::new(), Vec::new());
-    let has_own_fields = rules.stream != Some(Stream::Parts);
-    let is_nested = !holder.steps.is_empty();
-    let mut fields: Vec<_> = reply.fields().filter(|_| has_own_fields).collect();
-    if is_nested {
-        fields.extend(holder.message()?.fields());
-    }
-    fields.sort_by_key(|field| field.cardinality() != Cardinality::Repeated);
-    for field in fields {
-        let (number, name) = (field.number(), field.name().to_owned());
+    let fields = match rules.stream {
+        Some(Stream::Parts) => Vec::new(),
+        _ => envelope.fields(split.as_ref().map(|split| split.subresponse)),
+    };
+    for field in &fields {
+        let name = field.path().name;
+        let is_list = envelope::is_list(field);
+        let is_required = require.iter().any(|held| held.name == name);
+        if split.is_some() {
+            envelope.guess(field, is_required, &mut rules);
+            silence::add_signs(field, file, &mut rules);
+        }
+        let has_rule = envelope::has_rule(field, &rules);
         let mut rows = rules.table.iter().flat_map(|table| &table.reply);
-        // Lists of statuses lie beside the parts, and errors of the whole batch in the reply itself.
-        let is_beside_parts = holder.message() == Some(field.parent_message());
-        let is_outermost = *field.parent_message() == reply;
-        let is_parts = split.as_ref().is_some_and(|it| it.subresponse == number)
-            || rules.status_lists.iter().any(|list| list.number == number);
-        let has_parts = holder.steps.contains(&field) || is_beside_parts && is_parts;
-        let is_given = if is_outermost {
-            gets(number)
-        } else {
-            is_same || filled.contains(&number)
-        };
-        if has_parts || rows.any(|(own, _)| *own == number) {
+        if is_list && has_rule || rows.any(|(own, _)| *own == field.steps[0].number()) {
             continue;
         }
-        let is_read = is_outermost && require.iter().any(|held| held.number == number)
-            || rules.errors.iter().any(|error| error.name == name);
-        let is_list = field.cardinality() == Cardinality::Repeated;
-        // A copy of a list of statuses would give a caller those of the others. Beside statuses
-        // for single entries, a flag or a count of errors only sums them up.
-        let has_statuses = !(rules.statuses.is_empty() && rules.status_lists.is_empty());
-        let may_hide = split.is_some() && !is_read && (is_list || !is_given && !has_statuses);
-        let can_be_read = if is_list {
-            is_beside_parts
-        } else {
-            is_outermost
-        };
-        if may_hide && can_be_read && statuses::guess_in_reply(&field, &mut rules) {
-            continue;
-        }
-        match (is_same || split.is_none(), is_read || is_given) {
+        match (
+            envelope.is_copied,
+            is_required || has_rule || envelope.gives(field),
+        ) {
             (true, _) if is_list && split.is_none() => {
                 rules.warnings.push(format!(
                     "every caller gets all of {name}; if that has a result for each entry, add \
@@ -179,15 +167,14 @@ pub(super) fn check(
             (false, true) => {}
         }
     }
-    if let Some(split) = &split {
-        let mut within = Place::root(Kind::Message(reply.clone()));
-        for step in &holder.steps {
-            silence::add_signs(&within, &[step.number()], &mut rules);
-            within = within.child(step);
+    if !envelope.is_copied {
+        for level in &envelope.levels()[..holder.steps.len()] {
+            let known = level.message()?.fields().map(|field| field.number());
+            rules.known.around.push((level.path(), known.collect()));
         }
-        let lists = rules.status_lists.iter().map(|list| list.number);
-        let lists: Vec<_> = lists.chain([split.subresponse]).collect();
-        silence::add_signs(&within, &lists, &mut rules);
+    }
+    if rules.stream.is_some() {
+        envelope::ignore_oneofs(&mut rules);
     }
     warn(whole, &mut rules);
     let shape = ReplyShape {

@@ -138,7 +138,11 @@ impl Splitting<'_> {
             none_of(&["unwrap", "wrap", "fill"], (path, file), what, found)?;
             let remedy = "write replicate: true beside subresponse_field if that is right; else \
                           its calls cannot share a batch";
-            let lists = rules.status_lists.iter().map(|list| list.number);
+            let beside = rules
+                .status_lists
+                .iter()
+                .filter(|list| list.holder.is_none());
+            let lists = beside.map(|list| list.number);
             let lists: Vec<_> = lists.chain([parts.number]).collect();
             no_list_for_all(
                 (path, parts.name.at),
@@ -208,6 +212,9 @@ impl Splitting<'_> {
                     && !is_other_choice
                 {
                     unread.push(format!("{}[].{}", split.name, field.name()));
+                    if !has_status {
+                        statuses::note_within(parts, field, rules);
+                    }
                 }
                 read.push(field.number());
             }

@@ -1,9 +1,10 @@
 //! Finds the fields by which a reply may say that it lacks some parts only for now.
 
-use ferry_layers::wire::rules::{Path, Rules, Stream, ValueType};
+use ferry_layers::wire::rules::{Rules, ValueType};
 use prost_reflect::FieldDescriptor;
 
-use crate::method::descriptors::{Place, single};
+use super::envelope::with_descendants;
+use crate::{method::descriptors::Place, sections::ReplyFile};
 
 /// Words that say that there is more.
 const MORE: [&str; 11] = [
@@ -46,32 +47,29 @@ fn has_word(field: &FieldDescriptor, words: &[&str]) -> bool {
     spaced.split('_').any(|word| words.contains(&word))
 }
 
-/// Adds those of the message at `root` to `rules`, except for the fields that hold its `lists`.
-pub(super) fn add_signs(root: &Place, lists: &[u32], rules: &mut Rules) {
-    if rules.stream == Some(Stream::Parts) {
-        return;
-    }
-    for field in root.message().into_iter().flat_map(|it| it.fields()) {
-        let is_error = rules.errors.iter().any(|error| error.name == field.name());
-        if lists.contains(&field.number()) || is_error {
+/// Adds to `rules` those in `outer`, a field of the reply or of a message around its parts.
+pub(super) fn add_signs(outer: &Place, file: &ReplyFile, rules: &mut Rules) {
+    for place in with_descendants(outer) {
+        let Some((field, around)) = place.steps.split_last() else {
+            continue;
+        };
+        let mut path = place.path();
+        if field.is_packed() {
+            path.value = ValueType::Bytes;
+        }
+        let is_status = file
+            .errors
+            .iter()
+            .any(|error| error.field.value == path.name)
+            || rules.status_lists.iter().any(|list| list.name == path.name);
+        // Such as `header.rate_limit.remaining`.
+        let mut deeper = around.iter().skip(outer.steps.len());
+        if is_status || deeper.any(|step| has_word(step, &["rate", "quota"])) {
             continue;
         }
-        let place = root.child(&field);
-        let inner = place.children().into_iter();
-        let inner = inner.filter(|it| it.steps.last().is_some_and(|it| has_word(it, &MORE)));
-        rules
-            .more
-            .extend(inner.filter(|_| single(&field)).map(|it| it.path()));
-        let path = match field.is_packed() {
-            true => Path {
-                value: ValueType::Bytes,
-                ..place.path()
-            },
-            false => place.path(),
-        };
-        if has_word(&field, &MORE) || has_word(&field, &["page"]) && has_word(&field, &["token"]) {
+        if has_word(field, &MORE) || has_word(field, &["page"]) && has_word(field, &["token"]) {
             rules.more.push(path);
-        } else if rules.read && !has_word(&field, &HARMLESS) {
+        } else if rules.read && place == *outer && !has_word(field, &HARMLESS) {
             // The reply to a write may list only failures, and so never be complete.
             rules.unexplained.push(path);
         }

@@ -303,7 +303,11 @@ fn words(name: &str) -> Vec<String> {
     spaced.split('_').map(str::to_owned).collect()
 }
 
-fn has_word(name: &str, among: &[&str]) -> bool {
+pub(super) fn is_failure_name(name: &str) -> bool {
+    has_word(name, &FAILURE_WORDS)
+}
+
+pub(super) fn has_word(name: &str, among: &[&str]) -> bool {
     words(name).iter().any(|word| among.contains(&&**word))
 }
 

@@ -2,15 +2,16 @@
 //! field that looks like a status and that no caller would get otherwise.
 
 use ferry_layers::wire::rules::{ErrorRule, Matching, Rules, StatusList, StatusRule};
-use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{
+    envelope::{Envelope, is_list, with_descendants},
     matching::{Sides, index_of, key_pair},
     parts::Parts,
     status_type::{Candidate, numbers_of},
 };
 use crate::{
-    method::descriptors::{Place, field, single},
+    method::descriptors::{Place, fields, single},
     sections::{MethodFile, StatusFile},
     yaml::{At, Found},
 };
@@ -42,10 +43,9 @@ pub(super) fn written(
         .part
         .message()
         .and_then(|part| part.get_field_by_name(first));
-    let beside = reply.and_then(|reply| reply.get_field_by_name(&name.value));
-    let beside = beside.filter(|list| list.cardinality() == Cardinality::Repeated);
-    if let (None, Some(list)) = (in_part, beside.filter(|list| list.number() != parts.number)) {
-        let listed = Listed::of(&list);
+    let list = reply.and_then(|reply| list_named(name, reply, parts));
+    if let (None, Some(list)) = (in_part, list) {
+        let listed = Listed::of(&list, &parts.holder)?;
         let matching = listed.matching(status, sides, found)?;
         let rule = listed.candidate(&matching).rule(status, found);
         let rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
@@ -84,26 +84,39 @@ pub(super) fn written(
     Some(read)
 }
 
-/// Adds the rules of `reply.errors`. `gets` says whether callers get a field of the reply.
+/// The list, other than that of the parts, that `name` leads to from their `holder` or else from
+/// the reply.
+fn list_named(name: &At<String>, holder: &MessageDescriptor, parts: &Parts) -> Option<Place> {
+    let outermost = parts.holder.steps.first();
+    let reply = outermost.map_or(holder, FieldDescriptor::parent_message);
+    let reply = Place::root(Kind::Message(reply.clone()));
+    [&parts.holder, &reply].into_iter().find_map(|from| {
+        let steps = fields::path(from.message()?, name, "", &mut Found::default())?;
+        let place = steps.iter().fold(from.clone(), |to, step| to.child(step));
+        let (list, around) = place.steps.split_last()?;
+        let is_parts = around == parts.holder.steps && list.number() == parts.number;
+        (is_list(&place) && !is_parts && around.iter().all(single)).then_some(place)
+    })
+}
+
+/// Adds the rules of `reply.errors`.
 pub(super) fn errors(
     file: &MethodFile,
-    reply: &MessageDescriptor,
-    gets: impl Fn(u32) -> bool,
+    envelope: &Envelope<'_>,
     rules: &mut Rules,
     found: &mut Found,
 ) -> Option<()> {
     for (i, error) in file.form.reply.errors.iter().enumerate() {
         let at = format!("{}.reply.errors[{i}]", file.path);
-        let own = field(reply, &error.field.value).map_err(|why| why.to_string());
-        let own = own.and_then(|own| match single(&own) {
-            true => Ok(own),
-            false => Err("must be a single value; a list belongs under status_field".into()),
-        });
-        let own = match own {
-            Ok(own) => own,
-            Err(why) => return error.field.fault(format_args!("{at}.field"), why, found),
-        };
-        let place = Place::root(Kind::Message(reply.clone())).child(&own);
+        let key = format!("{at}.field");
+        let steps = fields::path(envelope.reply.message()?, &error.field, &key, found)?;
+        if !steps.iter().all(single) {
+            let what = "must be a single value; a list belongs under status_field";
+            return error.field.fault(key, what, found);
+        }
+        let place = steps
+            .iter()
+            .fold(envelope.reply.clone(), |to, step| to.child(step));
         let status = in_field(&place).rule(&error.status, found);
         let status = status.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
         let bisect = match &error.bisect {
@@ -124,8 +137,9 @@ pub(super) fn errors(
             None => None,
         };
         rules.errors.push(ErrorRule {
-            name: own.name().into(),
-            is_copied: gets(own.number()),
+            name: error.field.value.clone(),
+            numbers: fields::numbers(&steps),
+            is_copied: envelope.gives(&place),
             status,
             bisect,
         });
@@ -162,30 +176,46 @@ pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rules: &mut 
     rule.is_some()
 }
 
-/// The same for a `field` of the reply: a list of statuses, or an error of the whole batch.
-pub(super) fn guess_in_reply(field: &FieldDescriptor, rules: &mut Rules) -> bool {
-    let is_status = if single(field) {
-        let place = Place::root(Kind::Message(field.parent_message().clone())).child(field);
-        let rule = in_field(&place).guess().map(|status| ErrorRule {
-            name: field.name().into(),
-            status,
-            ..ErrorRule::default()
-        });
-        rule.map(|rule| rules.errors.push(rule)).is_some()
-    } else {
-        let listed = Listed::of(field);
-        let index = listed.index();
-        let matching = index.map_or_else(Matching::default, |index| Matching::Index(index.path()));
-        let rule = listed.candidate(&matching).guess();
-        let rule = rule.filter(|_| !field.is_group());
-        let list = rule.map(|rule| listed.with(matching, rule));
-        list.map(|list| rules.status_lists.push(list)).is_some()
-    };
-    note(is_status, field.name(), rules);
-    is_status
+/// Warns of a status within the part's `field`, which no caller gets.
+pub(super) fn note_within(parts: &Parts, field: &FieldDescriptor, rules: &mut Rules) {
+    let inner = with_descendants(&Place::root(parts.part.kind.clone()).child(field));
+    if let Some(error) = inner.iter().find_map(guess_error) {
+        note_unread(format!("{}[].{}", parts.name.value, error.name), rules);
+    }
 }
 
-fn note(is_status: bool, name: &str, rules: &mut Rules) {
+/// The rule for the single value at `place`, if it looks like a status.
+pub(super) fn guess_error(place: &Place) -> Option<ErrorRule> {
+    if !place.steps.iter().all(single) {
+        return None;
+    }
+    Some(ErrorRule {
+        status: in_field(place).guess()?,
+        name: place.path().name,
+        numbers: fields::numbers(&place.steps),
+        ..ErrorRule::default()
+    })
+}
+
+/// The rule for the list at `place`, if its elements look like statuses.
+pub(super) fn guess_list(place: &Place, parts_holder: &Place) -> Option<StatusList> {
+    let listed = Listed::of(place, parts_holder).filter(|listed| !listed.list.is_group())?;
+    let index = listed.index();
+    let matching = index.map_or_else(Matching::default, |index| Matching::Index(index.path()));
+    let rule = listed.candidate(&matching).guess()?;
+    Some(listed.with(matching, rule))
+}
+
+/// Warns of a field that looks like a status, but is too ambiguous to fail calls by.
+pub(super) fn note_unread(name: String, rules: &mut Rules) {
+    rules.warnings.push(format!(
+        "{name} may report a failure, and ferry does not read it, so a failed call could get OK; \
+         name it under reply.errors or reply.status_field, with the codes that are ok"
+    ));
+    rules.unread_errors.push(name);
+}
+
+pub(super) fn note(is_status: bool, name: &str, rules: &mut Rules) {
     if is_status {
         rules.warnings.push(format!(
             "{name} looks like a status, and the policy does not name it; ferry reads it by the \
@@ -205,23 +235,32 @@ fn in_field(place: &Place) -> Candidate<'_> {
 /// A list or a map of the reply that holds statuses.
 struct Listed<'a> {
     list: &'a FieldDescriptor,
+    place: &'a Place,
+    /// The message that holds the list, unless that holds the parts too.
+    holder: Option<Place>,
     element: Place,
     /// The element, its value if it is of a map, or the status that it holds beside an index.
     status: Place,
 }
 
 impl<'a> Listed<'a> {
-    fn of(list: &'a FieldDescriptor) -> Self {
+    fn of(place: &'a Place, parts_holder: &Place) -> Option<Self> {
+        let (list, around) = place.steps.split_last()?;
         let element = Place::root(list.kind());
         let mut held = element.children().into_iter().filter(|field| {
             let is_status = field.message().is_some() && matches!(field.name(), "status" | "error");
             is_status || list.is_map() && field.name() == "value"
         });
-        Self {
+        Some(Self {
             list,
+            place,
+            holder: (around != parts_holder.steps).then(|| Place {
+                steps: around.to_vec(),
+                kind: Kind::Message(list.parent_message().clone()),
+            }),
             status: held.next().unwrap_or_else(|| element.clone()),
             element,
-        }
+        })
     }
 
     /// The field that names the position of an element's entry, going by its name.
@@ -277,7 +316,8 @@ impl<'a> Listed<'a> {
     fn with(&self, matching: Matching, status: StatusRule) -> StatusList {
         StatusList {
             number: self.list.number(),
-            name: self.list.name().into(),
+            name: self.place.path().name,
+            holder: self.holder.as_ref().map(Place::path),
             wire: self.element.path().value.wire(),
             matching,
             status,

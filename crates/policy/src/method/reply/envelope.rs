@@ -1,0 +1,198 @@
+//! Finds the failures that a reply may report outside its parts, at any depth.
+
+use ferry_layers::wire::rules::{ErrorRule, Rules};
+use prost_reflect::{FieldDescriptor, Kind};
+
+use super::{
+    list_in,
+    status_type::{has_word, is_failure_name},
+    statuses,
+};
+use crate::method::descriptors::{Place, single};
+
+/// Bounds the search below one field: types that refer to each other have very many paths.
+const MAX_FIELDS: usize = 1024;
+/// Words in the names of messages that describe the call, rather than some resource.
+const HEADER_WORDS: [&str; 13] = [
+    "header", "head", "meta", "metadata", "base", "common", "context", "response", "resp",
+    "result", "outcome", "summary", "status",
+];
+/// Names that mean a failure of the call in any message.
+const ERROR_NAMES: [&str; 5] = ["error", "errors", "err", "failure", "failures"];
+
+/// The message of a reply that holds its parts, and what callers get of the rest.
+pub(super) struct Envelope<'a> {
+    pub(super) reply: &'a Place,
+    pub(super) holder: &'a Place,
+    /// Callers get every field of the reply.
+    pub(super) is_copied: bool,
+    /// The policy allows lists among those fields.
+    pub(super) copies_lists: bool,
+    /// The holder's fields under `reply.fill`.
+    pub(super) filled: Vec<u32>,
+}
+
+impl Envelope<'_> {
+    /// The messages from the reply down to the holder.
+    pub(super) fn levels(&self) -> Vec<Place> {
+        let mut levels = vec![self.reply.clone()];
+        for step in &self.holder.steps {
+            levels.push(levels[levels.len() - 1].child(step));
+        }
+        levels
+    }
+
+    /// The fields of all levels, except for the `parts` and the way to them. Lists come first.
+    pub(super) fn fields(&self, parts: Option<u32>) -> Vec<Place> {
+        let mut all: Vec<_> = self.levels().iter().flat_map(fields_of).collect();
+        all.retain(|place| {
+            let is_parts = matches!(self.below_holder(place), [own] if Some(own.number()) == parts);
+            !is_parts && !self.holder.steps.starts_with(&place.steps)
+        });
+        all.sort_by_key(|place| !is_list(place));
+        all
+    }
+
+    /// The steps from the holder to `place`; none if it lies elsewhere.
+    fn below_holder<'p>(&self, place: &'p Place) -> &'p [FieldDescriptor] {
+        place
+            .steps
+            .strip_prefix(&self.holder.steps[..])
+            .unwrap_or_default()
+    }
+
+    /// Whether callers get the value at `place`.
+    pub(super) fn gives(&self, place: &Place) -> bool {
+        let outer = self.below_holder(place).first();
+        self.is_copied || outer.is_some_and(|field| self.filled.contains(&field.number()))
+    }
+
+    /// Adds rules or warnings for the statuses in one of the [`fields`](Self::fields). The field
+    /// itself needs none if it `is_required`.
+    pub(super) fn guess(&self, field: &Place, is_required: bool, rules: &mut Rules) {
+        let mut statuses: Vec<Place> = Vec::new();
+        for place in with_descendants(field) {
+            if statuses
+                .iter()
+                .any(|status| place.steps.starts_with(&status.steps))
+            {
+                continue;
+            }
+            // A status in any other message may be the state of some resource.
+            let around = &place.steps[field.steps.len() - 1..place.steps.len() - 1];
+            let is_of_call = ERROR_NAMES.contains(&place.name())
+                || around
+                    .iter()
+                    .all(|step| has_word(step.name(), &HEADER_WORDS));
+            let is_status = if has_rule(&place, rules) {
+                true
+            } else if is_required && place == *field {
+                false
+            } else if is_list(&place) {
+                self.guess_list(&place, is_of_call, rules)
+            } else {
+                self.guess_error(&place, is_of_call, rules)
+            };
+            if is_status {
+                statuses.push(place);
+            }
+        }
+    }
+
+    /// Returns whether `place` looks like a list of statuses.
+    fn guess_list(&self, place: &Place, is_of_call: bool, rules: &mut Rules) -> bool {
+        let Some(list) = statuses::guess_list(place, self.holder) else {
+            return false;
+        };
+        // Away from the parts, a status in each element is not enough: Jina's `routes` have one.
+        let is_named = is_failure_name(place.name()) || has_word(place.name(), &["statuses"]);
+        if list.holder.is_none() || is_of_call && is_named {
+            statuses::note(true, &list.name, rules);
+            rules.status_lists.push(list);
+        } else if is_named || !self.gives(place) {
+            statuses::note_unread(list.name, rules);
+        }
+        true
+    }
+
+    /// Returns whether `place` looks like an error of the whole batch.
+    fn guess_error(&self, place: &Place, is_of_call: bool, rules: &mut Rules) -> bool {
+        let Some(error) = statuses::guess_error(place) else {
+            return false;
+        };
+        let has_statuses = !rules.statuses.is_empty()
+            || rules.status_lists.iter().any(|list| list.holder.is_none());
+        // Beside statuses for single entries, a flag or a count of errors only sums them up.
+        let is_count = place.is_integer() && !has_word(place.name(), &["code", "status", "errno"]);
+        let is_sum = place.kind == Kind::Bool || is_count;
+        if is_sum && (has_statuses || !rules.passed_statuses.is_empty()) {
+            return true;
+        }
+        let is_given = self.gives(place);
+        if has_statuses || !is_of_call {
+            if !is_given {
+                statuses::note_unread(error.name, rules);
+            }
+            return true;
+        }
+        // Callers read such a field themselves. ferry needs it only where it explains an absent
+        // holder, or where a header would carry one read's error to the others.
+        let is_needed = !self.holder.steps.is_empty() || rules.read && place.steps.len() > 1;
+        if !is_given || is_needed {
+            let has_list = place
+                .message()
+                .is_some_and(|own| list_in(own, &[]).is_some());
+            let is_copied = is_given && (self.copies_lists || !has_list);
+            statuses::note(true, &error.name, rules);
+            rules.errors.push(ErrorRule { is_copied, ..error });
+        }
+        true
+    }
+}
+
+/// Whether `rules` read `place` as an error or as a list of statuses.
+pub(super) fn has_rule(place: &Place, rules: &Rules) -> bool {
+    let name = place.path().name;
+    rules.errors.iter().any(|error| error.name == name)
+        || rules.status_lists.iter().any(|list| list.name == name)
+}
+
+pub(super) fn is_list(place: &Place) -> bool {
+    place
+        .steps
+        .last()
+        .is_some_and(|field| field.is_list() || field.is_map())
+}
+
+fn fields_of(place: &Place) -> Vec<Place> {
+    let fields = place.message().into_iter().flat_map(|own| own.fields());
+    fields.map(|field| place.child(&field)).collect()
+}
+
+/// `field` and the fields within it, level by level. Lists and recursive types are not entered.
+pub(super) fn with_descendants(field: &Place) -> Vec<Place> {
+    let mut all = vec![field.clone()];
+    let mut next = 0;
+    while next < all.len() && all.len() < MAX_FIELDS {
+        let place = &all[next];
+        let ends = |step: &FieldDescriptor| {
+            !single(step) || place.message() == Some(step.parent_message())
+        };
+        if !place.steps.iter().any(ends) {
+            let inner = fields_of(place);
+            all.extend(inner);
+        }
+        next += 1;
+    }
+    all
+}
+
+/// The messages of a stream are read as one, in which a later member of a oneof must not hide
+/// earlier parts or errors.
+pub(super) fn ignore_oneofs(rules: &mut Rules) {
+    let statuses = rules.errors.iter_mut().map(|error| &mut error.status);
+    let errors = statuses.flat_map(|status| status.codes.iter_mut().chain([&mut status.at]));
+    for path in errors.chain(&mut rules.parts_holder).chain(&mut rules.more) {
+        path.steps.iter_mut().for_each(|step| step.rivals.clear());
+    }
+}

@@ -1,0 +1,166 @@
+//! Ids, errors, lists of failures and page tokens at every level of an envelope.
+
+use bytes::BytesMut;
+use ferry_layers::wire::{
+    records,
+    rules::{Doubt, Findings},
+};
+
+use super::{
+    batches::{Answer, Batched},
+    *,
+};
+
+const TWIN: &str = "selector: nested.Store/Put, call: nested.Store/PutAll";
+const OWN: &str = "selector: nested.Store/PutAll";
+const DOCS: &str = "docs {id: 'a'} docs {id: 'b'}";
+
+fn batched(method: &str, reply: &str) -> Batched {
+    let yaml = format!(
+        "version: 2\nupstream: db:1\ndescriptors: envelopes.proto\nmethods:\n\
+         - {{{method}, batched_field: data.docs, \
+         reply: {{subresponse_field: body.result.docs, match: {{key: {{id: id}}}}, {reply}}}}}"
+    );
+    let policy = Policy::load(&yaml, Path::new("src/tests/test.yaml")).unwrap();
+    Batched::new(policy.methods[0].clone())
+}
+
+/// What the callers for `a` and `b` get if their batch is answered with these `messages`.
+fn answers(batched: &Batched, messages: &[&str]) -> Vec<Answer> {
+    let calls = ["a", "b"].map(|id| match batched.method.plan.wrap() {
+        Some(_) => format!("id: '{id}'"),
+        None => format!("data {{docs {{id: '{id}'}}}}"),
+    });
+    batched.answers(&calls, |batch| {
+        assert_eq!(batches::messages(batch, "data.docs").len(), 2);
+        messages.iter().map(ToString::to_string).collect()
+    })
+}
+
+fn warns(batched: &Batched, field: &str) -> bool {
+    let mut warnings = batched.method.plan.rules().warnings.iter();
+    warnings.any(|warning| warning.starts_with(field))
+}
+
+#[test]
+fn a_call_id_is_replaced_in_place() {
+    for id in ["header.request_id", "data.request_id"] {
+        let own = batched(&format!("{OWN}, call_id: {id}"), "replicate: true");
+        let call = "header {request_id: 'r' tenant: 'acme'} data {request_id: 'r' docs {id: 'a'}}";
+        let piece = own.piece(call).unwrap();
+        for count in [1, 2] {
+            let mut merged = BytesMut::new();
+            own.method.plan.merge(vec![&piece; count], &mut merged);
+            assert_eq!(records(&merged).count(), 2, "{id}: {merged:?}");
+            assert!(String::from_utf8_lossy(&merged).contains("acme"));
+        }
+    }
+}
+
+#[test]
+fn errors_are_found_at_every_level() {
+    for (field, reply) in [
+        ("body.result.error", "body {result {DOCS error {code: 10}}}"),
+        ("body.error", "body {error {code: 10}}"),
+        (
+            "header.status",
+            "header {status {code: 10}} body {result {DOCS}}",
+        ),
+    ] {
+        let reply = reply.replace("DOCS", DOCS);
+        for keys in [String::new(), format!("errors: [{{field: {field}}}]")] {
+            let twin = batched(TWIN, &keys);
+            assert_eq!(answers(&twin, &[&reply]), vec![Answer::Status(10); 2]);
+            assert_eq!(warns(&twin, field), keys.is_empty(), "{field}");
+        }
+        let read = batched(&format!("{OWN}, read: true"), "replicate: true");
+        assert_eq!(answers(&read, &[&reply]), vec![Answer::Bisected; 2]);
+    }
+}
+
+#[test]
+fn an_ambiguous_status_only_warns() {
+    let twin = batched(TWIN, "");
+    let reply = format!("job {{status {{code: 10}}}} body {{result {{{DOCS}}}}}");
+    assert_eq!(answers(&twin, &[&reply])[0], twin.reply("id: 'a'"));
+    assert!(warns(&twin, "job.status") && warns(&twin, "routes"));
+}
+
+#[test]
+fn an_error_is_copied_without_others_answers() {
+    let own = batched(OWN, "replicate: true");
+    for reply in ["header {status {code: 10}}", "body {error {code: 10}}"] {
+        assert_eq!(answers(&own, &[reply]), vec![own.reply(reply); 2]);
+    }
+    let packed = "header {status {code: 10}} body {packed: 'a b'}";
+    assert_eq!(answers(&own, &[packed]), vec![Answer::Unmatched; 2]);
+}
+
+#[test]
+fn failures_reach_only_their_callers() {
+    for (field, around) in [("failures", "LIST"), ("header.failures", "header {LIST}")] {
+        let reply = |list: &str, docs: &str| {
+            let list = around.replace("LIST", list);
+            format!("{list} routes {{}} routes {{}} body {{result {{{docs}}}}}")
+        };
+        let shared = reply("failures {index: 1 status {code: 6}}", DOCS);
+        for keys in [String::new(), format!("status_field: {field}")] {
+            let twin = batched(TWIN, &keys);
+            assert_eq!(
+                answers(&twin, &[&shared]),
+                [twin.reply("id: 'a'"), Answer::Status(6)]
+            );
+            assert_eq!(warns(&twin, field), keys.is_empty(), "{field}");
+            let own = batched(OWN, &format!("replicate: true, {keys}"));
+            let direct = [
+                reply("", "docs {id: 'a'}"),
+                reply("failures {index: 0 status {code: 6}}", "docs {id: 'b'}"),
+            ];
+            assert_eq!(
+                answers(&own, &[&shared]),
+                direct.map(|text| own.reply(&text))
+            );
+        }
+    }
+}
+
+#[test]
+fn a_further_page_is_no_absence() {
+    let read = batched(&format!("{TWIN}, read: true"), "missing: NOT_FOUND");
+    for (paging, answer) in [
+        ("", Answer::Status(5)),
+        ("page_token: 'b'", Answer::Unmatched),
+        ("remaining: 'b'", Answer::Unmatched),
+    ] {
+        let reply = format!("header {{paging {{{paging}}}}} body {{result {{docs {{id: 'a'}}}}}}");
+        assert_eq!(answers(&read, &[&reply])[1], answer, "{paging}");
+    }
+}
+
+#[test]
+fn later_messages_of_a_stream_hide_nothing() {
+    let twin = batched(&TWIN.replace("PutAll", "PutStreamed"), "missing: NOT_FOUND");
+    let [a, b] = ["a", "b"].map(|id| format!("body {{result {{docs {{id: '{id}'}}}}}}"));
+    assert_eq!(
+        answers(&twin, &[&a, "body {packed: ''}", &b])[0],
+        twin.reply("id: 'a'")
+    );
+    assert_eq!(
+        answers(&twin, &[&a, "body {error {code: 10}}", &b]),
+        vec![Answer::Status(10); 2]
+    );
+}
+
+#[test]
+fn an_unknown_outer_field_raises_doubt() {
+    let twin = batched(TWIN, "");
+    let piece = twin.piece("id: 'a'").unwrap();
+    // body {result {docs {id: 'a'}}} 9: 1
+    let reply = "\x1a\x07\x0a\x05\x0a\x03\x0a\x01a\x48\x01".into();
+    let mut findings = Findings::default();
+    twin.method
+        .plan
+        .examine(&reply, &[&piece], true, &mut findings)
+        .unwrap();
+    assert_eq!(findings.doubt, Some(Doubt::UnknownField(9)));
+}
