@@ -1,5 +1,6 @@
 //! A method whose request and reply are one envelope, with the records somewhere inside, as Jina's.
 
+use ferry_layers::wire::rules::Rules;
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
@@ -53,4 +54,24 @@ pub(super) fn drafts(method: &MethodDescriptor) -> Vec<Draft> {
         draft,
         copied.doubt("every caller gets the reply's other lists"),
     ]
+}
+
+/// `draft` with the errors that the loader has guessed for it in `rules`; `None` if there are none.
+pub(super) fn with_errors(draft: &Draft, rules: &Rules) -> Option<Draft> {
+    let copied = rules.errors.iter().filter(|error| error.is_copied);
+    let names: Vec<_> = copied.map(|error| error.name.as_str()).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let items: Vec<_> = names
+        .iter()
+        .map(|name| format!("{{field: {name}}}"))
+        .collect();
+    let draft = draft
+        .clone()
+        .key("reply.errors", format!("[{}]", items.join(", ")));
+    Some(draft.doubt(format!(
+        "every caller gets the {} of the whole batch",
+        names.join(", ")
+    )))
 }

@@ -129,13 +129,18 @@ fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted
         }
         return Ok(accepted);
     }
-    for draft in columns::draft(method)
-        .into_iter()
-        .chain(envelope::drafts(method))
-    {
-        if let Ok(loaded) = load(&draft.yaml(&selector(method), "enforce", &[]), descriptors) {
-            return Ok(reviewed(draft, &loaded, method, method));
-        }
+    let checked = |draft: Draft| {
+        let loaded = load(&draft.yaml(&selector(method), "enforce", &[]), descriptors);
+        Some((draft, loaded.ok()?))
+    };
+    let in_envelope = || {
+        let (draft, loaded) = envelope::drafts(method).into_iter().find_map(checked)?;
+        let named = envelope::with_errors(&draft, loaded.plan.rules());
+        named.and_then(checked).or(Some((draft, loaded)))
+    };
+    let in_columns = columns::draft(method).and_then(checked);
+    if let Some((draft, loaded)) = in_columns.or_else(in_envelope) {
+        return Ok(reviewed(draft, &loaded, method, method));
     }
     match Entries::for_list(method) {
         Ok(Some(entries)) => match first_accepted(method, method, &entries, descriptors) {
@@ -234,6 +239,9 @@ fn reviewed(
     let lacks: Vec<_> = lacks.map(String::as_str).collect();
     if !lacks.is_empty() {
         draft = draft.doubt(format!("callers would not get {}", lacks.join(", ")));
+    }
+    if let unread @ [_, ..] = &plan.rules().unread_errors[..] {
+        draft = draft.doubt(format!("{} may report failures", unread.join(", ")));
     }
     let empty = plan.wrap().map_or(&[][..], |wrap| &wrap.empty);
     if let Some(field) = empty.iter().find(|it| is_required(&batch.input(), it)) {

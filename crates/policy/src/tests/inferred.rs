@@ -334,3 +334,15 @@ fn the_list_within_an_envelope_is_found() {
                     subresponse_field: data.all.users";
     assert!(keys.starts_with(expected), "{keys}");
 }
+
+#[test]
+fn errors_within_an_envelope_are_named_or_doubted() {
+    let types = "message Header { google.rpc.Status status = 1; } \
+                 message Envelope { Header header = 1; Users data = 2; } \
+                 message WithJob { repeated User users = 1; Header job = 2; }";
+    let keys = first("rpc Process(Envelope) returns (Envelope);", types).unwrap();
+    assert!(keys.contains("errors: [{field: header.status}]"), "{keys}");
+    let twins = "rpc GetUser(Id) returns (User); rpc GetUsers(Ids) returns (WithJob);";
+    let keys = first(twins, types).unwrap();
+    assert!(keys.starts_with("mode: observe"), "{keys}");
+}
