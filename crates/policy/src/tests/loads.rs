@@ -158,7 +158,6 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
             "correlation-context",
             "uber-trace-id",
             "sw8",
-            "sw8-correlation",
             "sentry-trace",
             "elastic-apm-traceparent",
             "x-amzn-trace-id",
@@ -172,7 +171,12 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
         ] {
             assert_eq!(rules.classify(name), Classify::Ignore, "{name}, {path:?}");
         }
-        for name in ["authorization", "x-forwarded-client-cert", "l5d-client-id"] {
+        for name in [
+            "authorization",
+            "x-forwarded-client-cert",
+            "l5d-client-id",
+            "sw8-correlation",
+        ] {
             assert_eq!(rules.classify(name), Classify::Identity, "{name}, {path:?}");
         }
         // An upstream may decide by the caller's address.
