@@ -98,7 +98,7 @@ const AUTHORITY: &str = ":authority";
 /// carries describe the frames that the call came in, which its entry leaves behind.
 /// `accept-encoding` is added to every call by gRPC's libraries for JavaScript, and by older ones
 /// for C++ and Python.
-const BUILT_IN: [(&str, Role); 31] = [
+const BUILT_IN: [(&str, Role); 33] = [
     ("accept-encoding", Role::Dropped),
     ("b3", Role::Trace),
     ("baggage", Role::Baggage),
@@ -117,7 +117,9 @@ const BUILT_IN: [(&str, Role); 31] = [
     ("l5d-dst-canonical", Role::Own),
     ("request-id", Role::Id),
     ("sentry-trace", Role::Trace),
-    ("sw8*", Role::Trace),
+    ("sw8", Role::Trace),
+    ("sw8-correlation", Role::Baggage),
+    ("sw8-x", Role::Trace),
     ("te", Role::Dropped),
     ("traceparent", Role::Trace),
     ("tracestate", Role::Trace),
@@ -199,7 +201,7 @@ pub enum Role {
     Ignored,
     /// A batch of one call carries it.
     Own,
-    /// The same, and it names the call in the access log.
+    /// The same, and it names the call in the access log. A shared batch carries an id of its own.
     Id,
     /// A shared batch carries it too, from the caller whose trace it continues.
     Trace,

@@ -127,10 +127,14 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
             _ => {}
         }
     }
-    if let Some((name, ..)) = own.iter().find(|field| field.2 == Role::Baggage)
-        && let Some(baggage) = application_baggage(head.headers.get_all(name))
-    {
-        identity.get_or_insert_default().insert(name, baggage);
+    let mut previous = None;
+    for (name, ..) in own.iter().filter(|field| field.2 == Role::Baggage) {
+        // The values of one name are adjacent, and are read together.
+        if previous.replace(name) != Some(name)
+            && let Some(baggage) = application_baggage(head.headers.get_all(name))
+        {
+            identity.get_or_insert_default().insert(name, baggage);
+        }
     }
     let peer = head.extensions.get::<ClientCertificate>();
     let peer = peer.filter(|_| rules.by_certificate());
