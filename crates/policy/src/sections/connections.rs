@@ -64,6 +64,15 @@ pub struct Pooling {
     pub max_age: Option<Duration>,
 }
 
+impl Pooling {
+    /// Whether each client keeps one connection for its calls outside shared batches.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn pins_clients(&self) -> bool {
+        self.spread > self.min
+    }
+}
+
 impl Default for Pooling {
     fn default() -> Self {
         Self {

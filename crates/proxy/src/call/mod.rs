@@ -1,7 +1,6 @@
 //! A call as the windows hold it, and what every stage needs of it: its status, its compression.
 
 mod barrier;
-pub(crate) mod clients;
 pub(crate) mod codes;
 mod decoders;
 mod failure;

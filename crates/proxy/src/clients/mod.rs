@@ -35,7 +35,7 @@ pub(crate) use stream_table::StreamTable;
 use self::cooldown::{Cooldown, Host};
 pub(super) use self::idle::Idle;
 use crate::{
-    call::clients::Connected,
+    connected::Connected,
     memory::{self, Account, Charge},
 };
 
@@ -146,7 +146,7 @@ impl Clients {
             opened: now(),
             age_jitter: 0.9 + fastrand::f64() / 5.0,
             is_old: AtomicBool::new(false),
-            _connected: Connected::new(),
+            connected: Arc::new(Connected::new()),
         })
     }
 
@@ -201,7 +201,7 @@ pub(crate) struct ClientConnection {
     /// The factor of its maximum age, so that clients do not all reconnect at once.
     age_jitter: f64,
     is_old: AtomicBool,
-    _connected: Connected,
+    pub(crate) connected: Arc<Connected>,
 }
 
 impl Drop for ClientConnection {

@@ -247,6 +247,9 @@ impl Forwarder {
                 });
                 let unanswered = Unanswered::default();
                 let mut request = request.map(|body| unanswered.count(body));
+                if client.pooling().pins_clients() {
+                    request.extensions_mut().insert(Arc::clone(&from.connected));
+                }
                 if sending.waits_for_ready {
                     request.extensions_mut().insert(WaitsForReady);
                 }

@@ -20,6 +20,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::{
     breaker::Breaker,
+    connected::Connected,
     memory::shared::{Last, address, shared},
 };
 
@@ -150,6 +151,8 @@ pub struct CallRecord {
     /// `None` if nobody asked what becomes of the call.
     asked: Option<Box<Asked>>,
     pub(crate) common: Arc<Common>,
+    /// Whose upstream connection the call takes if it shares no batch.
+    pub(crate) client: Option<Arc<Connected>>,
     unbatched: OnceLock<Unbatched>,
     metadata: OnceLock<Arc<ReplyMetadata>>,
 }
@@ -195,6 +198,7 @@ impl CallRecord {
         Self {
             asked: None,
             common,
+            client: None,
             unbatched: OnceLock::new(),
             metadata: OnceLock::new(),
         }
@@ -202,7 +206,15 @@ impl CallRecord {
 
     /// The record of a copy of the call, whose fate is nothing to the caller.
     pub(crate) fn of_copy(&self) -> Self {
-        Self::of(Arc::clone(&self.common))
+        Self {
+            client: self.client.clone(),
+            ..Self::of(Arc::clone(&self.common))
+        }
+    }
+
+    pub(crate) fn with_client(mut self, client: &Arc<Connected>) -> Self {
+        self.client = Some(Arc::clone(client));
+        self
     }
 
     /// From now on the call leaves as its caller's own.
@@ -239,7 +251,20 @@ impl CallRecord {
     /// The id of the call's batch, if the access log shows it.
     pub(crate) fn logged_batch_id(&self) -> Option<String> {
         let asked = self.asked.as_ref().filter(|asked| asked.is_logged)?;
-        Some(format!("{:016x}", asked.batch_id.get()?))
+        let bits = fastrand::Rng::with_seed(*asked.batch_id.get()?).u128(..);
+        Some(Self::uuid(bits))
+    }
+
+    /// Formats random `bits` as a UUID of version 4 (RFC 9562, 5.4).
+    pub(crate) fn uuid(bits: u128) -> String {
+        let mut bytes = bits.to_be_bytes();
+        bytes[6] = (bytes[6] & 0x0f) | 0x40;
+        bytes[8] = (bytes[8] & 0x3f) | 0x80;
+        let mut text = format!("{:032x}", u128::from_be_bytes(bytes));
+        for at in [8, 13, 18, 23] {
+            text.insert(at, '-');
+        }
+        text
     }
 
     /// Records that the call's batch was sealed.

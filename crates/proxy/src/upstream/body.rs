@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     http2::Inbox,
-    upstream::pool::{CallError, CallGuard, ConnectionState, HealthSignal},
+    upstream::pool::{Backpressure, CallError, CallGuard, ConnectionState, HealthSignal},
 };
 
 /// What went wrong with a body that is being passed on.
@@ -160,7 +160,7 @@ where
             tokio::spawn(async move {
                 let body = &mut rest;
                 let pass_on = async move {
-                    if let Some(left) = pump(early, body, to).await {
+                    if let Some(left) = pump(early, body, to, &connection.backpressure).await {
                         connection.resets.reset(left);
                     }
                 };
@@ -197,7 +197,12 @@ impl Drop for Left {
 }
 
 /// Passes the body on, and ends it as its caller did. Returns the stream if the caller leaves.
-async fn pump<B>(early: [Option<Bytes>; 2], body: &mut B, mut to: SendStream<Bytes>) -> Option<Left>
+async fn pump<B>(
+    early: [Option<Bytes>; 2],
+    body: &mut B,
+    mut to: SendStream<Bytes>,
+    backpressure: &Backpressure,
+) -> Option<Left>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<BodyError>,
@@ -205,7 +210,7 @@ where
     // An error here means that the upstream has ended the call: nothing more needs to
     // be sent, and the reply tells why.
     for bytes in early.into_iter().flatten() {
-        write(&mut to, bytes, false).await.ok()?;
+        write(&mut to, bytes, false, backpressure).await.ok()?;
     }
     loop {
         let frame = next(body, &mut to).await.ok()?;
@@ -215,7 +220,7 @@ where
             Some(Ok(Err(_))) | None => (Bytes::new(), true),
             Some(Err(reason)) => return Some(Left(to, reason)),
         };
-        write(&mut to, bytes, is_last).await.ok()?;
+        write(&mut to, bytes, is_last, backpressure).await.ok()?;
         if is_last {
             return None;
         }
@@ -249,13 +254,18 @@ where
 
 /// Writes only as the upstream's window opens, so that no more is buffered than has
 /// come.
-async fn write(to: &mut SendStream<Bytes>, mut bytes: Bytes, is_last: bool) -> Result<(), Ended> {
+async fn write(
+    to: &mut SendStream<Bytes>,
+    mut bytes: Bytes,
+    is_last: bool,
+    backpressure: &Backpressure,
+) -> Result<(), Ended> {
     if is_last && bytes.is_empty() {
         return to.send_data(bytes, true).map_err(|_| Ended);
     }
     while !bytes.is_empty() {
         to.reserve_capacity(bytes.len());
-        let room = poll_fn(|cx| to.poll_capacity(cx)).await;
+        let room = backpressure.during(|cx| to.poll_capacity(cx)).await;
         let Some(Ok(room)) = room else {
             return Err(Ended);
         };

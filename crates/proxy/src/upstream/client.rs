@@ -31,9 +31,10 @@ use super::{
     origin::Origin,
     repeat::Repeats,
 };
+use crate::connected::Connected;
 use crate::upstream::pool::{
-    CallError, CallGuard, Connection, ConnectionPool, EndpointPicker, HealthSignal, PendingAnswer,
-    PickedEndpoint, PoolSettings, Target, check_health,
+    Affinity, CallError, CallGuard, Connection, ConnectionPool, EndpointPicker, HealthSignal,
+    PendingAnswer, PickedEndpoint, PoolSettings, Target, check_health,
 };
 
 /// How often one call is sent if nobody takes it. An upstream that shuts down says so
@@ -413,7 +414,7 @@ impl RemoteClient {
         let mut closed = 0;
         loop {
             let ready = self.latest().ready(head.uri.path());
-            let waits = ready.is_none();
+            let mut waits = ready.is_none();
             let (picked, mut connection) = match ready {
                 Some(ready) => ready,
                 None => {
@@ -423,7 +424,17 @@ impl RemoteClient {
                 }
             };
             let pool = &picked.pool;
-            if body.rest.is_some() {
+            let mut affinity = Affinity::Any;
+            if let Some(client) = head.extensions.get::<Arc<Connected>>() {
+                affinity = pool.affinity(client);
+                if matches!(affinity, Affinity::Pending) {
+                    waits = true;
+                    affinity = Box::pin(pool.until_pinned(client, deadline)).await;
+                }
+            }
+            if let Affinity::Pinned(own) = affinity {
+                connection = own;
+            } else if body.rest.is_some() {
                 let own = pool.upload_connection(connection);
                 connection = Box::pin(before_deadline(deadline, own)).await?;
             }

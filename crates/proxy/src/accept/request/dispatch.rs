@@ -333,7 +333,8 @@ impl<S: Submit> Dispatcher<S> {
         let record = self.record(
             caller.wants_explain,
             caller.trace,
-            CallRecord::unasked(caller.own, inspected.breaker, is_retry),
+            CallRecord::unasked(caller.own, inspected.breaker, is_retry)
+                .with_client(&call.body.from().connected),
             access.as_deref(),
         );
         if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {

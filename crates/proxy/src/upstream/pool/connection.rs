@@ -22,12 +22,16 @@ use h2::client::{Builder, SendRequest};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
+    backpressure::Backpressure,
     driver::Driver,
     keep_alive::KeepAlive,
     recent_calls::{Began, RecentCalls},
     resets::Resets,
 };
-use crate::http2::{FrameFilter, Received, Unread, Windows};
+use crate::{
+    connected::Pinned,
+    http2::{FrameFilter, Received, Unread, Windows},
+};
 
 /// The most unread bytes of one reply, unless the path needs more (`http2/windows.rs`). A burst of
 /// small messages never waits for a WINDOW_UPDATE.
@@ -54,6 +58,7 @@ const OWN_SHARE: usize = 10;
 pub(crate) struct Connection {
     calls: SendRequest<Bytes>,
     pub(crate) state: Arc<ConnectionState>,
+    pub(super) clients: Pinned,
     /// Whether it has carried a call since this was last checked.
     used: AtomicBool,
     /// How many of ferry's own calls are open on it.
@@ -68,6 +73,7 @@ pub(crate) struct Connection {
 pub(crate) struct ConnectionState {
     pub(crate) resets: Resets,
     pub(crate) unread: Unread,
+    pub(crate) backpressure: Backpressure,
     pub(super) received: Arc<Mutex<Received>>,
     pub(super) carried: AtomicUsize,
     /// Whether a call has begun since its task last looked.
@@ -184,6 +190,7 @@ impl Connection {
         let state = Arc::new(ConnectionState {
             resets,
             unread: Unread::default(),
+            backpressure: Backpressure::default(),
             received,
             carried: AtomicUsize::new(0),
             has_new_call: AtomicBool::new(false),
@@ -212,6 +219,7 @@ impl Connection {
         Ok(Self {
             calls,
             state,
+            clients: Pinned::default(),
             used: AtomicBool::new(true),
             own_calls: AtomicUsize::new(0),
             made: Instant::now(),
@@ -250,6 +258,11 @@ impl Connection {
     /// read.
     pub(super) fn has_room(&self) -> bool {
         self.carried() < ROOM && self.has_stream()
+    }
+
+    /// Whether an upload waits for flow control, so that another request might too.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.state.backpressure.is_blocked()
     }
 
     /// Whether the upstream takes another call before one ends.

@@ -11,6 +11,7 @@
 //!   comes first. If the last attempt to make another one failed, calls go on using the
 //!   existing connections, and wait only if the upstream takes no further call on them.
 
+mod affinity;
 mod spread;
 mod uploads;
 
@@ -31,6 +32,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
+pub(crate) use self::affinity::Affinity;
 use super::{
     balance::{Ejection, Load, Ready},
     connection::{CallCount, Connection},
@@ -121,6 +123,7 @@ pub(crate) struct ConnectionPool {
     settings: PoolSettings,
     connections: ArcSwap<Vec<Arc<Connection>>>,
     uploads: uploads::Uploads,
+    pinning: affinity::Pinning,
     health: watch::Sender<Health>,
     /// Notified when a connection is lost or another one is wanted.
     wakeup: Notify,
@@ -144,6 +147,7 @@ impl ConnectionPool {
             settings,
             connections: ArcSwap::default(),
             uploads: uploads::Uploads::default(),
+            pinning: affinity::Pinning::default(),
             health: watch::Sender::new(Health::Connecting),
             wakeup: Notify::new(),
             wants_more: AtomicBool::new(false),
@@ -238,11 +242,11 @@ impl ConnectionPool {
             return Some(connection);
         }
         let open = || connections.iter().filter(|one| !one.is_closed());
-        if let Some(connection) = open().find(|connection| connection.has_room()) {
+        if let Some(connection) = open().find(|one| one.has_room() && !one.is_blocked()) {
             return Some(Arc::clone(connection));
         }
-        let connection = open().min_by_key(|connection| connection.carried())?;
-        if connections.len() >= SPREAD && connection.has_stream() {
+        let connection = open().min_by_key(|one| (one.is_blocked(), one.carried()))?;
+        if connections.len() >= SPREAD && connection.has_stream() && !connection.is_blocked() {
             return Some(Arc::clone(connection));
         }
         if connections.len() + self.uploads.len() < self.settings.connections && self.may_grow() {
@@ -393,13 +397,16 @@ impl ConnectionPool {
         none || is_short || wants_more && room
     }
 
-    /// Drops connections that have had no call since the last time, down to the policy's `min`.
+    /// Drops connections that have had no call since the last time, down to the policy's `min`. One
+    /// that a client is pinned to stays, as the client's own would.
     fn close_idle(&self) {
         self.uploads.close_idle();
         let connections = self.connections.load();
         let (first, others) =
             connections.split_at(connections.len().min(self.settings.pooling.min));
-        let used = others.iter().filter(|connection| connection.was_used());
+        let used = others
+            .iter()
+            .filter(|one| one.was_used() || one.clients.count() > 0);
         self.set_connections(first.iter().chain(used).cloned().collect());
     }
 
@@ -441,7 +448,11 @@ pub(super) async fn maintain(pool: Arc<ConnectionPool>) {
     let mut next_check = Instant::now() + IDLE_TIMEOUT;
     let mut log_limit = LogLimit::default();
     loop {
-        if !pool.wants() {
+        let wants_one = pool.wants();
+        if pool.grow_for_clients().await {
+            continue;
+        }
+        if !wants_one {
             let until = pool
                 .next_review()
                 .map_or(next_check, |at| at.min(next_check));
@@ -458,9 +469,7 @@ pub(super) async fn maintain(pool: Arc<ConnectionPool>) {
             // tight loop.
             sleep(BACKOFF_MIN).await;
         }
-        let connect_timeout = pool.settings.connect_timeout;
-        let made = timeout(connect_timeout, connect(&pool)).await;
-        match made.unwrap_or_else(|_| Err(format!("no connection within {connect_timeout:?}"))) {
+        match connect_in_time(&pool).await {
             Ok(connection) => {
                 pool.add(connection);
                 (backoff, born) = (BACKOFF_MIN, Some(Instant::now()));
@@ -481,6 +490,12 @@ pub(super) async fn maintain(pool: Arc<ConnectionPool>) {
             }
         }
     }
+}
+
+async fn connect_in_time(pool: &Arc<ConnectionPool>) -> Result<Connection, String> {
+    let connect_timeout = pool.settings.connect_timeout;
+    let made = timeout(connect_timeout, connect(pool)).await;
+    made.unwrap_or_else(|_| Err(format!("no connection within {connect_timeout:?}")))
 }
 
 async fn connect(pool: &Arc<ConnectionPool>) -> Result<Connection, String> {

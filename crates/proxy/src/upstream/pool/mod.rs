@@ -1,6 +1,7 @@
 //! An upstream's endpoints, their addresses, and the connections to them.
 
 mod address_set;
+mod backpressure;
 mod balance;
 mod call_error;
 mod connection;
@@ -18,13 +19,14 @@ mod passive_health;
 mod recent_calls;
 mod resets;
 
+pub(crate) use backpressure::Backpressure;
 #[cfg(test)]
 pub(crate) use balance::Ready;
 pub(crate) use call_error::{
     CallError, is_connection_lost, not_grpc, status_in, unless_lost, unless_marked,
 };
 pub(crate) use connection::{CallGuard, Connection, ConnectionState};
-pub(crate) use connection_pool::{ConnectionPool, PoolSettings};
+pub(crate) use connection_pool::{Affinity, ConnectionPool, PoolSettings};
 pub(crate) use dial::Target;
 pub(crate) use endpoint_picker::{Activity, EndpointPicker, RECENT};
 pub(crate) use health_watch::check_health;

@@ -6,7 +6,7 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tokio::time::Instant;
 
 use super::{BACKOFF_MAX, Connection, ConnectionPool};
-use crate::call::clients::Connected;
+use crate::connected::Connected;
 
 /// Calls that begin together share a connection, and so a write, until it carries so many more than
 /// another. While fewer are in flight in all, each takes the least busy one: the limit finds out that
@@ -24,7 +24,10 @@ impl ConnectionPool {
         let most = pooling.spread.min(Connected::count()).max(pooling.min);
         let sharing = &all[..all.len().min(most)];
         let last = self.turn.load(Relaxed);
-        let usable = |place: &usize| !sharing[*place].is_closed() && sharing[*place].has_room();
+        let usable = |place: &usize| {
+            let connection = &sharing[*place];
+            !connection.is_closed() && connection.has_room() && !connection.is_blocked()
+        };
         let in_turn = (1..=sharing.len()).map(|step| (last + step) % sharing.len());
         let place = in_turn
             .filter(usable)

@@ -7,7 +7,8 @@
 //! each other.
 //!
 //! Such a connection is made when an upload needs it, and counts towards the policy's bound. If
-//! there can be none, uploads share a connection with the other calls.
+//! there can be none, uploads share a connection with the other calls. The uploads of a pinned client
+//! use its connection instead (`affinity.rs`).
 
 use std::{
     sync::{Arc, Mutex},

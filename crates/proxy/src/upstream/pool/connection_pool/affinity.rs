@@ -1,0 +1,260 @@
+//! Pins each client to one connection of a pool. A balancer picks a replica for each connection, and
+//! a replica may hold a client's session or its latest writes.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use ferry_layers::lock::lock;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Connection, ConnectionPool, connect_in_time};
+use crate::connected::Connected;
+
+/// How long a new client waits for a connection of its own: enough for TLS across an ocean.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// The wait also ends after this fraction of the call's remaining time, since sharing beats failing.
+const MAX_WAIT_SHARE: f64 = 0.25;
+
+/// Which connection a client's call takes.
+#[derive(Debug)]
+pub(crate) enum Affinity {
+    Pinned(Arc<Connection>),
+    /// Clients are not pinned, or this one's connection is full. It keeps that for later calls.
+    Any,
+    /// A connection is being made for the client.
+    Pending,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pinning {
+    /// Held while a client is pinned, so that two never take the same vacant connection.
+    choice: Mutex<()>,
+    has_pending: AtomicBool,
+}
+
+impl ConnectionPool {
+    /// The connection of `client`, which is pinned by its first call.
+    pub(crate) fn affinity(&self, client: &Connected) -> Affinity {
+        if !self.settings.pooling.pins_clients() {
+            return Affinity::Any;
+        }
+        self.pinned(client)
+            .unwrap_or_else(|| self.pin(client, true))
+    }
+
+    /// Waits while the connection of `client` is pending. If that takes too long, it shares one.
+    pub(crate) async fn until_pinned(
+        &self,
+        client: &Connected,
+        deadline: Option<Instant>,
+    ) -> Affinity {
+        let now = Instant::now();
+        let share = |at: Instant| at.saturating_duration_since(now).mul_f64(MAX_WAIT_SHARE);
+        let until = now + deadline.map_or(MAX_WAIT, share).min(MAX_WAIT);
+        let mut health = self.health.subscribe();
+        loop {
+            match self.pin(client, Instant::now() < until) {
+                Affinity::Pending => _ = timeout_at(until, health.changed()).await,
+                settled => return settled,
+            }
+        }
+    }
+
+    fn pinned(&self, client: &Connected) -> Option<Affinity> {
+        let all = self.connections.load();
+        let open = all.iter().filter(|one| !one.is_closed());
+        let own = client.find(open, |one| &one.clients)?;
+        // Directly, a stalled upload would block only its own client.
+        let is_stalled = own.clients.count() > 1 && own.state.backpressure.is_stalled();
+        if is_stalled || !own.has_room() {
+            return Some(Affinity::Any);
+        }
+        Some(Affinity::Pinned(Arc::clone(own)))
+    }
+
+    /// Pins `client` to the connection with the fewest clients, unless it `may_wait` for a vacant one.
+    fn pin(&self, client: &Connected, may_wait: bool) -> Affinity {
+        let _choice = lock(&self.pinning.choice);
+        if let Some(affinity) = self.pinned(client) {
+            return affinity;
+        }
+        let all = self.connections.load();
+        let open = all.iter().filter(|one| !one.is_closed());
+        let best = open
+            .take(self.settings.pooling.spread)
+            .filter(|one| one.has_room())
+            .min_by_key(|one| (one.is_blocked(), one.clients.count()));
+        let is_vacant = best.is_some_and(|one| one.clients.count() == 0);
+        if may_wait && !is_vacant && self.shortfall(&all) > 0 {
+            self.pinning.has_pending.store(true, Relaxed);
+            self.wakeup.notify_one();
+            // After a failure, the attempt is only for later clients.
+            if !self.has_growth_failed() {
+                return Affinity::Pending;
+            }
+        }
+        let Some(best) = best else {
+            return Affinity::Any;
+        };
+        client.pin_to(&best.clients);
+        Affinity::Pinned(Arc::clone(best))
+    }
+
+    /// How many connections may be added to `all` so that each client has its own. A pool without
+    /// any reconnects with back-off instead.
+    fn shortfall(&self, all: &[Arc<Connection>]) -> usize {
+        let open = all.iter().filter(|one| !one.is_closed()).count();
+        if open == 0 || !self.may_grow() {
+            return 0;
+        }
+        let allowed = self.settings.connections.saturating_sub(self.uploads.len());
+        let wanted = self.settings.pooling.spread.min(Connected::count());
+        wanted.min(allowed).saturating_sub(open)
+    }
+
+    /// If a client is pending, makes all missing connections at once, so that clients do not wait for
+    /// each other's handshakes. Returns whether it attempted any.
+    pub(super) async fn grow_for_clients(self: &Arc<Self>) -> bool {
+        if !self.pinning.has_pending.swap(false, Relaxed) {
+            return false;
+        }
+        let missing = self.shortfall(&self.connections.load());
+        if missing == 0 {
+            // A client has left meanwhile, so those that wait must choose again.
+            self.health.send_modify(|_| {});
+            return false;
+        }
+        let mut attempts: FuturesUnordered<_> =
+            (0..missing).map(|_| connect_in_time(self)).collect();
+        let mut failure = None;
+        while let Some(made) = attempts.next().await {
+            match made {
+                Ok(connection) => self.add(connection),
+                Err(cause) => failure = Some(cause),
+            }
+        }
+        if let Some(cause) = failure {
+            tracing::debug!(upstream = %self.target, %cause, "no further connection: clients share the others");
+            self.failed(cause, Instant::now());
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Poll;
+
+    use ferry_policy::Pooling;
+    use futures_util::FutureExt as _;
+
+    use super::{
+        super::{PoolSettings, connect, tests::pool_with},
+        *,
+    };
+    use crate::upstream::{pool::backpressure::STALLED_AFTER, stub::Stub};
+
+    const STREAMS: u32 = 3;
+
+    /// A pool with one connection, which may make `spread` for its clients.
+    async fn pool_of(spread: usize) -> (Stub, Arc<ConnectionPool>) {
+        let stub = Stub::start(STREAMS, usize::MAX, |_| {}).await;
+        let pooling = Pooling {
+            spread,
+            ..Pooling::default()
+        };
+        let pool = pool_with(
+            stub.address,
+            PoolSettings {
+                pooling,
+                ..PoolSettings::default()
+            },
+        );
+        pool.add(connect(&pool).await.expect("it answers"));
+        (stub, pool)
+    }
+
+    async fn own(pool: &Arc<ConnectionPool>, client: &Connected) -> Arc<Connection> {
+        loop {
+            match pool.affinity(client) {
+                Affinity::Pinned(own) => return own,
+                Affinity::Pending => assert!(pool.grow_for_clients().await),
+                Affinity::Any => panic!("its connection is full"),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn clients_are_pinned_evenly_and_keep_idle_connections() {
+        let (_stub, pool) = pool_of(4).await;
+        let clients = [(); 8].map(|()| Connected::new());
+        for client in &clients {
+            own(&pool, client).await;
+        }
+        let kept = || {
+            pool.close_idle();
+            pool.close_idle();
+            Vec::from_iter(
+                pool.connections
+                    .load()
+                    .iter()
+                    .map(|one| one.clients.count()),
+            )
+        };
+        assert_eq!(kept(), [2; 4]);
+        drop(clients);
+        assert_eq!(kept(), [0]);
+    }
+
+    #[tokio::test]
+    async fn a_pin_outlasts_a_full_connection_but_not_a_closed_one() {
+        let (_stub, pool) = pool_of(2).await;
+        pool.add(connect(&pool).await.expect("it answers"));
+        let client = Connected::new();
+        let first = own(&pool, &client).await;
+        let calls = Vec::from_iter(std::iter::from_fn(|| first.take(&pool.call_count)));
+        assert!(matches!(pool.affinity(&client), Affinity::Any));
+        drop(calls);
+        assert!(Arc::ptr_eq(&first, &own(&pool, &client).await));
+        pool.lose(&first);
+        assert!(!own(&pool, &client).await.is_closed());
+    }
+
+    #[tokio::test]
+    async fn a_client_shares_a_connection_before_its_deadline() {
+        let (_stub, pool) = pool_of(2).await;
+        let clients = [Connected::new(), Connected::new()];
+        let first = own(&pool, &clients[0]).await;
+        tokio::time::pause();
+        let deadline = Instant::now() + MAX_WAIT / 10;
+        pool.until_pinned(&clients[1], Some(deadline)).await;
+        assert!(Instant::now() < deadline);
+        assert_eq!(first.clients.count(), 2);
+    }
+
+    #[tokio::test]
+    async fn batches_and_other_clients_avoid_a_stalled_upload() {
+        let (_stub, pool) = pool_of(2).await;
+        let [uploader, other, neighbour] = [(); 3].map(|()| Connected::new());
+        let shared = own(&pool, &uploader).await;
+        let free = own(&pool, &other).await;
+        own(&pool, &neighbour).await;
+        tokio::time::pause();
+        let mut upload = Box::pin(shared.state.backpressure.during(|_| Poll::<()>::Pending));
+        assert!((&mut upload).now_or_never().is_none());
+        for _ in 0..2 {
+            assert!(Arc::ptr_eq(&free, &pool.connection().expect("it has room")));
+        }
+        assert!(Arc::ptr_eq(&shared, &own(&pool, &neighbour).await));
+        tokio::time::advance(STALLED_AFTER).await;
+        assert!(matches!(pool.affinity(&neighbour), Affinity::Any));
+        drop(neighbour);
+        assert!(Arc::ptr_eq(&shared, &own(&pool, &uploader).await));
+    }
+}
