@@ -1,5 +1,6 @@
 //! Calls outside batches, and gRPC's protocol on every path: connections, TLS, health and guards.
 
+mod call_ids;
 mod connection;
 mod faults;
 mod guards;
@@ -8,5 +9,6 @@ mod interop;
 mod limited;
 mod load;
 mod protocol;
+mod replicas;
 mod tls;
 mod transparency;

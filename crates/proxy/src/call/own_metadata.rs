@@ -1,15 +1,24 @@
 //! The metadata of a call that keeps it from no batch, and what of it a batch carries.
 
-use ferry_layers::batch::TraceContext;
+use std::cell::LazyCell;
+
+use ferry_layers::batch::{Batch, TraceContext};
 use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::MetadataMap;
 
-use crate::telemetry::{OwnMetadata, TRACEPARENT};
+use super::Call;
+use crate::telemetry::{CallRecord, OwnMetadata, TRACEPARENT};
 
 /// A shared batch continues no trace whose headers have more bytes. A server takes 8 KiB of metadata by
 /// default, and would refuse all callers of the batch.
 const MAX_TRACE_BYTES: usize = 1 << 10;
+
+const REQUEST_ID: &str = "x-request-id";
+/// Call ids that the server parses in a format of its own, and so would refuse as a UUID.
+const NOT_UUIDS: [&str; 1] = ["x-goog-spanner-request-id"];
+/// The length of a UUID without its last group.
+const UUID_PREFIX_BYTES: usize = 24;
 
 /// Whether a reply's header of this `name` may repeat what a shared batch took from one of its
 /// `callers`, or its own id.
@@ -60,6 +69,45 @@ pub(crate) fn carry<'a>(
             fields.filter(|it| matches!(it.2, Role::Trace | Role::Baggage)),
         );
     }
+}
+
+/// Gives a shared `batch` an id of its own under each call-id header that a caller sent, since a server
+/// may require one. An id that the access log shows is also sent as `x-request-id`.
+pub(crate) fn add_batch_id(batch: &Batch<Call>, headers: &mut HeaderMap) {
+    if batch.requests.len() == 1 {
+        return;
+    }
+    let records = || {
+        batch
+            .requests
+            .iter()
+            .filter_map(|call| call.record.as_deref())
+    };
+    let logged = records().find_map(CallRecord::logged_batch_id);
+    let id = LazyCell::new(|| batch_id(logged.as_deref(), batch.handed_over.at().is_some()));
+    for (name, _, role) in records().flat_map(|record| &record.common.own) {
+        if *role == Role::Id && !headers.contains_key(name) && !NOT_UUIDS.contains(&name.as_str()) {
+            headers.insert(name, id.clone());
+        }
+    }
+    if logged.is_some() {
+        headers.entry(REQUEST_ID).or_insert_with(|| id.clone());
+    }
+}
+
+/// A resend differs from the `logged` id in its last group, since a server may take two requests with
+/// one id for the same.
+fn batch_id(logged: Option<&str>, is_resend: bool) -> HeaderValue {
+    let mut id = CallRecord::uuid(fastrand::u128(..));
+    if let Some(logged) = logged {
+        let kept = if is_resend {
+            UUID_PREFIX_BYTES
+        } else {
+            logged.len()
+        };
+        id.replace_range(..kept, &logged[..kept]);
+    }
+    HeaderValue::try_from(id).expect("hexadecimal digits and hyphens")
 }
 
 fn replace<'a>(

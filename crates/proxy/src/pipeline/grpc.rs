@@ -24,7 +24,7 @@ use super::{
     model_config, probe,
     prune::Pruned,
     received,
-    record_calls::{REQUEST_ID, batch_id, traceparent},
+    record_calls::traceparent,
     relay::DroppedKeys,
     retry::RetryLayer,
     timeout::{BatchTimeout, unanswered},
@@ -269,6 +269,14 @@ async fn send(
         let placeholder = HeaderValue::from_static("0u");
         request.headers_mut().insert(GRPC_TIMEOUT, placeholder);
     }
+    if let [call] = &batch.requests[..]
+        && let Some(caller) = call
+            .record
+            .as_ref()
+            .and_then(|record| record.client.clone())
+    {
+        request.extensions_mut().insert(caller);
+    }
     let sent = client.send_as(request, deadline, before_send, |_| false);
     let mut response = sent.await?;
     let sent = pruned.as_ref().map_or(batch, |pruned| &pruned.calls);
@@ -377,9 +385,7 @@ fn request(
         batch.requests[0].unbatched().is_some(),
         headers,
     );
-    if let Some(id) = batch_id(batch) {
-        headers.insert(REQUEST_ID, id);
-    }
+    own_metadata::add_batch_id(batch, headers);
     if (batch.trace.is_some() || !headers.contains_key(TRACEPARENT))
         && let Some(trace) = traceparent(batch)
     {

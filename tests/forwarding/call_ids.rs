@@ -1,0 +1,101 @@
+//! The ids and the baggage that a shared batch carries.
+
+use ferry::wire::frame::framed;
+use futures_util::future::join_all;
+use http::HeaderMap;
+use regex::Regex;
+use tonic::Status;
+
+use crate::support::{
+    client::{Line, with},
+    policies::newest,
+    process::Sidecar,
+    root,
+    upstream::Upstream,
+};
+
+const UUID: &str = "^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$";
+
+/// The headers that `upstream` gets when these `callers` are merged in pairs.
+async fn in_pairs(upstream: &Upstream, more: &str, callers: &[&[(&str, &str)]]) -> Vec<HeaderMap> {
+    let policy = format!(
+        "upstream: {{endpoints: [http://{}]}}\ndescriptors: [{}]\n\
+         methods: [{{selector: records.Records/Put, call: records.Records/PutAll, \
+         batched_field: records, lift: {{fields: {{record: records}}}}, \
+         window: {{linger: 10s, max_entries: 2}}, \
+         on_error: {{retry: {{on: [UNAVAILABLE], idempotent: true}}}}}}]\n{more}",
+        upstream.address,
+        root().join("tests/proto/records.proto").display()
+    );
+    let ferry = Sidecar::with_variables(&newest(&policy), &[("FERRY_LOG", "info")]).await;
+    let line = Line::open(ferry.address).await;
+    let put = |metadata| {
+        line.ask(
+            with("/records.Records/Put", metadata),
+            framed(b"\x0a\x03\x0a\x01k"),
+        )
+    };
+    join_all(callers.iter().copied().map(put)).await;
+    let batches = upstream.batches();
+    assert!(batches.iter().all(|batch| batch.path.ends_with("PutAll")));
+    batches.into_iter().map(|batch| batch.headers).collect()
+}
+
+#[tokio::test]
+async fn each_attempt_has_a_fresh_uuid_under_its_callers_id_headers() {
+    let uuid = Regex::new(UUID).unwrap();
+    let callers: [&[_]; 2] = [
+        &[
+            ("x-request-id", "a"),
+            ("x-goog-spanner-request-id", "1.a.1.1.1.1"),
+        ],
+        &[
+            ("x-request-id", "b"),
+            ("x-correlation-id", "c"),
+            ("x-order", "d"),
+        ],
+    ];
+    for log in ["", "telemetry: {access_log: 1}"] {
+        let upstream = Upstream::answering().await;
+        upstream.refuse(Status::unavailable("not yet"));
+        let more = format!("metadata: {{call_ids: [x-order]}}\n{log}");
+        let [first, resent] = &in_pairs(&upstream, &more, &callers).await[..] else {
+            panic!("one batch is sent twice");
+        };
+        for name in ["x-request-id", "x-correlation-id", "x-order"] {
+            assert_ne!(first[name], resent[name]);
+            for headers in [first, resent] {
+                assert_eq!(headers.get_all(name).iter().count(), 1);
+                assert!(
+                    uuid.is_match(headers[name].to_str().unwrap()),
+                    "{headers:?}"
+                );
+            }
+        }
+        assert!(!first.contains_key("x-goog-spanner-request-id"));
+        assert!(!first.contains_key("request-id"));
+    }
+}
+
+#[tokio::test]
+async fn skywalkings_baggage_keeps_calls_apart() {
+    let (a, b) = ("dA==:YQ==", "dA==:Yg==");
+    let callers = [("1-0", a), ("1-1", b), ("1-2", a), ("1-3", b)].map(|(trace, tenant)| {
+        [
+            ("baggage", "k=v"),
+            ("sw8", trace),
+            ("sw8-correlation", tenant),
+        ]
+    });
+    let callers = callers.each_ref().map(|metadata| &metadata[..]);
+    for more in ["", "metadata: {other: alone}"] {
+        let batches = in_pairs(&Upstream::answering().await, more, &callers).await;
+        let mut tenants = Vec::from_iter(
+            batches
+                .iter()
+                .flat_map(|batch| batch.get_all("sw8-correlation")),
+        );
+        tenants.sort();
+        assert_eq!(tenants, [a, b]);
+    }
+}
