@@ -23,7 +23,7 @@ use tonic::Code;
 use crate::support::{
     admin,
     client::{Line, frame, grpc, messages},
-    described,
+    described, policies,
     process::Sidecar,
     root,
 };
@@ -125,11 +125,15 @@ impl Server {
 
     /// ferry in front of it, where calls that are made together share a batch.
     async fn behind(&self, method: &[&str]) -> Sidecar {
-        Sidecar::with_policy(&format!(
-            "version: 1\nupstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 4}}}}\ndescriptors: [{}]\n\
+        self.behind_version(policies::NEWEST, method).await
+    }
+
+    async fn behind_version(&self, version: u8, method: &[&str]) -> Sidecar {
+        Sidecar::with_policy(&policies::of_version(version, &format!(
+            "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 4}}}}\ndescriptors: [{}]\n\
              methods: [{{{}, window: {{close: fixed, linger: 200ms}}, queue: {{max_wait: 1m}}}}]",
             self.address, self.descriptors, method.join(", ")
-        )).await
+        ))).await
     }
 
     async fn ask(&self, at: SocketAddr, name: &str, requests: &[Value]) -> Vec<Answer> {

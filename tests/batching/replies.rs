@@ -21,6 +21,7 @@ use tokio::net::TcpListener;
 use crate::support::{
     admin,
     client::{Line, frame, grpc, messages},
+    policies,
     process::Sidecar,
     root,
 };
@@ -114,13 +115,13 @@ async fn upstream(batch: fn(&[String]) -> Answer) -> (SocketAddr, Seen) {
 
 /// A policy whose batches leave once they have `calls` calls, or a second after the first one.
 fn policy(to: SocketAddr, calls: usize, keys: &str) -> String {
-    format!(
-        "version: 1\nupstream: {{endpoints: [http://{to}], batch_timeout: 100s}}\n\
+    policies::newest(&format!(
+        "upstream: {{endpoints: [http://{to}], batch_timeout: 100s}}\n\
          descriptors: [{}]\nmethods:\n\
          - {{selector: store.Store/Get, batched_field: names, lift: {{fields: {{name: names}}}},\n   \
          window: {{close: fixed, linger: 1s, max_entries: {calls}}}, queue: {{max_wait: 50s}}, {keys}}}",
         root().join("crates/policy/src/tests/store.proto").display()
-    )
+    ))
 }
 
 /// The number and the text of the status that each name gets; with 0 it has got its own record.

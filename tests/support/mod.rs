@@ -15,6 +15,7 @@ pub(crate) mod hostile;
 pub(crate) mod hot;
 pub(crate) mod load;
 pub(crate) mod nodes;
+pub(crate) mod policies;
 pub(crate) mod ports;
 pub(crate) mod process;
 pub(crate) mod robustmq;

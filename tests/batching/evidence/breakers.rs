@@ -66,11 +66,11 @@ async fn a_backlog_merges_before_the_proof() {
         echo(id, is_batch)
     };
     let server = Server::of_each(slow, |_| {}).await;
-    let ferry = Sidecar::with_policy(&format!(
-        "version: 1\nupstream: {{endpoints: [http://{}], limit: {{max: 1}}}}\n\
+    let ferry = Sidecar::with_policy(&policies::newest(&format!(
+        "upstream: {{endpoints: [http://{}], limit: {{max: 1}}}}\n\
          descriptors: [{}]\nmethods: [{{{CREATE}, {INFERRED}, queue: {{max_wait: 1m}}}}]",
         server.address, server.descriptors
-    ))
+    )))
     .await;
     let seen = server.same(&ferry, "Create", &keys("k", 40)).await;
     assert!(seen.len() < 20, "{seen:?}");
@@ -79,11 +79,11 @@ async fn a_backlog_merges_before_the_proof() {
 #[tokio::test]
 async fn a_fixed_limit_batches_its_first_burst() {
     let server = Server::of_each(echo, |_| {}).await;
-    let ferry = Sidecar::with_policy(&format!(
-        "version: 1\nupstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 1}}}}\n\
+    let ferry = Sidecar::with_policy(&policies::newest(&format!(
+        "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 1}}}}\n\
          descriptors: [{}]\nmethods: [{{{CREATE}, {NO_MATCH}, queue: {{max_wait: 1m}}}}]",
         server.address, server.descriptors
-    ))
+    )))
     .await;
     assert!(has_merged(
         &server.same(&ferry, "Create", &keys("k", 30)).await

@@ -110,7 +110,13 @@ impl Store {
     }
 }
 
-fn policy(rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usize) -> String {
+fn policy(version: u8, rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usize) -> String {
+    // Version 1 would shed calls when the machine stalls.
+    let queue = if version == 1 { "max_wait: 1m" } else { "" };
+    let other_lone_call = match version {
+        1 => ", lone_call: unchanged",
+        _ => ", lone_call: batched",
+    };
     let mut method = |name: &str, own: &str| {
         let matching = [
             "",
@@ -119,9 +125,9 @@ fn policy(rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usize) -> String
         ];
         format!(
             "- {{selector: records.Log/{name}, call: records.Log/{name}All, batched_field: records, \
-             entry_key: [id], queue: {{max_wait: 1m}}, reply: {{subresponse_field: records{}}}, {own}{}}}\n",
+             entry_key: [id], queue: {{{queue}}}, reply: {{subresponse_field: records{}}}, {own}{}}}\n",
             rng.choice(matching).unwrap(),
-            rng.choice(["", ", lone_call: unchanged"]).unwrap(),
+            rng.choice(["", other_lone_call]).unwrap(),
         )
     };
     let bisects =
@@ -132,11 +138,14 @@ fn policy(rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usize) -> String
         method("Read", "read: true, audit: true"),
     ];
     let algorithm = rng.choice(["fixed", "little"]).unwrap();
-    format!(
-        "version: 1\nupstream: {{endpoints: [http://{upstream}], limit: {{algorithm: {algorithm}, max: {limit}}}}}\n\
+    policies::of_version(
+        version,
+        &format!(
+            "upstream: {{endpoints: [http://{upstream}], limit: {{algorithm: {algorithm}, max: {limit}}}}}\n\
          descriptors: [{}]\nmethods:\n{}",
-        root().join("tests/proto/records.proto").display(),
-        methods.concat()
+            root().join("tests/proto/records.proto").display(),
+            methods.concat()
+        ),
     )
 }
 
@@ -190,11 +199,12 @@ async fn caller(line: &Line, tenant: &str, name: String, mut rng: fastrand::Rng)
     made
 }
 
-async fn history(seed: u64) {
+async fn history(version: u8, seed: u64) {
+    let case = format!("version {version}, seed {seed}");
     let mut rng = fastrand::Rng::with_seed(seed);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (store, limit) = (Arc::<Mutex<Store>>::default(), rng.usize(1..=3));
-    let policy = policy(&mut rng, listener.local_addr().unwrap(), limit);
+    let policy = policy(version, &mut rng, listener.local_addr().unwrap(), limit);
     tokio::spawn(Store::serve(Arc::clone(&store), listener));
     let ferry = Sidecar::with_policy(&policy).await;
     let line = Line::open(ferry.address).await;
@@ -214,18 +224,18 @@ async fn history(seed: u64) {
         for made in made.into_iter().flatten() {
             let is_bystander = made.record.id.starts_with("good") && !is_broken;
             let is_ok = made.status.as_ref().is_some_and(|it| it.code() == Code::Ok);
-            assert!(is_ok || !is_bystander, "seed {seed}: {:?}", made.status);
+            assert!(is_ok || !is_bystander, "{case}: {:?}", made.status);
             all.push(made);
         }
     }
     let store = store.lock().unwrap();
-    assert!(store.shared > 0, "seed {seed}: nothing was merged");
-    assert!(store.peak <= limit, "seed {seed}: {} at once", store.peak);
+    assert!(store.shared > 0, "{case}: nothing was merged");
+    assert!(store.peak <= limit, "{case}: {} at once", store.peak);
     let mut latest = HashMap::new();
     for record in &store.applied {
         let before = latest.insert(&record.id, &record.body);
         let is_in_order = before < Some(&record.body);
-        assert!(is_in_order, "seed {seed}: {before:?}, then {record:?}");
+        assert!(is_in_order, "{case}: {before:?}, then {record:?}");
     }
     for made in all.iter().filter(|made| made.is_write) {
         let Some(status) = &made.status else { continue };
@@ -236,13 +246,15 @@ async fn history(seed: u64) {
             Code::AlreadyExists => status.message() == made.record.body,
             _ => !is_applied,
         };
-        assert!(is_true, "seed {seed}: {:?}: {status}", made.record);
+        assert!(is_true, "{case}: {:?}: {status}", made.record);
     }
 }
 
 #[tokio::test]
 async fn writes_apply_once_in_order_within_the_limit() {
-    for first in (0..12).step_by(4) {
-        join_all((first..first + 4).map(history)).await;
+    for version in policies::VERSIONS {
+        for first in (0..12).step_by(4) {
+            join_all((first..first + 4).map(|seed| history(version, seed))).await;
+        }
     }
 }

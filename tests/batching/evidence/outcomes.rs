@@ -7,24 +7,39 @@ use super::*;
 const BISECTS: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ALREADY_EXISTS]}";
 const RETRIES: &str = "on_error: {retry: {on: [UNAVAILABLE, ABORTED], idempotent: true}}";
 
+/// Statuses, their outcome for a shared call, and for a lone call under each policy version.
+type Row = (
+    &'static str,
+    &'static str,
+    [&'static str; policies::VERSIONS.len()],
+);
+
 /// This server's statuses have no message, like those of a server in C++ that lacks the method.
-const NO_SUCH_METHOD: (&str, &str, &str) = ("UNIMPLEMENTED", "own singly", "own singly");
+const NO_SUCH_METHOD: Row = ("UNIMPLEMENTED", "own singly", ["own singly", "own singly"]);
 
 /// What callers get: their `own` direct answers, all the same `shared` status, or `unknown`. Then how
 /// the upstream is called: `once`, `again` in batches, or `singly` by the callers' own method.
-async fn outcome(name: &str, keys_of_method: &[&str], code: Code, calls: usize) -> String {
+async fn outcome(
+    version: u8,
+    name: &str,
+    keys_of_method: &[&str],
+    code: Code,
+    calls: usize,
+) -> String {
     let record = move |id: &str, is_batch| match id {
         "k0" => Err(code),
         _ => echo(id, is_batch),
     };
     let server = Server::of_each(record, |_| {}).await;
-    let ferry = server.behind(keys_of_method).await;
+    let ferry = server.behind_version(version, keys_of_method).await;
     let asked = keys("k", calls);
     let direct = server.ask(server.address, name, &asked).await;
     server.take_seen();
     let answers = server.ask(ferry.address, name, &asked).await;
     let seen = server.take_seen();
     assert_eq!(ids(&seen[0]).len(), calls, "they share a batch");
+    let is_unchanged = seen[0].get("ids").is_none();
+    assert_eq!(is_unchanged, calls == 1 && version > 1);
     let got = if answers == direct {
         "own"
     } else if answers == vec![Err(code); calls] {
@@ -43,21 +58,23 @@ async fn outcome(name: &str, keys_of_method: &[&str], code: Code, calls: usize) 
     format!("{got} {sent}")
 }
 
-/// Each row has statuses and their outcomes for a shared and a lone call. The last row is for all others.
-async fn check(name: &str, keys_of_method: &[&str], table: &[(&str, &str, &str)]) {
+/// Checks every status under every version. The last row is for the statuses that no other names.
+async fn check(name: &str, keys_of_method: &[&str], table: &[Row]) {
     let mut wrong = Vec::new();
-    for numbers in [1..9, 9..17] {
-        let rows = numbers.map(async |number: usize| {
-            let code = Code::from(number as i32);
-            let shared = outcome(name, keys_of_method, code, 4).await;
-            let lone = outcome(name, keys_of_method, code, 1).await;
-            (STATUS_NAMES[number], shared, lone)
-        });
-        for (status, shared, lone) in join_all(rows).await {
-            let row = table.iter().find(|row| row.0.contains(status));
-            let row = row.or(table.last()).unwrap();
-            if (&*shared, &*lone) != (row.1, row.2) {
-                wrong.push(format!("{status}: {shared}, {lone}"));
+    for (column, version) in policies::VERSIONS.into_iter().enumerate() {
+        for numbers in [1..9, 9..17] {
+            let rows = numbers.map(async |number: usize| {
+                let code = Code::from(number as i32);
+                let shared = outcome(version, name, keys_of_method, code, 4).await;
+                let lone = outcome(version, name, keys_of_method, code, 1).await;
+                (STATUS_NAMES[number], shared, lone)
+            });
+            for (status, shared, lone) in join_all(rows).await {
+                let row = table.iter().find(|row| row.0.contains(status));
+                let row = row.or(table.last()).unwrap();
+                if (&*shared, &*lone) != (row.1, row.2[column]) {
+                    wrong.push(format!("version {version}, {status}: {shared}, {lone}"));
+                }
             }
         }
     }
@@ -67,9 +84,13 @@ async fn check(name: &str, keys_of_method: &[&str], table: &[(&str, &str, &str)]
 #[tokio::test]
 async fn a_write_is_sent_once() {
     let table = [
-        ("ALREADY_EXISTS NOT_FOUND", "unknown once", "own once"),
+        (
+            "ALREADY_EXISTS NOT_FOUND",
+            "unknown once",
+            ["own once", "own once"],
+        ),
         NO_SUCH_METHOD,
-        ("", "shared once", "own once"),
+        ("", "shared once", ["own once", "own once"]),
     ];
     check("Create", &[CREATE, BY_POSITION], &table).await;
 }
@@ -77,10 +98,14 @@ async fn a_write_is_sent_once() {
 #[tokio::test]
 async fn a_write_is_bisected_where_declared() {
     let table = [
-        ("INVALID_ARGUMENT ALREADY_EXISTS", "own again", "own once"),
-        ("NOT_FOUND", "unknown once", "own once"),
+        (
+            "INVALID_ARGUMENT ALREADY_EXISTS",
+            "own again",
+            ["own once", "own once"],
+        ),
+        ("NOT_FOUND", "unknown once", ["own once", "own once"]),
         NO_SUCH_METHOD,
-        ("", "shared once", "own once"),
+        ("", "shared once", ["own once", "own once"]),
     ];
     check("Create", &[CREATE, BY_POSITION, BISECTS], &table).await;
 }
@@ -88,10 +113,18 @@ async fn a_write_is_bisected_where_declared() {
 #[tokio::test]
 async fn a_write_is_retried_where_declared() {
     let table = [
-        ("UNAVAILABLE ABORTED", "shared again", "own again"),
-        ("ALREADY_EXISTS NOT_FOUND", "unknown once", "own once"),
+        (
+            "UNAVAILABLE ABORTED",
+            "shared again",
+            ["own again", "own singly"],
+        ),
+        (
+            "ALREADY_EXISTS NOT_FOUND",
+            "unknown once",
+            ["own once", "own once"],
+        ),
         NO_SUCH_METHOD,
-        ("", "shared once", "own once"),
+        ("", "shared once", ["own once", "own once"]),
     ];
     check("Create", &[CREATE, BY_POSITION, RETRIES], &table).await;
 }
@@ -102,10 +135,15 @@ async fn a_read_finds_its_own_answer() {
         (
             "CANCELLED DEADLINE_EXCEEDED UNAUTHENTICATED",
             "shared once",
-            "own once",
+            ["own once", "own once"],
         ),
-        ("UNAVAILABLE RESOURCE_EXHAUSTED", "own again", "own once"),
-        ("", "own singly", "own singly"),
+        (
+            "UNAVAILABLE RESOURCE_EXHAUSTED",
+            "own again",
+            ["own once", "own once"],
+        ),
+        NO_SUCH_METHOD,
+        ("", "own singly", ["own singly", "own once"]),
     ];
     check("Get", &[GET, BY_POSITION], &table).await;
 }
