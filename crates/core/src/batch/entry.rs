@@ -76,6 +76,7 @@ pub struct HandedOver(Arc<Handed>);
 #[derive(Debug, Default)]
 struct Handed {
     kind: Option<Kind>,
+    is_scout: bool,
     verdicts: Mutex<Verdicts>,
     first: OnceLock<Instant>,
     /// The latest report, if there was more than one.
@@ -90,10 +91,11 @@ struct Handed {
 }
 
 impl HandedOver {
-    pub(super) fn of(kind: Kind) -> Self {
+    pub(super) fn of(kind: Kind, is_scout: bool) -> Self {
         let kind = Some(kind);
         Self(Arc::new(Handed {
             kind,
+            is_scout,
             ..Handed::default()
         }))
     }
@@ -102,14 +104,22 @@ impl HandedOver {
     #[doc(hidden)]
     #[must_use]
     pub fn alike(&self) -> Self {
-        Self::of(self.0.kind.unwrap_or_default())
+        Self::of(self.0.kind.unwrap_or_default(), false)
     }
 
     /// A fresh report for a batch of no window, whose latency says nothing of theirs.
     #[doc(hidden)]
     #[must_use]
     pub fn apart() -> Self {
-        Self::of(Kind::APART)
+        Self::of(Kind::APART, false)
+    }
+
+    /// Whether the batch is a scout that has not been sent yet. It tests whether the upstream works
+    /// in parallel, so it must be free to reach another replica than the batch before it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unsent_scout(&self) -> bool {
+        self.0.is_scout && self.at().is_none()
     }
 
     /// Reports that the batch was handed over at `at`. If it is reported again, the first

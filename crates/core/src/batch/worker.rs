@@ -357,7 +357,7 @@ where
         batch.deadline = earlier(batch.deadline, given_up);
         batch.backlog = departure.backlog;
         batch.refused = departure.refused;
-        batch.handed_over = HandedOver::of(departure.kind);
+        batch.handed_over = HandedOver::of(departure.kind, departure.is_scout);
         let in_flight = InFlightBatch {
             partition: partition.clone(),
             asked: departure.asked,

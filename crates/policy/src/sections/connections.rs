@@ -19,7 +19,7 @@ pub(super) static CONNECTIONS: Keys = Keys::new(&[
         .example("4")
         .help(
             "The fewest connections to one address, which share the calls. Without this key and \
-             without leader_hint, version 2 makes one for each busy client, up to 16.",
+             without leader_hint, version 2 makes one for each client, up to 16.",
         ),
     key("max_age", Time("1s", "24h"))
         .unset("no limit")

@@ -270,6 +270,7 @@ async fn send(
         request.headers_mut().insert(GRPC_TIMEOUT, placeholder);
     }
     if let [call] = &batch.requests[..]
+        && !batch.handed_over.is_unsent_scout()
         && let Some(caller) = call
             .record
             .as_ref()

@@ -157,25 +157,6 @@ pub(super) fn answer_early(
     batch.callers.answer_from(first, parts);
 }
 
-pub(super) const REQUEST_ID: &str = "x-request-id";
-
-/// The id that a shared batch carries in the place of its callers', if the access log has it. A resend
-/// gets a suffix, since a server may take two requests with one id for the same.
-pub(super) fn batch_id(batch: &Batch<Call>) -> Option<HeaderValue> {
-    if batch.requests.len() == 1 {
-        return None;
-    }
-    let mut records = batch
-        .requests
-        .iter()
-        .filter_map(|call| call.record.as_ref());
-    let mut id = records.find_map(|record| record.logged_batch_id())?;
-    if batch.handed_over.at().is_some() {
-        id = format!("{id}-{:08x}", fastrand::u32(..));
-    }
-    id.try_into().ok()
-}
-
 /// The `traceparent` that ferry makes for a batch: its span's, if it has one. If its oldest
 /// caller's span is not recorded, it says that nothing is to be recorded. Without it, the
 /// upstream would begin a trace of its own, and by OpenTelemetry's defaults record it.
