@@ -219,7 +219,7 @@ async fn a_services_own_status_starts_a_bisection_and_reaches_its_caller_by_numb
         false => listed(names),
     })
     .await;
-    let keys = "call: store.Store/Listed, reply: {subresponse_field: records}, \
+    let keys = "lone_call: batched, call: store.Store/Listed, reply: {subresponse_field: records}, \
                 on_error: {atomic: true, bisect_codes: [2000]}";
     let sidecar = Sidecar::with_policy(&policy(to, 4, keys)).await;
     assert_eq!(

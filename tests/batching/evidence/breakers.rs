@@ -159,7 +159,9 @@ async fn a_wrong_twin_costs_three_batches() {
         }
     };
     let server = Server::of_each(record, |_| {}).await;
-    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    let ferry = server
+        .behind(&[CREATE, BY_POSITION, "lone_call: batched"])
+        .await;
     let refused = vec![Err(Code::FailedPrecondition); 4];
     for calls in [1, 4] {
         let answers = server.ask(ferry.address, "Create", &keys("k", calls)).await;
@@ -211,6 +213,7 @@ async fn keys_reach_into_a_whole_entry() {
     let ferry = server.behind(&[
         "selector: records.Records/Put, call: records.Records/PutAll, batched_field: records",
         "lift: {fields: {record: records}}, entry_key: [id], on_duplicate_key: next_batch, require: [body]",
+        "lone_call: batched",
     ]).await;
     let asked = [("a", "x"), ("a", "y"), ("b", "x"), ("c", "")]
         .map(|(id, body)| json!({"record": {"id": id, "body": body}}));
