@@ -249,10 +249,10 @@ async fn a_reply_that_fits_no_rule_is_an_error_with_a_metric_and_a_line_in_the_l
     let (to, _) = upstream(|names| listed(names.iter().filter(|name| *name != "b"))).await;
     let keys = "call: store.Store/Listed, reply: {subresponse_field: records}";
     let sidecar = Sidecar::with_policy(&policy(to, 3, keys)).await;
-    assert_eq!(codes(&sidecar, &["a", "b", "c"]).await, [13; 3]);
+    assert_eq!(codes(&sidecar, &["a", "b", "c"]).await, [0, 13, 0]);
     let unmatched = admin::metric(sidecar.admin, "ferry_entries_unmatched_total", "");
-    assert_eq!(unmatched.await, 3.0);
-    sidecar.until_said("cannot tell which part").await;
+    assert_eq!(unmatched.await, 1.0);
+    sidecar.until_said("reply has nothing for this call").await;
 }
 
 #[test]

@@ -29,7 +29,7 @@ async fn a_result_is_not_taken_for_a_key() {
 }
 
 #[tokio::test]
-async fn only_a_proven_echo_reorders() {
+async fn a_true_echo_reorders() {
     for (name, method, reply) in [
         ("Get", GET, INFERRED),
         ("Get", GET, NO_MATCH),
@@ -39,10 +39,8 @@ async fn only_a_proven_echo_reorders() {
         let server = Server::of_each(echo, <[Value]>::reverse).await;
         let ferry = server.behind(&[method, reply]).await;
         if reply == NO_MATCH {
-            // Fixed batching begins at once, and finds that position and key disagree.
-            let answers = server.ask(ferry.address, name, &keys("k", 4)).await;
-            let is_withheld = answers == vec![Err(Code::Internal); 4];
-            assert_eq!(is_withheld, name == "Create");
+            // Fixed batching does not wait for the proof.
+            assert!(has_merged(&server.same(&ferry, name, &keys("k", 12)).await));
         }
         for key in keys("k", 32) {
             server.same(&ferry, name, &[key]).await;
@@ -65,15 +63,17 @@ async fn a_backlog_merges_before_the_proof() {
         std::thread::sleep(Duration::from_millis(30));
         echo(id, is_batch)
     };
-    let server = Server::of_each(slow, |_| {}).await;
-    let ferry = Sidecar::with_policy(&policies::newest(&format!(
-        "upstream: {{endpoints: [http://{}], limit: {{max: 1}}}}\n\
-         descriptors: [{}]\nmethods: [{{{CREATE}, {INFERRED}, queue: {{max_wait: 1m}}}}]",
-        server.address, server.descriptors
-    )))
-    .await;
-    let seen = server.same(&ferry, "Create", &keys("k", 40)).await;
-    assert!(seen.len() < 20, "{seen:?}");
+    for reply in [INFERRED, NO_MATCH] {
+        let server = Server::of_each(slow, <[Value]>::reverse).await;
+        let ferry = Sidecar::with_policy(&policies::newest(&format!(
+            "upstream: {{endpoints: [http://{}], limit: {{max: 1}}}}\n\
+         descriptors: [{}]\nmethods: [{{{CREATE}, {reply}, queue: {{max_wait: 1m}}}}]",
+            server.address, server.descriptors
+        )))
+        .await;
+        let seen = server.same(&ferry, "Create", &keys("k", 40)).await;
+        assert!(seen.len() < 20, "{seen:?}");
+    }
 }
 
 #[tokio::test]
