@@ -7,6 +7,7 @@ mod envelopes;
 mod histories;
 mod models;
 mod outcomes;
+mod refusals;
 mod retreats;
 
 use std::{
@@ -51,7 +52,14 @@ fn in_json(message: &DynamicMessage) -> Value {
         .unwrap()
 }
 
+fn is_probe(request: &Value) -> bool {
+    *request == json!({})
+}
+
 fn ids(request: &Value) -> Vec<String> {
+    if is_probe(request) {
+        return Vec::new();
+    }
     serde_json::from_value(
         request
             .get("ids")

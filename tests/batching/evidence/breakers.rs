@@ -108,10 +108,8 @@ async fn a_write_in_doubt_is_not_resent() {
     let suspended =
         admin::metric(ferry.admin, "ferry_merging_suspended_calls_total", "doubt").await;
     assert_eq!(suspended, 4.0);
-    until("it ends by itself", async || {
-        !why_not_merging(&ferry).await.contains("suspended")
-    })
-    .await;
+    assert_eq!(admin::post(ferry.admin, "/reload", "").await.0, 200);
+    assert_eq!(why_not_merging(&ferry).await, "");
 }
 
 #[tokio::test]

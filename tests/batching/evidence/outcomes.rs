@@ -14,11 +14,12 @@ type Row = (
     [&'static str; policies::VERSIONS.len()],
 );
 
-/// This server's statuses have no message, like those of a server in C++ that lacks the method.
-const NO_SUCH_METHOD: Row = ("UNIMPLEMENTED", "own singly", ["own singly", "own singly"]);
+/// An entry causes it. A lone call whose own method has never succeeded is tried as a batch of one.
+const UNIMPLEMENTED_WRITE: Row = ("UNIMPLEMENTED", "shared once", ["own once", "own again"]);
 
 /// What callers get: their `own` direct answers, all the same `shared` status, or `unknown`. Then how
-/// the upstream is called: `once`, `again` in batches, or `singly` by the callers' own method.
+/// the upstream is called: `once`, `again` in the same way, or `singly` by the callers' own method in the
+/// place of a batch.
 async fn outcome(
     version: u8,
     name: &str,
@@ -36,7 +37,8 @@ async fn outcome(
     let direct = server.ask(server.address, name, &asked).await;
     server.take_seen();
     let answers = server.ask(ferry.address, name, &asked).await;
-    let seen = server.take_seen();
+    let mut seen = server.take_seen();
+    seen.retain(|request| !is_probe(request));
     assert_eq!(ids(&seen[0]).len(), calls, "they share a batch");
     let is_unchanged = seen[0].get("ids").is_none();
     assert_eq!(is_unchanged, calls == 1 && version > 1);
@@ -48,9 +50,14 @@ async fn outcome(
         assert_eq!(answers, vec![Err(Code::Unknown); calls], "{code:?}");
         "unknown"
     };
+    // In version 2, a half that holds one call goes to that call's own method.
+    let is_bisected_write = name == "Create" && seen.get(1).is_some_and(|half| ids(half).len() > 1);
     let sent = if seen.len() == 1 {
         "once"
-    } else if seen.iter().all(|request| request.get("ids").is_some()) {
+    } else if is_unchanged
+        || version > 1 && is_bisected_write
+        || seen.iter().all(|request| request.get("ids").is_some())
+    {
         "again"
     } else {
         "singly"
@@ -89,7 +96,7 @@ async fn a_write_is_sent_once() {
             "unknown once",
             ["own once", "own once"],
         ),
-        NO_SUCH_METHOD,
+        UNIMPLEMENTED_WRITE,
         ("", "shared once", ["own once", "own once"]),
     ];
     check("Create", &[CREATE, BY_POSITION], &table).await;
@@ -104,7 +111,7 @@ async fn a_write_is_bisected_where_declared() {
             ["own once", "own once"],
         ),
         ("NOT_FOUND", "unknown once", ["own once", "own once"]),
-        NO_SUCH_METHOD,
+        UNIMPLEMENTED_WRITE,
         ("", "shared once", ["own once", "own once"]),
     ];
     check("Create", &[CREATE, BY_POSITION, BISECTS], &table).await;
@@ -116,14 +123,14 @@ async fn a_write_is_retried_where_declared() {
         (
             "UNAVAILABLE ABORTED",
             "shared again",
-            ["own again", "own singly"],
+            ["own again", "own again"],
         ),
         (
             "ALREADY_EXISTS NOT_FOUND",
             "unknown once",
             ["own once", "own once"],
         ),
-        NO_SUCH_METHOD,
+        UNIMPLEMENTED_WRITE,
         ("", "shared once", ["own once", "own once"]),
     ];
     check("Create", &[CREATE, BY_POSITION, RETRIES], &table).await;
@@ -133,7 +140,7 @@ async fn a_write_is_retried_where_declared() {
 async fn a_read_finds_its_own_answer() {
     let table = [
         (
-            "CANCELLED DEADLINE_EXCEEDED UNAUTHENTICATED",
+            "CANCELLED DEADLINE_EXCEEDED",
             "shared once",
             ["own once", "own once"],
         ),
@@ -142,7 +149,7 @@ async fn a_read_finds_its_own_answer() {
             "own again",
             ["own once", "own once"],
         ),
-        NO_SUCH_METHOD,
+        ("UNIMPLEMENTED", "own singly", ["own singly", "own again"]),
         ("", "own singly", ["own singly", "own once"]),
     ];
     check("Get", &[GET, BY_POSITION], &table).await;

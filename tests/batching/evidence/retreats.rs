@@ -120,7 +120,7 @@ async fn a_server_may_lack_either_method() {
 }
 
 #[tokio::test]
-async fn an_error_in_a_shared_reply_is_confirmed_until_it_is_reliable() {
+async fn an_error_in_a_shared_reply_is_always_confirmed() {
     let method = "selector: records.Records/CheckAll, read: true, batched_field: ids, \
                   reply: {subresponse_field: verdicts, match: position}";
     for is_contagious in [true, false] {
@@ -142,6 +142,6 @@ async fn an_error_in_a_shared_reply_is_confirmed_until_it_is_reliable() {
             server.same(&ferry, "CheckAll", &asked).await;
         }
         let seen = server.same(&ferry, "CheckAll", &asked).await;
-        assert_eq!(seen.len() == 1, !is_contagious, "{seen:?}");
+        assert!(seen.len() > 10, "{seen:?}");
     }
 }

@@ -1,0 +1,88 @@
+//! UNIMPLEMENTED and denied credentials: when they are about the batch method, and when about a call.
+
+use super::*;
+
+#[tokio::test]
+async fn a_method_that_has_worked_is_neither_probed_nor_replaced() {
+    let server = Server::of_each(
+        |id, is_batch| {
+            if id == "odd0" {
+                Err(Code::Unimplemented)
+            } else {
+                echo(id, is_batch)
+            }
+        },
+        |_| {},
+    )
+    .await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    server.same(&ferry, "Create", &keys("k", 1)).await;
+    assert_eq!(
+        server.same(&ferry, "Create", &keys("odd", 1)).await,
+        keys("odd", 1)
+    );
+}
+
+#[tokio::test]
+async fn a_callers_own_list_method_is_not_probed() {
+    let server = Server::of_records(|_, _| Err(Code::Unimplemented)).await;
+    let ferry = server
+        .behind(&[
+            "selector: records.Records/CreateAll, batched_field: ids",
+            BY_POSITION,
+        ])
+        .await;
+    let seen = server
+        .same(
+            &ferry,
+            "CreateAll",
+            &[json!({"ids": ["a"]}), json!({"ids": ["b"]})],
+        )
+        .await;
+    assert!(has_merged(&seen) && seen.len() == 1, "{seen:?}");
+}
+
+#[tokio::test]
+async fn a_role_without_the_batch_method_gets_its_own() {
+    for code in [Code::PermissionDenied, Code::Unauthenticated] {
+        let server = Server::of_each(
+            move |id, is_batch| if is_batch { Err(code) } else { echo(id, false) },
+            |_| {},
+        )
+        .await;
+        let reads = server.behind(&[GET, BY_POSITION]).await;
+        assert!(has_merged(&server.same(&reads, "Get", &keys("k", 4)).await));
+        let writes = server.behind(&[CREATE, BY_POSITION]).await;
+        for _ in 0..2 {
+            let answers = server.ask(writes.address, "Create", &keys("k", 4)).await;
+            assert_eq!((answers, server.take_seen().len()), (vec![Err(code); 4], 1));
+        }
+        assert!(!has_merged(
+            &server.same(&writes, "Create", &keys("k", 4)).await
+        ));
+    }
+}
+
+#[tokio::test]
+async fn forbidden_entries_do_not_stop_an_identity_that_was_served() {
+    let server = Server::of_each(
+        |id, is_batch| {
+            if id == "secret0" {
+                Err(Code::PermissionDenied)
+            } else {
+                echo(id, is_batch)
+            }
+        },
+        |_| {},
+    )
+    .await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    for _ in 0..3 {
+        assert!(has_merged(
+            &server.same(&ferry, "Create", &keys("k", 12)).await
+        ));
+        server
+            .ask(ferry.address, "Create", &keys("secret", 2))
+            .await;
+    }
+}
