@@ -64,9 +64,20 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
     /// what one call does.
     #[must_use]
     pub fn new(limiter: Limiter, cheap_entries: Vec<bool>) -> Self {
+        Self::with_patient_kinds(limiter, cheap_entries, Vec::new())
+    }
+
+    /// The same, where the calls of the `patient` kinds wait as long as their callers do.
+    #[must_use]
+    pub fn with_patient_kinds(
+        limiter: Limiter,
+        cheap_entries: Vec<bool>,
+        patient: Vec<bool>,
+    ) -> Self {
         let names = (0..cheap_entries.len()).map(|kind| kind.to_string());
         let mut queue = Queue::new(names.collect());
         queue.cheap_entries = cheap_entries;
+        queue.patient = patient;
         let queue = Arc::new(queue);
         Self {
             scheduler: Scheduler::new(Arc::clone(&queue)),
