@@ -59,6 +59,13 @@ pub(crate) enum Grade {
     Collapsed,
 }
 
+/// A grade, and the figures that decided it.
+pub(super) struct Graded {
+    pub(super) grade: Grade,
+    pub(super) seen: Seen,
+    pub(super) bounds: Seen,
+}
+
 /// The best that could be done without an adaptive rule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Baseline {

@@ -1,0 +1,150 @@
+//! Draws loads that a server carries easily without ferry. All times are in seconds.
+//!
+//! The loads are, in this order: the later calls, those of the first three round trips, and any others.
+
+use super::{Dice, Entries, Load, Pattern, Scenario, Server, Upstream};
+
+/// Calls a second, and calls in work at once.
+const MAX_RATE: f64 = 80.0;
+const MAX_BUSY: f64 = 100.0;
+/// The largest utilisation of a single worker.
+const MAX_SERIAL_BUSY: f64 = 0.3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Deadlines {
+    Tight,
+    Ample,
+    Untold,
+    /// Most callers send none, and others do.
+    Both,
+}
+
+impl Dice {
+    pub(super) fn healthy(&mut self) -> Scenario {
+        loop {
+            if let Some(scenario) = self.try_healthy() {
+                return scenario;
+            }
+        }
+    }
+
+    /// Between these multiples of the `service` time.
+    fn deadline(&mut self, service: f64, low: f64, high: f64) -> f64 {
+        (service * self.between(low, high)).clamp(service + 0.25, 60.0)
+    }
+
+    /// A load without arrivals.
+    fn healthy_call(&mut self, service: f64, entries: Entries, deadlines: Deadlines) -> Load {
+        let entry_share = self.entry_share(entries);
+        Load {
+            fixed_ms: 1e3 * service * (1.0 - entry_share),
+            entry_ms: 1e3 * service * entry_share,
+            jitter: self.one_of(&[0.0, 0.03, 0.1, 0.3]),
+            untold: matches!(deadlines, Deadlines::Untold | Deadlines::Both),
+            deadline_s: match deadlines {
+                Deadlines::Tight => self.deadline(service, 1.5, 8.0),
+                Deadlines::Ample => self.deadline(service, 8.0, 100.0),
+                Deadlines::Untold | Deadlines::Both => self.deadline(service, 3.0, 100.0),
+            },
+            ..Load::default()
+        }
+    }
+
+    /// Callers like those of `call` who send a deadline, in half of the cases one that nobody can meet.
+    fn other_callers(&mut self, call: Load, from_s: f64) -> Load {
+        let service = call.service_ms() / 1e3;
+        let mut others = Load {
+            untold: false,
+            from_s,
+            ..call
+        };
+        if self.chance(0.5) {
+            others.deadline_s = self.deadline(service, 1.5, 20.0);
+            others.rate = self.between(4.0, 15.0);
+        } else {
+            others.deadline_s = (service * self.between(0.1, 0.7)).max(0.001);
+            others.rate = self.between(0.1, 1.0);
+        }
+        others
+    }
+
+    /// `None` if the server would be too busy.
+    fn try_healthy(&mut self) -> Option<Scenario> {
+        use {Deadlines::*, Entries::*, Pattern::*, Server::*};
+        let server = self.weighted(&[(Unbounded, 5), (Pool, 4), (Serial, 1)]);
+        let entries = self.weighted(&[(Cheap, 2), (Mixed, 1), (Costly, 1)]);
+        let pattern = self.weighted(&[(Cold, 5), (Closed, 3), (Bursts, 2)]);
+        let deadlines = self.weighted(&[(Tight, 3), (Ample, 2), (Untold, 3), (Both, 2)]);
+        let service = self.between(0.002, 3.0);
+        let seconds = (15.0 + (5.0 * service).round()).min(25.0);
+        let call = self.healthy_call(service, entries, deadlines);
+
+        let mut later = Load {
+            from_s: 3.0 * service + 0.1,
+            ..call
+        };
+        let mut rate = self.between(4.0, MAX_RATE);
+        let mut busy = rate * service;
+        match pattern {
+            Closed => {
+                busy = busy.round().max(1.0);
+                rate = busy / service;
+                later.callers = busy as usize;
+            }
+            Bursts => {
+                later.every_s = self.between(0.5, 3.0);
+                later.burst = (rate * later.every_s).round() as usize;
+                later.from_s = later.every_s * (later.from_s / later.every_s).ceil();
+                busy = later.burst as f64 * (service / later.every_s).ceil();
+            }
+            _ => later.rate = rate,
+        }
+        if rate > MAX_RATE || busy > MAX_BUSY || server == Serial && busy > MAX_SERIAL_BUSY {
+            return None;
+        }
+        let first = Load {
+            from_s: 0.0,
+            until_s: Some(later.from_s - 0.001),
+            ..later
+        };
+        let mut loads = vec![later, first];
+        let mut about = format!(
+            "{server:?} {entries:?} {pattern:?} {deadlines:?} {:.0} ms",
+            1e3 * service
+        );
+        if deadlines == Both {
+            loads.push(self.other_callers(call, later.from_s));
+        }
+        // Before a slower server, over 2 % of the calls would share a batch with a stuck one.
+        if server == Unbounded && service < 0.15 && self.chance(0.4) {
+            about += " Stuck";
+            loads.push(Load {
+                slow: (1.0, 60_000.0),
+                deadline_s: call.deadline_s.min(5.0),
+                rate: 7.0,
+                on_s: Some(0.3),
+                every_s: self.between(4.0, 8.0),
+                from_s: 2.0,
+                until_s: Some(seconds - 3.0),
+                ..call
+            });
+        }
+        let workers = match server {
+            Serial => Some(1),
+            Pool => Some(2 + (busy * self.between(1.5, 4.0)).ceil() as usize),
+            _ => None,
+        };
+        Some(Scenario {
+            about,
+            ferries: self.one_of(&[1, 1, 2, 3]),
+            upstream: Upstream {
+                workers,
+                finishes: self.chance(0.7),
+                ..Upstream::default()
+            },
+            loads,
+            seconds,
+            ..Scenario::default()
+        })
+    }
+}
