@@ -59,7 +59,7 @@ impl Latency {
     }
 
     /// The latency within which nearly every answer comes.
-    fn latest(&self) -> Duration {
+    pub(super) fn latest(&self) -> Duration {
         self.once_known(self.mean + LATE * self.distance)
     }
 

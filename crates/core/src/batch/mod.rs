@@ -37,7 +37,6 @@
 //! # });
 //! ```
 
-mod backlog;
 mod builder;
 mod cadence;
 mod callers;
@@ -47,6 +46,8 @@ mod error;
 mod flows;
 mod in_flight;
 mod latency;
+mod lateness;
+mod leavers;
 mod line;
 mod merging;
 mod overload;
@@ -65,6 +66,7 @@ mod split;
 mod standalone;
 mod trace;
 mod unique_keys;
+mod waiter;
 mod wakeup;
 mod weight;
 mod window;
@@ -91,6 +93,8 @@ pub use split::{Replicate, Split};
 #[doc(hidden)]
 pub use standalone::{Cut, Flight, Standalone, Step};
 pub use trace::TraceContext;
+#[doc(hidden)]
+pub use waiter::Waiter;
 pub use weight::{Amount, Weight};
 pub use window::{Caller, ClosedBy, Due, Held, Sealed, Window};
 

@@ -10,14 +10,16 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use super::{
     QueueSettings, Sealed, ShedReason,
     ceiling::Ceiling,
     flows::{Flows, Share},
+    leavers::Leavers,
     merging::{Latest, NotMerging},
+    waiter::Waiter,
     wakeup::Wakeup,
     weight::{Amount, FULL},
 };
@@ -90,6 +92,7 @@ struct Kind {
     /// It stays the same across reloads.
     number: u64,
     merging: Mutex<Latest>,
+    leavers: Arc<Mutex<Leavers>>,
     /// Bytes that wait, in memory.
     bytes: AtomicU64,
     /// Nanoseconds within which a batch is almost certainly answered, for the partition that
@@ -203,6 +206,18 @@ impl Queue {
     #[doc(hidden)]
     pub fn forget_ceilings(&self) {
         lock(&self.shared.ceilings).clear();
+    }
+
+    pub(super) fn leavers(&self, kind: usize) -> MutexGuard<'_, Leavers> {
+        lock(&self.kinds[kind].leavers)
+    }
+
+    /// For a caller of this kind who has sent no deadline, and waits `since` then.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiter(&self, kind: usize, since: Instant) -> Waiter {
+        let leavers = Some(Arc::clone(&self.kinds[kind].leavers));
+        Waiter { leavers, since }
     }
 
     pub(super) fn note_merging(&self, kind: usize, why_not: Option<NotMerging>) {

@@ -6,7 +6,7 @@
 //! hardly anything at a time, and then has the oldest entry again. While others wait, such
 //! busy windows get at most every second permit, and they take turns with each other.
 
-use std::time::Instant;
+use std::{cmp::Reverse, time::Instant};
 
 /// A window's place in the order: the lowest leaves first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +14,8 @@ pub(super) struct Turn {
     /// Since when its flow has waited for this batch.
     flow: Instant,
     entry: Instant,
+    /// Under overload, the newest call decides among equals.
+    newest: Reverse<Option<Instant>>,
 }
 
 impl Turn {
@@ -22,6 +24,14 @@ impl Turn {
         Self {
             flow: served.map_or(arrived, |served| served.max(arrived)),
             entry: arrived,
+            newest: Reverse(None),
+        }
+    }
+
+    pub(super) const fn with_newest(self, arrived: Option<Instant>) -> Self {
+        Self {
+            newest: Reverse(arrived),
+            ..self
         }
     }
 }

@@ -18,7 +18,7 @@ use tokio::{sync::mpsc, time::Sleep};
 use tower::{Layer, Service};
 
 use super::{
-    Batch, BatchError, Coalesce, Entry, Held, PartOf, Reservation, Split,
+    Batch, BatchError, Coalesce, Entry, Held, PartOf, Reservation, Split, Waiter,
     queue::Queue,
     reply::{self, Outcome, Receiver},
     reservation::Admitted,
@@ -258,7 +258,11 @@ where
             return Answer::refused(BatchError::Closed);
         }
         self.queue.wakeup().sent(arrived, &arrival);
-        Answer::waiting(answer, deadline)
+        let mut answer = Answer::waiting(answer, deadline);
+        if deadline.is_none() {
+            answer.waiter = Some(self.queue.waiter(kind, arrival.at));
+        }
+        answer
     }
 
     /// Reserves a place in the queue for a request that has to wait for something else
@@ -342,6 +346,7 @@ pub struct Answer<P, E> {
     outcome: Receiver<P, E>,
     /// Boxed, and allocated only for callers that have a deadline.
     deadline: Option<Pin<Box<Sleep>>>,
+    waiter: Option<Waiter>,
 }
 
 impl<P, E> Answer<P, E> {
@@ -353,7 +358,17 @@ impl<P, E> Answer<P, E> {
 
     fn waiting(outcome: Receiver<P, E>, deadline: Option<Instant>) -> Self {
         let deadline = deadline.map(|at| Box::pin(tokio::time::sleep_until(at.into())));
-        Self { outcome, deadline }
+        Self {
+            outcome,
+            deadline,
+            waiter: None,
+        }
+    }
+
+    /// For a caller who goes on waiting elsewhere.
+    #[doc(hidden)]
+    pub const fn take_waiter(&mut self) -> Option<Waiter> {
+        self.waiter.take()
     }
 }
 
@@ -362,6 +377,9 @@ impl<P, E> Future for Answer<P, E> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let Poll::Ready(outcome) = Pin::new(&mut self.outcome).poll(cx) {
+            if let Some(waiter) = self.waiter.take() {
+                waiter.answered();
+            }
             return Poll::Ready(outcome);
         }
         let Some(deadline) = &mut self.deadline else {

@@ -64,7 +64,11 @@ pub(super) fn shed_overdue<Req, C: Coalesce<Req>, P, E>(
     let retry_after = queue
         .drain_time()
         .max(queue.batch_time(rules.kind(partition)));
-    let reason = ShedReason::QueueWait;
+    let reason = if queue.is_patient(rules.kind(partition)) {
+        ShedReason::Deadline
+    } else {
+        ShedReason::QueueWait
+    };
     let (mut shed, mut cancelled, mut expired) = (0, 0, 0);
     for Held {
         entry,

@@ -182,6 +182,11 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
         }
     }
 
+    /// A caller of this `kind` who sent no deadline has given up.
+    pub fn on_left(&mut self, kind: usize, waited: Duration) {
+        self.queue.leavers(kind).add(waited);
+    }
+
     /// A batch has ended.
     pub fn finish(
         &mut self,

@@ -1,0 +1,74 @@
+//! The first pass of a poll: it takes out the calls that will not be sent, and finds overload. PURE.
+
+use std::{hash::Hash, time::Instant};
+
+use super::{Next, Scheduler, Windowing};
+use crate::batch::{
+    Caller, Held,
+    settings::{after, earlier},
+};
+
+impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
+    pub(super) fn prune(
+        &mut self,
+        now: Instant,
+        rules: &impl Windowing<K, T>,
+        next: &mut Next<K, T>,
+    ) {
+        for (partition, window) in self.windows.iter_mut() {
+            let Some(oldest) = window.oldest() else {
+                continue;
+            };
+            let class = self
+                .classes
+                .entry(self.limit.class_of(window.kind))
+                .or_default();
+            let method = rules.kind(partition);
+            let is_patient = self.queue.is_patient(method);
+            let waited = window.waits();
+            let mut gone = Vec::new();
+
+            window.is_late = false;
+            // Other algorithms refuse calls on arrival, so that none waits until it is late.
+            if (is_patient || class.limit.pacing.is_some()) && class.is_backlogged(window) {
+                let lateness = class.lateness.entry(method).or_default();
+                window.is_late = window.front().is_some_and(|held| lateness.judge(now, held));
+                gone = window.take_lost(|held: &Held<T>| {
+                    rules.caller(&held.entry, now) == Caller::Left
+                        || is_patient && lateness.is_hopeless(now, held)
+                });
+                if !gone.is_empty() {
+                    window.is_late = window.front().is_some_and(|held| lateness.judge(now, held));
+                }
+            }
+
+            let max_wait = self.queue.longest_wait(method, rules.max_wait(partition));
+            let since = window.cadence.blocked_since(now, oldest);
+            let overdue_at = |arrived: Instant, swept: Option<Instant>| {
+                let at = class.pace.overdue_at(since.max(arrived), max_wait);
+                swept.map_or(at, |swept| at.max(after(swept, max_wait)))
+            };
+            if overdue_at(oldest, window.swept) <= now {
+                if is_patient {
+                    window.swept = Some(now);
+                    gone.extend(window.abandoned(now, |entry| rules.caller(entry, now)));
+                } else {
+                    gone.extend(window.overdue(now, max_wait));
+                }
+            }
+            next.timer = earlier(
+                next.timer,
+                window
+                    .oldest()
+                    .map(|oldest| overdue_at(oldest, window.swept)),
+            );
+            if !gone.is_empty() {
+                self.queue.dequeued(method, waited - window.waits());
+                next.overdue.push((partition.clone(), gone));
+            }
+        }
+        if !next.overdue.is_empty() {
+            self.windows.taken();
+        }
+    }
+}
