@@ -321,6 +321,20 @@ impl Permit {
         state.limiter.answered(now, sent, outcome);
         state.wake_first();
     }
+
+    /// The batch goes on without its permit, and its callers still wait.
+    #[doc(hidden)]
+    pub fn hung(self, now: Instant) {
+        // A rule that paces batches takes a timeout for callers who gave up. This may be a long poll.
+        let is_paced =
+            |shared: &Arc<SharedLimiter>| shared.with(|limiter| limiter.rule().pacing().is_some());
+        let outcome = if self.shared.as_ref().is_some_and(is_paced) {
+            Outcome::Failed
+        } else {
+            Outcome::TimedOut
+        };
+        self.answered(now, outcome);
+    }
 }
 
 impl Drop for Permit {

@@ -410,7 +410,7 @@ where
         if limited.hung.as_ref().is_some_and(Hung::take)
             && let Some(permit) = limited.permit.take()
         {
-            permit.answered(now(), Outcome::TimedOut);
+            permit.hung(now());
         }
         let result = ready!(polled);
         if let Some(permit) = limited.permit.take() {
