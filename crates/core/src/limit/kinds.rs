@@ -148,6 +148,7 @@ impl Kinds {
         now: Instant,
         rtt: Duration,
         outcome: Outcome,
+        may_have_queued: bool,
     ) -> Outcome {
         let method = self.methods.entry(kind.first_class()).or_default();
         if outcome == Outcome::Exhausted && method.is_over_quota(kind, now) {
@@ -166,7 +167,8 @@ impl Kinds {
         }
         if self.sorting.tier_of(kind) == tier {
             let next = method.judge(kind, tier, now, rtt);
-            if next != tier {
+            // In one queue, latencies differ with its length, and say nothing of partitions.
+            if next < tier || next > tier && !may_have_queued {
                 Arc::make_mut(&mut self.sorting.0).insert(kind, next);
             }
         }
@@ -251,7 +253,13 @@ mod tests {
 
     fn reply(kinds: &mut Kinds, kind: Kind, millis: u64, outcome: Outcome) -> Outcome {
         let rtt = Duration::from_millis(millis);
-        kinds.learn((kind, class_of(kinds, kind)), Instant::now(), rtt, outcome)
+        kinds.learn(
+            (kind, class_of(kinds, kind)),
+            Instant::now(),
+            rtt,
+            outcome,
+            false,
+        )
     }
 
     #[test]
