@@ -19,7 +19,7 @@ pub struct BatchTimeout {
     pub(crate) after: Duration,
     /// It applies only to callers without a deadline.
     pub keeps_deadlines: bool,
-    /// It applies to no caller. A batch only gives up its permit then.
+    /// It applies to no caller. A batch without a deadline only gives up its permit then.
     pub invents_no_deadline: bool,
 }
 
@@ -74,7 +74,7 @@ impl BatchTimeout {
         let abandoned = async {
             let all = 0..batch.requests.len();
             sleep(self.after).await;
-            if self.invents_no_deadline {
+            if self.is_endless(batch) {
                 batch.handed_over.on_hung();
             }
             sleep(self.after).await;
