@@ -193,7 +193,11 @@ impl Assembly {
             // Only endpoints admit single calls, and they have one lane.
             if matches!(policy.upstream, Upstream::Remote { .. }) {
                 let (lane, timeout) = ((&lane.limit, batched.queue()), policy.batch_timeout);
-                admission = Some(Admission::new(&routes, lane, timeout, &self.limited_calls));
+                // A fixed limit states the server's room. Under any other, long polls would use it up.
+                let is_fixed = policy.limit.algorithm == ferry_layers::limit::Algorithm::Fixed;
+                let own = Admission::new(&routes, lane, timeout, &self.limited_calls);
+                admission =
+                    Some(own.holding_until_deadline(is_fixed && policy.invents_no_deadline()));
             }
             batched
         });

@@ -53,6 +53,10 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
                 "single calls wait for the limit: {wait} at most, up to {bytes} in all; priority {priority}"
             ),
         );
+        step(
+            limited.is_serial,
+            "the server is serial, so that limit starts at its floor",
+        );
     }
     step(
         spec.takes_batches,

@@ -14,6 +14,10 @@ pub(super) static LIMITED: Keys = Keys::new(&[
         .example("{max_wait: 5s}")
         .help("How much may wait, and for how long."),
     PRIORITY,
+    key("serial", Flag).default("false").example("true").help(
+        "The server handles these calls one at a time, as a Raft group may. The limit then starts at \
+         limit.min and rises with the replies, instead of admitting limit.max until it sees a queue.",
+    ),
 ]);
 
 static LIMITED_QUEUE: Keys = Keys::new(&[MAX_WAIT, MAX_BYTES]);
@@ -29,6 +33,8 @@ pub struct Limited {
     pub priority: u8,
     /// Its calls wait as long as their callers do.
     pub is_patient: bool,
+    /// `serial`.
+    pub is_serial: bool,
 }
 
 /// Reads the list, with each item's place.
@@ -42,6 +48,7 @@ pub(super) fn read(
         let is_patient = defaults.waits_for_caller && section.node("max_wait").is_none();
         let queue = queue(&section, found);
         let priority = priority(item, found);
+        let is_serial = item.flag("serial", found);
         let At { value, at } = item.text("selector", found)?;
         let path = format!("/{value}");
         let value = Limited {
@@ -49,6 +56,7 @@ pub(super) fn read(
             queue,
             priority,
             is_patient,
+            is_serial,
         };
         Some(At { value, at })
     })

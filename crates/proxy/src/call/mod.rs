@@ -12,7 +12,7 @@ mod reply;
 pub(crate) mod rpc_status;
 pub mod status;
 mod submit;
-pub(crate) mod unloaded;
+pub(crate) mod usual_time;
 
 use std::{
     hash::{BuildHasher, RandomState},

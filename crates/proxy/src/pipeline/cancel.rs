@@ -2,26 +2,13 @@
 //!
 //! Some servers work on regardless, so the batch keeps its permit for as long as one usually takes.
 
-use std::{sync::Mutex, time::Duration};
+use std::time::Duration;
 
-use ferry_layers::{batch::Batch, clock::now, lock::lock};
+use ferry_layers::{batch::Batch, clock::now};
 use tonic::Status;
 
 use super::timeout::unanswered;
-use crate::call::{
-    Call,
-    unloaded::{FIRST_GUESS, UnloadedLatency},
-};
-
-/// The newest latency is one part in so many of the average.
-const SMOOTHING: u32 = 4;
-
-/// How long the batches of one method usually take.
-#[derive(Debug, Default)]
-pub(super) struct UsualTime {
-    mean: Mutex<Option<Duration>>,
-    unloaded: UnloadedLatency,
-}
+use crate::call::{Call, usual_time::UsualTime};
 
 impl UsualTime {
     /// The `answer` to `batch`, which is dropped if nobody waits for it. This then ends after the
@@ -41,33 +28,25 @@ impl UsualTime {
         };
         let took = now() - began;
         if let Some(answer) = answer {
-            return answer.inspect(|_| {
-                self.learn(took);
-                self.unloaded.learn(took);
-            });
+            return answer.inspect(|_| self.on_answer(took));
         }
         let cancelled = Status::cancelled("all callers of the batch have left");
         if batch.handed_over.at().is_none() {
             return Err(cancelled);
         }
-        let usual = lock(&self.mean).unwrap_or(FIRST_GUESS);
+        let usual = self.mean();
         // One that has outlasted the usual time shows that the upstream has become slower.
         let lasts = if took < usual {
             usual
         } else {
-            self.learn(2 * took);
+            self.add_to_mean(2 * took);
             2 * took
         };
-        let is_timeout = self.unloaded.is_outlasted(took);
+        let is_timeout = self.is_outlasted(took);
         tokio::time::sleep((lasts - took).min(timeout)).await;
         if is_timeout || batch.deadline.is_some_and(|at| at <= now()) {
             return Err(unanswered());
         }
         Err(cancelled)
-    }
-
-    fn learn(&self, took: Duration) {
-        let mut usual = lock(&self.mean);
-        *usual = Some(usual.map_or(took, |it| (it * (SMOOTHING - 1) + took) / SMOOTHING));
     }
 }

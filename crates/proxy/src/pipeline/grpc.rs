@@ -19,7 +19,6 @@ use tonic::{Code, Status};
 use tower::{Layer as _, service_fn};
 
 use super::{
-    cancel::UsualTime,
     deliver::{Delivery, Sending, reply_bound},
     model_config, probe,
     prune::Pruned,
@@ -35,6 +34,7 @@ use crate::{
         BatchMethod, BatchReply, Batches, Call, Failure,
         codes::{Topic, is_denied},
         fingerprint, is_from_upstream, own_metadata,
+        usual_time::UsualTime,
     },
     memory,
     telemetry::{OwnMetadata, TRACEPARENT},

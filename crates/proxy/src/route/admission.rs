@@ -7,7 +7,6 @@
 use std::{
     future::poll_fn,
     num::NonZeroU32,
-    pin::Pin,
     sync::{Arc, Mutex},
     task::Poll,
     time::{Duration, Instant},
@@ -15,32 +14,26 @@ use std::{
 
 use ferry_layers::{
     batch::{
-        Answer, Batch, BatchError, BatchLayer, Batcher, Coalesce, Queue, QueueSettings, Weight,
+        Batch, BatchError, BatchLayer, Batcher, Coalesce, Queue, QueueSettings, Waiter, Weight,
         WindowSettings,
     },
     clock::now,
-    limit::{Classify as _, Kind, LimitLayer, Load, Patience, Permit},
+    limit::{Kind, LimitLayer, Load, Patience},
     lock::lock,
     wire::Piece,
 };
 use ferry_policy::{Limited, Routes};
 use futures_util::FutureExt as _;
-use http::Response;
 use prometheus::{IntCounter, IntCounterVec};
-use tokio::{
-    sync::oneshot,
-    time::{timeout, timeout_at},
-};
+use tokio::{sync::oneshot, time::timeout_at};
 use tonic::{Code, Status};
 use tower::ServiceBuilder;
 
-use super::caller::Caller;
-use crate::{
-    call::{ByStatus, codes::Topic, unloaded::UnloadedLatency},
-    http2::field,
-    pipeline::Partition,
-    upstream::RemoteClient,
+use super::{
+    caller::Caller,
+    turn::{End, Holder, Turn, result_of},
 };
+use crate::{call::ByStatus, pipeline::Partition, upstream::RemoteClient};
 
 /// The limit and the queue of one upstream.
 #[derive(Clone, Debug)]
@@ -52,6 +45,8 @@ pub struct Admission {
     tickets: Batcher<Ticket, Methods, (), Status>,
     /// How long a call may hold its permit.
     timeout: Duration,
+    /// A call with a later deadline holds it until then.
+    holds_until_deadline: bool,
 }
 
 #[derive(Debug)]
@@ -75,7 +70,7 @@ pub(crate) struct Ticket {
     bytes: usize,
     deadline: Option<Instant>,
     /// Gives the caller its turn, and with it the way to report the upstream's status.
-    turn: Mutex<Option<oneshot::Sender<oneshot::Sender<Code>>>>,
+    turn: Mutex<Option<oneshot::Sender<oneshot::Sender<End>>>>,
 }
 
 impl Ticket {
@@ -92,27 +87,6 @@ impl Ticket {
             turn: Mutex::default(),
         }
     }
-}
-
-/// A call's permit. If it is dropped, the call counts as cancelled, or as timed out if it has
-/// outlasted its deadline or the unloaded latency.
-pub(crate) struct Turn {
-    holder: Option<Holder>,
-    deadline: Option<Instant>,
-    timeout: Duration,
-    sent: Option<Sent>,
-}
-
-/// When a call was sent, and what its method takes.
-struct Sent {
-    at: Instant,
-    unloaded: Arc<UnloadedLatency>,
-}
-
-enum Holder {
-    Own(Permit),
-    /// The ticket's batch holds it until it is told the call's status.
-    Ticket(oneshot::Sender<Code>, Box<Answer<(), Status>>),
 }
 
 /// A call as the limit sees it: its entries, its deadline and its kind.
@@ -142,8 +116,11 @@ impl Admission {
         let methods = Arc::new(Methods(counted.collect()));
         let priorities = methods.0.iter().map(|(method, _)| method.priority);
         let patient = methods.0.iter().map(|(method, _)| method.is_patient);
+        let serial = methods.0.iter().map(|(method, _)| method.is_serial);
         let batch = BatchLayer::new(Arc::clone(&methods))
             .beside(queue)
+            // The limit opens for neither.
+            .with_cheap_entries(serial.collect())
             .with_patient_kinds(patient.collect());
         let tickets = ServiceBuilder::new()
             .layer(batch.with_priorities(priorities.collect()))
@@ -155,6 +132,16 @@ impl Admission {
             methods,
             tickets,
             timeout,
+            holds_until_deadline: false,
+        }
+    }
+
+    /// Sets whether a slow call keeps its permit beyond the timeout, until its deadline.
+    #[must_use]
+    pub fn holding_until_deadline(self, holds_until_deadline: bool) -> Self {
+        Self {
+            holds_until_deadline,
+            ..self
         }
     }
 
@@ -186,29 +173,37 @@ impl Admission {
         let (identity, host) = (caller.identity.as_deref(), caller.authority.clone());
         let partition = Partition::of(method, 0, identity, host, piece.partition().clone());
         let kind = self.queue.limit_kind(method, &partition);
-        self.take_free(&Lone(piece.entries(), deadline, kind))
+        self.take_free(&Lone(piece.entries(), deadline, kind), &self.queue, method)
     }
 
     /// The same for a call of a limited method.
     pub(super) fn take_for(&self, ticket: &Ticket) -> Option<Turn> {
         let partition = self.methods.partition(ticket);
         let kind = self.tickets.queue().limit_kind(ticket.method, &partition);
-        self.take_free(&Lone(1, ticket.deadline, kind))
-            .inspect(|_| self.methods.0[ticket.method].1.sent.inc())
+        self.take_free(
+            &Lone(1, ticket.deadline, kind),
+            self.tickets.queue(),
+            ticket.method,
+        )
+        .inspect(|_| self.methods.0[ticket.method].1.sent.inc())
     }
 
-    fn take_free(&self, call: &Lone) -> Option<Turn> {
+    /// `method` is the call's index in `queue`.
+    fn take_free(&self, call: &Lone, queue: &Queue, method: usize) -> Option<Turn> {
         (self.queue.entries() == 0).then_some(())?;
-        Some(self.turn(Holder::Own(self.limit.try_unmerged(call)?), call.1))
+        let holder = Holder::Own(self.limit.try_unmerged(call)?);
+        let waiter = call.1.is_none().then(|| queue.waiter(method, now()));
+        Some(self.turn(holder, waiter, call.1))
     }
 
-    const fn turn(&self, holder: Holder, deadline: Option<Instant>) -> Turn {
-        Turn {
-            holder: Some(holder),
-            deadline,
-            timeout: self.timeout,
-            sent: None,
+    fn turn(&self, holder: Holder, waiter: Option<Waiter>, deadline: Option<Instant>) -> Turn {
+        let mut timeout = self.timeout;
+        if self.holds_until_deadline
+            && let Some(deadline) = deadline
+        {
+            timeout = timeout.max(deadline.saturating_duration_since(now()));
         }
+        Turn::new(holder, waiter, deadline, timeout)
     }
 
     /// Queues `ticket` until its call may be sent, also through outages of an `awaited` upstream.
@@ -229,7 +224,9 @@ impl Admission {
             }
             match self.submit(ticket).await {
                 Ok(_) | Err(BatchError::Shed { .. }) if awaited.is_some_and(is_down) => {}
-                turn => break turn.map(|holder| self.turn(holder, ticket.deadline)),
+                turn => {
+                    break turn.map(|(holder, waiter)| self.turn(holder, waiter, ticket.deadline));
+                }
             }
         };
         count.0 = match &turn {
@@ -256,7 +253,10 @@ impl Admission {
         Ok(())
     }
 
-    fn submit(&self, ticket: &Ticket) -> impl Future<Output = Result<Holder, BatchError<Status>>> {
+    fn submit(
+        &self,
+        ticket: &Ticket,
+    ) -> impl Future<Output = Result<(Holder, Option<Waiter>), BatchError<Status>>> {
         let (turn, granted) = oneshot::channel();
         let turn = Mutex::new(Some(turn));
         let mut waits = Some(self.tickets.submit(Ticket { turn, ..*ticket }));
@@ -268,7 +268,8 @@ impl Admission {
                 return Poll::Ready(Err(ended.err().unwrap_or(BatchError::Unanswered)));
             }
             if let Poll::Ready(Ok(status)) = granted.poll_unpin(cx) {
-                return Poll::Ready(Ok(Holder::Ticket(status, Box::new(answer))));
+                let waiter = answer.take_waiter();
+                return Poll::Ready(Ok((Holder::Ticket(status, Box::new(answer)), waiter)));
             }
             waits = Some(answer);
             Poll::Pending
@@ -290,67 +291,17 @@ fn hold_permit(batch: &Batch<Ticket>) -> impl Future<Output = Result<Vec<()>, St
     if let Some(turn) = lock(&batch.requests[0].turn).take() {
         _ = turn.send(status);
     }
-    async move { result_of(answered.await.unwrap_or(Code::Cancelled)).map(|()| vec![()]) }
-}
-
-/// What the limit learns from a call's status. NOT_FOUND and its like measure the work as OK does.
-fn result_of(code: Code) -> Result<(), Status> {
-    if Topic::of(code).is_transient() {
-        return Err(Status::new(code, ""));
-    }
-    Ok(())
-}
-
-impl Turn {
-    /// The call leaves now, to a method with this `unloaded` latency.
-    pub(super) fn sent(mut self, unloaded: &Arc<UnloadedLatency>) -> Self {
-        self.sent = Some(Sent {
-            at: now(),
-            unloaded: Arc::clone(unloaded),
-        });
-        self
-    }
-
-    /// Holds the permit until the `response` begins, or for the timeout. The call then goes on
-    /// without one.
-    pub(super) async fn during<B>(
-        mut self,
-        mut response: Pin<&mut impl Future<Output = Response<B>>>,
-    ) -> Response<B> {
-        let Ok(response) = timeout(self.timeout, &mut response).await else {
-            self.end(Code::DeadlineExceeded);
-            return response.await;
-        };
-        let code = field(response.headers(), &Status::GRPC_STATUS);
-        self.end(code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes())));
-        response
-    }
-
-    fn end(&mut self, code: Code) {
-        let now = now();
-        if let (Code::Ok, Some(sent)) = (code, &self.sent) {
-            sent.unloaded.learn(now - sent.at);
-        }
-        match self.holder.take() {
-            Some(Holder::Own(permit)) => permit.answered(now, ByStatus.classify(&result_of(code))),
-            Some(Holder::Ticket(status, _waits)) => _ = status.send(code),
-            None => {}
-        }
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        if self.holder.is_some() {
-            let is_outlasted = |sent: &Sent| sent.unloaded.is_outlasted(now() - sent.at);
-            let is_late = self.deadline.is_some_and(|at| at <= now())
-                || self.sent.as_ref().is_some_and(is_outlasted);
-            self.end(if is_late {
+    let handed_over = batch.handed_over.clone();
+    async move {
+        let code = match answered.await {
+            Ok(End::Status(code)) => code,
+            Ok(End::Hung) => {
+                handed_over.on_hung();
                 Code::DeadlineExceeded
-            } else {
-                Code::Cancelled
-            });
-        }
+            }
+            Err(_) => Code::Cancelled,
+        };
+        result_of(code).map(|()| vec![()])
     }
 }
 

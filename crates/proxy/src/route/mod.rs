@@ -9,5 +9,6 @@ pub(crate) mod missed;
 pub mod router;
 pub(crate) mod single;
 pub(crate) mod table;
+mod turn;
 
 pub use admission::Admission;

@@ -10,10 +10,7 @@ use http::{Request, Response};
 use http_body::Body;
 use tonic::Status;
 
-use super::{
-    admission::{Ticket, Turn},
-    table::MethodRoute,
-};
+use super::{admission::Ticket, table::MethodRoute, turn::Turn};
 use crate::{
     clients::ClientConnection,
     forward::{ForwardedBody, OnLost, Sending},
@@ -104,7 +101,7 @@ impl MethodRoute {
         };
         // A stream may be silent for long, and must not keep the queue of an old policy alive.
         let to = Arc::clone(&self.to);
-        let turn = turn.map(|turn| turn.sent(&self.unloaded));
+        let turn = turn.map(|turn| turn.sent(&self.usual_time));
         drop(self);
         let response = std::pin::pin!(to.forward(request, sending, from));
         match turn {

@@ -9,7 +9,7 @@ use prometheus::IntCounter;
 use super::{Admission, inspect, missed::MissedBatches, router::Router};
 use crate::{
     breaker::Breakers,
-    call::{status::ShedAnswer, unloaded::UnloadedLatency},
+    call::{status::ShedAnswer, usual_time::UsualTime},
     forward::Forwarder,
     pipeline::Sampler,
 };
@@ -24,7 +24,7 @@ pub(crate) struct MethodRoute {
     pub(crate) admission: Option<Admission>,
     pub(super) limited: Option<usize>,
     /// That of the single calls which take a permit.
-    pub(super) unloaded: Arc<UnloadedLatency>,
+    pub(super) usual_time: Arc<UsualTime>,
     /// Whether its calls may merge now, and what audits them if they are observed.
     pub(crate) breakers: Option<Arc<Breakers>>,
     pub(crate) sampler: Option<Arc<Sampler>>,
@@ -91,7 +91,7 @@ impl Table {
                 admission: router.admission.clone(),
                 limited: router.admission.as_ref().and_then(|it| it.place_of(key)),
                 missed: MissedBatches::default(),
-                unloaded: Arc::default(),
+                usual_time: Arc::default(),
                 failures: validator.map(|it| it.failures.clone()),
             };
             (Box::<str>::from(key), Arc::new(route))
