@@ -62,6 +62,7 @@ fn most_drawn_fleets_are_good_and_few_collapse() {
         (Row::Crowded, 17),
         (Row::Slow, 10),
         (Row::Added, 12),
+        (Row::Unmerged, 12),
     ] {
         let drawn = scoreboard::draw(row, 1..21, 1);
         let score = scoreboard::score(&drawn, Some(&|| anchors::limiter("little")), 1);

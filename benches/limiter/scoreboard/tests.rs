@@ -1,0 +1,79 @@
+//! Single scenarios in which the default rule must keep its promises.
+
+use super::*;
+
+/// What each load of the scenario in this YAML sees.
+fn seen(yaml: &str) -> Vec<Seen> {
+    let path = Path::Sidecars {
+        limiter: &|| anchors::limiter("little"),
+        max_wait: None,
+    };
+    seen_by_load(&serde_yaml::from_str(yaml).unwrap(), path, 1)
+}
+
+#[test]
+fn a_storm_that_direct_callers_sit_out_fails_no_call() {
+    for untold in [false, true] {
+        let seen = seen(&format!(
+            "{{seconds: 10, upstream: {{workers: 1}}, \
+             loads: [{{limited: true, rate: 54, fixed_ms: 25, deadline_s: 5, untold: {untold}}}]}}"
+        ));
+        assert_eq!(seen[0].failed, 0.0, "{untold}");
+    }
+}
+
+#[test]
+fn lasting_overload_wastes_little_work() {
+    for calls in [
+        "limited: true",
+        "limited: true, tenants: 20",
+        "tenants: 1000000",
+    ] {
+        for (rate, untold) in [(50, false), (50, true), (120, false), (120, true)] {
+            let seen = seen(&format!(
+                "{{seconds: 40, identities: true, upstream: {{workers: 1, finishes: true}}, \
+                 loads: [{{{calls}, rate: {rate}, fixed_ms: 25, deadline_s: 2, untold: {untold}}}]}}"
+            ));
+            assert!(
+                seen[0].goodput > 37.0,
+                "{calls}, {rate}, {untold}: {seen:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_server_that_answers_nobody_gets_less() {
+    for (is_declared, goodput) in [(false, 12.0), (true, 19.0)] {
+        let seen = seen(&format!(
+            "{{seconds: 28, cheap_entries: {is_declared}, \
+             upstream: {{workers: 1, finishes: true, answers_when_idle: true}}, \
+             loads: [{{limited: true, rate: 40, fixed_ms: 50, deadline_s: 5, untold: true}}]}}"
+        ));
+        assert!(seen[0].goodput > goodput, "{is_declared}: {seen:?}");
+    }
+}
+
+#[test]
+fn a_flood_loses_only_its_own_calls() {
+    let seen = seen(
+        "{identities: true, upstream: {workers: 1}, loads: [\
+         {limited: true, rate: 200, fixed_ms: 25, untold: true}, \
+         {limited: true, tenant: 1, callers: 10, fixed_ms: 25, untold: true}, \
+         {limited: true, tenant: 2, rate: 3, fixed_ms: 25, untold: true}]}",
+    );
+    assert!(seen[0].failed > 0.5);
+    assert_eq!((seen[1].failed, seen[2].failed), (0.0, 0.0));
+}
+
+#[test]
+fn callers_who_leave_early_starve_nobody() {
+    for leave_s in [0.1, 1.0, 1.5] {
+        let seen = seen(&format!(
+            "{{seconds: 30, upstream: {{workers: 1}}, loads: [\
+             {{limited: true, callers: 50, fixed_ms: 25, deadline_s: 3, untold: true}}, \
+             {{limited: true, rate: 30, fixed_ms: 25, deadline_s: {leave_s:?}, untold: true}}]}}"
+        ));
+        assert_eq!(seen[0].failed, 0.0, "{leave_s}");
+    }
+}
