@@ -89,6 +89,7 @@ async fn upstream(batch: fn(&[String]) -> Answer) -> (SocketAddr, Seen) {
             let (messages, code, text) = match (&*method, &*names[0]) {
                 ("Get", "absent") => (Vec::new(), 5, "no such record"),
                 ("Get", "bad") => (Vec::new(), 3, "a bad name"),
+                ("Get", "odd") => (Vec::new(), 2000, "invalid"),
                 ("Get", name) => (vec![frame(&record(name))], 0, ""),
                 _ => batch(&names),
             };
@@ -214,7 +215,7 @@ async fn reads_whose_reply_is_too_large_go_in_smaller_batches_from_then_on() {
 
 #[tokio::test]
 async fn a_services_own_status_starts_a_bisection_and_reaches_its_caller_by_number() {
-    let (to, _) = upstream(|names| match names.contains(&"bad".into()) {
+    let (to, _) = upstream(|names| match names.contains(&"odd".into()) {
         true => (Vec::new(), 2000, "invalid"),
         false => listed(names),
     })
@@ -223,7 +224,7 @@ async fn a_services_own_status_starts_a_bisection_and_reaches_its_caller_by_numb
                 on_error: {atomic: true, bisect_codes: [2000]}";
     let sidecar = Sidecar::with_policy(&policy(to, 4, keys)).await;
     assert_eq!(
-        codes(&sidecar, &["a", "bad", "b", "c"]).await,
+        codes(&sidecar, &["a", "odd", "b", "c"]).await,
         [0, 2000, 0, 0]
     );
 }

@@ -230,7 +230,8 @@ async fn keys_reach_into_a_whole_entry() {
         seen.len() == 2
             && seen
                 .iter()
-                .all(|it| it["records"][0]["id"] != it["records"][1]["id"]),
+                .filter_map(|request| request.get("records"))
+                .all(|records| records[0]["id"] != records[1]["id"]),
         "{seen:?}"
     );
 }

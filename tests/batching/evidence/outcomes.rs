@@ -7,15 +7,16 @@ use super::*;
 const BISECTS: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ALREADY_EXISTS]}";
 const RETRIES: &str = "on_error: {retry: {on: [UNAVAILABLE, ABORTED], idempotent: true}}";
 
-/// Statuses, their outcome for a shared call, and for a lone call under each policy version.
-type Row = (
-    &'static str,
-    &'static str,
-    [&'static str; policies::VERSIONS.len()],
-);
+/// Statuses, and their outcomes for a shared and for a lone call.
+type Row = (&'static str, ByVersion, ByVersion);
+type ByVersion = [&'static str; policies::VERSIONS.len()];
 
 /// An entry causes it. A lone call whose own method has never succeeded is tried as a batch of one.
-const UNIMPLEMENTED_WRITE: Row = ("UNIMPLEMENTED", "shared once", ["own once", "own again"]);
+const UNIMPLEMENTED_WRITE: Row = (
+    "UNIMPLEMENTED",
+    ["shared once"; 2],
+    ["own once", "own again"],
+);
 
 /// What callers get: their `own` direct answers, all the same `shared` status, or `unknown`. Then how
 /// the upstream is called: `once`, `again` in the same way, or `singly` by the callers' own method in the
@@ -79,7 +80,7 @@ async fn check(name: &str, keys_of_method: &[&str], table: &[Row]) {
             for (status, shared, lone) in join_all(rows).await {
                 let row = table.iter().find(|row| row.0.contains(status));
                 let row = row.or(table.last()).unwrap();
-                if (&*shared, &*lone) != (row.1, row.2[column]) {
+                if (&*shared, &*lone) != (row.1[column], row.2[column]) {
                     wrong.push(format!("version {version}, {status}: {shared}, {lone}"));
                 }
             }
@@ -93,11 +94,11 @@ async fn a_write_is_sent_once() {
     let table = [
         (
             "ALREADY_EXISTS NOT_FOUND",
-            "unknown once",
-            ["own once", "own once"],
+            ["unknown once"; 2],
+            ["own once"; 2],
         ),
         UNIMPLEMENTED_WRITE,
-        ("", "shared once", ["own once", "own once"]),
+        ("", ["shared once"; 2], ["own once"; 2]),
     ];
     check("Create", &[CREATE, BY_POSITION], &table).await;
 }
@@ -107,12 +108,12 @@ async fn a_write_is_bisected_where_declared() {
     let table = [
         (
             "INVALID_ARGUMENT ALREADY_EXISTS",
-            "own again",
-            ["own once", "own once"],
+            ["own again", "own singly"],
+            ["own once"; 2],
         ),
-        ("NOT_FOUND", "unknown once", ["own once", "own once"]),
+        ("NOT_FOUND", ["unknown once"; 2], ["own once"; 2]),
         UNIMPLEMENTED_WRITE,
-        ("", "shared once", ["own once", "own once"]),
+        ("", ["shared once"; 2], ["own once"; 2]),
     ];
     check("Create", &[CREATE, BY_POSITION, BISECTS], &table).await;
 }
@@ -120,18 +121,14 @@ async fn a_write_is_bisected_where_declared() {
 #[tokio::test]
 async fn a_write_is_retried_where_declared() {
     let table = [
-        (
-            "UNAVAILABLE ABORTED",
-            "shared again",
-            ["own again", "own again"],
-        ),
+        ("UNAVAILABLE ABORTED", ["shared again"; 2], ["own again"; 2]),
         (
             "ALREADY_EXISTS NOT_FOUND",
-            "unknown once",
-            ["own once", "own once"],
+            ["unknown once"; 2],
+            ["own once"; 2],
         ),
         UNIMPLEMENTED_WRITE,
-        ("", "shared once", ["own once", "own once"]),
+        ("", ["shared once"; 2], ["own once"; 2]),
     ];
     check("Create", &[CREATE, BY_POSITION, RETRIES], &table).await;
 }
@@ -141,16 +138,20 @@ async fn a_read_finds_its_own_answer() {
     let table = [
         (
             "CANCELLED DEADLINE_EXCEEDED",
-            "shared once",
-            ["own once", "own once"],
+            ["shared once"; 2],
+            ["own once"; 2],
         ),
         (
             "UNAVAILABLE RESOURCE_EXHAUSTED",
-            "own again",
-            ["own once", "own once"],
+            ["own again"; 2],
+            ["own once"; 2],
         ),
-        ("UNIMPLEMENTED", "own singly", ["own singly", "own again"]),
-        ("", "own singly", ["own singly", "own once"]),
+        (
+            "UNIMPLEMENTED",
+            ["own singly"; 2],
+            ["own singly", "own again"],
+        ),
+        ("", ["own singly"; 2], ["own singly", "own once"]),
     ];
     check("Get", &[GET, BY_POSITION], &table).await;
 }
