@@ -69,7 +69,7 @@ impl Slow {
     /// The policy of a sidecar in front of it, with batches of at most `full_batch` entries.
     pub(crate) fn policy(&self, full_batch: u32) -> String {
         format!(
-            "version: 1\nlisten: [{{address: 127.0.0.1:0}}]\nadmin: off\n\
+            "version: 2\nlisten: [{{address: 127.0.0.1:0}}]\nadmin: off\n\
              upstream: {{endpoints: [http://{}]}}\nmethods:\n  \
              - selector: meta.service.mqtt.MqttService/CreateSession\n    \
              batched_field: sessions\n    lift:\n      from: OldCreateSession\n      \

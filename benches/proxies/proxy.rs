@@ -287,7 +287,7 @@ fn envoy(listen: SocketAddr, upstream: SocketAddr) -> String {
 
 fn ferry(listen: SocketAddr, upstream: SocketAddr, methods: &str) -> String {
     format!(
-        "version: 1
+        "version: 2
 listen: [{{address: {listen}}}]
 admin: off
 upstream: {{endpoints: [http://{upstream}]}}

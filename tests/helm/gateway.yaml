@@ -1,6 +1,6 @@
 # A gateway with TLS and every source of descriptors.
 policy: |
-  version: 1
+  version: 2
   listen:
     - address: 127.0.0.1:1229
       tls: {cert: /etc/ferry-secrets/gateway-tls/tls.crt, key: /etc/ferry-secrets/gateway-tls/tls.key}

@@ -21,7 +21,7 @@ from pathlib import Path
 HOST = "127.0.0.1"
 SLICE = 0.25
 CONNECTIONS, CALLERS = 16, 160
-POLICY = """version: 1
+POLICY = """version: 2
 listen: {listen}
 admin: "off"
 upstream: {{endpoints: ["http://{upstream}"]}}

@@ -17,7 +17,7 @@ package bench;
 service Sleeper { rpc Echo(Words) returns (Words); }
 message Words { repeated string words = 1; }
 """
-POLICY = """version: 1
+POLICY = """
 descriptors: [bench.proto]
 upstream: {endpoints: ["http://127.0.0.1:1"]}
 methods: [{selector: bench.Sleeper/Echo, batched_field: words, reply: {subresponse_field: words}}]
@@ -64,7 +64,7 @@ def main():
         with tempfile.TemporaryDirectory() as folder, upstream(*shape) as port:
             home = Path(folder)
             (home / "bench.proto").write_text(PROTO)
-            (home / "policy.yaml").write_text(POLICY)
+            (home / "policy.yaml").write_text(f"version: {harness.POLICY_VERSION}{POLICY}")
             with harness.Ferry(home, home / "policy.yaml", f"{harness.HOST}:{port}") as ferry:
                 legs = [measure(own, seconds) for own in (port, ferry.port)]
         cells = [f"{direct:.0f}, {through:.0f}" for direct, through in zip(*legs, strict=True)]

@@ -147,7 +147,7 @@ static_resources:
 def limited(home, upstream):
     address = f"{harness.HOST}:{upstream}"
     policy = {
-        "version": 1,
+        "version": harness.POLICY_VERSION,
         "upstream": {"endpoints": [f"http://{address}"]},
         "limited": [{"selector": WORK}],
     }

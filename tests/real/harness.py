@@ -21,6 +21,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 HOST = "127.0.0.1"
 SEED = int(os.environ.get("FERRY_REAL_SEED", "1"))
+# The version that `ferry init` writes.
+POLICY_VERSION = 2
 CALLERS = 32
 # Generous, because it only ends a run that is stuck.
 TIMEOUT_SECONDS = 120

@@ -160,7 +160,12 @@ def test_reload_fails_on_an_invalid_policy(shell):
 def test_reload_works_with_credentials(shell):
     keys = "/run/credentials/ferry.service"
     listen = {"address": "127.0.0.1:1229", "tls": {"cert": f"{keys}/crt", "key": f"{keys}/key"}}
-    policy = {"version": 1, "listen": listen, "upstream": "127.0.0.1:1228", "methods": []}
+    policy = {
+        "version": harness.POLICY_VERSION,
+        "listen": listen,
+        "upstream": "127.0.0.1:1228",
+        "methods": [],
+    }
     policy["admin"] = {"address": "127.0.0.1:9901", "token_file": f"{keys}/token"}
     shell(f"echo '{json.dumps(policy)}' >/etc/ferry/policy.yaml")
     shell("openssl req -x509 -subj /CN=ferry -newkey ed25519 -nodes -keyout /key -out /crt")

@@ -101,7 +101,8 @@ def test_a_shipped_policy_needs_only_endpoints(render, tmp_path, name):
     ],
 )
 def test_every_spelling_of_a_policy_starts(render, tmp_path, keys):
-    objects = render(f"--set-literal=policy=version: 1\nmethods: []\n{keys}")
+    policy = f"version: {harness.POLICY_VERSION}\nmethods: []\n{keys}"
+    objects = render(f"--set-literal=policy={policy}")
     shown = settings(objects, GATEWAY, tmp_path)
     assert all(address in shown for address in ("0.0.0.0:1229", "0.0.0.0:9901", "a:1"))
 

@@ -69,7 +69,7 @@ def ends(gem, tls, tmp_path_factory):
         upstream["endpoints"] = [f"https://{harness.HOST}:{far}"]
         upstream["tls"] = {"ca": str(keys / "ca.pem"), "server_name": NAME}
     policy = {
-        "version": 1,
+        "version": harness.POLICY_VERSION,
         "listen": [listen],
         "admin": {"address": f"{harness.HOST}:{admin}"},
         "upstream": upstream,

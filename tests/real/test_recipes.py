@@ -82,7 +82,7 @@ def test_a_recipe_has_no_warning(recipe, tmp_path):
     if first_selector(recipe).startswith("qdrant."):
         recipe = for_installed_qdrant(recipe)
     rules = {
-        "version": 1,
+        "version": harness.POLICY_VERSION,
         "upstream": {"endpoints": ["http://127.0.0.1:50051"]},
         "descriptors": descriptors(recipe, tmp_path),
     }

@@ -2,7 +2,7 @@ ferry:
   gateway: {enabled: false}
   sidecar: {enabled: true}
   policy: |
-    version: 1
+    version: 2
     upstream: {endpoints: ["http://orders:50051"]}
     descriptors: [orders.proto]
     methods:
