@@ -21,7 +21,7 @@ use tonic::Code;
 
 use crate::support::{
     client::{Line, grpc, messages},
-    described,
+    described, policies,
     process::Sidecar,
     served::patient,
 };
@@ -49,7 +49,6 @@ message Cancels { repeated string ids = 2; string why = 1; }
 message Cancelled { repeated string ids = 1; }
 "#;
 const POLICY: &str = "
-version: 1
 upstream: {endpoints: [http://ADDRESS], limit: {algorithm: fixed, max: 1}}
 descriptors: [PROTO]
 methods:
@@ -157,7 +156,7 @@ impl Shop {
             answer(method, asked, reply)
         };
         let address: SocketAddr = described::serve(&pool, "shop.Orders", serve).await;
-        let policy = POLICY.replace("ADDRESS", &address.to_string());
+        let policy = policies::newest(POLICY).replace("ADDRESS", &address.to_string());
         let policy = policy.replace("PROTO", &path.display().to_string());
         Self {
             pool,
@@ -258,7 +257,6 @@ message PublishResponse { repeated string message_ids = 1; }
 "#;
     fs::write(dir.path().join("pubsub.proto"), proto).expect("the directory takes a file");
     let text = "
-version: 1
 upstream: {endpoints: [http://127.0.0.1:1]}
 descriptors: [pubsub.proto]
 methods:
@@ -268,7 +266,7 @@ methods:
     reply: {subresponse_field: message_ids}
 ";
     let file = dir.path().join("policy.yaml");
-    fs::write(&file, text).expect("the directory takes a file");
+    fs::write(&file, policies::newest(text)).expect("the directory takes a file");
     let policy = Policy::read(&file).unwrap_or_else(|faults| panic!("{faults}"));
     let partition = |key: u8| {
         let message = Bytes::copy_from_slice(&[0x12, 3, 0x2a, 1, key]);

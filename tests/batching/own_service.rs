@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use crate::support::{
     admin,
     client::{CREATE, Line, grpc, messages, old_form, with},
-    described,
+    described, policies,
     process::Sidecar,
     served::{ANY, Served, patient, policy_file},
     until,
@@ -34,7 +34,6 @@ const MISSING: &str = "missing";
 
 const PROTO: &str = include_str!("../proto/orders.proto");
 const POLICY: &str = "\
-version: 1
 upstream: {endpoints: [http://127.0.0.1:50051]}
 descriptors: [orders.proto]
 methods:
@@ -128,7 +127,7 @@ async fn opened(proto: &str, policy: &str) -> (Shop, Sidecar, TempDir) {
 
 #[tokio::test]
 async fn concurrent_calls_test_a_guessed_key_although_none_waits() {
-    let policy = POLICY.replace("version: 1", "version: 2");
+    let policy = policies::newest(POLICY);
     let policy = policy.replace("50051]}", "50051], limit: {min: 64}}");
     let (shop, sidecar, _home) = opened(PROTO, &policy).await;
     let line = Line::open(sidecar.address).await;
@@ -144,7 +143,7 @@ async fn concurrent_calls_test_a_guessed_key_although_none_waits() {
 
 #[tokio::test]
 async fn an_error_of_an_entrys_own_is_its_callers_and_no_failure_of_its_batch() {
-    let (proto, policy) = (PROTO.to_owned(), POLICY.to_owned());
+    let (proto, policy) = (PROTO.to_owned(), policies::newest(POLICY));
     let status = "message Status { int32 code = 1; string message = 2; }\n";
     let proto = proto.replace(
         "uint64 number = 2;",
@@ -188,7 +187,7 @@ async fn an_error_of_an_entrys_own_is_its_callers_and_no_failure_of_its_batch() 
 
 #[tokio::test]
 async fn an_unknown_service_is_batched_by_a_policy_of_ten_lines() {
-    let (proto, policy) = (PROTO.to_owned(), POLICY.to_owned());
+    let (proto, policy) = (PROTO.to_owned(), policies::newest(POLICY));
     assert!(
         policy.lines().count() <= 10,
         "ten lines are promised:\n{policy}"

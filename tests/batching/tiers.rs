@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 use crate::support::{
     client::{CREATE, Call, Line, acknowledged, frame, grpc, messages, old_form, with},
-    described,
+    described, policies,
     process::{Sidecar, tier_policy},
     root,
     served::{ANY, Served, one_at_a_time, policy_file},
@@ -124,7 +124,8 @@ async fn each_caller_gets_its_own_answer() {
     .await;
     let policy = |entries: usize| {
         json!({
-            "version": 1, "listen": 0, "admin": 0, "upstream": server, "descriptors": proto,
+            "version": policies::NEWEST,
+            "listen": 0, "admin": 0, "upstream": server, "descriptors": proto,
             "methods": {
                 "selector": "people.v1.Users/GetUser", "call": "people.v1.Users/GetUsers", "read": true,
                 "batched_field": "user_ids", "lift": {"fields": {"user_id": "user_ids"}},

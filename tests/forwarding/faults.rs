@@ -471,8 +471,7 @@ async fn clients_that_end_their_calls_after_the_answers_keep_their_connection() 
     let nobody = Kept::port();
     end_their_calls_late(&Served::before(nobody.address).await).await;
     // Each call has two headers, so a guard refuses it at once.
-    let guards = "version: 1\nguards: {max_headers: 1}\n";
-    let strict = Served::before_with(upstream.address, "version: 1\n", guards).await;
+    let strict = Served::before_adding(upstream.address, "guards: {max_headers: 1}").await;
     end_their_calls_late(&strict).await;
 }
 

@@ -43,7 +43,7 @@ async fn asked(line: &Line, service: &str) -> Result<ServingStatus, Code> {
 }
 
 async fn own(upstream: std::net::SocketAddr) -> Served {
-    Served::before_with(upstream, "version: 1\n", "version: 1\nhealth: own\n").await
+    Served::before_adding(upstream, "health: own").await
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn who_watches_a_service_is_told_when_a_reload_has_made_it_known() {
     let file = home.path().join("policy.yaml");
     let write = |yaml: &str| std::fs::write(&file, yaml).expect("it is writable");
     let known = policy_file(ANY, ANY, &one_at_a_time(upstream.address));
-    let known = known.replacen("version: 1\n", "version: 1\nhealth: own\n", 1);
+    let known = format!("health: own\n{known}");
     let (before, _) = known.split_once("methods:").expect("it has methods");
     write(&format!("{before}methods: []\n"));
     let served = Served::of_file(&file).await;

@@ -6,6 +6,7 @@ use tonic::Code;
 use crate::support::{
     admin,
     client::{CREATE, Call, Line, acknowledged, batch_form, grpc, with},
+    policies,
     served::Served,
     until,
     upstream::{REMOVE, Upstream},
@@ -120,7 +121,7 @@ async fn streams_and_health_checks_do_not_wait_for_a_permit() {
 #[test]
 fn a_policy_needs_no_methods_and_refuses_what_cannot_wait() {
     let load = |upstream: &str, limited: &str| {
-        let yaml = format!("version: 1\nupstream: {{{upstream}}}\nlimited: [{limited}]");
+        let yaml = policies::newest(&format!("upstream: {{{upstream}}}\nlimited: [{limited}]"));
         ferry::policy::Policy::load(&yaml, std::path::Path::new("test.yaml"))
     };
     let (remote, one) = ("endpoints: [http://127.0.0.1:1]", "{selector: a.B/C}");

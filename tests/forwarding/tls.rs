@@ -21,6 +21,7 @@ use crate::support::{
     admin,
     authority::Authority,
     client::{CREATE, Line, acknowledged, batch_form, grpc, old_form},
+    policies,
     served::{METHODS, Served},
     soon, until,
     upstream::{REMOVE, Upstream},
@@ -32,8 +33,9 @@ const DRAINED_WITHIN: Duration = Duration::from_secs(20);
 
 /// A sidecar with these listeners in front of `upstream`; both are YAML.
 async fn served(listen: &str, upstream: &str) -> Served {
-    let yaml =
-        format!("version: 1\nlisten:\n{listen}\nadmin: off\nupstream:\n{upstream}\n{METHODS}");
+    let yaml = policies::newest(&format!(
+        "listen:\n{listen}\nadmin: off\nupstream:\n{upstream}\n{METHODS}"
+    ));
     Served::by(&yaml).await
 }
 
@@ -323,12 +325,12 @@ async fn when_ferrys_certificates_expire_is_known_before_anybody_calls() {
         authority.sign(name);
     }
     let [ca, cert, key] = ["ca.pem", "client.pem", "client.key"].map(|of| authority.path(of));
-    let yaml = format!(
-        "version: 1\nlisten:\n{}\nadmin: {{address: 127.0.0.1:0}}\nupstream:\n  \
+    let yaml = policies::newest(&format!(
+        "listen:\n{}\nadmin: {{address: 127.0.0.1:0}}\nupstream:\n  \
          endpoints: ['https://localhost:1']\n  tls: {{ca: {ca}, cert: {cert}, key: {key}}}\n\
          {METHODS}",
         over_tls(&authority),
-    );
+    ));
     let served = Served::by(&yaml).await;
     for name in ["server.pem", "client.pem"] {
         let file = format!("file=\"{}\"", authority.path(name));
@@ -401,10 +403,10 @@ async fn who_is_trusted_after_a_reload_is_who_its_file_names_and_nobody_else() {
     let write = |client_ca: &str| {
         let [cert, key] = ["server.pem", "server.key"].map(|name| old.path(name));
         let upstream = one_batch_at_a_time(&upstream);
-        let yaml = format!(
-            "version: 1\nlisten:\n  - address: 127.0.0.1:0\n    tls: {{cert: {cert}, key: {key}, \
+        let yaml = policies::newest(&format!(
+            "listen:\n  - address: 127.0.0.1:0\n    tls: {{cert: {cert}, key: {key}, \
              client_ca: {client_ca}}}\nadmin: off\nupstream:\n{upstream}\n{METHODS}"
-        );
+        ));
         fs::write(&path, yaml).expect("it is writable");
     };
     write(&old.path("ca.pem"));
@@ -444,11 +446,11 @@ async fn a_handshake_that_fails_is_counted_as_tls_and_a_probe_that_says_nothing_
     let (authority, stranger) = (Authority::new(), Authority::new());
     authority.sign("server");
     let upstream = Upstream::answering().await;
-    let yaml = format!(
-        "version: 1\nlisten:\n{}\nadmin: {{address: 127.0.0.1:0}}\nupstream:\n{}\n{METHODS}",
+    let yaml = policies::newest(&format!(
+        "listen:\n{}\nadmin: {{address: 127.0.0.1:0}}\nupstream:\n{}\n{METHODS}",
         over_tls(&authority),
         one_batch_at_a_time(&upstream),
-    );
+    ));
     let served = Served::by(&yaml).await;
     drop(TcpStream::connect(served.address()).await.expect("open"));
     stranger

@@ -12,7 +12,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::support::{admin, ports::Kept, process::Sidecar, soon, until};
+use crate::support::{admin, policies, ports::Kept, process::Sidecar, soon, until};
 
 /// Exit codes: the flags make no sense; or they do, but what they ask for cannot be done.
 const USAGE: i32 = 2;
@@ -74,11 +74,11 @@ impl Desk {
 
 /// A policy over an embedded group at `data_dir`, on ports of the system's choice.
 fn embedded(data_dir: &Path) -> String {
-    format!(
-        "version: 1\nlisten:\n  - address: 127.0.0.1:0\nadmin: {{address: 127.0.0.1:0}}\n\
+    policies::newest(&format!(
+        "listen:\n  - address: 127.0.0.1:0\nadmin: {{address: 127.0.0.1:0}}\n\
          upstream:\n  embedded: {{data_dir: {}}}\nmethods: []\n",
         data_dir.display()
-    )
+    ))
 }
 
 fn shipped(name: &str) -> String {
@@ -230,10 +230,10 @@ fn a_unix_socket_that_cannot_be_is_refused_with_what_would_help() {
         (long.as_str(), ["SUN_LEN", "choose a shorter path"]),
         ("no-folder/socket", ["No such file", "create its directory"]),
     ] {
-        let policy = format!(
-            "version: 1\nlisten:\n  - unix: {path}\n\
+        let policy = policies::newest(&format!(
+            "listen:\n  - unix: {path}\n\
              upstream: {{endpoints: [http://{at}]}}\nmethods: []\n"
-        );
+        ));
         desk.write("policy.yaml", &policy);
         let flags = ["proxy", "--policy", "policy.yaml"];
         desk.refuses(&flags, FAILED, &words);
@@ -245,10 +245,10 @@ fn fewer_descriptors_than_the_guards_let_connections_in_are_warned_of_at_the_sta
     let taken = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
     let address = taken.local_addr().expect("it is bound");
     let desk = Desk::new();
-    let policy = format!(
-        "version: 1\nlisten:\n  - address: {address}\nguards: {{max_connections: 5000}}\n\
+    let policy = policies::newest(&format!(
+        "listen:\n  - address: {address}\nguards: {{max_connections: 5000}}\n\
          upstream: {{endpoints: [http://127.0.0.1:1]}}\nmethods: []\n"
-    );
+    ));
     desk.write("policy.yaml", &policy);
     let mut bounded = Command::new("sh");
     bounded
@@ -274,9 +274,11 @@ fn fewer_descriptors_than_the_guards_let_connections_in_are_warned_of_at_the_sta
 fn a_machine_that_trusts_no_authority_is_named_as_the_reason_why_tls_fails() {
     let desk = Desk::new();
     // It ends soon, since it cannot listen there.
-    let policy = "version: 1\nlisten: [{unix: missing/ferry.sock}]\nadmin: off\n\
-                  upstream: {endpoints: ['https://localhost:1']}\nmethods: []\n";
-    desk.write("policy.yaml", policy);
+    let policy = policies::newest(
+        "listen: [{unix: missing/ferry.sock}]\nadmin: off\n\
+                  upstream: {endpoints: ['https://localhost:1']}\nmethods: []\n",
+    );
+    desk.write("policy.yaml", &policy);
     let output = Command::new(env!("CARGO_BIN_EXE_ferry"))
         .args(["proxy", "--policy", "policy.yaml"])
         .current_dir(desk.path("."))
@@ -419,7 +421,9 @@ fn whether_calls_would_go_round_is_judged_by_where_ferry_listens_in_the_end() {
     let desk = Desk::new();
     let at = |port: u16| {
         let endpoint = format!("http://127.0.0.1:{port}");
-        let policy = format!("version: 1\nupstream: {{endpoints: ['{endpoint}']}}\nmethods: []\n");
+        let policy = policies::newest(&format!(
+            "upstream: {{endpoints: ['{endpoint}']}}\nmethods: []\n"
+        ));
         let path = desk.write(&format!("{port}.yaml"), &policy);
         path.display().to_string()
     };

@@ -17,6 +17,7 @@ use crate::support::{
     WITHIN, admin,
     client::{CREATE, Call, Line, grpc, more, old_form},
     load::Loading,
+    policies,
     process::Sidecar,
     served::{self, Served},
     signal, soon, until,
@@ -99,9 +100,11 @@ fn home_of_groups() -> TempDir {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let node = "version: 1\ncluster: ferry\nnode: 1\ndata_dir: data\ngroups: 16\n\
                 listen: {address: \"127.0.0.1:0\"}\npeer: {address: \"127.0.0.1:0\"}\n";
-    let policy = "version: 1\nlisten: [{address: \"127.0.0.1:0\"}]\nadmin: off\n\
-                  upstream: {embedded: {data_dir: data, groups: 16}}\nmethods: []\n";
-    for (name, text) in [("node.yaml", node), ("policy.yaml", policy)] {
+    let policy = policies::newest(
+        "listen: [{address: \"127.0.0.1:0\"}]\nadmin: off\n\
+                  upstream: {embedded: {data_dir: data, groups: 16}}\nmethods: []\n",
+    );
+    for (name, text) in [("node.yaml", node), ("policy.yaml", &policy)] {
         fs::write(home.path().join(name), text).expect("the temporary directory is writable");
     }
     home
@@ -348,11 +351,11 @@ async fn a_drain_ends_no_dialogue_in_which_the_client_has_said_more_than_it_was_
 async fn a_unix_socket_is_open_to_all_who_reach_its_folder_whatever_the_umask() {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let (socket, policy) = (home.path().join("socket"), home.path().join("policy.yaml"));
-    let text = format!(
-        "version: 1\nlisten:\n  - unix: {}\nadmin: off\n\
+    let text = policies::newest(&format!(
+        "listen:\n  - unix: {}\nadmin: off\n\
          upstream: {{endpoints: [http://127.0.0.1:1]}}\nmethods: []\n",
         socket.display()
-    );
+    ));
     fs::write(&policy, text).expect("the temporary directory is writable");
     let mut process = Command::new("sh")
         .args(["-c", "umask 077; exec \"$0\" \"$@\""])

@@ -12,8 +12,8 @@ use tonic::Code;
 
 use self::users::{Reflection, Users};
 use crate::support::{
-    admin, authority::Authority, described, ports::Kept, process::Sidecar, root, served::Served,
-    soon, until,
+    admin, authority::Authority, described, policies, ports::Kept, process::Sidecar, root,
+    served::Served, soon, until,
 };
 
 const GETS: &str = r#"{"method": "GetUser", "request": {"userId": "c"}}
@@ -186,11 +186,11 @@ async fn init_reads_v1alpha_over_tls_with_a_header_that_it_does_not_print() {
     let authority = Authority::new();
     authority.sign("server");
     let [ca, cert, key] = ["ca.pem", "server.pem", "server.key"].map(|it| authority.path(it));
-    let terminator = Served::by(&format!(
-        "version: 1\nlisten: {{address: 0, tls: {{cert: {cert}, key: {key}}}}}\nadmin: 0\n\
+    let terminator = Served::by(&policies::newest(&format!(
+        "listen: {{address: 0, tls: {{cert: {cert}, key: {key}}}}}\nadmin: 0\n\
          upstream: {}\nmethods:",
         users.address
-    ))
+    )))
     .await;
     let flags = format!(
         "--upstream https://{} --ca {ca} --server-name localhost",
@@ -258,11 +258,11 @@ async fn a_proxy_forwards_until_reflection_answers_and_then_batches() {
 #[tokio::test]
 async fn a_policy_with_reflection_starts_while_its_upstream_is_away() {
     let nobody = Kept::port();
-    let yaml = format!(
-        "version: 1\nlisten: 0\nadmin: 0\nupstream: {}\ndescriptors: reflection\n\
+    let yaml = policies::newest(&format!(
+        "listen: 0\nadmin: 0\nupstream: {}\ndescriptors: reflection\n\
          methods: [{{selector: a.B/C, batched_field: all}}]",
         nobody.address
-    );
+    ));
     let served = Served::by(&yaml).await;
     let (_, plan) = admin::fetch(served.admin(), "/plan").await.unwrap();
     assert!(plan.contains(r#""pending":["a.B/C"]"#), "{plan}");
@@ -390,7 +390,10 @@ async fn check_takes_a_nodes_file_and_proxy_takes_config_and_a_log_level() {
         node.contains("c, as node 2") && node.contains("0.0.0.0:7"),
         "{node}"
     );
-    desk.write("policy.yaml", "version: 1\nupstream: ${TO}\nmethods:");
+    desk.write(
+        "policy.yaml",
+        &policies::newest("upstream: ${TO}\nmethods:"),
+    );
     let line = "proxy --config policy.yaml --log-level debug --print-config";
     let ran = desk.run(line, &[("TO", "db:5")]).await;
     assert!(

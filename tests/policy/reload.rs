@@ -21,6 +21,7 @@ use tonic::Code;
 use crate::support::{
     admin,
     client::{CREATE, Line, grpc, messages, more, old_form},
+    policies,
     process::Sidecar,
     served::{ANY, Served, one_at_a_time, policy_file},
     until,
@@ -98,7 +99,7 @@ async fn a_hundred_reloads_under_load_lose_nothing_and_send_and_answer_nothing_t
         let moved = file.with_window("max_entries: 7");
         let broken = round % 2 == 1;
         file.write(&match round % 8 {
-            1 => "version: 1\nlisten: [".to_owned(),
+            1 => policies::newest("listen: ["),
             3 => file.with_window("max_entires: 5"),
             5 => moved.replacen("127.0.0.1:0", "127.0.0.1:1", 1),
             7 => String::new(),

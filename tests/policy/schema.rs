@@ -4,6 +4,7 @@ use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
+use crate::support::policies;
 use crate::{services::python_client::python, support::root};
 
 /// The policy in `yaml` as JSON, with each value as the loader sees it. Older readers of
@@ -56,10 +57,10 @@ async fn every_ready_policy_is_one_by_the_schema_and_names_it_to_editors() {
 
 #[tokio::test]
 async fn a_policy_that_the_schema_refuses_is_told_where() {
-    let sound = as_json(
-        "version: 1\nupstream: {endpoints: [http://127.0.0.1:1]}\nmethods:\n  \
+    let sound = as_json(&policies::newest(
+        "upstream: {endpoints: [http://127.0.0.1:1]}\nmethods:\n  \
          - {selector: shop.Orders/Place, batched_field: orders, mode: off}\n",
-    );
+    ));
     let mut policies = vec![("sound".to_owned(), sound.clone())];
     let mut wrong = |at: &str, value: Value| {
         let mut policy = sound.clone();

@@ -9,6 +9,7 @@ use tonic::{Code, Status};
 
 use crate::support::{
     client::{Answer, Line, grpc, with},
+    policies,
     process::Sidecar,
     root, until,
     upstream::Upstream,
@@ -18,11 +19,14 @@ const PUT: &str = "/records.Records/Put";
 const OTHER: &str = "/records.Records/Get";
 
 fn policy(version: u8, to: SocketAddr, [upstream, method, more]: [&str; 3]) -> String {
-    format!(
-        "version: {version}\nupstream: {{endpoints: [http://{to}], {upstream}}}\ndescriptors: [{}]\n\
+    policies::of_version(
+        version,
+        &format!(
+            "upstream: {{endpoints: [http://{to}], {upstream}}}\ndescriptors: [{}]\n\
          methods: [{{selector: records.Records/Put, call: records.Records/PutAll, \
          batched_field: records, lift: {{fields: {{record: records}}}}, {method}}}]\n{more}",
-        root().join("tests/proto/records.proto").display()
+            root().join("tests/proto/records.proto").display()
+        ),
     )
 }
 
@@ -32,6 +36,13 @@ fn record() -> Bytes {
 
 async fn put(line: &Line, metadata: &[(&str, &str)]) -> Answer {
     line.ask(with(PUT, metadata), record()).await
+}
+
+#[test]
+fn the_fixture_knows_every_version() {
+    let schema = ferry::policy::schema();
+    let known = &schema["properties"]["version"]["enum"];
+    assert_eq!(*known, serde_json::json!(policies::VERSIONS));
 }
 
 #[tokio::test]

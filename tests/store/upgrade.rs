@@ -24,6 +24,7 @@ use crate::support::{
     client::{CREATE, Line, old_form, with},
     load::Loading,
     nodes::Nodes,
+    policies,
     process::Sidecar,
     root, until,
 };
@@ -115,11 +116,11 @@ async fn the_directories_and_backups_of_format_1_open_whole() {
                 ]);
                 Nodes::done(&restore.current_dir(home.path()).output().await.unwrap());
             }
-            let policy = format!(
-                "version: 1\nupstream: {{embedded: {{data_dir: {data_dir}, groups: {groups}}}}}\n\
+            let policy = policies::newest(&format!(
+                "upstream: {{embedded: {{data_dir: {data_dir}, groups: {groups}}}}}\n\
                  methods: [{{selector: {}, batched_field: entries, entry_key: [key]}}]\n",
                 "meta.service.common.MetaServiceService/Set"
-            );
+            ));
             let sidecar = Sidecar::with_policy_again(home, &policy).await;
             verify(sidecar.address).await;
         }

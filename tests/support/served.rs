@@ -10,7 +10,7 @@ use ferry::{
 };
 use tempfile::TempDir;
 
-use super::{WITHIN, admin, client::Line, until};
+use super::{WITHIN, admin, client::Line, policies, until};
 
 /// CreateSession as in both shipped policies, but patient: a call waits for as long as the
 /// test wants.
@@ -132,6 +132,12 @@ impl Served {
         Self::by(&yaml.replacen(from, to, 1)).await
     }
 
+    /// With the policy of [`Served::before`] and one more top-level `section`.
+    pub(crate) async fn before_adding(upstream: SocketAddr, section: &str) -> Self {
+        let yaml = policy_file(ANY, ANY, &one_at_a_time(upstream));
+        Self::by(&format!("{yaml}{section}\n")).await
+    }
+
     /// With the policy file at `path`, read as `ferry proxy --policy` reads it.
     pub(crate) async fn of_file(path: &Path) -> Self {
         Self::of_file_by(path, |policy| policy).await
@@ -194,10 +200,10 @@ pub(crate) fn one_at_a_time(upstream: SocketAddr) -> String {
 
 /// A whole policy file; `upstream` is the YAML of its upstream.
 pub(crate) fn policy_file(listen: SocketAddr, admin: SocketAddr, upstream: &str) -> String {
-    format!(
-        "version: 1\nlisten:\n  - address: {listen}\nadmin: {{address: {admin}}}\n\
+    policies::newest(&format!(
+        "listen:\n  - address: {listen}\nadmin: {{address: {admin}}}\n\
          upstream:\n{upstream}\n{METHODS}"
-    )
+    ))
 }
 
 /// A shipped policy, made as patient as [`METHODS`]: a machine that stands still for a

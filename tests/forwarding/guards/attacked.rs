@@ -16,8 +16,7 @@ const CALLS: usize = 10;
 
 /// A sidecar whose policy sets these guards.
 pub(super) async fn guarded(upstream: &Upstream, guards: &str) -> Served {
-    let with = format!("version: 1\nguards: {{{guards}}}\n");
-    Served::before_with(upstream.address, "version: 1\n", &with).await
+    Served::before_adding(upstream.address, &format!("guards: {{{guards}}}")).await
 }
 
 pub(super) async fn refused(served: &Served, reason: &str) -> f64 {

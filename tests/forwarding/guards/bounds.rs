@@ -359,7 +359,7 @@ async fn a_guard_that_a_reload_tightens_holds_for_the_next_connection() {
         answer.status().code()
     };
     assert_eq!(ask(&old).await, Code::Ok);
-    let tight = policy.replacen("version: 1", "version: 1\nguards: {max_headers: 3}", 1);
+    let tight = format!("{policy}guards: {{max_headers: 3}}\n");
     std::fs::write(&path, tight).expect("writable");
     let reload = served
         .stack

@@ -28,8 +28,7 @@ async fn sidecar(upstream: &Upstream, guards: &str) -> Sidecar {
         upstream.address
     );
     let policy = policy_file(ANY, ANY, &endpoint);
-    let with = format!("version: 1\nhealth: own\nguards: {{{guards}}}\n");
-    Sidecar::with_policy(&policy.replacen("version: 1\n", &with, 1)).await
+    Sidecar::with_policy(&format!("{policy}health: own\nguards: {{{guards}}}\n")).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

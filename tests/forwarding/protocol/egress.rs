@@ -16,7 +16,9 @@ use super::{
     echo::Echo,
     sidecar::{FORWARDED, Keys, LONE, PATIENT, Sidecar, assert_echo, assert_error, item, send},
 };
-use crate::support::{authority::Authority, described::compiled, ports::Kept, root, served::ANY};
+use crate::support::{
+    authority::Authority, described::compiled, policies, ports::Kept, root, served::ANY,
+};
 
 /// `me:p@ss`.
 const USER: &str = "me:p%40ss";
@@ -149,7 +151,9 @@ async fn the_environments_proxy_is_used_only_when_asked_for_and_the_error_says_s
     let upstream = format!("{{endpoints: ['{target}'], proxy: 'http://{USER}@{proxy}'}}");
     fs::write(
         &policy,
-        format!("version: 1\nupstream: {upstream}\ndescriptors: reflection\nmethods: []\n"),
+        policies::newest(&format!(
+            "upstream: {upstream}\ndescriptors: reflection\nmethods: []\n"
+        )),
     )
     .unwrap();
     let policy = policy.to_str().unwrap();

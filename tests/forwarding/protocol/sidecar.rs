@@ -16,11 +16,12 @@ use super::echo::CASE;
 use crate::support::{
     admin,
     client::{Answer, Call, Line, with},
+    policies,
     served::Served,
 };
 
 pub(super) const FORWARDED: &str = "/echo.Echo/Forwarded";
-/// Each call is a batch.
+/// Each call is a batch, which goes to [`MANY`] only under version 1 or `lone_call: batched`.
 pub(super) const LONE: &str = "/echo.Echo/Lone";
 /// A batch leaves when it has [`SHARERS`] calls, for which it waits as long as a policy allows.
 pub(super) const SHARED: &str = "/echo.Echo/Shared";
@@ -34,6 +35,7 @@ const POLICY: &str = "policy.yaml";
 /// What a test adds to the policy, as entries of YAML flow mappings.
 #[derive(Clone, Copy)]
 pub(super) struct Keys<'a> {
+    pub(super) version: u8,
     pub(super) listen: &'a str,
     /// Replaces the endpoint of the upstream, unless it is empty.
     pub(super) endpoints: &'a str,
@@ -49,6 +51,7 @@ pub(super) struct Keys<'a> {
 
 /// A stalled machine must not cause shedding or a timeout.
 pub(super) const PATIENT: Keys = Keys {
+    version: policies::NEWEST,
     listen: "{address: '127.0.0.1:0'}",
     endpoints: "",
     upstream: "batch_timeout: 100s",
@@ -88,9 +91,10 @@ impl Keys<'_> {
                 &path[1..]
             )
         });
-        format!(
-            "version: 1
-listen: [{listen}]
+        policies::of_version(
+            self.version,
+            &format!(
+                "listen: [{listen}]
 admin: {{address: '127.0.0.1:0'}}
 guards: {{{guards}}}
 upstream: {{endpoints: [{endpoints}], {upstream}}}
@@ -101,7 +105,8 @@ metadata:
 descriptors: [echo.proto]
 {more}
 methods:\n{}",
-            methods.concat()
+                methods.concat()
+            ),
         )
     }
 }

@@ -9,6 +9,7 @@ use ferry::{
 use serde_json::{Value, json};
 
 use super::{keep_current, table};
+use crate::support::policies;
 
 /// The schema of every key, by its path, such as `methods[].window.linger`.
 fn keys(schema: &Value) -> BTreeMap<String, &Value> {
@@ -170,7 +171,7 @@ fn the_node_page_is_current() {
 #[test]
 fn the_documented_defaults_of_a_policy_are_the_real_ones() {
     let remote = json!({
-        "version": 1,
+        "version": policies::NEWEST,
         "upstream": {"endpoints": ["http://127.0.0.1:1"]},
         "limited": [{"selector": "etcdserverpb.KV/Range"}],
         "methods": [{
@@ -195,7 +196,8 @@ fn the_documented_defaults_of_a_policy_are_the_real_ones() {
         "batched_field": "requests",
         "reply": {"subresponse_field": "responses", "match": {"key": {"digest": "digest"}}},
     });
-    let embedded = json!({"version": 1, "upstream": {"embedded": {}}, "methods": []});
+    let embedded =
+        json!({"version": policies::NEWEST, "upstream": {"embedded": {}}, "methods": []});
     let [rows, _] = policy::key_rows();
     assert_defaults(&rows, &[remote, embedded, audited, keyed], |file| {
         let policy = Policy::load(&file.to_string(), Path::new("policy.yaml"));
