@@ -501,7 +501,7 @@ async fn a_decompression_bomb_is_refused_within_its_bound_and_disturbs_nobody() 
 }
 
 #[tokio::test]
-async fn a_batch_whose_connection_is_lost_is_unknown_to_all_and_never_sent_again() {
+async fn a_batch_whose_connection_is_lost_is_marked_and_never_sent_again() {
     let upstream = Upstream::holding().await;
     let served = Served::before(upstream.address).await;
     let line = served.line().await;
@@ -513,7 +513,7 @@ async fn a_batch_whose_connection_is_lost_is_unknown_to_all_and_never_sent_again
     upstream.lose_connections();
     let answer = lost.answer().await.expect("an answer, not a reset");
     let status = answer.status();
-    assert_eq!(status.code(), Code::Unknown, "{status}");
+    answer.assert_lost();
     assert!(
         status.message().contains("may have taken effect"),
         "{status}"

@@ -149,7 +149,10 @@ async fn an_error_of_an_entrys_own_is_its_callers_and_no_failure_of_its_batch() 
         "uint64 number = 2;",
         "uint64 number = 2; Status status = 3;",
     );
-    let policy = policy.replace("receipts}", "receipts, status_field: status}");
+    let policy = policy.replace(
+        "receipts}",
+        "receipts, status_field: status}\n    lone_call: batched",
+    );
     let (shop, sidecar, _home) = opened(&(proto + status), &policy).await;
     let line = Line::open(sidecar.address).await;
     for (id, code) in [(MISSING, Code::NotFound), ("here", Code::Ok)] {

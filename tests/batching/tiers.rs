@@ -268,7 +268,7 @@ async fn a_write_in_doubt_is_not_sent_again() {
     let fleet = Fleet::before(&upstream, RETRY).await;
     let call = fleet.block(&upstream).await;
     upstream.lose_connections();
-    assert_eq!(status(call).await.code(), Code::Unknown);
+    call.answer().await.unwrap().assert_lost();
     assert_eq!(batches(&upstream), ["0"]);
 }
 

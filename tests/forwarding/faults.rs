@@ -320,7 +320,7 @@ async fn an_upload_that_its_caller_gave_up_is_never_whole_for_the_upstream() {
 }
 
 #[tokio::test]
-async fn a_call_whose_connection_is_lost_is_unknown_and_never_sent_again() {
+async fn a_call_whose_connection_is_lost_is_marked_and_never_sent_again() {
     let upstream = Odd::start(|before, stream| match before {
         0 => Act::HangUp,
         _ => Act::Say(ok(stream)),
@@ -328,8 +328,7 @@ async fn a_call_whose_connection_is_lost_is_unknown_and_never_sent_again() {
     let upstream = upstream.await;
     let served = Served::before(upstream.address).await;
     let line = served.line().await;
-    let status = line.ask(grpc(ANY), framed(b"x")).await.status();
-    assert_eq!(status.code(), Code::Unknown, "{status}");
+    line.ask(grpc(ANY), framed(b"x")).await.assert_lost();
     assert_eq!(upstream.calls(), 1);
     // The next call gets a connection that works.
     let answer = line.ask(grpc(ANY), framed(b"x")).await;

@@ -541,7 +541,8 @@ fn print_config_names_the_line_of_each_key_and_the_node_that_comes_of_them() {
     let policy = desk.write("policy.yaml", &embedded(&desk.path("ferry-data")));
     let policy = policy.display().to_string();
     let shown = told(&desk, &["proxy", "--policy", &policy, "--print-config"]);
-    assert!(shown.contains("\n  version 1 (line 1)\n"), "{shown}");
+    let version = format!("\n  version {} (line 1)\n", policies::NEWEST);
+    assert!(shown.contains(&version), "{shown}");
     let node = crate::support::root().join("deploy/cluster/node2.yaml");
     let node = node.display().to_string();
     let shown = told(&desk, &["node", "--config", &node, "--print-config"]);

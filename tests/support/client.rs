@@ -245,6 +245,17 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    /// Asserts that the call's connection was lost, and that it is marked as possibly applied.
+    #[track_caller]
+    pub(crate) fn assert_lost(&self) {
+        let status = self.status();
+        assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
+        assert!(
+            status.metadata().contains_key("ferry-outcome-unknown"),
+            "{status:?}"
+        );
+    }
+
     /// The gRPC status, from the trailers or from the head.
     pub(crate) fn status(&self) -> Status {
         Status::from_header_map(&self.trailers)

@@ -11,10 +11,14 @@ use super::{
         Keys, LONE, PATIENT, SHARED, Sidecar, assert_echo, assert_error, item, send, skip_seconds,
     },
 };
-use crate::support::client::{Answer, with};
+use crate::support::{
+    client::{Answer, with},
+    policies,
+};
 
-/// The default `batch_timeout`, which is 10 s.
+/// Version 1's default `batch_timeout`, which is 10 s.
 const DEFAULT: Keys = Keys {
+    version: 1,
     upstream: "",
     ..PATIENT
 };
@@ -22,7 +26,7 @@ const DEFAULT: Keys = Keys {
 const SLOW_SECONDS: u32 = 25;
 
 /// The answers of callers with these `timeouts` in one slow batch, and the upstream's timeout.
-async fn slow_batch(keys: Keys<'_>, timeouts: &[Option<&str>]) -> (Vec<Answer>, Duration) {
+async fn slow_batch(keys: Keys<'_>, timeouts: &[Option<&str>]) -> (Vec<Answer>, Option<Duration>) {
     let echo = Echo::start().await;
     let plan = Behaviour {
         delay: Duration::from_secs(SLOW_SECONDS.into()),
@@ -46,22 +50,40 @@ async fn slow_batch(keys: Keys<'_>, timeouts: &[Option<&str>]) -> (Vec<Answer>, 
     let [batch] = &echo.taken("a")[..] else {
         panic!("the callers share one batch, which is sent once");
     };
-    (answers, timeout(&batch.headers).unwrap())
+    (answers, timeout(&batch.headers))
 }
 
 #[tokio::test]
 async fn the_default_batch_timeout_gives_way_to_a_deadline() {
     let retry = "on_error: {retry: {attempts: 2, on: [UNAVAILABLE], idempotent: true}}";
     let leader = "leader_hint: 'leader is (\\S+)'";
-    for (upstream, method) in [("", ""), ("", retry), (leader, "")] {
-        let keys = Keys {
-            upstream,
-            method,
-            ..PATIENT
-        };
-        let (answers, told) = slow_batch(keys, &[Some("300S")]).await;
-        assert_echo(&answers[0], &item("a", 8));
-        assert!((240..300).contains(&told.as_secs()), "{told:?}");
+    for version in policies::VERSIONS {
+        for (upstream, method) in [("", ""), ("", retry), (leader, "")] {
+            let keys = Keys {
+                version,
+                upstream,
+                method,
+                ..PATIENT
+            };
+            let (answers, told) = slow_batch(keys, &[Some("300S")]).await;
+            assert_echo(&answers[0], &item("a", 8));
+            assert!((240..300).contains(&told.unwrap().as_secs()), "{told:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_batch_has_no_deadline_if_a_caller_has_none() {
+    let keys = Keys {
+        upstream: "",
+        ..PATIENT
+    };
+    for timeouts in [&[None][..], &[None, Some("300S"), Some("200S")]] {
+        let (answers, told) = slow_batch(keys, timeouts).await;
+        for answer in &answers {
+            assert_echo(answer, &item("a", 8));
+        }
+        assert_eq!(told, None);
     }
 }
 
@@ -73,7 +95,7 @@ async fn the_default_batch_timeout_ends_a_call_without_a_deadline() {
         Code::DeadlineExceeded,
         "upstream.batch_timeout",
     );
-    assert!(told <= Duration::from_secs(10), "{told:?}");
+    assert!(told.unwrap() <= Duration::from_secs(10), "{told:?}");
 }
 
 #[tokio::test]
@@ -82,7 +104,7 @@ async fn a_mixed_batch_lasts_until_its_latest_deadline() {
     for answer in &answers {
         assert_echo(answer, &item("a", 8));
     }
-    assert!((240..300).contains(&told.as_secs()), "{told:?}");
+    assert!((240..300).contains(&told.unwrap().as_secs()), "{told:?}");
 }
 
 #[tokio::test]
@@ -100,7 +122,7 @@ async fn a_written_batch_timeout_cuts_a_deadline_and_is_named() {
         for answer in &answers {
             assert_error(answer, Code::DeadlineExceeded, "upstream.batch_timeout");
         }
-        assert!(told <= Duration::from_secs(10), "{told:?}");
+        assert!(told.unwrap() <= Duration::from_secs(10), "{told:?}");
     }
 }
 

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use super::{
     echo::{CASE, Echo},
-    sidecar::{FORWARDED, LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_error, item, send},
+    sidecar::{FORWARDED, Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_error, item, send},
 };
 use crate::support::{
     admin,
@@ -176,7 +176,11 @@ async fn illegal_metadata_in_a_reply_fails_that_call_and_no_other_on_the_connect
             })
         })
         .await;
-        let ferry = Sidecar::start(odd.address, PATIENT).await;
+        let keys = Keys {
+            upstream: "connections: {max: 1}",
+            ..PATIENT
+        };
+        let ferry = Sidecar::start(odd.address, keys).await;
         let (line, other) = (ferry.line().await, ferry.line().await);
         let waiting = send(&other, FORWARDED, "a", None).await;
         until("it is sent", async || odd.calls() == 1).await;

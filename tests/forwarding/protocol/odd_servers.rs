@@ -102,7 +102,8 @@ async fn a_connection_that_dies_in_use_is_replaced() {
     skip_seconds(35).await;
     until("ferry connects again", async || hop.connections() == 2).await;
     let lost = waiting.answer().await.unwrap();
-    assert_error(&lost, Code::Unknown, "no longer answers PINGs");
+    lost.assert_lost();
+    assert_error(&lost, Code::Unavailable, "no longer answers PINGs");
     let next = send(&line, LONE, "b", None).await;
     assert_echo(&next.answer().await.unwrap(), &item("b", 8));
 }
@@ -137,7 +138,9 @@ async fn a_call_that_was_taken_before_a_goaway_is_told_its_reason_and_is_not_sen
         }
         drop(near);
         let reason = "GOAWAY ENHANCE_YOUR_CALM (too_many_resets)";
-        assert_error(&call.answer().await.unwrap(), Code::Unknown, reason);
+        let lost = call.answer().await.unwrap();
+        lost.assert_lost();
+        assert_error(&lost, Code::Unavailable, reason);
         assert_eq!(odd.calls(), 1);
     }
 }

@@ -26,7 +26,12 @@ fn fields(names: &[&'static str]) -> Fields {
 async fn a_compressed_reply_is_bounded_by_its_decompressed_size() {
     let echo = Echo::start().await;
     let reply = "max_bytes: 64KiB";
-    let ferry = Sidecar::start(echo.address, Keys { reply, ..PATIENT }).await;
+    let keys = Keys {
+        reply,
+        method: "lone_call: batched",
+        ..PATIENT
+    };
+    let ferry = Sidecar::start(echo.address, keys).await;
     let line = ferry.line().await;
     for encoding in [None, Some("gzip"), Some("deflate")] {
         let plan = Behaviour {

@@ -14,11 +14,12 @@ use super::{
 };
 use crate::support::{
     client::{Line, grpc, with},
+    policies,
     ports::Kept,
     until,
 };
 
-/// With the defaults of `queue.max_wait`, 1 s, and of `batch_timeout`, 10 s.
+/// With the defaults of `queue.max_wait` and `batch_timeout`: in version 1, 1 s and 10 s.
 const WAITING: Keys = Keys {
     upstream: "wait_for_ready: true",
     queue: "",
@@ -126,23 +127,30 @@ async fn a_restart_under_load_fails_no_call_and_repeats_none() {
 
 #[tokio::test]
 async fn the_wait_ends_at_the_deadline_and_the_call_is_never_sent() {
-    let port = Kept::port();
-    let ferry = Sidecar::start(port.address, WAITING).await;
-    let line = ferry.line().await;
-    let batched = send(&line, USUAL, "a", Some("5S")).await;
-    let forwarded = send(&line, FORWARDED, "a", Some("5S")).await;
-    let without = send(&line, USUAL, "a", None).await;
-    until_read(&line).await;
-    skip_seconds(11).await;
-    for call in [batched, forwarded] {
-        assert_error(&call.answer().await.unwrap(), Code::DeadlineExceeded, "");
+    for version in policies::VERSIONS {
+        let port = Kept::port();
+        let ferry = Sidecar::start(port.address, Keys { version, ..WAITING }).await;
+        let line = ferry.line().await;
+        let batched = send(&line, USUAL, "a", Some("5S")).await;
+        let forwarded = send(&line, FORWARDED, "a", Some("5S")).await;
+        let without = send(&line, USUAL, "c", None).await;
+        until_read(&line).await;
+        skip_seconds(11).await;
+        for call in [batched, forwarded] {
+            assert_error(&call.answer().await.unwrap(), Code::DeadlineExceeded, "");
+        }
+        let echo = Echo::at(port.address, None).await;
+        let later = send(&line, USUAL, "b", LONG).await.answer().await;
+        assert_echo(&later.unwrap(), &item("b", 8));
+        assert!(echo.taken("a").is_empty());
+        let without = without.answer().await.unwrap();
+        if version == 1 {
+            assert_error(&without, Code::Unavailable, "upstream.batch_timeout");
+            assert!(echo.taken("c").is_empty());
+        } else {
+            assert_echo(&without, &item("c", 8));
+        }
     }
-    let without = without.answer().await.unwrap();
-    assert_error(&without, Code::Unavailable, "upstream.batch_timeout");
-    let echo = Echo::at(port.address, None).await;
-    let later = send(&line, USUAL, "b", LONG).await.answer().await;
-    assert_echo(&later.unwrap(), &item("b", 8));
-    assert!(echo.taken("a").is_empty());
 }
 
 #[tokio::test]
