@@ -213,7 +213,8 @@ async fn metadata_of_every_day_does_not_part_calls() {
         "AA",
         "the oldest trace"
     );
-    for name in ["traceparent", "x-request-id", "baggage", "accept-encoding"] {
+    assert_eq!(value(&batch.headers, "x-request-id").len(), 36, "a UUID");
+    for name in ["traceparent", "baggage", "accept-encoding"] {
         assert_eq!(value(&batch.headers, name), "", "{name} is one caller's");
     }
     assert_eq!(value(&batch.headers, "te"), "trailers");
