@@ -444,8 +444,10 @@ async fn a_put_without_company_reaches_the_upstream_as_the_put_that_it_was() {
     for (policy, method) in [(endpoint, "KV/Put"), (batched, "KV/Txn")] {
         let sidecar = crate::support::process::Sidecar::with_policy(&policy).await;
         let line = Line::open(sidecar.address).await;
-        // This upstream names the method that it does not know.
-        let status = put(&line, &Put::of("k", "v")).await.unwrap_err();
-        assert!(status.message().ends_with(method), "{status:?}");
+        let before = upstream.batches().len();
+        // This upstream knows neither method, so ferry goes on to try the other.
+        put(&line, &Put::of("k", "v")).await.unwrap_err();
+        let first = upstream.batches().remove(before);
+        assert!(first.path.ends_with(method), "{}", first.path);
     }
 }
