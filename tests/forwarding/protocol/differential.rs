@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, env, fs, net::SocketAddr, ops::Range, time::Duration};
 
+use futures_util::future::join_all;
 use percent_encoding::percent_decode_str;
 use prost::Message;
 use tonic::metadata::MetadataMap;
@@ -12,14 +13,18 @@ use super::{
     clients::{Client, Seen},
     echo::{Behaviour, CASE, Echo, End, header_map},
     hop::Hop,
-    sidecar::{FORWARDED, Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar},
+    sidecar::{
+        FORWARDED, Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, assert_echo, item, send,
+    },
 };
-use crate::support::root;
+use crate::support::{policies, root};
 
 /// `FERRY_PROTOCOL_SEEDS=FROM..TO` replaces them, to repeat one case or to search further.
 const SEEDS: Range<u64> = 0..120;
 /// What gRPC clients accept of trailers by default.
 const TRAILER_BYTES: usize = 8 << 10;
+const UUID_BYTES: usize = 36;
+const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 
 /// The ids in the first column of the manual's first table.
 fn listed() -> BTreeSet<String> {
@@ -30,6 +35,7 @@ fn listed() -> BTreeSet<String> {
 }
 
 struct Bench {
+    version: u8,
     echo: Echo,
     /// Where the upstream is called.
     server: SocketAddr,
@@ -71,7 +77,8 @@ impl Bench {
         // grpc-js itself resends only once.
         assert!(self.echo.refusals_left(&name) == 0 || is_direct);
         for taken in self.echo.taken(&name) {
-            assert_eq!(taken.path, if is_batched { MANY } else { path });
+            let is_converted = is_batched && (path == SHARED || self.version == 1);
+            assert_eq!(taken.path, if is_converted { MANY } else { path });
             assert_eq!(taken.items.len(), callers, "the callers share one batch");
             for (caller, seen) in all.iter_mut().enumerate() {
                 let message = call.message(caller);
@@ -92,6 +99,7 @@ impl Bench {
 
 /// One field in which a call through ferry differs from the direct call.
 struct Difference<'a> {
+    version: u8,
     case: &'a Case,
     path: &'a str,
     field: &'a str,
@@ -114,15 +122,35 @@ impl Difference<'_> {
             let is_once = self.got.0["upstream copies"] == ["1"];
             is_once && self.got.first("code") == Some("2") && (is_answer || is_retried)
         };
+        let is_marked = self.got.first("code") == Some("14")
+            && self
+                .got
+                .0
+                .keys()
+                .any(|field| field.ends_with(OUTCOME_UNKNOWN));
         let (id, holds) = match (key, self.case.upstream.end) {
-            ("grpc-timeout", _) if direct.is_none() => ("batch-deadline", is_batched),
-            ("x-request-id", _) if got.is_none() => ("ignored-metadata", is_shared),
-            (_, End::LoseConnection | End::BreakOff(None)) => ("lost", is_unknown()),
-            (_, End::BreakOff(_)) if is_batched => ("lost", is_unknown()),
-            (_, End::TrailersOnly(14)) if is_batched && said.contains(LOST_BY_ENVOY) => {
+            ("grpc-timeout", _) if direct.is_none() => {
+                ("batch-deadline", is_batched && self.version == 1)
+            }
+            ("x-request-id", _) if got.is_none() => ("ignored-metadata", is_shared && is_answer),
+            ("x-request-id", _) if got?.len() == UUID_BYTES => {
+                ("ignored-metadata", is_shared && !is_answer)
+            }
+            (_, End::LoseConnection | End::BreakOff(None)) if self.version == 1 => {
+                ("lost", is_unknown())
+            }
+            (_, End::LoseConnection | End::BreakOff(None)) => ("lost", is_answer && is_marked),
+            (_, End::BreakOff(Some(_))) if is_batched => ("lost", is_unknown()),
+            (OUTCOME_UNKNOWN, End::TrailersOnly(14)) if self.version > 1 => (
+                "proxy",
+                is_batched && is_marked && said.contains(LOST_BY_ENVOY),
+            ),
+            (_, End::TrailersOnly(14))
+                if self.version == 1 && is_batched && said.contains(LOST_BY_ENVOY) =>
+            {
                 ("proxy", is_unknown())
             }
-            (_, End::Reset(_) | End::BreakOff(_)) => ("reset", is_answer && key != "code"),
+            (_, End::Reset(_) | End::BreakOff(Some(_))) => ("reset", is_answer && key != "code"),
             ("grpc-encoding", _) => ("framing", is_batched && got.is_none()),
             ("content-type", _) => ("framing", is_batched && got == Some("application/grpc")),
             ("date" | "x-cost-cpu" | "x-row", _) => ("dropped", is_shared && got.is_none()),
@@ -188,28 +216,37 @@ async fn long_path_with_pauses(server: SocketAddr) -> SocketAddr {
 }
 
 /// Compares all cases for `client`. Each listed difference must occur, and no other.
-async fn compare(client: Client, is_far: bool) {
+async fn compare(version: u8, client: Client, is_far: bool) {
     let echo = Echo::start().await;
     let server = match is_far {
         true => long_path_with_pauses(echo.address).await,
         false => echo.address,
     };
     // The batches that are never answered must not take all permits.
-    let upstream = &format!(
-        "{}, limit: {{algorithm: fixed, max: 1000}}",
-        PATIENT.upstream
-    );
+    let limit = "limit: {algorithm: fixed, max: 1000}";
+    // Only version 1 has default timeouts, which a stalled machine could reach.
+    let (upstream, queue) = match version {
+        1 => (format!("{limit}, {}", PATIENT.upstream), PATIENT.queue),
+        _ => (limit.to_owned(), ""),
+    };
     // Most cases fail by design, which would open the breaker and leave no batch to compare.
     let ferry = Sidecar::start_by(
         ferry::policy::Policy::always_merging,
         server,
         Keys {
-            upstream,
+            version,
+            upstream: &upstream,
+            queue,
             ..PATIENT
         },
     )
     .await;
+    // Until a method has succeeded once, ferry converts a lone call that gets UNIMPLEMENTED.
+    let line = ferry.line().await;
+    let first = send(&line, LONE, "first", None).await.answer().await;
+    assert_echo(&first.unwrap(), &item("first", 8));
     let mut bench = Bench {
+        version,
         echo,
         server,
         ferry,
@@ -247,6 +284,7 @@ async fn compare(client: Client, is_far: bool) {
                         continue;
                     }
                     let difference = Difference {
+                        version,
                         case: &case,
                         path,
                         field,
@@ -267,7 +305,11 @@ async fn compare(client: Client, is_far: bool) {
         }
     }
     errors.dedup();
-    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
+    assert!(
+        errors.is_empty(),
+        "version {version}:\n{}",
+        errors.join("\n")
+    );
     if chosen.is_some() {
         return;
     }
@@ -281,30 +323,41 @@ async fn compare(client: Client, is_far: bool) {
             assert!(retried.contains(&(format!("{end:?}"), attempts)), "{end:?}");
         }
     }
-    assert_eq!(met, listed, "the differences that occurred, and the table");
+    if version > 1 {
+        // It needs a written `batch_timeout`.
+        met.insert("batch-deadline".to_owned());
+    }
+    assert_eq!(
+        met, listed,
+        "version {version}: the differences that occurred, and the table"
+    );
+}
+
+async fn compare_versions(client: fn() -> Client, is_far: bool) {
+    join_all(policies::VERSIONS.map(|version| compare(version, client(), is_far))).await;
 }
 
 #[tokio::test]
 async fn grpcio_observes_only_the_listed_differences() {
-    compare(Client::grpcio(), false).await;
+    compare_versions(Client::grpcio, false).await;
 }
 
 #[tokio::test]
 async fn tonic_observes_only_the_listed_differences() {
-    compare(Client::Tonic, false).await;
+    compare_versions(|| Client::Tonic, false).await;
 }
 
 #[tokio::test]
 async fn a_bare_http2_client_observes_only_the_listed_differences() {
-    compare(Client::Bare, false).await;
+    compare_versions(|| Client::Bare, false).await;
 }
 
 #[tokio::test]
 async fn grpc_js_observes_only_the_listed_differences() {
-    compare(Client::node(), false).await;
+    compare_versions(Client::node, false).await;
 }
 
 #[tokio::test]
 async fn a_long_path_and_a_server_that_pauses_add_no_difference() {
-    compare(Client::Bare, true).await;
+    compare_versions(|| Client::Bare, true).await;
 }

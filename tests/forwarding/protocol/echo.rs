@@ -273,6 +273,15 @@ async fn answer(
         MANY => Items::decode(message.clone()).unwrap().items,
         _ => vec![message.clone()],
     };
+    // ferry probes the batch method after UNIMPLEMENTED. This server has that method.
+    if items.is_empty() && matches!(plan.end, End::Error(12) | End::TrailersOnly(12)) {
+        let mut response = Response::new(());
+        *response.headers_mut() = header_map(&[
+            ("content-type", "application/grpc".into()),
+            ("grpc-status", "3".into()),
+        ]);
+        return respond.send_response(response, true).map(drop);
+    }
     let work = Arc::new(());
     let taken = Taken {
         path: head.uri.path().to_owned(),
