@@ -108,7 +108,7 @@ async fn a_write_is_bisected_where_declared() {
     let table = [
         (
             "INVALID_ARGUMENT ALREADY_EXISTS",
-            ["own again", "own singly"],
+            ["own again"; 2],
             ["own once"; 2],
         ),
         ("NOT_FOUND", ["unknown once"; 2], ["own once"; 2]),
@@ -143,7 +143,7 @@ async fn a_read_finds_its_own_answer() {
         ),
         (
             "UNAVAILABLE RESOURCE_EXHAUSTED",
-            ["own again"; 2],
+            ["own again", "own singly"],
             ["own once"; 2],
         ),
         (
