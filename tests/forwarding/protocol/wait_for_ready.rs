@@ -49,28 +49,31 @@ async fn without_the_key_a_call_fails_at_once() {
 
 #[tokio::test]
 async fn calls_wait_for_an_upstream_that_starts_late() {
-    for upstream in [WAITING.upstream, WITH_LEADER] {
-        let ports = [Kept::port(), Kept::port()];
-        let [absent, late] = ports.each_ref().map(|port| port.address);
-        let keys = Keys {
-            endpoints: &format!("'http://{absent}', 'http://{late}'"),
-            upstream,
-            ..WAITING
-        };
-        let ferry = Sidecar::start(late, keys).await;
-        let line = ferry.line().await;
-        let calls = [
-            send(&line, USUAL, "a", LONG).await,
-            send(&line, FORWARDED, "a", LONG).await,
-            send(&line, FORWARDED, "a", None).await,
-        ];
-        until_read(&line).await;
-        skip_seconds(25).await;
-        let echo = Echo::at(late, None).await;
-        for call in calls {
-            assert_echo(&call.answer().await.unwrap(), &item("a", 8));
+    for version in policies::VERSIONS {
+        for upstream in [WAITING.upstream, WITH_LEADER] {
+            let ports = [Kept::port(), Kept::port()];
+            let [absent, late] = ports.each_ref().map(|port| port.address);
+            let keys = Keys {
+                version,
+                endpoints: &format!("'http://{absent}', 'http://{late}'"),
+                upstream,
+                ..WAITING
+            };
+            let ferry = Sidecar::start(late, keys).await;
+            let line = ferry.line().await;
+            let calls = [
+                send(&line, USUAL, "a", LONG).await,
+                send(&line, FORWARDED, "a", LONG).await,
+                send(&line, FORWARDED, "a", None).await,
+            ];
+            until_read(&line).await;
+            skip_seconds(25).await;
+            let echo = Echo::at(late, None).await;
+            for call in calls {
+                assert_echo(&call.answer().await.unwrap(), &item("a", 8));
+            }
+            assert_eq!(echo.taken("a").len(), 3);
         }
-        assert_eq!(echo.taken("a").len(), 3);
     }
 }
 
