@@ -445,8 +445,8 @@ async fn a_put_without_company_reaches_the_upstream_as_the_put_that_it_was() {
         let sidecar = crate::support::process::Sidecar::with_policy(&policy).await;
         let line = Line::open(sidecar.address).await;
         let before = upstream.batches().len();
-        // This upstream knows neither method, so ferry goes on to try the other.
-        put(&line, &Put::of("k", "v")).await.unwrap_err();
+        // Only the method matters: this upstream does not reply as etcd does.
+        let _ = put(&line, &Put::of("k", "v")).await;
         let first = upstream.batches().remove(before);
         assert!(first.path.ends_with(method), "{}", first.path);
     }

@@ -231,10 +231,15 @@ impl Drop for Leaving {
     }
 }
 
+/// Whether calls to `path` are recorded and answered without being decoded.
+fn is_opaque(path: &str) -> bool {
+    path.starts_with("/records.Records/") || path.starts_with("/etcdserverpb.KV/")
+}
+
 async fn serve(shared: Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
     let path = request.uri().path().to_owned();
     let (head, body) = request.into_parts();
-    if path == CREATE || path == REMOVE || path.starts_with("/records.Records/") {
+    if path == CREATE || path == REMOVE || is_opaque(&path) {
         return create(shared, head, body).await;
     }
     let (frames, answer) = mpsc::unbounded_channel();
@@ -289,7 +294,7 @@ async fn create(shared: Arc<Shared>, head: request::Parts, body: Incoming) -> Re
     let [message] = &messages(body.clone())[..] else {
         panic!("a batch is one message");
     };
-    let request = if head.uri.path().starts_with("/records.") {
+    let request = if is_opaque(head.uri.path()) {
         CreateSessionRequest::default()
     } else {
         CreateSessionRequest::decode(&message[..]).expect("a batch is well-formed")
