@@ -51,14 +51,9 @@ async fn outcome(
         assert_eq!(answers, vec![Err(Code::Unknown); calls], "{code:?}");
         "unknown"
     };
-    // In version 2, a half that holds one call goes to that call's own method.
-    let is_bisected_write = name == "Create" && seen.get(1).is_some_and(|half| ids(half).len() > 1);
     let sent = if seen.len() == 1 {
         "once"
-    } else if is_unchanged
-        || version > 1 && is_bisected_write
-        || seen.iter().all(|request| request.get("ids").is_some())
-    {
+    } else if is_unchanged || seen.iter().all(|request| request.get("ids").is_some()) {
         "again"
     } else {
         "singly"
