@@ -49,7 +49,8 @@ async fn lasting_overload_keeps_the_goodput_and_the_median() {
         let mut results = Vec::new();
         for is_patient in [false, true] {
             let (call, mut calls) = (caller(is_patient), Vec::new());
-            for _ in 0..60_000 / gap_ms {
+            // Calls stay in order until the oldest would be late, which takes 100 s at the lowest rate.
+            for _ in 0..40_000 {
                 calls.push(call());
                 sleep(Duration::from_millis(gap_ms)).await;
             }
@@ -61,7 +62,8 @@ async fn lasting_overload_keeps_the_goodput_and_the_median() {
         let [shedding, patient] = results[..] else {
             unreachable!()
         };
-        let is_as_good = patient.0 >= shedding.0 && patient.1 <= shedding.1.mul_f64(1.2);
+        let is_quick = patient.1 <= shedding.1.mul_f64(1.2);
+        let is_as_good = patient.0 >= shedding.0 && is_quick;
         assert!(is_as_good, "every {gap_ms} ms: {results:?}");
     }
 }
