@@ -323,5 +323,9 @@ async fn a_gateway_reports_batches_that_it_forwards() {
         assert_eq!(gateway.said().matches(remedy).count(), 1);
     }
     // The store needs the id to apply a sidecar's retry once.
-    assert_eq!(upstream.batches()[0].headers["ferry-write-id"], "1-1-2");
+    let create = upstream
+        .batches()
+        .into_iter()
+        .find(|seen| seen.path == CREATE);
+    assert_eq!(create.unwrap().headers["ferry-write-id"], "1-1-2");
 }
