@@ -51,12 +51,12 @@ pub(crate) enum Cause {
     /// There was no connection, so nothing was sent.
     #[error("there was no connection")]
     Unreachable,
-    /// The connection was lost after the call was sent.
+    /// The connection was lost after the call was sent, and after these headers of its reply, if any.
     #[error("the connection was lost")]
-    Lost,
-    /// The same happened to a proxy between ferry and the service.
+    Lost(Option<ReplyMetadata>),
+    /// The same happened to a proxy between ferry and the service, which answered with this.
     #[error("a proxy lost the call")]
-    LostBeyond,
+    LostBeyond(Option<ReplyMetadata>),
 }
 
 /// How the upstream was asked.
@@ -129,15 +129,28 @@ pub(crate) fn cause(status: &Status) -> Option<&Cause> {
 /// is UNAVAILABLE.
 pub(crate) const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 
-/// `status`, unless its call was lost: a direct caller would then get UNAVAILABLE.
+/// `status`, unless its call was lost: a direct caller would then get UNAVAILABLE. It also
+/// gets the headers that had come, after which its retry policy repeats nothing (gRFC A6).
 pub(crate) fn as_direct(status: Status) -> Status {
-    if !matches!(cause(&status), Some(Cause::Lost | Cause::LostBeyond)) {
+    let Some(Cause::Lost(sent) | Cause::LostBeyond(sent)) = cause(&status) else {
         return status;
-    }
+    };
     let mut lost = Status::unavailable(status.message());
     let marked = MetadataValue::from_static("1");
     lost.metadata_mut().insert(OUTCOME_UNKNOWN, marked);
-    lost
+    let Some(mut sent) = sent.clone() else {
+        return lost;
+    };
+    if sent.trailers.is_empty() {
+        _ = lost.add_header(&mut sent.trailers);
+    }
+    sent.trailers.insert(OUTCOME_UNKNOWN, 1.into());
+    let cause = Cause::Upstream {
+        code: lost.code() as i32,
+        sent: Some(sent),
+        form: Asked::Shared,
+    };
+    cause.of(lost)
 }
 
 /// Marks `status` as given by the upstream.

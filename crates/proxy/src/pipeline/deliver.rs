@@ -24,6 +24,7 @@ use crate::{
         own_metadata::is_echo, status::PUSHBACK,
     },
     telemetry::{ReplyMetadata, Unbatched},
+    upstream::pool::status_in,
 };
 
 /// What gRPC clients accept by default. Unless the policy bounds a batch's reply, each of its
@@ -109,6 +110,7 @@ impl Delivery<'_> {
         } = match received {
             Ok(received) => received,
             Err(Unread::Broken(status)) => return Err(status),
+            Err(Unread::Cut(status, metadata)) => return Err(self.if_lost(status, *metadata)),
             Err(Unread::Refused(status)) => {
                 let cause = Cause::Upstream {
                     code: status.code() as i32,
@@ -120,11 +122,7 @@ impl Delivery<'_> {
             Err(Unread::TooLarge(bytes)) => return Err(self.too_large(bytes)),
         };
         let is_shared = self.batch.requests.len() > 1;
-        let records = self.batch.requests.iter().flat_map(|call| &call.record);
-        let callers = records.map(|record| &record.common.own);
-        relay::keep_own(&mut metadata, |name| {
-            is_shared && (self.dropped.has(name) || is_echo(name, callers.clone()))
-        });
+        self.keep_own(&mut metadata);
         let Some(mut status) = failure else {
             self.learn(message.len());
             if !self.agrees(&message) && !self.is_direct() {
@@ -158,6 +156,30 @@ impl Delivery<'_> {
         }
         self.learn_size(&status);
         Err(status)
+    }
+
+    fn keep_own(&self, metadata: &mut ReplyMetadata) {
+        let is_shared = self.batch.requests.len() > 1;
+        let records = self.batch.requests.iter().flat_map(|call| &call.record);
+        let callers = records.map(|record| &record.common.own);
+        relay::keep_own(metadata, |name| {
+            is_shared && (self.dropped.has(name) || is_echo(name, callers.clone()))
+        });
+    }
+
+    /// `status`, with the `metadata` that had come if it is that of a lost call.
+    fn if_lost(&self, status: Status, mut metadata: ReplyMetadata) -> Status {
+        self.keep_own(&mut metadata);
+        if self.batch.requests.len() > 1
+            && let Some(said) = status_in(&metadata.trailers)
+        {
+            relay::cut(&mut metadata.trailers, &said);
+        }
+        match call::cause(&status) {
+            Some(Cause::Lost(_)) => Cause::Lost(Some(metadata)).of(status),
+            Some(Cause::LostBeyond(_)) => Cause::LostBeyond(Some(metadata)).of(status),
+            _ => status,
+        }
     }
 
     /// Whether the batch went to another method than its callers' own.

@@ -52,7 +52,7 @@ pub(super) fn ask_once(client: &RemoteClient, call: &Call) {
 
 fn of_failure(failure: Failure<'_>) -> ConfigAnswer {
     match (failure.cause, failure.topic()) {
-        (Some(Cause::Lost | Cause::Unreachable), _) | (_, Topic::Time) => ConfigAnswer::Lost,
+        (Some(Cause::Lost(_) | Cause::Unreachable), _) | (_, Topic::Time) => ConfigAnswer::Lost,
         // Triton also says UNAVAILABLE where it reserves the method for administrators.
         (_, Topic::Outage | Topic::Overload) => ConfigAnswer::Refused,
         // The server does not offer it.

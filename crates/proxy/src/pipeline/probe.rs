@@ -32,7 +32,7 @@ pub(super) async fn examined(
         match received::read(&mut response, 0, None).await {
             Ok(received) => received.failure,
             Err(Unread::Refused(status)) => Some(status),
-            Err(Unread::Broken(_) | Unread::TooLarge(_)) => None,
+            Err(Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_)) => None,
         }
     };
     let latest = Instant::now() + PROBE_TIMEOUT;

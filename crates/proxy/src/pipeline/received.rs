@@ -43,6 +43,8 @@ pub(super) enum Unread {
     /// A plain HTTP status refuses the path or the credentials.
     Refused(Status),
     Broken(Status),
+    /// The same, after this metadata had come.
+    Cut(Status, Box<ReplyMetadata>),
 }
 
 impl From<Status> for Unread {
@@ -69,11 +71,10 @@ where
                 headers: None,
                 trailers: std::mem::take(response.headers_mut()),
             };
-            (
-                unless_lost(response.status(), status)?,
-                Bytes::new(),
-                metadata,
-            )
+            match unless_lost(response.status(), status) {
+                Ok(status) => (status, Bytes::new(), metadata),
+                Err(lost) => return Err(Unread::Cut(lost, Box::new(metadata))),
+            }
         }
         None if matches!(response.status().as_u16(), 401 | 403 | 404) => {
             return Err(Unread::Refused(not_grpc(response.status())));
@@ -82,13 +83,30 @@ where
             return Err(not_grpc(response.status()).into());
         }
         None => {
-            let (body, trailers) = collect(response.body_mut(), bound).await?;
+            let collected = collect(response.body_mut(), bound).await;
+            let headers = std::mem::take(response.headers_mut());
+            let (body, trailers) = match collected {
+                Err(Unread::Broken(status)) => {
+                    let metadata = ReplyMetadata {
+                        headers: Some(headers),
+                        trailers: HeaderMap::new(),
+                    };
+                    return Err(Unread::Cut(status, Box::new(metadata)));
+                }
+                collected => collected?,
+            };
             let status = status_in(&trailers);
             let status =
                 status.ok_or_else(|| Status::unknown("the upstream's reply has no grpc-status"))?;
-            let status = unless_marked(response.headers(), status)?;
-            let headers = Some(std::mem::take(response.headers_mut()));
-            (status, body, ReplyMetadata { headers, trailers })
+            let status = unless_marked(&headers, status);
+            let metadata = ReplyMetadata {
+                headers: Some(headers),
+                trailers,
+            };
+            match status {
+                Ok(status) => (status, body, metadata),
+                Err(lost) => return Err(Unread::Cut(lost, Box::new(metadata))),
+            }
         }
     };
     let failure = (status.code() != Code::Ok).then_some(status);
@@ -207,10 +225,10 @@ mod tests {
             let body = Empty::<Bytes>::new().with_trailers(std::future::ready(Some(Ok(trailers))));
             let mut response = Response::new(body);
             *response.headers_mut() = headers;
-            let Err(Unread::Broken(lost)) = read(&mut response, 0, None).await else {
+            let Err(Unread::Cut(lost, _)) = read(&mut response, 0, None).await else {
                 panic!("status in block {status}, marker in block {marker}");
             };
-            assert!(matches!(cause(&lost), Some(Cause::LostBeyond)));
+            assert!(matches!(cause(&lost), Some(Cause::LostBeyond(_))));
         }
     }
 }

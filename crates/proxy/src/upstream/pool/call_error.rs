@@ -28,7 +28,7 @@ pub struct CallError {
 
 /// Whether `status` belongs to a call whose connection was lost under it.
 pub(crate) fn is_connection_lost(status: &Status) -> bool {
-    matches!(cause(status), Some(Cause::Lost))
+    matches!(cause(status), Some(Cause::Lost(_)))
 }
 
 impl CallError {
@@ -96,7 +96,7 @@ impl CallError {
         };
         let mut status = Status::new(code, format!("upstream {upstream} {what}: {cause}"));
         if error.reason().is_none() {
-            status = Cause::Lost.of(status);
+            status = Cause::Lost(None).of(status);
         }
         Self {
             status,
@@ -201,7 +201,7 @@ pub(crate) fn unless_marked(headers: &HeaderMap, status: Status) -> Result<Statu
 
 fn lost_beyond(status: &Status) -> Status {
     let text = format!("{}: the batch may have taken effect", status.message());
-    Cause::LostBeyond.of(Status::unknown(text))
+    Cause::LostBeyond(None).of(Status::unknown(text))
 }
 
 #[cfg(test)]
