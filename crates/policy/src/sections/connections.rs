@@ -16,10 +16,10 @@ pub(super) static CONNECTIONS: Keys = Keys::new(&[
         .help("The most connections to one address."),
     key("min", Count(1_024))
         .default("1")
+        .unset("one for each client, up to 16; in version 1 or with leader_hint, 1")
         .example("4")
         .help(
-            "The fewest connections to one address, which share the calls. Without this key and \
-             without leader_hint, version 2 makes one for each client, up to 16.",
+            "The fewest connections to one address, which share the calls.",
         ),
     key("max_age", Time("1s", "24h"))
         .unset("no limit")
