@@ -211,7 +211,7 @@ def test_a_policy_without_match_gives_no_wrong_answer(rng, tmp_path, tmp_path_fa
     descriptors.write_bytes(harness.descriptor_set([api.DESCRIPTOR]).SerializeToString())
     methods = {"BatchUpdateBlobs": "requests", "BatchReadBlobs": "digests"}
     rules = {
-        "version": 1,
+        "version": harness.POLICY_VERSION,
         "upstream": {"endpoints": ["http://127.0.0.1:50051"]},
         "descriptors": [str(descriptors)],
         "metadata": {"ignore": [REQUEST_METADATA]},
