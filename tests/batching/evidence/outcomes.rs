@@ -103,7 +103,7 @@ async fn a_write_is_bisected_where_declared() {
     let table = [
         (
             "INVALID_ARGUMENT ALREADY_EXISTS",
-            ["own again"; 2],
+            ["own again", "own singly"],
             ["own once"; 2],
         ),
         ("NOT_FOUND", ["unknown once"; 2], ["own once"; 2]),
