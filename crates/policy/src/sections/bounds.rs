@@ -19,8 +19,10 @@ pub(super) static WINDOW: Keys = Keys::new(&[
         .help("The most bytes in a batch."),
     key("linger", Time("50us", "10s"))
         .default("2ms")
+        .unset("{}, and close is adaptive")
         .example("500us")
-        .help("The longest that the first entry of a batch waits for others."),
+        .help("The longest that the first entry of a batch waits for others. With close: adaptive, the \
+             algorithm little ignores it."),
     key("close", OneOf(&names(&CLOSES)))
         .default("adaptive")
         .unset("fixed if linger is set, else {}; in version 1, always the latter")
