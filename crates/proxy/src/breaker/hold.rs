@@ -8,7 +8,7 @@ use super::{account::Suspension, evidence::Evidence};
 
 const RECURS_WITHIN: Duration = Duration::from_secs(600);
 const MAX_LENGTH: Duration = Duration::from_secs(24 * 3_600);
-/// How long failures do not count after shedding has ended a hold. Otherwise an overloaded upstream
+/// How long failures do not count after overload has ended a hold. Otherwise an overloaded upstream
 /// would lose its batches again at once.
 const RESPITE: Duration = Duration::from_secs(30);
 /// The number of denied single calls that shows that a denial was not about the batch method.
@@ -39,12 +39,17 @@ impl Hold {
 
     /// Counts a failed batch. Returns whether that suspends merging, for at least `shortest`.
     pub(super) fn strike(&mut self, now: Instant, shortest: Duration, evidence: Evidence) -> bool {
-        if self.suspension(now).is_some() || Some(now) < self.respite_until {
-            return false;
-        }
         if self.is_settled(now) {
             self.last = Some(now);
             self.length = Duration::ZERO;
+            return false;
+        }
+        self.begin(now, shortest, evidence)
+    }
+
+    /// The same for a failure that needs no second one.
+    pub(super) fn begin(&mut self, now: Instant, shortest: Duration, evidence: Evidence) -> bool {
+        if self.suspension(now).is_some() || Some(now) < self.respite_until {
             return false;
         }
         self.length = (2 * self.length).clamp(shortest, MAX_LENGTH);
@@ -55,7 +60,7 @@ impl Hold {
     }
 
     /// Ends the suspension, since the upstream cannot carry single calls.
-    pub(super) fn on_shed(&mut self, now: Instant) {
+    pub(super) fn on_overload(&mut self, now: Instant) {
         if self.suspension(now).is_some() {
             *self = Self {
                 last: Some(now),

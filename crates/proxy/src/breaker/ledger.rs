@@ -22,6 +22,12 @@ const CONFLICT_REMEMBERED: Duration = Duration::from_secs(30);
 /// The first hold of a partition whose writes were in doubt, and of an identity that was denied.
 const HOLD_IN_DOUBT: Duration = Duration::from_secs(600);
 const HOLD_DENIED: Duration = Duration::from_secs(60);
+/// A held call shows overload once it has waited this long, and for this many latencies of a single
+/// call. A slow server alone causes shorter waits.
+const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
+const OVERLOAD_LATENCIES: u32 = 4;
+/// The newest latency is one part in this number of the mean.
+const SMOOTHING: u32 = 4;
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// Whose account it is.
@@ -44,12 +50,14 @@ const fn levels(scope: Scope) -> [(Level, u64); 3] {
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     accounts: HashMap<Level, Account>,
-    /// Partitions whose writes were in doubt, and identities that were denied the batch method.
+    /// The partitions or the method whose writes were in doubt, and identities that were denied the batch method.
     holds: HashMap<Level, Hold>,
     /// The hashes of calls that are to get their own answers when they are made again, and until when.
     conflicts: HashMap<u64, Instant>,
     /// The partition that was first seen to get wrong answers.
     wronged: Option<u64>,
+    /// The mean latency of batches of one call.
+    single_latency: Option<Duration>,
     swept: Option<Instant>,
 }
 
@@ -155,22 +163,54 @@ impl Ledger {
         self.holds.entry(level).or_default()
     }
 
-    /// Several writes of a batch were in doubt. Returns whether that suspends their partition.
+    /// Several writes of a batch were in doubt. Returns whether that suspends their partition, or
+    /// the method: if tokens keep changing, no partition fails twice.
     pub(super) fn on_writes_in_doubt(
         &mut self,
         now: Instant,
         scope: Scope,
         evidence: Evidence,
     ) -> bool {
-        self.hold(Level::Partition(scope.partition))
-            .strike(now, HOLD_IN_DOUBT, evidence)
+        let own = Level::Partition(scope.partition);
+        let is_widespread = self.holds.iter().any(|(level, hold)| {
+            *level != own && !matches!(level, Level::Identity(_)) && !hold.is_settled(now)
+        });
+        if is_widespread {
+            self.hold_all(now, evidence)
+        } else {
+            self.hold(own).strike(now, HOLD_IN_DOUBT, evidence)
+        }
+    }
+
+    /// Holds all calls. Returns whether that is news.
+    pub(super) fn hold_all(&mut self, now: Instant, evidence: Evidence) -> bool {
+        self.hold(Level::Method).begin(now, HOLD_IN_DOUBT, evidence)
+    }
+
+    pub(super) fn on_single_latency(&mut self, took: Duration) {
+        let mean = self.single_latency.unwrap_or(took);
+        self.single_latency = Some((mean * (SMOOTHING - 1) + took) / SMOOTHING);
+    }
+
+    /// A call of `scope` has `waited` for its batch. Patient callers are shed late or never.
+    pub(super) fn on_wait(&mut self, now: Instant, scope: Scope, waited: Duration) {
+        let is_overload =
+            |latency: Duration| waited >= OVERLOAD_WAIT.max(latency * OVERLOAD_LATENCIES);
+        if !self.single_latency.is_some_and(is_overload) {
+            return;
+        }
+        for level in [Level::Method, Level::Partition(scope.partition)] {
+            if let Some(hold) = self.holds.get_mut(&level) {
+                hold.on_overload(now);
+            }
+        }
     }
 
     /// A call was shed. Single calls of any partition may be the cause.
     pub(super) fn on_shed(&mut self, now: Instant) {
         for (level, hold) in &mut self.holds {
-            if matches!(level, Level::Partition(_)) {
-                hold.on_shed(now);
+            if !matches!(level, Level::Identity(_)) {
+                hold.on_overload(now);
             }
         }
     }

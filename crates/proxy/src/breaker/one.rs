@@ -160,6 +160,7 @@ impl Breaker {
         self.with(|state, now| {
             if waited >= BACKLOGGED_AFTER {
                 state.backlogged_until = Some(now + BACKLOGGED_FOR);
+                state.ledger.on_wait(now, scope, waited);
             }
             let may_merge = match state.ledger.suspended(now, scope) {
                 None => !state.ledger.wants_probe(scope),
@@ -294,6 +295,13 @@ impl Breaker {
         if !self.is_clear() {
             let scope = scope();
             self.with(|state, _| state.ledger.on_own_access(scope, is_denied));
+        }
+    }
+
+    /// A batch of one call, which was `sent` then, has ended.
+    pub(crate) fn on_single_ended(&self, sent: Instant) {
+        if !self.is_clear() {
+            self.with(|state, now| state.ledger.on_single_latency(now - sent));
         }
     }
 

@@ -127,6 +127,11 @@ impl RemoteBatches {
             let timeout = self.timeout.after;
             usual.unless_abandoned(&batch, timeout, sent).await
         };
+        if batch.requests.len() == 1
+            && let Some((breaker, sent)) = first.breaker().zip(batch.handed_over.last())
+        {
+            breaker.on_single_ended(sent);
+        }
         if sending.unchanged.is_some() || batch.requests.len() == 1 && method.plan.wrap().is_none()
         {
             report_single(first, &answer);

@@ -205,3 +205,39 @@ fn a_denied_identity_is_held_unless_its_own_calls_were_denied_too() {
     }
     assert!(books.merges(own));
 }
+
+#[test]
+fn doubt_in_a_second_partition_holds_the_method() {
+    let mut books = Books::new();
+    let rounds = [(0, 0), (601, 0), (1, 600), (1, 1_200), (601, 0)];
+    for (token, (after, held)) in (1..).zip(rounds) {
+        books.now += after * SECOND;
+        books.doubt_writes(scope(token, 1));
+        assert_eq!(books.sit_out(scope(99, 1)), held);
+    }
+}
+
+#[test]
+fn a_backlog_ends_a_hold_but_a_slow_server_does_not() {
+    let own = scope(1, 1);
+    for second in [own, scope(2, 1)] {
+        for (latency_ms, waited_ms, ends) in [
+            (30, 900, false),
+            (30, 1_000, true),
+            (2_000, 5_000, false),
+            (2_000, 8_000, true),
+        ] {
+            let mut books = Books::new();
+            books.doubt_writes(own);
+            books.doubt_writes(second);
+            books
+                .ledger
+                .on_single_latency(Duration::from_millis(latency_ms));
+            books
+                .ledger
+                .on_wait(books.now, own, Duration::from_millis(waited_ms));
+            books.doubt_writes(own);
+            assert_eq!(books.merges(own), ends, "{latency_ms} {waited_ms}");
+        }
+    }
+}
