@@ -99,3 +99,14 @@ async fn skywalkings_baggage_keeps_calls_apart() {
         assert_eq!(tenants, [a, b]);
     }
 }
+
+#[tokio::test]
+async fn a_probe_has_the_id_of_its_batch() {
+    let upstream = Upstream::answering().await;
+    upstream.refuse(Status::unimplemented("no"));
+    let callers: [&[_]; 2] = [&[("x-request-id", "one")], &[("x-request-id", "two")]];
+    let [batch, probe] = &in_pairs(&upstream, "", &callers).await[..] else {
+        panic!("one batch is probed");
+    };
+    assert_eq!(batch["x-request-id"], probe["x-request-id"]);
+}

@@ -86,3 +86,33 @@ async fn forbidden_entries_do_not_stop_an_identity_that_was_served() {
             .await;
     }
 }
+
+#[tokio::test]
+async fn writes_are_not_resent_where_their_batch_method_has_worked() {
+    let mut first = Some(json!({"records": keys("k", 4)}));
+    let server = Server::of_records(move |_, _| first.take().ok_or(Code::Unimplemented)).await;
+    // Version 1 has one connection.
+    let ferry = server.behind_version(1, &[CREATE, BY_POSITION]).await;
+    server.ask(ferry.address, "Create", &keys("k", 4)).await;
+    let seen = server.same(&ferry, "Create", &keys("k", 4)).await;
+    assert!(has_merged(&seen));
+    assert_eq!(seen.iter().flat_map(ids).count(), 4);
+    ferry.until_said("merging is suspended").await;
+}
+
+#[tokio::test]
+async fn a_stub_behind_a_validator_costs_one_batch() {
+    let server = Server::of_records(|method, asked| match method {
+        "Create" => Ok(asked.clone()),
+        _ if is_probe(asked) => Err(Code::InvalidArgument),
+        _ => Err(Code::Unimplemented),
+    })
+    .await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    let answers = server.ask(ferry.address, "Create", &keys("k", 4)).await;
+    assert_eq!(answers, vec![Err(Code::Unimplemented); 4]);
+    assert_eq!(server.take_seen().iter().flat_map(ids).count(), 4);
+    assert!(!has_merged(
+        &server.same(&ferry, "Create", &keys("k", 4)).await
+    ));
+}

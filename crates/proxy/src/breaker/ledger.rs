@@ -221,7 +221,15 @@ impl Ledger {
             .strike(now, HOLD_DENIED, evidence)
     }
 
-    pub(super) fn on_permitted(&mut self, scope: Scope) {
+    pub(super) fn on_permitted(&mut self, now: Instant, scope: Scope) {
+        // The batch method exists after all.
+        if let Some(hold) = self.holds.get(&Level::Method)
+            && hold
+                .suspension(now)
+                .is_some_and(|held| held.evidence.trigger == Trigger::Failures)
+        {
+            self.holds.remove(&Level::Method);
+        }
         self.holds.remove(&Level::Identity(scope.identity));
     }
 

@@ -272,7 +272,7 @@ impl Breaker {
     /// The batch method, which is not the callers' own, has served this `scope`.
     pub(crate) fn on_permitted(&self, scope: Scope) {
         if self.permitted.insert(scope.identity) && !self.is_clear() {
-            self.with(|state, _| state.ledger.on_permitted(scope));
+            self.with(|state, now| state.ledger.on_permitted(now, scope));
         }
     }
 
@@ -285,6 +285,24 @@ impl Breaker {
         let evidence = evidence.with_status(status).see("call");
         self.with(|state, now| {
             if state.ledger.on_denied(now, scope, evidence) {
+                self.log(state, now);
+            }
+        });
+    }
+
+    /// Writes got UNIMPLEMENTED as this `status`, and the probe another error. A stub behind a
+    /// validator does that, and each further batch would fail its callers.
+    pub(crate) fn on_probe_differs(&self, status: &Status) {
+        if self.has_worked() || self.lacks_own_method() {
+            return;
+        }
+        let evidence = Evidence::new(
+            Trigger::Failures,
+            "the batch method has never succeeded, and failed",
+        );
+        let evidence = evidence.with_status(status).see("call");
+        self.with(|state, now| {
+            if state.ledger.hold_all(now, evidence) {
                 self.log(state, now);
             }
         });

@@ -269,6 +269,8 @@ async fn send(
         Ok(())
     };
     let mut request = request(method, batch, all.sending.unchanged);
+    // A server may quote the call's id in its error, so a probe needs the same.
+    let probe_headers = all.is_converted().then(|| request.headers().clone());
     if deadline.is_some() {
         // A placeholder: the client writes the time that remains each time it sends the call.
         let placeholder = HeaderValue::from_static("0u");
@@ -295,6 +297,9 @@ async fn send(
             .filter(|_| all.sending.unchanged.is_none()),
     );
     let reply = received::read(&mut response, bound, stream).await;
+    if all.is_converted() && reply.as_ref().is_ok_and(|reply| reply.failure.is_none()) {
+        response.body().origin.on_served(&method.path);
+    }
     let reply = match (Delivery { batch: sent, ..all }).of(reply) {
         Err(status)
             if status.code() == Code::Unimplemented
@@ -302,9 +307,10 @@ async fn send(
                 && all.is_converted() =>
         {
             let origin = response.into_body().origin.clone();
-            let request = self::request(method, batch, None);
+            let mut request = self::request(method, batch, None);
+            *request.headers_mut() = probe_headers.unwrap_or_default();
             // Boxed: few batches are probed, and every batch pays for the size of its future.
-            return Err(Box::pin(probe::examined(status, origin, request, deadline)).await);
+            return Err(Box::pin(probe::examined(all, status, origin, request, deadline)).await);
         }
         reply => reply,
     };

@@ -11,24 +11,33 @@ use http_body_util::Full;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::received::{self, Unread};
-use crate::{call::Cause, upstream::Origin};
+use super::{
+    deliver::Delivery,
+    received::{self, Unread},
+};
+use crate::{
+    breaker::{Evidence, Trigger},
+    call::Cause,
+    upstream::Origin,
+};
 
 /// The longest wait for a probe's answer. A stub may share its server's queue with real work.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The `status` that `request` got from `origin`. Its cause is [`Cause::NoBatchMethod`] if an empty
 /// message gets the same there. Another connection might reach a replica of another version.
+/// Where a write method has succeeded, it exists, and a step after its commit may be what fails.
 ///
 /// The message lacks the batch's shared fields too: a server may refuse one of those after its work.
 pub(super) async fn examined(
+    delivery: Delivery<'_>,
     status: Status,
     origin: Origin,
     request: Request<Full<Bytes>>,
     deadline: Option<Instant>,
 ) -> Status {
     let refusal = async {
-        let mut response = origin.send(request.map(|_| framed(&[]))).await?;
+        let mut response = origin.clone().send(request.map(|_| framed(&[]))).await?;
         match received::read(&mut response, 0, None).await {
             Ok(received) => received.failure,
             Err(Unread::Refused(status)) => Some(status),
@@ -37,12 +46,21 @@ pub(super) async fn examined(
     };
     let latest = Instant::now() + PROBE_TIMEOUT;
     let end = deadline.map_or(latest, |deadline| deadline.min(latest));
-    match timeout_at(end, refusal).await {
-        Ok(Some(refusal))
-            if refusal.code() == status.code() && refusal.message() == status.message() =>
-        {
-            Cause::NoBatchMethod.of(status)
-        }
-        _ => status,
+    let Ok(Some(refusal)) = timeout_at(end, refusal).await else {
+        return status;
+    };
+    let is_same = refusal.code() == status.code() && refusal.message() == status.message();
+    let is_read = delivery.method.plan.rules().read;
+    if is_same && (is_read || !origin.may_have_served(&delivery.method.path)) {
+        return Cause::NoBatchMethod.of(status);
     }
+    if !is_read && let Some(breaker) = delivery.batch.requests[0].breaker() {
+        if is_same {
+            let evidence = Evidence::new(Trigger::Unimplemented, "a batch failed");
+            breaker.suspend_all(evidence.with_status(&status).see("call"));
+        } else {
+            breaker.on_probe_differs(&status);
+        }
+    }
+    status
 }

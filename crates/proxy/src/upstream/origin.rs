@@ -3,6 +3,7 @@
 use std::sync::Weak;
 
 use bytes::Bytes;
+use ferry_layers::lock::lock;
 use http::{Request, Response};
 
 use super::{
@@ -19,6 +20,23 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
+    /// Records that the batch method at `path` has succeeded here.
+    pub(crate) fn on_served(&self, path: &str) {
+        if let Some(connection) = self.connection.upgrade() {
+            let mut served = lock(&connection.served);
+            if !served.iter().any(|known| known == path) {
+                served.push(path.to_owned());
+            }
+        }
+    }
+
+    /// Whether it has, or the connection is gone and its record with it.
+    pub(crate) fn may_have_served(&self, path: &str) -> bool {
+        self.connection
+            .upgrade()
+            .is_none_or(|connection| lock(&connection.served).iter().any(|known| known == path))
+    }
+
     /// Sends a small request once. `None` if the connection has closed, or the call breaks off.
     pub(crate) async fn send(self, request: Request<Bytes>) -> Option<Response<ReplyBody>> {
         let (head, body) = request.into_parts();

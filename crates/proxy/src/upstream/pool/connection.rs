@@ -59,6 +59,8 @@ pub(crate) struct Connection {
     calls: SendRequest<Bytes>,
     pub(crate) state: Arc<ConnectionState>,
     pub(super) clients: Pinned,
+    /// The paths of the batch methods that have succeeded on it.
+    pub(crate) served: Mutex<Vec<String>>,
     /// Whether it has carried a call since this was last checked.
     used: AtomicBool,
     /// How many of ferry's own calls are open on it.
@@ -220,6 +222,7 @@ impl Connection {
             calls,
             state,
             clients: Pinned::default(),
+            served: Mutex::default(),
             used: AtomicBool::new(true),
             own_calls: AtomicUsize::new(0),
             made: Instant::now(),
