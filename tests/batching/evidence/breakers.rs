@@ -235,3 +235,82 @@ async fn keys_reach_into_a_whole_entry() {
         "{seen:?}"
     );
 }
+
+const SWAP: &str =
+    "selector: records.Records/Swap, call: records.Records/SwapAll, batched_field: records";
+/// Makes each lone call a test.
+const LONE_BATCHED: &str = "lone_call: batched";
+
+/// Answers a record with its previous body: that of `a` is "b", the reverse, and else the new one.
+async fn swapping(order: fn(&mut [Value])) -> Server {
+    let previous = |record: &Value| match record["id"].as_str() {
+        Some("a") => json!({"body": "b"}),
+        Some("b") => json!({"body": "a"}),
+        _ => json!({"body": record["body"]}),
+    };
+    Server::of_records(move |_, asked| {
+        let Some(records) = asked["records"].as_array() else {
+            return Ok(previous(asked));
+        };
+        let mut all = Vec::from_iter(records.iter().map(previous));
+        order(&mut all);
+        Ok(json!({"records": all}))
+    })
+    .await
+}
+
+fn named(id: &str) -> Value {
+    json!({"id": id, "body": id})
+}
+
+#[tokio::test]
+async fn one_echo_of_a_previous_value_swaps_no_replies() {
+    let server = swapping(|_| {}).await;
+    let ferry = server.behind(&[SWAP, NO_MATCH, LONE_BATCHED]).await;
+    server.same(&ferry, "Swap", &[named("new")]).await;
+    server.same(&ferry, "Swap", &["a", "b"].map(named)).await;
+}
+
+#[tokio::test]
+async fn a_field_that_is_no_id_reorders_after_the_proof() {
+    let server = swapping(<[Value]>::reverse).await;
+    let ferry = server.behind(&[SWAP, NO_MATCH]).await;
+    until("writes merge", async || {
+        let seen = server
+            .same(&ferry, "Swap", &["w", "x", "y", "z"].map(named))
+            .await;
+        seen.len() == 1
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_test_without_a_clue_is_repeated() {
+    let server = Server::of_each(echo, <[Value]>::reverse).await;
+    let ferry = server.behind(&[CREATE, NO_MATCH, LONE_BATCHED]).await;
+    let answers = server.ask(ferry.address, "Create", &[json!({})]).await;
+    assert!(answers[0].is_ok(), "{answers:?}");
+    assert!(has_merged(
+        &server.same(&ferry, "Create", &keys("k", 12)).await
+    ));
+}
+
+#[tokio::test]
+async fn a_server_that_echoes_nothing_merges_after_three_tests() {
+    let server = Server::of_each(|_, _| Ok(json!({})), |_| {}).await;
+    let ferry = server.behind(&[CREATE, NO_MATCH, LONE_BATCHED]).await;
+    for key in keys("k", 3) {
+        server.same(&ferry, "Create", &[key]).await;
+    }
+    assert_eq!(server.same(&ferry, "Create", &keys("k", 4)).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_write_without_company_is_no_test() {
+    let server = Server::of_each(echo, |_| {}).await;
+    let ferry = server.behind(&[CREATE, NO_MATCH]).await;
+    assert_eq!(
+        server.same(&ferry, "Create", &keys("k", 1)).await,
+        keys("k", 1)
+    );
+}

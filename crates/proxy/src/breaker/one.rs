@@ -36,6 +36,8 @@ const FEW_IN_DOUBT: usize = 4;
 /// finding holds for the second time.
 const BACKLOGGED_AFTER: Duration = Duration::from_millis(250);
 const BACKLOGGED_FOR: Duration = Duration::from_secs(1);
+/// The number of tests without a clue after which fixed batching merges writes anyway.
+const CLUELESS_TESTS: u32 = 3;
 /// The same finding is logged again after this time, and at most so many others within it.
 const LOG_AGAIN: Duration = Duration::from_secs(60);
 const MAX_LOGGED: usize = 8;
@@ -60,6 +62,8 @@ struct State {
     proof: Option<Proof>,
     /// A shared reply has contradicted the guess, so nothing merges before it is proved.
     is_contested: bool,
+    /// The tests so far are enough for writes under fixed batching.
+    has_enough_tests: bool,
     model: Option<Model>,
     backlogged_until: Option<Instant>,
     /// Whether single calls confirm the NOT_FOUND of parts that are matched by key.
@@ -86,8 +90,8 @@ impl State {
     fn may_merge_unproven(&self, now: Instant, subject: &Subject) -> bool {
         if self.model.is_some() || self.is_contested {
             false
-        } else if subject.is_eager {
-            self.has_agreed() || !subject.is_eager_write()
+        } else if subject.is_eager && (self.has_enough_tests || !subject.is_eager_write()) {
+            true
         } else {
             self.has_agreed() && self.is_backlogged(now)
         }
@@ -193,8 +197,8 @@ impl Breaker {
             let is_unchanged = state.ledger.on_lone(scope);
             // Clues need their proof only for calls that could merge, or once parts seem reordered.
             let keeps_lone_path = self.subject.guess == Some(Guess::Clues)
-                && (self.subject.is_eager || !has_company)
-                && (state.has_agreed() || !self.subject.is_eager_write())
+                && (!has_company
+                    || self.subject.is_eager && state.may_merge_unproven(now, &self.subject))
                 && !state.is_contested
                 && self.subject.plan.rules().lone_path.is_some();
             let is_test = !state.is_proven() && !keeps_lone_path;
@@ -396,8 +400,12 @@ impl Breaker {
                 return self.log(state, now);
             }
             proof.agree();
-            if proof.holds() || self.subject.is_eager_write() {
+            if proof.holds() {
                 plan.prove_guess();
+            } else if self.subject.is_eager_write() {
+                plan.trust_ids();
+                state.has_enough_tests = !plan.has_only_weak_echoes()
+                    && (plan.has_tested_clue() || proof.streak() >= CLUELESS_TESTS);
             } else if state.model.is_none() && !state.is_contested {
                 // One caller's odd key stops nobody else for long.
                 proof.objection = None;

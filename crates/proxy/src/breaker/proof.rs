@@ -40,6 +40,10 @@ impl Proof {
         self.streak > 0
     }
 
+    pub(super) const fn streak(&self) -> u32 {
+        self.streak
+    }
+
     pub(super) fn agree(&mut self) {
         self.streak = self.streak.saturating_add(1);
         if self.holds() {

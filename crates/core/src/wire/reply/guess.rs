@@ -41,6 +41,7 @@ impl Plan {
     pub fn test_guess(&self) {
         self.learned.is_tested.store(true, Relaxed);
         self.learned.is_proven.store(false, Relaxed);
+        self.learned.trusts_ids.store(false, Relaxed);
         for echoes in &self.learned.echoes {
             echoes.echoed.store(0, Relaxed);
             echoes.changed.store(0, Relaxed);
@@ -50,6 +51,27 @@ impl Plan {
     /// Enough single calls have agreed with the guess.
     pub fn prove_guess(&self) {
         self.learned.is_proven.store(true, Relaxed);
+    }
+
+    /// Trusts the echoed clues that identify, although the guess is not proven.
+    pub fn trust_ids(&self) {
+        self.learned.trusts_ids.store(true, Relaxed);
+    }
+
+    /// Whether a test has had a clue in both its entry and its part.
+    pub fn has_tested_clue(&self) -> bool {
+        let mut all = self.learned.echoes.iter();
+        all.any(|echoes| echoes.echoed.load(Relaxed) > 0 || echoes.changed.load(Relaxed) > 0)
+    }
+
+    /// Whether clues were echoed, but none that identifies. Only the proof lets those reorder parts.
+    pub fn has_only_weak_echoes(&self) -> bool {
+        let Matching::Position(clues) = &self.rules.matching else {
+            return false;
+        };
+        let all = clues.iter().zip(&self.learned.echoes);
+        let mut echoed = all.filter(|(_, echoes)| echoes.is_key()).peekable();
+        echoed.peek().is_some() && echoed.all(|(clue, _)| !clue.identifies)
     }
 
     /// Whether a guess that is not yet proven may reorder parts whose keys pair off one to one. A read

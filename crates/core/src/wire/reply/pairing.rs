@@ -141,7 +141,9 @@ pub(super) fn by_clues<'a>(
             continue;
         }
         let mut column = Column::of(&clue.key, &entries, parts)?;
-        column.is_key = echoes.is_key() || !learned.is_tested.load(Relaxed);
+        // A result, such as a previous value, may equal its entry's field in a few tests.
+        column.is_key = (clue.identifies || learned.trusts_guess())
+            && (echoes.is_key() || !learned.is_tested.load(Relaxed));
         let is_number = matches!(column.value, ValueType::Number(_));
         is_proven |= same_count
             && (clue.identifies || !is_number)
@@ -167,9 +169,9 @@ pub(super) fn by_clues<'a>(
     if moved.iter().any(|column| column.has_assigned_number()) {
         return Ok(Some(vec![Owned::Unclear; entries.len()]));
     }
+    let is_trusted = learned.trusts_guess() || learned.trusts_ids.load(Relaxed);
     columns.retain(|column| {
-        column.is_key
-            && (learned.trusts_guess() || plan.may_reorder_unproven() && column.pairs_off())
+        column.is_key && (is_trusted || plan.may_reorder_unproven() && column.pairs_off())
     });
     if columns.is_empty() {
         *doubt = Some(Doubt::Reordered);
