@@ -145,3 +145,18 @@ async fn an_error_in_a_shared_reply_is_always_confirmed() {
         assert!(seen.len() > 10, "{seen:?}");
     }
 }
+
+#[tokio::test]
+async fn many_confirmed_misses_advise_matching_by_key() {
+    let method = "selector: records.Records/CheckAll, read: true, batched_field: ids, \
+                  reply: {subresponse_field: verdicts, match: position, status_field: error, status: {else: same}}";
+    let server = Server::of_records(|_, asked| {
+        Ok(json!({"verdicts": vec![json!({"error": {"code": 5}}); ids(asked).len()]}))
+    })
+    .await;
+    let ferry = server.behind(&[method]).await;
+    let asked = Vec::from_iter((0..40).map(|n| json!({"ids": [n.to_string()]})));
+    assert!(has_merged(&server.same(&ferry, "CheckAll", &asked).await));
+    ferry.until_said("match parts by key").await;
+    assert!(why_not_merging(&ferry).await.contains("match parts by key"));
+}

@@ -42,6 +42,9 @@ const CLUELESS_TESTS: u32 = 3;
 const LOG_AGAIN: Duration = Duration::from_secs(60);
 const MAX_LOGGED: usize = 8;
 
+const MATCH_BY_KEY: &str = "reads that get NOT_FOUND in a shared reply are resent singly to confirm it; \
+                            to save these calls, match parts by key with reply.match in the policy";
+
 /// How a batch of one call leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Passage {
@@ -66,7 +69,7 @@ struct State {
     has_enough_tests: bool,
     model: Option<Model>,
     backlogged_until: Option<Instant>,
-    /// Whether single calls confirm the NOT_FOUND of parts that are matched by key.
+    /// Whether single calls confirm the NOT_FOUND of parts.
     not_found: Proof,
     logged: Vec<(String, Instant)>,
 }
@@ -480,14 +483,23 @@ impl Breaker {
             && matches!(self.subject.plan.rules().matching, Matching::Key(_))
     }
 
+    /// Whether only the lack of a key keeps NOT_FOUND from being trusted.
+    fn would_gain_by_key(&self, not_found: &Proof) -> bool {
+        not_found.holds() && !self.may_become_reliable(Code::NotFound as i32)
+    }
+
     /// A single call has confirmed an error with this `code`, or has not.
     pub(crate) fn on_confirmation(&self, code: i32, agrees: bool) {
-        if !self.may_become_reliable(code) {
+        if code != Code::NotFound as i32 {
             return;
         }
         let proof = &mut lock(&self.state).not_found;
         if agrees {
+            let was_proven = proof.holds();
             proof.agree();
+            if !was_proven && self.would_gain_by_key(proof) {
+                tracing::warn!("{}: {MATCH_BY_KEY}", &self.subject.path[1..]);
+            }
         } else {
             proof.refute();
         }
@@ -545,7 +557,13 @@ impl Breaker {
 
     /// Why some or all of its calls may not merge now.
     pub(super) fn why_not_merging(&self, may_see_data: bool) -> Option<String> {
-        self.with(|state, now| self.describe(state, now, may_see_data))
+        self.with(|state, now| {
+            let mut reasons = Vec::from_iter(self.describe(state, now, may_see_data));
+            if self.would_gain_by_key(&state.not_found) {
+                reasons.push(MATCH_BY_KEY.to_owned());
+            }
+            (!reasons.is_empty()).then(|| reasons.join("; "))
+        })
     }
 
     fn prefix(&self) -> String {
