@@ -164,3 +164,35 @@ fn an_unknown_outer_field_raises_doubt() {
         .unwrap();
     assert_eq!(findings.doubt, Some(Doubt::UnknownField(9)));
 }
+
+#[test]
+fn a_nested_guess_fails_only_clear_failures() {
+    let twin = batched(&TWIN.replace("PutAll", "PutVague"), "");
+    let answer = |meta| {
+        answers(
+            &twin,
+            &[&format!("meta {{{meta}}} body {{result {{{DOCS}}}}}")],
+        )
+        .remove(0)
+    };
+    for meta in [
+        "",
+        "status: CACHED",
+        "status: NOT_MODIFIED",
+        "code: 1",
+        "rpc_status {code: 200}",
+    ] {
+        assert_eq!(answer(meta), twin.reply("id: 'a'"), "{meta}");
+    }
+    for meta in [
+        "status: FAILED",
+        "status: ROLLED_BACK",
+        "error_code: 1",
+        "rpc_status {code: 2}",
+    ] {
+        assert_eq!(answer(meta), Answer::Status(2), "{meta}");
+    }
+    for field in ["meta.status", "meta.success", "meta.code"] {
+        assert!(warns(&twin, field), "{field}");
+    }
+}

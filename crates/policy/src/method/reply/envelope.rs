@@ -101,12 +101,19 @@ impl Envelope<'_> {
 
     /// Returns whether `place` looks like a list of statuses.
     fn guess_list(&self, place: &Place, is_of_call: bool, rules: &mut Rules) -> bool {
-        let Some(list) = statuses::guess_list(place, self.holder) else {
+        let Some(mut list) = statuses::guess_list(place, self.holder) else {
             return false;
         };
         // Away from the parts, a status in each element is not enough: Jina's `routes` have one.
         let is_named = is_failure_name(place.name()) || has_word(place.name(), &["statuses"]);
         if list.holder.is_none() || is_of_call && is_named {
+            if list.holder.is_some() && !self.gives(place) {
+                let Some(status) = statuses::cautious_list(&list, place, self.holder) else {
+                    statuses::note_unread(list.name, rules);
+                    return true;
+                };
+                list.status = status;
+            }
             statuses::note(true, &list.name, rules);
             rules.status_lists.push(list);
         } else if is_named || !self.gives(place) {
@@ -117,7 +124,7 @@ impl Envelope<'_> {
 
     /// Returns whether `place` looks like an error of the whole batch.
     fn guess_error(&self, place: &Place, is_of_call: bool, rules: &mut Rules) -> bool {
-        let Some(error) = statuses::guess_error(place) else {
+        let Some(mut error) = statuses::guess_error(place) else {
             return false;
         };
         let has_statuses = !rules.statuses.is_empty()
@@ -143,6 +150,13 @@ impl Envelope<'_> {
                 .message()
                 .is_some_and(|own| list_in(own, &[]).is_some());
             let is_copied = is_given && (self.copies_lists || !has_list);
+            if !is_given && place.steps.len() > 1 {
+                let Some(status) = statuses::in_field(place).cautious_guess() else {
+                    statuses::note_unread(error.name, rules);
+                    return true;
+                };
+                error.status = status;
+            }
             statuses::note(true, &error.name, rules);
             rules.errors.push(ErrorRule { is_copied, ..error });
         }

@@ -73,6 +73,9 @@ const CODE_WORDS: [&str; 12] = [
     "fail",
 ];
 
+/// Words that say so too, where a code is not presumed to be a failure.
+const UNDONE_WORDS: [&str; 4] = ["rollback", "rolled", "canceled", "refused"];
+
 /// A value that may be a status.
 pub(super) struct Candidate<'a> {
     /// Where it is in a part, in an element of a list, or in the reply.
@@ -97,6 +100,36 @@ impl Candidate<'_> {
         };
         let unwritten = StatusFile::default();
         looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))?
+    }
+
+    /// The same, reduced to the values that clearly mean failure; `None` if none does.
+    pub(super) fn cautious_guess(&self) -> Option<StatusRule> {
+        let mut rule = self.guess()?;
+        if rule.fails != Fails::ByCode || self.is_error() {
+            return Some(rule);
+        }
+        let (holder, within) = self.holder();
+        let fields = within.children();
+        rule.codes.retain(|path| {
+            let field = fields.iter().find(|field| field.name() == path.name);
+            let code = field.unwrap_or(self.place);
+            match &code.kind {
+                _ if is_failure_name(code.name()) => true,
+                Kind::Enum(codes) => {
+                    rule.ok.extend(possible_successes(codes));
+                    true
+                }
+                _ if is_standard(&holder) && code.name() == "code" => {
+                    rule.ok.extend(OK_NUMBERS);
+                    true
+                }
+                // A server may never set `success`, and a `status` of 1 may mean anything.
+                _ => false,
+            }
+        });
+        rule.ok.sort_unstable();
+        rule.ok.dedup();
+        (!rule.codes.is_empty()).then_some(rule)
     }
 
     pub(super) fn is_error(&self) -> bool {
@@ -325,6 +358,24 @@ fn success_of(codes: &EnumDescriptor) -> Option<i32> {
     let mut values = codes.values();
     let success = values.find(|value| is_success(&short_name(codes, value.name())));
     success.map(|value| value.number())
+}
+
+/// The values of an enum that are not named like failures, and the one that an unset field has.
+fn possible_successes(codes: &EnumDescriptor) -> Vec<i64> {
+    let standard = by_name(codes);
+    let mut possible = vec![0];
+    for value in codes.values() {
+        let name = short_name(codes, value.name());
+        let number = i64::from(value.number());
+        let is_failure = is_failure_name(&name)
+            || has_word(&name, &CODE_WORDS) && !has_word(&name, &["modified", "changed"])
+            || has_word(&name, &UNDONE_WORDS)
+            || standard.iter().any(|(own, _)| *own == number);
+        if !is_failure {
+            possible.push(number);
+        }
+    }
+    possible
 }
 
 fn enums(code: &[Place]) -> impl Iterator<Item = &EnumDescriptor> {

@@ -206,6 +206,17 @@ pub(super) fn guess_list(place: &Place, parts_holder: &Place) -> Option<StatusLi
     Some(listed.with(matching, rule))
 }
 
+/// The guessed `list` at `place`, reduced to the statuses that clearly mean failure.
+pub(super) fn cautious_list(
+    list: &StatusList,
+    place: &Place,
+    parts_holder: &Place,
+) -> Option<StatusRule> {
+    Listed::of(place, parts_holder)?
+        .candidate(&list.matching)
+        .cautious_guess()
+}
+
 /// Warns of a field that looks like a status, but is too ambiguous to fail calls by.
 pub(super) fn note_unread(name: String, rules: &mut Rules) {
     rules.warnings.push(format!(
@@ -224,7 +235,7 @@ pub(super) fn note(is_status: bool, name: &str, rules: &mut Rules) {
     }
 }
 
-fn in_field(place: &Place) -> Candidate<'_> {
+pub(super) fn in_field(place: &Place) -> Candidate<'_> {
     Candidate {
         place,
         name: place.name(),
