@@ -499,6 +499,7 @@ async fn connect_in_time(pool: &Arc<ConnectionPool>) -> Result<Connection, Strin
 }
 
 async fn connect(pool: &Arc<ConnectionPool>) -> Result<Connection, String> {
+    let began = Instant::now();
     let socket = pool.target.dial(pool.keep_alive.is_some()).await?;
     let lost: Weak<ConnectionPool> = Arc::downgrade(pool);
     let ended = move || {
@@ -507,7 +508,9 @@ async fn connect(pool: &Arc<ConnectionPool>) -> Result<Connection, String> {
         }
     };
     let name = pool.target.to_string().into();
-    Connection::open(socket, name, pool.keep_alive.clone(), ended).await
+    let connection = Connection::open(socket, name, pool.keep_alive.clone(), ended).await?;
+    pool.pinning.on_handshake(began.elapsed());
+    Ok(connection)
 }
 
 #[cfg(test)]

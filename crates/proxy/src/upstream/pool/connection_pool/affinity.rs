@@ -36,6 +36,14 @@ pub(super) struct Pinning {
     /// Held while a client is pinned, so that two never take the same vacant connection.
     choice: Mutex<()>,
     has_pending: AtomicBool,
+    /// How long the latest connection took to make.
+    handshake: Mutex<Duration>,
+}
+
+impl Pinning {
+    pub(super) fn on_handshake(&self, took: Duration) {
+        *lock(&self.handshake) = took;
+    }
 }
 
 impl ConnectionPool {
@@ -56,7 +64,11 @@ impl ConnectionPool {
     ) -> Affinity {
         let now = Instant::now();
         let share = |at: Instant| at.saturating_duration_since(now).mul_f64(MAX_WAIT_SHARE);
-        let until = now + deadline.map_or(MAX_WAIT, share).min(MAX_WAIT);
+        let wait = deadline.map_or(MAX_WAIT, share).min(MAX_WAIT);
+        if *lock(&self.pinning.handshake) > wait {
+            return self.pin(client, false);
+        }
+        let until = now + wait;
         let mut health = self.health.subscribe();
         loop {
             match self.pin(client, Instant::now() < until) {
@@ -236,6 +248,22 @@ mod tests {
         pool.until_pinned(&clients[1], Some(deadline)).await;
         assert!(Instant::now() < deadline);
         assert_eq!(first.clients.count(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_client_waits_only_for_a_handshake_that_can_finish() {
+        let (_stub, pool) = pool_of(2).await;
+        assert!(!lock(&pool.pinning.handshake).is_zero());
+        let clients = [Connected::new(), Connected::new()];
+        own(&pool, &clients[0]).await;
+        tokio::time::pause();
+        pool.pinning.on_handshake(MAX_WAIT / 2);
+        let at_once = |deadline| pool.until_pinned(&clients[1], deadline).now_or_never();
+        assert!(at_once(None).is_none());
+        assert!(matches!(
+            at_once(Some(Instant::now() + MAX_WAIT)),
+            Some(Affinity::Pinned(_))
+        ));
     }
 
     #[tokio::test]
