@@ -110,3 +110,23 @@ async fn a_probe_has_the_id_of_its_batch() {
     };
     assert_eq!(batch["x-request-id"], probe["x-request-id"]);
 }
+
+#[tokio::test]
+async fn a_numeric_id_keeps_its_shape() {
+    for (id, shape) in [
+        ("7", "^[1-9][0-9]{7}$"),
+        ("2147483647", "^1[0-9]{9}$"),
+        ("0af7651916cd43dd8448eb211c80319c", "^[0-9a-f]{32}$"),
+        ("B7AD6B7169203331", "^[1-7][0-9A-F]{15}$"),
+    ] {
+        let shape = Regex::new(shape).unwrap();
+        let caller = [("x-request-id", id), ("x-correlation-id", id)];
+        for log in ["", "telemetry: {access_log: 1}"] {
+            let batches = in_pairs(&Upstream::answering().await, log, &[&caller, &caller]).await;
+            for (name, _) in caller {
+                let fresh = batches[0][name].to_str().unwrap();
+                assert!(fresh != id && shape.is_match(fresh), "{id}: {fresh}");
+            }
+        }
+    }
+}

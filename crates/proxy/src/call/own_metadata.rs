@@ -1,14 +1,12 @@
 //! The metadata of a call that keeps it from no batch, and what of it a batch carries.
 
-use std::cell::LazyCell;
-
 use ferry_layers::batch::{Batch, TraceContext};
 use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::MetadataMap;
 
 use super::Call;
-use crate::telemetry::{CallRecord, OwnMetadata, TRACEPARENT};
+use crate::telemetry::{CallRecord, IdShape, OwnMetadata, TRACEPARENT};
 
 /// A shared batch continues no trace whose headers have more bytes. A server takes 8 KiB of metadata by
 /// default, and would refuse all callers of the batch.
@@ -17,8 +15,6 @@ const MAX_TRACE_BYTES: usize = 1 << 10;
 const REQUEST_ID: &str = "x-request-id";
 /// Call ids that the server parses in a format of its own, and so would refuse as a UUID.
 const NOT_UUIDS: [&str; 1] = ["x-goog-spanner-request-id"];
-/// The length of a UUID without its last group.
-const UUID_PREFIX_BYTES: usize = 24;
 
 /// Whether a reply's header of this `name` may repeat what a shared batch took from one of its
 /// `callers`, or its own id.
@@ -83,29 +79,37 @@ pub(crate) fn add_batch_id(batch: &Batch<Call>, headers: &mut HeaderMap) {
             .iter()
             .filter_map(|call| call.record.as_deref())
     };
-    let logged = records().find_map(CallRecord::logged_batch_id);
-    let id = LazyCell::new(|| batch_id(logged.as_deref(), batch.handed_over.at().is_some()));
-    for (name, _, role) in records().flat_map(|record| &record.common.own) {
-        if *role == Role::Id && !headers.contains_key(name) && !NOT_UUIDS.contains(&name.as_str()) {
-            headers.insert(name, id.clone());
-        }
+    let logged = records().find_map(CallRecord::logged_batch_seed);
+    let fresh = fastrand::u64(..);
+    let seed = logged.map_or(fresh, |(_, seed)| seed);
+    let resend = batch.handed_over.at().map(|_| fresh);
+    if let Some((shape, _)) = logged {
+        headers
+            .entry(REQUEST_ID)
+            .or_insert_with(|| batch_id(shape, seed, resend));
     }
-    if logged.is_some() {
-        headers.entry(REQUEST_ID).or_insert_with(|| id.clone());
+    for (name, value, role) in records().flat_map(|record| &record.common.own) {
+        if *role == Role::Id && !headers.contains_key(name) && !NOT_UUIDS.contains(&name.as_str()) {
+            headers.insert(name, batch_id(IdShape::of(value.as_bytes()), seed, resend));
+        }
     }
 }
 
-/// A resend differs from the `logged` id in its last group, since a server may take two requests with
-/// one id for the same.
-fn batch_id(logged: Option<&str>, is_resend: bool) -> HeaderValue {
-    let mut id = CallRecord::uuid(fastrand::u128(..));
-    if let Some(logged) = logged {
-        let kept = if is_resend {
-            UUID_PREFIX_BYTES
-        } else {
-            logged.len()
-        };
-        id.replace_range(..kept, &logged[..kept]);
+/// The shape of the first `x-request-id` among these `calls`.
+pub(crate) fn request_id_shape(calls: &[Call]) -> IdShape {
+    let records = calls.iter().flat_map(|call| &call.record);
+    let mut fields = records.flat_map(|record| &record.common.own);
+    let id = fields.find(|(name, ..)| name == REQUEST_ID);
+    id.map_or(IdShape::Uuid, |(_, value, _)| IdShape::of(value.as_bytes()))
+}
+
+/// A `resend` has a seed of its own for the last third, since a server may take two requests with one
+/// id for the same.
+fn batch_id(shape: IdShape, seed: u64, resend: Option<u64>) -> HeaderValue {
+    let mut id = shape.id(seed);
+    if let Some(resend) = resend {
+        let kept = id.len() * 2 / 3;
+        id.replace_range(kept.., &shape.id(resend)[kept..]);
     }
     HeaderValue::try_from(id).expect("hexadecimal digits and hyphens")
 }

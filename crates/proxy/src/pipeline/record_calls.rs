@@ -127,9 +127,10 @@ impl RecordCallsLayer {
         }
         let sent = sent();
         let id = fastrand::u64(..);
+        let shape = request_id_shape(&batch.requests);
         for record in &records {
             record.on_sent(sent);
-            record.set_batch_id(id);
+            record.set_batch_id(shape, id);
         }
         batch.trace = span.as_ref().map(BatchSpan::context);
         Some(Pending {
@@ -233,7 +234,7 @@ mod tests {
     use tower::{ServiceExt as _, service_fn};
 
     use super::{super::retry::tests::batch, *};
-    use crate::call::{BarrierRule, Barriers};
+    use crate::call::{BarrierRule, Barriers, own_metadata::request_id_shape};
 
     #[tokio::test]
     async fn who_waits_for_a_batchs_calls_waits_until_it_is_answered() {

@@ -18,6 +18,7 @@ use ferry_layers::batch::{ClosedBy, TraceContext};
 use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+use super::IdShape;
 use crate::{
     breaker::Breaker,
     connected::Connected,
@@ -164,7 +165,7 @@ struct Asked {
     trace: Option<TraceContext>,
     /// Whether the access log has a line for it.
     is_logged: bool,
-    batch_id: OnceLock<u64>,
+    batch_id: OnceLock<(IdShape, u64)>,
     sent: OnceLock<Sent>,
     upstream: OnceLock<Duration>,
     all: CallRecords,
@@ -244,27 +245,21 @@ impl CallRecord {
         self
     }
 
-    pub(crate) fn set_batch_id(&self, id: u64) {
-        _ = self.asked.as_ref().map(|asked| asked.batch_id.set(id));
+    pub(crate) fn set_batch_id(&self, shape: IdShape, seed: u64) {
+        _ = self
+            .asked
+            .as_ref()
+            .map(|asked| asked.batch_id.set((shape, seed)));
     }
 
-    /// The id of the call's batch, if the access log shows it.
-    pub(crate) fn logged_batch_id(&self) -> Option<String> {
+    /// The shape and the seed of the id of the call's batch, if the access log shows it.
+    pub(crate) fn logged_batch_seed(&self) -> Option<(IdShape, u64)> {
         let asked = self.asked.as_ref().filter(|asked| asked.is_logged)?;
-        let bits = fastrand::Rng::with_seed(*asked.batch_id.get()?).u128(..);
-        Some(Self::uuid(bits))
+        asked.batch_id.get().copied()
     }
 
-    /// Formats random `bits` as a UUID of version 4 (RFC 9562, 5.4).
-    pub(crate) fn uuid(bits: u128) -> String {
-        let mut bytes = bits.to_be_bytes();
-        bytes[6] = (bytes[6] & 0x0f) | 0x40;
-        bytes[8] = (bytes[8] & 0x3f) | 0x80;
-        let mut text = format!("{:032x}", u128::from_be_bytes(bytes));
-        for at in [8, 13, 18, 23] {
-            text.insert(at, '-');
-        }
-        text
+    pub(crate) fn logged_batch_id(&self) -> Option<String> {
+        self.logged_batch_seed().map(|(shape, seed)| shape.id(seed))
     }
 
     /// Records that the call's batch was sealed.
