@@ -14,6 +14,8 @@ const FIRST_GUESS: Duration = Duration::from_secs(1);
 const RISE: u32 = 256;
 /// The newest latency is one part in this number of the mean.
 const SMOOTHING: u32 = 4;
+/// The most least latencies that a typical call takes.
+const MAX_TYPICAL_OF_LEAST: u32 = 4;
 
 #[derive(Debug, Default)]
 struct Latencies {
@@ -39,6 +41,12 @@ impl UsualTime {
 
     pub(crate) fn mean(&self) -> Duration {
         lock(&self.0).mean.unwrap_or(FIRST_GUESS)
+    }
+
+    /// The mean, unless a few slow calls dominate it.
+    pub(crate) fn typical(&self) -> Duration {
+        let least = lock(&self.0).least.unwrap_or(FIRST_GUESS);
+        self.mean().min(MAX_TYPICAL_OF_LEAST * least)
     }
 
     /// Whether a call that was given up after this time counts as a timeout.

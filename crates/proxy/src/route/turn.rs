@@ -153,7 +153,7 @@ impl Drop for Turn {
         } else {
             Code::Cancelled
         };
-        let rest = usual.mean().min(self.timeout).saturating_sub(took);
+        let rest = usual.typical().min(self.timeout).saturating_sub(took);
         match Handle::try_current() {
             Ok(runtime) if !rest.is_zero() => {
                 runtime.spawn(async move {
