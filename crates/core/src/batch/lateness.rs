@@ -13,6 +13,8 @@ use super::{Held, latency::Latency, leavers::Leavers, settings::after};
 const MARGIN: f64 = 1.5;
 /// Overload lasts for this fraction of the latest late call's wait.
 const LASTS_OF_WAIT: f64 = 0.25;
+/// No call is shed before it has waited for this multiple of the time that it has left.
+const WAITS_PER_REST: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Lateness {
@@ -67,7 +69,8 @@ impl Lateness {
 
     /// Whether the call has spent most of its time waiting, and has far too little left.
     pub(super) fn is_hopeless<T>(&self, now: Instant, held: &Held<T>) -> bool {
-        let needed = (self.latency.mean() / 2).min(now.saturating_duration_since(held.arrived));
+        let needed = (self.latency.mean() / 2)
+            .min(now.saturating_duration_since(held.arrived) / WAITS_PER_REST);
         held.deadline
             .is_some_and(|deadline| deadline <= now + needed)
     }
