@@ -200,6 +200,10 @@ pub trait Rule: Send + fmt::Debug {
     #[doc(hidden)]
     fn expect_cheap_entries(&mut self) {}
 
+    /// Whether the policy says that the upstream commits all waiting requests together.
+    #[doc(hidden)]
+    fn expect_group_commit(&mut self, _is_declared: bool) {}
+
     /// The estimated bandwidth-delay product in batches: how many the upstream has in work
     /// when it is busy and nothing queues. 0 if unknown.
     fn bdp(&self) -> f64 {

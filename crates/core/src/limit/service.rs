@@ -215,6 +215,12 @@ impl<C> LimitLayer<C> {
         lock(&self.current).retune(settings);
     }
 
+    /// Sets whether the upstream is known to commit all waiting requests together.
+    #[doc(hidden)]
+    pub fn expect_group_commit(&self, is_declared: bool) {
+        lock(&self.current).with_mut(|limiter| limiter.has_group_commit = is_declared);
+    }
+
     /// Begins anew, because the services that this layer builds from now on have another upstream:
     /// nothing is in flight there, and nothing is known of it. Services that it has built keep
     /// their limiter. The rule is the one that the settings name.

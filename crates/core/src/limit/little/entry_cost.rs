@@ -6,12 +6,16 @@
 
 use std::{collections::VecDeque, time::Instant};
 
-use crate::limit::Sample;
+use crate::limit::{Outcome, Sample};
 
 /// A scout is due after so many batches, or behind one that is larger by this factor than the last
 /// that had a scout.
 const SCOUT_EVERY: u32 = 32;
 const SCOUT_GROWTH: u32 = 3;
+/// The number of first scouts that need no merged batch.
+const EARLY_SCOUTS: u32 = 3;
+/// A batch has clearly outlasted its scout after this fraction of a single call's time.
+const OUTLASTED_OF_CALL: f64 = 0.25;
 /// The part of the pairs before it that a new pair keeps.
 const KEPT: f64 = 0.8;
 /// An entry counts as at most so many single calls. One that is slow says nothing of the others.
@@ -59,6 +63,9 @@ pub(super) struct EntryCost {
     /// Batches since the last scout, and the entries of the batch that it followed.
     batches: u32,
     scouted: u32,
+    /// The number of scouts so far, and when the last one left if it has not been answered.
+    scouts: u32,
+    unanswered: Option<Instant>,
     /// The entries of the last call that is known to have left singly. A request may hold many.
     call_entries: u32,
     /// Of all pairs, and of those with few batches in flight.
@@ -77,6 +84,10 @@ impl EntryCost {
 
     pub(super) const fn is_stale(&self) -> bool {
         self.batches >= SCOUT_EVERY
+    }
+
+    pub(super) const fn has_early_scout(&self) -> bool {
+        self.scouts < EARLY_SCOUTS && self.unanswered.is_none()
     }
 
     /// What an entry adds; 0 while unknown.
@@ -116,18 +127,21 @@ impl EntryCost {
             return;
         };
         self.batches = 0;
-        self.scouted = batch.entries;
+        self.scouts = self.scouts.saturating_add(1);
+        self.unanswered = Some(scout.sent);
         self.call_entries = scout.entries;
         if self.pairs.len() == MAX_PAIRS {
             self.pairs.pop_front();
         }
         if batch.entries > scout.entries {
+            self.scouted = batch.entries;
             self.pairs.push_back([batch, scout]);
         }
     }
 
     /// A single `call` usually takes so many seconds.
     pub(super) fn learn(&mut self, sample: &Sample, call: f64) {
+        self.unanswered.take_if(|sent| *sent <= sample.sent);
         let mut awaited = self.pairs.iter_mut().flatten();
         let is_this = |own: &&mut Timed| own.sent == sample.sent && own.entries == sample.entries;
         let Some(timed) = awaited.find(is_this) else {
@@ -139,9 +153,16 @@ impl EntryCost {
             let (Some(merged), Some(single)) = (batch.rtt, scout.rtt) else {
                 return true;
             };
-            let entries = f64::from(batch.entries - scout.entries);
+            let mut entries = f64::from(batch.entries - scout.entries);
             let most = MAX_OF_CALL * call * entries;
-            let seconds = (merged - single).clamp(-most, most);
+            let mut seconds = (merged - single).clamp(-most, most);
+            let has_timed_out =
+                sample.outcome == Outcome::TimedOut && sample.entries == batch.entries;
+            if has_timed_out && self.all.entries == 0.0 && seconds > OUTLASTED_OF_CALL * call {
+                // The timeout hides the real cost. Until the next pair, merging saves nothing.
+                seconds = call;
+                entries = f64::from(scout.entries);
+            }
             self.all.add(seconds, entries);
             if scout.in_flight <= FEW_IN_FLIGHT || call >= QUICK {
                 self.calm.add(seconds, entries);

@@ -1,0 +1,184 @@
+//! Whether further batches in flight are free, as they are before a Raft group that commits all waiting
+//! proposals with one sync. All times are in seconds. PURE.
+//!
+//! With one batch in flight, such a group looks like one worker behind a fleet's queue. Two pairs of
+//! batches tell them apart:
+//!
+//! 1. A batch follows another soon. A group answers both together, and a queue keeps them apart.
+//! 2. A batch follows another late. A group answers it with the next commit. A core that answers only
+//!    when its queue is empty passes the first test, but answers this pair together too.
+
+use std::time::Instant;
+
+use crate::limit::{Outcome, Sample};
+
+/// Batches in a round trip before a group commit.
+const WIDTH: f64 = 8.0;
+/// Before a quicker upstream, waiting for a reply costs a call little, and makes batches larger.
+const MIN_LATENCY: f64 = 0.05;
+/// The time between batches before the first reply of a declared group commit.
+const COLD_GAP: f64 = 0.15;
+/// The largest fraction of the timeout at which a fleet has room for the pairs.
+const MAX_LATENCY_OF_TIMEOUT: f64 = 0.35;
+/// The fractions of the latency by which the second batch of each pair follows.
+const SOON_OF_LATENCY: f64 = 0.15;
+const LATE_OF_LATENCY: f64 = 0.6;
+/// Replies are together within this fraction of the time between their requests, and within this time.
+const TOGETHER_OF_GAP: f64 = 0.05;
+const TOGETHER: f64 = 0.003;
+/// The finding lapses if the latency rises by this factor, or after this number of overlapping batches
+/// in a row that were answered apart.
+const TOLERANCE: f64 = 1.5;
+const MAX_APART: u32 = 12;
+/// The weight of the newest reply in the mean latency.
+const GAIN: f64 = 0.3;
+/// The most replies before the first test, the factor after each failed one, and the bound.
+const FIRST_REST: u32 = 4;
+const BACKOFF: u32 = 4;
+const MAX_REST: u32 = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Pair {
+    Soon,
+    Late,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Stage {
+    Resting {
+        replies: u32,
+    },
+    Due(Pair),
+    /// The second batch of the pair left at this time.
+    Sent(Pair, Instant),
+    /// Both tests passed at this `latency`.
+    Found {
+        latency: f64,
+        apart: u32,
+    },
+    /// The policy says so.
+    Declared,
+}
+
+#[derive(Debug)]
+pub(super) struct GroupCommit {
+    stage: Stage,
+    /// The most replies of the next rest.
+    rest: u32,
+    mean: f64,
+    last_sent: Option<Instant>,
+    last_reply: Option<Sample>,
+}
+
+impl GroupCommit {
+    pub(super) const fn new() -> Self {
+        Self {
+            stage: Stage::Resting { replies: 0 },
+            rest: FIRST_REST,
+            mean: 0.0,
+            last_sent: None,
+            last_reply: None,
+        }
+    }
+
+    pub(super) fn is_declared(&self) -> bool {
+        self.stage == Stage::Declared
+    }
+
+    pub(super) fn declare(&mut self, is_declared: bool) {
+        if is_declared {
+            self.stage = Stage::Declared;
+        } else if self.is_declared() {
+            *self = Self::new();
+        }
+    }
+
+    /// Whether a pair is in flight. Its replies must not pass for parallel work.
+    pub(super) const fn is_testing(&self) -> bool {
+        matches!(self.stage, Stage::Sent(..))
+    }
+
+    /// The time after which a batch follows the last one, whatever is unanswered.
+    pub(super) fn gap(&self) -> Option<f64> {
+        let of_latency = match self.stage {
+            Stage::Resting { .. } | Stage::Sent(..) => return None,
+            Stage::Declared if self.last_reply.is_none() => return Some(COLD_GAP),
+            Stage::Due(Pair::Soon) => SOON_OF_LATENCY,
+            Stage::Due(Pair::Late) => LATE_OF_LATENCY,
+            Stage::Found { .. } | Stage::Declared => 1.0 / WIDTH,
+        };
+        (self.mean >= MIN_LATENCY).then_some(of_latency * self.mean)
+    }
+
+    /// The lowest limit that leaves room for those batches.
+    pub(super) fn limit(&self) -> f64 {
+        match self.stage {
+            _ if self.gap().is_none() => 0.0,
+            Stage::Due(_) => 2.0,
+            _ => TOLERANCE * WIDTH,
+        }
+    }
+
+    pub(super) fn on_sent(&mut self, now: Instant) {
+        let follows_another = self.last_sent.replace(now) > self.last_reply.map(|reply| reply.sent);
+        if follows_another && let Stage::Due(pair) = self.stage {
+            self.stage = Stage::Sent(pair, now);
+        }
+    }
+
+    pub(super) fn learn(&mut self, sample: &Sample, timeout: f64) {
+        let rtt = sample.rtt().as_secs_f64();
+        let Some(last) = self.last_reply.replace(*sample) else {
+            self.mean = rtt;
+            return self.begin_rest(sample);
+        };
+        self.mean += GAIN * (rtt - self.mean);
+        let is_together = are_together(&last, sample);
+        let has_room =
+            (MIN_LATENCY..MAX_LATENCY_OF_TIMEOUT * timeout).contains(&rtt.max(self.mean));
+        self.stage = match self.stage {
+            Stage::Resting { replies: 0 } if has_room => Stage::Due(Pair::Soon),
+            Stage::Resting { replies } if has_room => Stage::Resting {
+                replies: replies - 1,
+            },
+            Stage::Resting { .. } | Stage::Declared => return,
+            _ if sample.outcome == Outcome::TimedOut => return self.begin_rest(sample),
+            Stage::Due(_) if has_room => return,
+            Stage::Sent(_, second) if sample.sent.max(last.sent) < second => return,
+            // The second has overtaken the first, which may be right behind it.
+            Stage::Sent(_, second) if sample.sent == second && last.now <= second => return,
+            Stage::Sent(Pair::Soon, _) if is_together => Stage::Due(Pair::Late),
+            Stage::Sent(Pair::Late, _) if !is_together => Stage::Found {
+                latency: self.mean,
+                apart: 0,
+            },
+            Stage::Found { latency, apart }
+                if self.mean < TOLERANCE * latency && apart < MAX_APART =>
+            {
+                let overlaps = sample.sent < last.now;
+                let apart = if is_together {
+                    0
+                } else {
+                    apart + u32::from(overlaps)
+                };
+                Stage::Found { latency, apart }
+            }
+            _ => return self.begin_rest(sample),
+        };
+    }
+
+    /// The rest has a random length, so that a fleet's tests do not coincide.
+    fn begin_rest(&mut self, sample: &Sample) {
+        if self.stage != Stage::Declared {
+            let replies = sample.rtt().subsec_micros() % self.rest;
+            self.stage = Stage::Resting { replies };
+            self.rest = (self.rest * BACKOFF).min(MAX_REST);
+        }
+    }
+}
+
+fn are_together(first: &Sample, second: &Sample) -> bool {
+    let gap = first.sent.max(second.sent) - first.sent.min(second.sent);
+    let apart = second.now.saturating_duration_since(first.now);
+    apart.as_secs_f64() < TOGETHER.min(TOGETHER_OF_GAP * gap.as_secs_f64())
+}

@@ -1,0 +1,28 @@
+//! How long the latest callers wait, in seconds. PURE.
+//!
+//! It is the median of three batches, so that one caller's deadline does not rule the next callers.
+
+use crate::limit::Sample;
+
+/// What is assumed for callers without a deadline: this time, or this multiple of the least latency.
+const ASSUMED: f64 = 3.0;
+const ASSUMED_OF_LEAST: f64 = 4.0;
+
+#[derive(Debug, Default)]
+pub(super) struct Timeout(Option<[f64; 3]>);
+
+impl Timeout {
+    pub(super) fn learn(&mut self, sample: &Sample, least: Option<f64>) {
+        let newest = match sample.patience {
+            Some(patience) => patience.length().as_secs_f64(),
+            None => ASSUMED.max(ASSUMED_OF_LEAST * least.unwrap_or(sample.rtt().as_secs_f64())),
+        };
+        let [_, older, old] = self.0.unwrap_or([newest; 3]);
+        self.0 = Some([older, old, newest]);
+    }
+
+    pub(super) fn seconds(&self) -> f64 {
+        self.0
+            .map_or(ASSUMED, |[a, b, c]| c.clamp(a.min(b), a.max(b)))
+    }
+}
