@@ -189,6 +189,8 @@ impl Assembly {
                 // Merges and sends. The permit is returned with the answer.
                 .service(upstream);
             lane.limit.retune(policy.limit);
+            lane.limit
+                .expect_group_commit(policy.extensions().group_commit);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             // Only endpoints admit single calls, and they have one lane.
             if matches!(policy.upstream, Upstream::Remote { .. }) {

@@ -183,7 +183,8 @@ fn upstream(policy: &Policy) -> String {
         policy.keeps_deadlines(),
         ", or until its callers' deadlines",
     );
-    let waits = when(extensions.wait_for_ready, "; calls wait for a connection");
+    let waits = when(extensions.wait_for_ready, "; calls wait for a connection").to_owned()
+        + when(extensions.group_commit, "; it commits in groups");
     let http1 = when(extensions.http1, "; HTTP/1.1 is passed on");
     let time = if policy.invents_no_deadline() {
         "as long as its callers wait".to_owned()

@@ -34,6 +34,8 @@ pub struct Extensions {
     pub wait_for_ready: bool,
     /// `upstream.retry_idempotent`.
     pub retry_idempotent: bool,
+    /// `upstream.group_commit`.
+    pub group_commit: bool,
     /// The paths of the methods that have `queue.max_wait` in the file.
     pub with_max_wait: Vec<String>,
     /// `upstream.http1`.

@@ -81,6 +81,10 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
              package.Service/*. If the connection is lost during such a call, its client gets \
              UNAVAILABLE and can call again; for any other method it gets UNKNOWN.",
         ),
+    key("group_commit", Flag).default("false").example("true").help(
+        "The server commits all waiting requests with one sync, as etcd does. While it is slow, the \
+         algorithm little then sends eight batches in a round trip, without testing whether they queue.",
+    ),
     key("retry_idempotent", Flag)
         .default("false")
         .example("true")
@@ -196,6 +200,7 @@ pub(super) fn read(
     };
     extensions.wait_for_ready = of_remote("wait_for_ready");
     extensions.retry_idempotent = of_remote("retry_idempotent");
+    extensions.group_commit = of_remote("group_commit");
     extensions.http1 = of_remote("http1");
     extensions.proxy = connections::proxy(&upstream, found);
     extensions.reflection.headers = reflection::headers(&upstream, found);
