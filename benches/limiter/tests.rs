@@ -74,6 +74,13 @@ fn most_drawn_fleets_are_good_and_few_collapse() {
 }
 
 #[test]
+fn few_healthy_loads_are_harmed() {
+    let drawn = scoreboard::draw(scoreboard::Row::Healthy, 1..101, 1);
+    let score = scoreboard::score(&drawn, Some(&|| anchors::limiter("little")), 1);
+    assert!(score.good >= 92 && score.collapsed <= 2, "{score:#?}");
+}
+
+#[test]
 fn the_scoreboard_shows_that_direct_calls_collapse_in_a_crowd() {
     let drawn = scoreboard::draw(scoreboard::Row::Crowded, 1..7, 1);
     assert!(scoreboard::score(&drawn, None, 1).collapsed >= 3);

@@ -77,3 +77,58 @@ fn callers_who_leave_early_starve_nobody() {
         assert_eq!(seen[0].failed, 0.0, "{leave_s}");
     }
 }
+
+#[test]
+fn a_silence_that_was_no_overload_is_forgotten() {
+    let polls = "loads: [{limited: true, rate: 3, from_s: 8, fixed_ms: 20}, \
+                 {limited: true, callers: 20, fixed_ms: 60000}]";
+    let stall = "upstream: {pause: [8, 4, 1000]}, loads: [{limited: true, rate: 20, from_s: 12, fixed_ms: 1000}, \
+                 {limited: true, rate: 20, until_s: 12, fixed_ms: 1000}]";
+    let haste = "loads: [{limited: true, rate: 10, from_s: 3, fixed_ms: 2000, deadline_s: 5}, \
+                 {limited: true, rate: 3, until_s: 3, fixed_ms: 2000, deadline_s: 1.2}]";
+    for scenario in [polls, stall, haste] {
+        let seen = seen(&format!("{{seconds: 25, {scenario}}}"));
+        assert!(seen[0].failed < 0.01, "{scenario}: {seen:?}");
+    }
+}
+
+#[test]
+fn a_slow_service_fails_no_call() {
+    let parallel = "loads: [{rate: 10, fixed_ms: 1500, jitter: 0, deadline_s: 2.5}]";
+    let serial =
+        "upstream: {workers: 1}, loads: [{rate: 4, fixed_ms: 2300, deadline_s: 15, untold: true}]";
+    for scenario in [parallel, serial] {
+        assert_eq!(
+            seen(&format!("{{{scenario}}}"))[0].failed,
+            0.0,
+            "{scenario}"
+        );
+    }
+}
+
+#[test]
+fn a_deadline_concerns_only_its_own_call() {
+    for deadline_s in [0.05, 0.25] {
+        let seen = seen(&format!(
+            "{{loads: [{{rate: 30, fixed_ms: 200, untold: true}}, \
+             {{rate: 1, from_s: 1, fixed_ms: 200, deadline_s: {deadline_s}}}]}}"
+        ));
+        assert!(seen[0].failed == 0.0 && seen[0].p50_ms < 230.0, "{seen:?}");
+    }
+}
+
+#[test]
+fn pairs_find_a_group_commit_and_no_other_core() {
+    let fleet = |upstream: &str, fixed_ms: u32| {
+        seen(&format!(
+            "{{seconds: 60, ferries: 20, cheap_entries: true, upstream: {{workers: 1, finishes: true, {upstream}}}, \
+             loads: [{{rate: 200, fixed_ms: {fixed_ms}, jitter: 0.01, untold: true}}]}}"
+        ))[0]
+    };
+    // Direct calls take one and a half syncs.
+    assert!(fleet("group: true", 250).p50_ms < 1.2 * 375.0);
+    for serial in ["group: false", "answers_when_idle: true"] {
+        let seen = fleet(serial, 40);
+        assert!(seen.failed < 0.005, "{serial}: {seen:?}");
+    }
+}
