@@ -24,7 +24,7 @@ use tonic::Status;
 use tower::{Layer, Service};
 
 use crate::{
-    call::Call,
+    call::{Call, own_metadata::request_id_shape},
     telemetry::{BatchSpan, CallRecord, CallRecords, Sent, Traces},
 };
 
@@ -234,7 +234,7 @@ mod tests {
     use tower::{ServiceExt as _, service_fn};
 
     use super::{super::retry::tests::batch, *};
-    use crate::call::{BarrierRule, Barriers, own_metadata::request_id_shape};
+    use crate::call::{BarrierRule, Barriers};
 
     #[tokio::test]
     async fn who_waits_for_a_batchs_calls_waits_until_it_is_answered() {
