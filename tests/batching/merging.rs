@@ -213,7 +213,11 @@ async fn metadata_of_every_day_does_not_part_calls() {
         "AA",
         "the oldest trace"
     );
-    assert_eq!(value(&batch.headers, "x-request-id").len(), 36, "a UUID");
+    assert_eq!(
+        value(&batch.headers, "x-request-id").len(),
+        8,
+        "a fresh number"
+    );
     for name in ["traceparent", "baggage", "accept-encoding"] {
         assert_eq!(value(&batch.headers, name), "", "{name} is one caller's");
     }
