@@ -16,6 +16,8 @@ const POLLS_REMEMBERED: Duration = Duration::from_secs(300);
 const EXPLAINED_OF_WAIT: f64 = 4.0;
 /// A second silence within this time is no stall: the restored limit may have caused it.
 const STALLS_APART: Duration = Duration::from_secs(30);
+/// It was a stall if the calls of the silence would have needed more than this number of workers.
+const STALL_WORKERS: f64 = 6.0;
 /// After a stall, replies are within these multiples of the earlier unloaded latency.
 const MIN_OF_BEFORE: f64 = 0.4;
 const MAX_OF_BEFORE: f64 = 1.5;
@@ -132,10 +134,13 @@ impl Silence {
         // A flooded server's first replies may be all that `is_prompt` can compare with.
         let shows_room = has_company && is_prompt && rtt < onset.waited / 2.0;
         let were_polls = shows_room && has_overtaken;
-        let was_stall = shows_room
-            && onset
-                .unloaded
-                .is_some_and(|before| (MIN_OF_BEFORE..MAX_OF_BEFORE).contains(&(rtt / before)))
+        let lasted = onset.waited + (sample.now - onset.began).as_secs_f64();
+        let has_recovered = onset.unloaded.is_some_and(|before| {
+            let workers = f64::from(sample.in_flight) * before / lasted;
+            before < onset.waited / 2.0 && workers > STALL_WORKERS
+                || shows_room && (MIN_OF_BEFORE..MAX_OF_BEFORE).contains(&(rtt / before))
+        });
+        let was_stall = has_recovered
             && self
                 .stalled
                 .is_none_or(|at| onset.began > at + STALLS_APART);
