@@ -171,10 +171,11 @@ fn calls_merge_under_a_bound_that_hides_their_queue() {
 #[test]
 fn one_overtaking_reply_is_no_proof_for_good() {
     let mut bench = Bench::warm(400);
+    bench.replies(1, 500, 1, Outcome::Success);
     assert!(bench.pacing().is_at_floor, "it may be a crowd");
     bench.pair(2, 420, 400);
     assert!(!bench.pacing().is_at_floor);
-    bench.replies(64, 400, 1, Outcome::Success);
+    bench.replies(64, 600, 1, Outcome::Success);
     assert!(bench.pacing().is_at_floor);
 }
 
