@@ -23,6 +23,7 @@ use crate::support::{policies, root};
 const SEEDS: Range<u64> = 0..120;
 /// What gRPC clients accept of trailers by default.
 const TRAILER_BYTES: usize = 8 << 10;
+const UUID_BYTES: usize = 36;
 /// The length of a shared batch's id, where its callers' ids are short numbers.
 const BATCH_ID_DIGITS: usize = 8;
 const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
@@ -134,7 +135,7 @@ impl Difference<'_> {
                 ("batch-deadline", is_batched && self.version == 1)
             }
             ("x-request-id", _) if got.is_none() => ("ignored-metadata", is_shared && is_answer),
-            ("x-request-id", _) if got?.len() == BATCH_ID_DIGITS => {
+            ("x-request-id", _) if [UUID_BYTES, BATCH_ID_DIGITS].contains(&got?.len()) => {
                 ("ignored-metadata", is_shared && !is_answer)
             }
             (_, End::LoseConnection | End::BreakOff(None)) if self.version == 1 => {
