@@ -286,10 +286,13 @@ async fn a_field_that_is_no_id_reorders_after_the_proof() {
 
 #[tokio::test]
 async fn a_test_without_a_clue_is_repeated() {
-    let server = Server::of_each(echo, <[Value]>::reverse).await;
+    let record = |id: &str, is_batch| match id {
+        "quiet0" => Ok(json!({})),
+        _ => echo(id, is_batch),
+    };
+    let server = Server::of_each(record, <[Value]>::reverse).await;
     let ferry = server.behind(&[CREATE, NO_MATCH, LONE_BATCHED]).await;
-    let answers = server.ask(ferry.address, "Create", &[json!({})]).await;
-    assert!(answers[0].is_ok(), "{answers:?}");
+    server.same(&ferry, "Create", &keys("quiet", 1)).await;
     assert!(has_merged(
         &server.same(&ferry, "Create", &keys("k", 12)).await
     ));
