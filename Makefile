@@ -154,6 +154,13 @@ bench-direct: $(REAL)-etcd/.done
 	cargo build $(CARGO_FLAGS) $(SIDECAR)
 	FERRY="$(CARGO_TARGET_DIR)/release/ferry" "$(REAL)-etcd/bin/python" -B tests/real/bench_direct.py $(BENCH_ARGS)
 
+##: bench-working  PostgreSQL, a Python model and a fleet: direct, default and fixed limits; three minutes (FERRY=binary skips the build)
+.PHONY: bench-working
+bench-working: setup-working $(REAL)-working/.done
+	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
+	FERRY="$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" \
+	  "$(REAL)-working/bin/python" -B tests/real/bench_working.py $(BENCH_ARGS)
+
 SUITE := scripts/dev bench --locked --bench suite --
 
 ##: bench        what scanning and merging a message cost (BENCH_ARGS='…' goes to each benchmark)

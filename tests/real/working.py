@@ -1,0 +1,86 @@
+"""Starts the servers of proto/items.proto: a Go service on PostgreSQL, and a Python model."""
+
+import contextlib
+import os
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import harness
+from generated import run
+
+PROTO = harness.HERE / "proto" / "items.proto"
+PUT = "working.Items/PutItem"
+# The database's superuser, and the account that Debian's package creates.
+USER = "postgres"
+
+
+def postgres_tool(name: str) -> Path:
+    """A program of the newest PostgreSQL. Debian keeps them out of PATH."""
+    servers = list(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+    if not servers:
+        raise RuntimeError("PostgreSQL is missing: run `scripts/setup working`")
+    return max(servers, key=lambda path: float(path.parts[-3])).with_name(name)
+
+
+class Postgres(harness.Process):
+    """A new database with default settings: commits are synced, and a deadlock lasts 1 s."""
+
+    def __init__(self, home: Path) -> None:
+        unprivileged = []
+        # PostgreSQL refuses to run as root.
+        if os.geteuid() == 0:
+            shutil.chown(home, USER)
+            unprivileged = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups"]
+        data = home / "data"
+        flags = ["--no-sync", "--no-locale", "--auth=trust", f"--username={USER}"]
+        run(*unprivileged, postgres_tool("initdb"), *flags, data)
+        (port,) = harness.free_ports(1)
+        self.url = f"postgres://{USER}@{harness.HOST}:{port}/postgres?sslmode=disable"
+        flags = ["-D", data, "-h", harness.HOST, "-p", port, "--unix-socket-directories="]
+        super().__init__([*unprivileged, postgres_tool("postgres"), *flags], home, port)
+
+    def __exit__(self, *_: object) -> None:
+        # SIGKILL would leave the backends and the shared memory behind.
+        self.child.send_signal(signal.SIGQUIT)
+        self.child.wait()
+
+    def is_ready(self) -> bool:
+        return run(postgres_tool("pg_isready"), "-d", self.url, check=False).returncode == 0
+
+    def sql(self, statement: str) -> str:
+        """The result's rows, one a line, with `|` between columns."""
+        return run(postgres_tool("psql"), "-XAt", "-d", self.url, "-c", statement).stdout.strip()
+
+
+@contextlib.contextmanager
+def postgres() -> Iterator[Postgres]:
+    """A database with an empty table `items`, in its own folder, which USER can reach."""
+    with tempfile.TemporaryDirectory() as folder, Postgres(Path(folder)) as database:
+        database.sql("CREATE TABLE items (id text PRIMARY KEY, body text)")
+        yield database
+
+
+def sql_service(home: Path, database: Postgres, *flags: str) -> harness.Process:
+    """Builds and starts items_sql.go, which describes the flags."""
+    program = home / "items_sql"
+    go = ["env", "GO111MODULE=off", "GOPATH=/usr/share/gocode", "go"]
+    run(*go, "build", "-o", program, harness.HERE / "items_sql.go")
+    (port,) = harness.free_ports(1)
+    command = [program, f"-listen={harness.HOST}:{port}", f"-database={database.url}", *flags]
+    return harness.Process(command, home, port)
+
+
+def model(home: Path) -> harness.Process:
+    (port,) = harness.free_ports(1)
+    command = [sys.executable, "-B", harness.HERE / "items_model.py", f"{harness.HOST}:{port}"]
+    return harness.Process(command, home, port)
+
+
+def init_policy(server: harness.Process) -> str:
+    """The policy that `ferry init --enforce` writes for either server."""
+    flags = ["--enforce", f"--descriptors={PROTO}", f"--upstream=http://{server.address}"]
+    return run(harness.ferry_binary(), "init", *flags).stdout
