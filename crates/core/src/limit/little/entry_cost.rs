@@ -16,15 +16,17 @@ const SCOUT_GROWTH: u32 = 3;
 const EARLY_SCOUTS: u32 = 3;
 /// A batch has clearly outlasted its scout after this fraction of a single call's time.
 const OUTLASTED_OF_CALL: f64 = 0.25;
+/// A batch bounds the cost of an entry if it has at least this number of further calls.
+const BOUND_CALLS: f64 = 2.0;
+/// That bound has this margin for scatter, and rises by the second factor with each slower batch.
+const BOUND_MARGIN: f64 = 1.3;
+const BOUND_RISE: f64 = 1.02;
+/// The fraction of a batch's time that its entries may always have taken. A bound of zero could not rise.
+const MIN_BOUND_OF_BATCH: f64 = 0.1;
 /// The part of the pairs before it that a new pair keeps.
 const KEPT: f64 = 0.8;
 /// An entry counts as at most so many single calls. One that is slow says nothing of the others.
 const MAX_OF_CALL: f64 = 2.0;
-/// Where requests share a CPU, each in flight stretches the others. So before an upstream whose calls take
-/// less than so many seconds, entries never count as costlier than they were with at most so many in
-/// flight. Before a slower one, a batch that is too large does more harm than one that is too small.
-const QUICK: f64 = 0.03;
-const FEW_IN_FLIGHT: u32 = 4;
 /// The most pairs that are awaited. One whose batch was lost is never complete.
 const MAX_PAIRS: usize = 4;
 
@@ -34,7 +36,6 @@ struct Timed {
     sent: Instant,
     entries: u32,
     rtt: Option<f64>,
-    in_flight: u32,
 }
 
 /// Fading sums of what batches had more than their scouts.
@@ -68,9 +69,10 @@ pub(super) struct EntryCost {
     unanswered: Option<Instant>,
     /// The entries of the last call that is known to have left singly. A request may hold many.
     call_entries: u32,
-    /// Of all pairs, and of those with few batches in flight.
+    /// Of all pairs.
     all: Extra,
-    calm: Extra,
+    /// The most that an entry can cost, by the quickest of the latest merged batches.
+    bound: Option<f64>,
 }
 
 impl EntryCost {
@@ -93,7 +95,7 @@ impl EntryCost {
     /// What an entry adds; 0 while unknown.
     pub(super) fn seconds(&self) -> f64 {
         let all = self.all.per_entry().unwrap_or(0.0);
-        self.calm.per_entry().map_or(all, |calm| calm.min(all))
+        self.bound.map_or(all, |bound| bound.min(all))
     }
 
     /// The fewest entries of a batch that a scout follows. If that `is_risky`, only at intervals.
@@ -115,7 +117,6 @@ impl EntryCost {
                 sent,
                 entries,
                 rtt: None,
-                in_flight: 0,
             }),
         ];
         self.batches = self.batches.saturating_add(1);
@@ -139,6 +140,18 @@ impl EntryCost {
         }
     }
 
+    /// On a shared CPU, or in a pool without order, a scout is quicker by more than its entries. But
+    /// whatever queue a batch met, its entries took no longer than all of it.
+    pub(super) fn learn_bound(&mut self, sample: &Sample, least: f64) {
+        let further = f64::from(sample.entries) - self.call_entries();
+        if sample.outcome != Outcome::Success || further < BOUND_CALLS * self.call_entries() {
+            return;
+        }
+        let rtt = sample.rtt().as_secs_f64();
+        let own = BOUND_MARGIN * (rtt - least).max(MIN_BOUND_OF_BATCH * rtt) / further;
+        self.bound = Some(self.bound.map_or(own, |bound| own.min(bound * BOUND_RISE)));
+    }
+
     /// A single `call` usually takes so many seconds.
     pub(super) fn learn(&mut self, sample: &Sample, call: f64) {
         self.unanswered.take_if(|sent| *sent <= sample.sent);
@@ -148,7 +161,6 @@ impl EntryCost {
             return;
         };
         timed.rtt = Some(sample.rtt().as_secs_f64());
-        timed.in_flight = sample.in_flight;
         self.pairs.retain(|[batch, scout]| {
             let (Some(merged), Some(single)) = (batch.rtt, scout.rtt) else {
                 return true;
@@ -164,9 +176,6 @@ impl EntryCost {
                 entries = f64::from(scout.entries);
             }
             self.all.add(seconds, entries);
-            if scout.in_flight <= FEW_IN_FLIGHT || call >= QUICK {
-                self.calm.add(seconds, entries);
-            }
             false
         });
     }
