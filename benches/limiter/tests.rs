@@ -62,6 +62,7 @@ fn most_drawn_fleets_are_good_and_few_collapse() {
         (Row::Crowded, 17),
         (Row::Slow, 10),
         (Row::Added, 12),
+        (Row::Shared, 12),
         (Row::Unmerged, 12),
     ] {
         let drawn = scoreboard::draw(row, 1..21, 1);
@@ -175,7 +176,7 @@ fn a_path_that_doubles_is_soon_full_again() {
 fn overloaded_sidecars_with_very_short_deadlines_keep_some_goodput() {
     let [own, fixed] = against_fixed("fleet-tight", "over300", 1, (6.0, 10.0));
     let ratio = own.throughput / fixed.throughput;
-    assert!(ratio > 0.35, "{ratio}");
+    assert!(ratio > 0.65, "{ratio}");
 }
 
 #[test]

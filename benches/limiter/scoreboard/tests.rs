@@ -132,3 +132,12 @@ fn pairs_find_a_group_commit_and_no_other_core() {
         assert!(seen.failed < 0.005, "{serial}: {seen:?}");
     }
 }
+
+#[test]
+fn cheap_entries_hold_before_a_pool_without_order() {
+    let seen = seen(
+        "{ferries: 6, cheap_entries: true, loads: [{rate: 480, fixed_ms: 16, deadline_s: 1}], \
+         upstream: {workers: 2, sharing: {threads: 2, slice_ms: 1000, is_unordered: true}}}",
+    );
+    assert!(seen[0].failed < 0.01, "{seen:?}");
+}
