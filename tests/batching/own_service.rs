@@ -257,7 +257,7 @@ async fn an_unknown_service_is_batched_by_a_policy_of_ten_lines() {
 
 #[tokio::test]
 async fn a_leader_is_found_by_the_manuals_pattern_and_callers_hear_of_none() {
-    let page = fs::read_to_string(crate::support::root().join("docs/deployment.md"));
+    let page = fs::read_to_string(crate::support::root().join("docs/networking.md"));
     let page = page.expect("the page is there");
     let (_, hint) = page
         .split_once("the followers' error, such as `")
