@@ -232,7 +232,7 @@ bench-guards: setup-test
 bench-etcd: setup-bench
 	$(SUITE) etcd $(BENCH_ARGS)
 
-##: bench-store  ten million sessions: the packaged build, the last release and RocksDB alone; 20 minutes after the builds
+##: bench-store  ten million sessions: the packaged build, the first release and RocksDB alone; 20 minutes after the builds
 .PHONY: bench-store
 bench-store: setup-build $(CACHE)/ferry-$(RELEASE)-release
 	scripts/profiled full "$(CACHE)/ferry-full"

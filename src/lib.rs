@@ -19,7 +19,8 @@
 //!
 //! # The library
 //!
-//! The library is two [`tower`] layers:
+//! [`Builder`](batch::Builder) batches the calls to any async function. Beneath it are two
+//! [`tower`] layers:
 //!
 //! - [`BatchLayer`](batch::BatchLayer) turns a service that takes batches into one that takes
 //!   single requests.

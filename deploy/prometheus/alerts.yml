@@ -106,9 +106,8 @@ groups:
           summary: "ferry on {{ $labels.instance }} sent calls although their callers had already left"
           cure: "docs/operations.md#ferryghosts"
       - alert: FerryLimitAtItsBound
-        # Every other second ferry lowers its limit for a moment, to see the upstream without a
-        # queue, and up to half of the scrapes meet that. A fixed limit, whose two bounds are
-        # equal, is always at its bound.
+        # The quantile keeps a brief dip of the limit from resetting the alert. A fixed limit,
+        # whose two bounds are equal, is always at its bound.
         expr: >-
           quantile_over_time(0.6, ferry_limit[5m]) >= ferry_limit_max
           and ferry_limit_max > ferry_limit_min
