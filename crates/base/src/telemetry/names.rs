@@ -27,7 +27,7 @@ names! {
     ENTRIES_SHED = "ferry_entries_shed_total",
         "Entries shed before they were sent, by reason.";
     ENTRIES_CANCELLED = "ferry_entries_cancelled_total",
-        "Entries dropped before they were proposed: the caller had left or its deadline had \
+        "Calls dropped before they were proposed: the caller had left or its deadline had \
          passed.";
     ENTRIES_ALONE = "ferry_entries_alone_total",
         "Entries forwarded unbatched, by reason.";
@@ -57,16 +57,16 @@ names! {
         "Entries per batch that would have been sent.";
     OBSERVED_CALLS_SAVED = "ferry_observed_calls_saved_total",
         "Calls that batching would have saved the upstream.";
-    GHOSTS = "ferry_ghosts_total", "Entries proposed although their caller had already left.";
+    GHOSTS = "ferry_ghosts_total", "Calls proposed although their caller had already left.";
     ENTRIES_ABANDONED = "ferry_entries_abandoned_total",
-        "Entries whose caller left after they were proposed.";
+        "Calls whose caller left after they were proposed.";
     BATCHES = "ferry_batches_total", "Batches sent, by what closed their window.";
     BATCH_ENTRIES = "ferry_batch_entries", "Entries per batch.";
     BATCH_BYTES = "ferry_batch_bytes", "Payload bytes per batch.";
     ENTRY_SECONDS = "ferry_entry_seconds",
-        "Time from an entry's arrival to its answer, in seconds.";
+        "Time from a call's arrival to its answer, in seconds.";
     QUEUE_SECONDS = "ferry_queue_seconds",
-        "Time from an entry's arrival to the sealing of its batch, in seconds.";
+        "Time from a call's arrival to the sealing of its batch, in seconds.";
     BATCH_SECONDS = "ferry_batch_seconds", "Time from sending a batch to its reply, in seconds.";
     LIMIT = "ferry_limit", "The adaptive limit, in batches in flight.";
     LIMIT_MIN = "ferry_limit_min", "The lower bound of the limit, in batches in flight.";

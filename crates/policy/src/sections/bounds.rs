@@ -25,7 +25,7 @@ pub(super) static WINDOW: Keys = Keys::new(&[
              algorithm little ignores it."),
     key("close", OneOf(&names(&CLOSES)))
         .default("adaptive")
-        .unset("fixed if linger is set, else {}; in version 1, always the latter")
+        .unset("fixed if linger is set, else {}; in version 1, adaptive")
         .example("fixed")
         .help(
             "adaptive: calls wait for each other only while the upstream queues. \
@@ -49,7 +49,8 @@ pub(super) static QUEUE: Keys = Keys::new(&[
 pub(super) const MAX_WAIT: Key = key("max_wait", Time("1ms", "1h"))
     .default("1s")
     .unset(
-        "as long as the caller waits; in version 1, {}, except for a connection (wait_for_ready)",
+        "as long as the caller waits; in version 1, {}, but the wait for a connection under \
+         wait_for_ready is not bounded",
     )
     .example("5s")
     .help(

@@ -74,8 +74,8 @@ static RETRY: Keys = Keys::new(&[
         .example("3s")
         .help(
             "Send the batch again if no answer comes within this time, which must be below \
-             batch_timeout. The first attempt may still take effect later, even after a newer \
-             write.",
+             batch_timeout, or below 10s if that is not set. The first attempt may still take \
+             effect later, even after a newer write.",
         ),
 ]);
 

@@ -93,7 +93,8 @@ static MATCH: Keys = Keys::new(&[
         "The entry's field that ferry fills with an id, then the part's field that repeats it.",
     ),
     key("inferred", Flag).default("false").example("true").help(
-        "true: key is a guess. ferry merges only after single calls have shown that parts repeat it.",
+        "true: key is a guess. ferry merges once single calls have shown that parts repeat it, or \
+         earlier if a call has waited for 250 ms.",
     ),
 ])
 .one_of(&["key", "index", "id"]);

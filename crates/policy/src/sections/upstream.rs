@@ -74,12 +74,12 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
              that leader. The error must mean that nothing was applied, or writes may apply twice.",
         ),
     key("idempotent", Texts)
-        .unset("all callers get UNAVAILABLE, but ferry repeats nothing; in version 1, only health checks and reflection")
+        .unset("none, and a lost connection gives every caller UNAVAILABLE; in version 1, health checks and reflection")
         .example("[etcdserverpb.KV/Range, etcdserverpb.Watch/*]")
         .help(
-            "Forwarded methods that may safely be called twice: package.Service/Method or \
+            "Batched or forwarded methods that may safely be called twice: package.Service/Method or \
              package.Service/*. If the connection is lost during such a call, its client gets \
-             UNAVAILABLE and can call again; for any other method it gets UNKNOWN.",
+             UNAVAILABLE and can call again; other methods get UNKNOWN, unless they have read: true.",
         ),
     key("group_commit", Flag).default("false").example("true").help(
         "The server commits all waiting requests with one sync, as etcd does. While it is slow, the \
