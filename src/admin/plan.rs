@@ -159,12 +159,12 @@ fn why_not_merging(mode: Mode, counts: &MethodCounts) -> Option<&'static str> {
         NotMerging::NoCalls => "all of its calls were unbatched",
         NotMerging::NoQueue => {
             "entries are costly and the upstream shows no queue, so calls are sent at once; to batch \
-             always, set window: {linger: 20ms}"
+             always, set window: {close: fixed, linger: 20ms}"
         }
         NotMerging::Bounded => "a larger batch would exceed a bound or miss its deadline",
         NotMerging::NoCompany => {
             "no calls that may share a batch wait at the same time, so each is sent at once; to batch \
-             always, set window: {linger: 20ms}"
+             always, set window: {close: fixed, linger: 20ms}"
         }
     })
 }
