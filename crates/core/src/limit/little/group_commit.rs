@@ -19,7 +19,7 @@ const MIN_LATENCY: f64 = 0.05;
 /// The time between batches before the first reply of a declared group commit.
 const COLD_GAP: f64 = 0.15;
 /// The largest fraction of the timeout at which a fleet has room for the pairs.
-const MAX_LATENCY_OF_TIMEOUT: f64 = 0.35;
+const MAX_LATENCY_OF_TIMEOUT: f64 = 0.25;
 /// The fractions of the latency by which the second batch of each pair follows.
 const SOON_OF_LATENCY: f64 = 0.15;
 const LATE_OF_LATENCY: f64 = 0.6;
