@@ -97,10 +97,10 @@ fn a_slow_service_fails_few_calls() {
     let parallel = "loads: [{rate: 10, fixed_ms: 1500, jitter: 0, deadline_s: 2.5}]";
     let serial =
         "upstream: {workers: 1}, loads: [{rate: 4, fixed_ms: 2300, deadline_s: 15, untold: true}]";
-for (scenario, most) in [(parallel, 0.04), (serial, 0.0)] {
-let failed = seen(&format!("{{{scenario}}}"))[0].failed;
-assert!(failed <= most, "{scenario}: {failed}");
-}
+    for (scenario, most) in [(parallel, 0.04), (serial, 0.0)] {
+        let failed = seen(&format!("{{{scenario}}}"))[0].failed;
+        assert!(failed <= most, "{scenario}: {failed}");
+    }
 }
 
 #[test]
@@ -135,6 +135,27 @@ fn cheap_entries_hold_before_a_pool_without_order() {
     let seen = seen(
         "{ferries: 6, cheap_entries: true, loads: [{rate: 480, fixed_ms: 16, deadline_s: 1}], \
          upstream: {workers: 2, sharing: {threads: 2, slice_ms: 1000, is_unordered: true}}}",
+    );
+    assert!(seen[0].failed < 0.01, "{seen:?}");
+}
+
+#[test]
+fn one_worker_with_tight_deadlines_recovers_from_a_cold_start() {
+    for (ferries, load, most) in [
+        (6, "rate: 100, fixed_ms: 100, deadline_s: 1.2", 0.16),
+        (1, "rate: 50, fixed_ms: 400, deadline_s: 1", 0.06),
+    ] {
+        let seen = seen(&format!(
+            "{{seconds: 40, ferries: {ferries}, upstream: {{workers: 1, finishes: true}}, loads: [{{{load}}}]}}"
+        ));
+        assert!(seen[0].failed < most, "{load}: {seen:?}");
+    }
+}
+
+#[test]
+fn narrowing_spares_calls_that_are_near_their_deadline() {
+    let seen = seen(
+        "{seconds: 20, upstream: {workers: 4}, loads: [{callers: 40, fixed_ms: 5, entry_ms: 15, deadline_s: 0.3}]}",
     );
     assert!(seen[0].failed < 0.01, "{seen:?}");
 }

@@ -80,6 +80,11 @@ impl EntryCost {
         self.all.per_entry().is_some()
     }
 
+    /// Whether neither a pair nor a merged batch has been answered, so that a large batch is a risk.
+    pub(super) fn needs_probe(&self) -> bool {
+        !self.is_known() && self.bound.is_none()
+    }
+
     pub(super) fn call_entries(&self) -> f64 {
         self.call_entries.max(1).into()
     }
