@@ -91,6 +91,8 @@ fn the_gap_grows_with_the_queue() {
 #[test]
 fn the_limit_settles_at_throughput_times_target_plus_one() {
     let mut bench = Bench::warm(10);
+    // Narrowing would find that one batch in flight carries as much.
+    bench.rule.tuning.narrows = false;
     // One worker that takes 10 ms, and always has work.
     let mut queue = std::collections::VecDeque::new();
     for _ in 0..2_000 {
