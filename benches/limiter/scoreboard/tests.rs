@@ -159,3 +159,12 @@ fn narrowing_spares_calls_that_are_near_their_deadline() {
     );
     assert!(seen[0].failed < 0.01, "{seen:?}");
 }
+
+#[test]
+fn one_slow_worker_gets_no_batch_behind_its_scout() {
+    let seen = seen(
+        "{seconds: 14, upstream: {workers: 1, finishes: true}, \
+         loads: [{rate: 50, fixed_ms: 400, deadline_s: 1}]}",
+    );
+    assert!(seen[0].failed < 0.04, "{seen:?}");
+}

@@ -97,6 +97,10 @@ impl EntryCost {
         self.scouts < EARLY_SCOUTS && self.unanswered.is_none()
     }
 
+    pub(super) const fn awaits_scout(&self) -> bool {
+        self.unanswered.is_some()
+    }
+
     /// What an entry adds; 0 while unknown.
     pub(super) fn seconds(&self) -> f64 {
         let all = self.all.per_entry().unwrap_or(0.0);
