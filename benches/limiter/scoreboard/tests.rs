@@ -168,3 +168,12 @@ fn one_slow_worker_gets_no_batch_behind_its_scout() {
     );
     assert!(seen[0].failed < 0.04, "{seen:?}");
 }
+
+#[test]
+fn a_call_with_an_even_chance_joins_a_batch_that_leaves_anyway() {
+    let seen = seen(
+        "{seconds: 30, loads: [{rate: 100, from_s: 3, fixed_ms: 650, deadline_s: 1}, \
+         {rate: 100, until_s: 3, fixed_ms: 20, deadline_s: 1}]}",
+    );
+    assert!(seen[0].goodput > 30.0, "{seen:?}");
+}
