@@ -103,7 +103,7 @@ fn callers_fare_no_worse_than_with_direct_calls() {
 #[test]
 fn an_upstream_that_works_on_many_batches_at_once_gets_as_many_as_callers_need() {
     let [own, fixed] = against_fixed("contention", "open60", 38, (9.0, 10.0));
-    assert!(own.p99 < 5.0 * fixed.p99, "{} {}", own.p99, fixed.p99);
+    assert!(own.p99 < 2.0 * fixed.p99, "{} {}", own.p99, fixed.p99);
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn callers_do_not_pile_up_in_a_crowd_whose_load_swings() {
 fn a_long_path_gets_only_a_short_queue() {
     let [own, fixed] = against_fixed("geo30ms", "closed4k", 26, (4.0, 8.0));
     let ratio = own.latency / fixed.latency;
-    assert!(ratio < 2.0, "{ratio}");
+    assert!(ratio < 1.7, "{ratio}");
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_path_that_doubles_is_soon_full_again() {
 fn overloaded_sidecars_with_very_short_deadlines_keep_some_goodput() {
     let [own, fixed] = against_fixed("fleet-tight", "over300", 1, (6.0, 10.0));
     let ratio = own.throughput / fixed.throughput;
-    assert!(ratio > 0.65, "{ratio}");
+    assert!(ratio > 0.7, "{ratio}");
 }
 
 #[test]

@@ -11,4 +11,4 @@ loads:
 seconds: 20
 warmup: 5
 vary: 0.25
-hold: { throughput_ratio: [0.8, 1.1] }
+hold: { throughput_ratio: [0.87, 1.1] }

@@ -7,4 +7,4 @@ sidecars: 24
 seconds: 30
 warmup: 10
 vary: 0.25
-hold: { throughput_ratio: [0.98, 1.05] }
+hold: { throughput_ratio: [0.98, 1.05], latency_ratio: [0.8, 6.0] }

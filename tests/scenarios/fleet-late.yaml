@@ -7,4 +7,4 @@ join_s: 6
 seconds: 30
 warmup: 10
 vary: 0.25
-hold: { throughput_ratio: [0.95, 1.05] }
+hold: { throughput_ratio: [0.98, 1.05] }
