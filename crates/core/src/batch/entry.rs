@@ -15,7 +15,7 @@ use tower::Service;
 
 use super::{
     Callers, ClosedBy, PartitionLimit, QueueSettings, ShedReason, Split, TraceContext, Weight,
-    WindowSettings, ceiling::Verdicts, reply::Reply,
+    WindowSettings, reply::Reply, window::largest::Verdicts,
 };
 use crate::{
     limit::{

@@ -19,7 +19,8 @@ use tokio::{sync::mpsc, task::yield_now};
 
 use super::{
     Answering, Batch, BatchError, Callers, ClosedBy, Coalesce, Entry, HandedOver, Sealed, Split,
-    callers::Replies, ceiling::Verdicts, queue::Queue, reply::Reply, scheduler::Finished,
+    admit::queue::Queue, callers::Replies, reply::Reply, schedule::scheduler::Finished,
+    window::largest::Verdicts,
 };
 use crate::{
     clock::{answered_by, now},

@@ -37,65 +37,48 @@
 //! # });
 //! ```
 
+mod admit;
 mod builder;
-mod cadence;
 mod callers;
-mod ceiling;
 mod entry;
 mod error;
-mod flows;
 mod in_flight;
-mod latency;
-mod lateness;
-mod leavers;
-mod line;
-mod merging;
-mod overload;
-mod pace;
-mod partitions;
-mod queue;
+mod model;
 pub mod reply;
-mod reservation;
 mod schedule;
-mod scheduler;
 mod service;
 mod settings;
-mod shadow;
-mod shed;
 mod split;
-mod standalone;
 mod trace;
-mod unique_keys;
-mod waiter;
 mod wakeup;
 mod weight;
 mod window;
 mod worker;
 
+pub use admit::queue::Queue;
+pub use admit::reservation::Reservation;
+pub use admit::shed::Refusals;
+#[doc(hidden)]
+pub use admit::waiter::Waiter;
 pub use builder::{Batched, Builder};
 pub use callers::Callers;
 pub use entry::{Answering, Batch, Coalesce, Entry, HandedOver, PartOf, Sealing, Stages};
 pub use error::{BatchError, ShedReason};
-pub use latency::{InFlightBatches, LatencyEstimate};
+pub use model::shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, ShadowRules};
 #[doc(hidden)]
-pub use merging::NotMerging;
-pub use pace::{Pace, UpstreamState};
-pub use partitions::PartitionLimit;
-pub use queue::Queue;
-pub use reservation::Reservation;
+pub use model::standalone::{Cut, Flight, Standalone, Step};
 #[doc(hidden)]
-pub use scheduler::Windowing;
+pub use schedule::merging::NotMerging;
+pub use schedule::pace::{Pace, UpstreamState};
+#[doc(hidden)]
+pub use schedule::scheduler::Windowing;
 pub use service::{Answer, BatchLayer, Batcher};
 pub use settings::{Close, QueueSettings, WindowSettings};
-pub use shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, ShadowRules};
-pub use shed::Refusals;
 pub use split::{Replicate, Split};
-#[doc(hidden)]
-pub use standalone::{Cut, Flight, Standalone, Step};
 pub use trace::TraceContext;
-#[doc(hidden)]
-pub use waiter::Waiter;
 pub use weight::{Amount, Weight};
+pub use window::latency::{InFlightBatches, LatencyEstimate};
+pub use window::partitions::PartitionLimit;
 pub use window::{Caller, ClosedBy, Due, Held, Sealed, Window};
 
 #[cfg(test)]

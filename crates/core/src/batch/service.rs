@@ -19,9 +19,9 @@ use tower::{Layer, Service};
 
 use super::{
     Batch, BatchError, Coalesce, Entry, Held, PartOf, Reservation, Split, Waiter,
-    queue::Queue,
+    admit::queue::Queue,
+    admit::reservation::Admitted,
     reply::{self, Outcome, Receiver},
-    reservation::Admitted,
     wakeup::Arrival,
     weight::Scale,
     worker::{TimeoutUse, Worker},

@@ -21,14 +21,14 @@ use tower::Service;
 use super::{
     Batch, BatchError, Caller, Coalesce, Entry, HandedOver, PartOf, PartitionLimit, Sealed,
     Sealing, Split, WindowSettings,
-    ceiling::Verdicts,
+    admit::queue::Queue,
+    admit::shed::{shed_doomed, shed_overdue},
     in_flight::{InFlightBatch, Report, unzip},
-    queue::Queue,
-    scheduler::{Departure, Finished, Next, Scheduler, Windowing},
+    schedule::scheduler::{Departure, Finished, Next, Scheduler, Windowing},
     service::Submitted,
     settings::{after, earlier},
-    shed::{shed_doomed, shed_overdue},
     wakeup::{Sleep, SleepHistory},
+    window::largest::Verdicts,
 };
 use crate::{
     clock::now,

@@ -31,13 +31,13 @@ pub enum NotMerging {
 
 /// What the latest batches of a kind were like.
 #[derive(Debug, Default)]
-pub(super) struct Latest {
+pub(crate) struct Latest {
     why_not: NotMerging,
     merging_for: u8,
 }
 
 impl Latest {
-    pub(super) const fn note(&mut self, why_not: Option<NotMerging>) {
+    pub(crate) const fn note(&mut self, why_not: Option<NotMerging>) {
         match why_not {
             Some(why) => {
                 (self.why_not, self.merging_for) = (why, self.merging_for.saturating_sub(1))
@@ -46,13 +46,13 @@ impl Latest {
         }
     }
 
-    pub(super) fn why_not(&self) -> Option<NotMerging> {
+    pub(crate) fn why_not(&self) -> Option<NotMerging> {
         (self.merging_for == 0).then_some(self.why_not)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Merging {
+pub(crate) struct Merging {
     /// Lone entries at the latest look, if nearly all were lone.
     lone: u64,
     /// The sum of those at each batch since the last that merged calls.
@@ -62,7 +62,7 @@ pub(super) struct Merging {
 
 impl Merging {
     /// Of the entries that are `waiting`, so many are `lone`.
-    pub(super) fn look(&mut self, now: Instant, lone: u64, waiting: u64) {
+    pub(crate) fn look(&mut self, now: Instant, lone: u64, waiting: u64) {
         let is_evidence = lone >= 2 && (waiting - lone) * EXCEPTIONS <= waiting;
         self.lone = if is_evidence { lone } else { 0 };
         if self.evidence + self.lone >= EVIDENCE {
@@ -72,7 +72,7 @@ impl Merging {
     }
 
     /// A batch of so many calls leaves.
-    pub(super) fn leaves(&mut self, calls: usize) {
+    pub(crate) fn leaves(&mut self, calls: usize) {
         match calls {
             ..=1 => self.evidence += self.lone,
             _ => *self = Self::default(),
@@ -80,11 +80,11 @@ impl Merging {
     }
 
     /// When the finding lapses.
-    pub(super) const fn until(&self) -> Option<Instant> {
+    pub(crate) const fn until(&self) -> Option<Instant> {
         self.until
     }
 
-    pub(super) const fn is_futile(&self) -> bool {
+    pub(crate) const fn is_futile(&self) -> bool {
         self.until.is_some()
     }
 }

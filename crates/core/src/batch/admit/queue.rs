@@ -13,15 +13,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
+use crate::batch::{
     QueueSettings, Sealed, ShedReason,
-    ceiling::Ceiling,
-    flows::{Flows, Share},
-    leavers::Leavers,
-    merging::{Latest, NotMerging},
-    waiter::Waiter,
+    admit::flows::{Flows, Share},
+    admit::leavers::Leavers,
+    admit::waiter::Waiter,
+    schedule::merging::{Latest, NotMerging},
     wakeup::Wakeup,
     weight::{Amount, FULL},
+    window::largest::Ceiling,
 };
 use crate::{limit, lock::lock};
 
@@ -51,11 +51,11 @@ pub struct Queue {
     /// Indexed by the partitions' kind.
     kinds: Box<[Arc<Kind>]>,
     /// By kind; 0 for kinds beyond its end.
-    pub(super) priorities: Vec<u8>,
+    pub(crate) priorities: Vec<u8>,
     /// By kind, whether its entries are cheap; false for kinds beyond its end.
-    pub(super) cheap_entries: Vec<bool>,
+    pub(crate) cheap_entries: Vec<bool>,
     /// By kind, whether its entries wait as long as their callers do; false for kinds beyond its end.
-    pub(super) patient: Vec<bool>,
+    pub(crate) patient: Vec<bool>,
     wakeup: Wakeup,
     /// Whether a caller was turned away since the last batch left.
     refused: AtomicBool,
@@ -123,7 +123,7 @@ impl Queue {
     }
 
     /// A queue of its own, whose contents are counted together with this one's.
-    pub(super) fn beside(&self, kinds: Vec<String>) -> Self {
+    pub(crate) fn beside(&self, kinds: Vec<String>) -> Self {
         Self::counted(Arc::clone(&self.shared), kinds)
     }
 
@@ -167,7 +167,7 @@ impl Queue {
         self.unmerged.load(Ordering::Relaxed) && self.entries() == 0
     }
 
-    pub(super) fn set_unmerged(&self, is_unmerged: bool) {
+    pub(crate) fn set_unmerged(&self, is_unmerged: bool) {
         self.unmerged.store(is_unmerged, Ordering::Relaxed);
     }
 
@@ -186,12 +186,12 @@ impl Queue {
             .with_cheap_entries(self.cheap_entries.get(kind) == Some(&true))
     }
 
-    pub(super) fn ceiling(&self, kind: limit::Kind) -> Ceiling {
+    pub(crate) fn ceiling(&self, kind: limit::Kind) -> Ceiling {
         let ceilings = lock(&self.shared.ceilings);
         ceilings.get(&kind).cloned().unwrap_or_default()
     }
 
-    pub(super) fn keep_ceiling(&self, kind: limit::Kind, ceiling: &Ceiling) {
+    pub(crate) fn keep_ceiling(&self, kind: limit::Kind, ceiling: &Ceiling) {
         let mut ceilings = lock(&self.shared.ceilings);
         ceilings.remove(&kind);
         if ceiling.is_bounded() {
@@ -208,7 +208,7 @@ impl Queue {
         lock(&self.shared.ceilings).clear();
     }
 
-    pub(super) fn leavers(&self, kind: usize) -> MutexGuard<'_, Leavers> {
+    pub(crate) fn leavers(&self, kind: usize) -> MutexGuard<'_, Leavers> {
         lock(&self.kinds[kind].leavers)
     }
 
@@ -220,7 +220,7 @@ impl Queue {
         Waiter { leavers, since }
     }
 
-    pub(super) fn note_merging(&self, kind: usize, why_not: Option<NotMerging>) {
+    pub(crate) fn note_merging(&self, kind: usize, why_not: Option<NotMerging>) {
         lock(&self.kinds[kind].merging).note(why_not);
     }
 
@@ -235,7 +235,7 @@ impl Queue {
     }
 
     /// Entries that wait in windows.
-    pub(super) fn backlog(&self) -> u64 {
+    pub(crate) fn backlog(&self) -> u64 {
         self.shared.entries.load(Ordering::Relaxed)
     }
 
@@ -246,11 +246,11 @@ impl Queue {
         self.shared.in_flight.load(Ordering::Relaxed)
     }
 
-    pub(super) fn batch_left(&self) {
+    pub(crate) fn batch_left(&self) {
         self.shared.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn batch_ended(&self) {
+    pub(crate) fn batch_ended(&self) {
         self.shared.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
@@ -264,15 +264,15 @@ impl Queue {
         bytes.sum()
     }
 
-    pub(super) fn share(&self, kind: usize, flow: u8) -> Share {
+    pub(crate) fn share(&self, kind: usize, flow: u8) -> Share {
         Share::new(flow, self.priorities.get(kind).copied().unwrap_or(0))
     }
 
-    pub(super) fn is_patient(&self, kind: usize) -> bool {
+    pub(crate) fn is_patient(&self, kind: usize) -> bool {
         self.patient.get(kind) == Some(&true)
     }
 
-    pub(super) fn wakeup(&self) -> &Wakeup {
+    pub(crate) fn wakeup(&self) -> &Wakeup {
         &self.wakeup
     }
 
@@ -328,7 +328,7 @@ impl Queue {
 
     /// The same for an entry of any flow. Flows take turns, so it is judged by what its own holds.
     #[inline]
-    pub(super) fn admit_amount(
+    pub(crate) fn admit_amount(
         &self,
         kind: usize,
         Amount { bytes, flow, .. }: Amount,
@@ -386,7 +386,7 @@ impl Queue {
     }
 
     /// Counts entries that have reserved a place and are in no window yet.
-    pub(super) fn reserve(&self, kind: usize, amount: Amount) {
+    pub(crate) fn reserve(&self, kind: usize, amount: Amount) {
         let (reserved, bytes) = (&self.shared.reserved, &self.kinds[kind].bytes);
         reserved.fetch_add(amount.entries, Ordering::Relaxed);
         bytes.fetch_add(amount.bytes, Ordering::Relaxed);
@@ -395,7 +395,7 @@ impl Queue {
     }
 
     /// Counts them no longer.
-    pub(super) fn release(&self, kind: usize, amount: Amount) {
+    pub(crate) fn release(&self, kind: usize, amount: Amount) {
         let (reserved, bytes) = (&self.shared.reserved, &self.kinds[kind].bytes);
         reserved.fetch_sub(amount.entries, Ordering::Relaxed);
         bytes.fetch_sub(amount.bytes, Ordering::Relaxed);
@@ -437,7 +437,7 @@ impl Queue {
     }
 
     /// How long a batch of this kind takes; zero while unknown.
-    pub(super) fn batch_time(&self, kind: usize) -> Duration {
+    pub(crate) fn batch_time(&self, kind: usize) -> Duration {
         Duration::from_nanos(self.kinds[kind].batch_time.load(Ordering::Relaxed))
     }
 
@@ -494,7 +494,7 @@ impl Queue {
     /// The least time in which what waits can leave: in full batches, one every spacing, or
     /// at once while permits are free. It is a lower bound, so that a burst behind small
     /// batches, which cost more for each entry, is not refused for a wait that it would not have.
-    pub(super) fn drain_time(&self) -> Duration {
+    pub(crate) fn drain_time(&self) -> Duration {
         self.time_for(self.shared.batches.load(Ordering::Relaxed))
     }
 

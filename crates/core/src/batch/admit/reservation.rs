@@ -10,22 +10,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
+use crate::batch::{
     BatchError, Coalesce, Queue, ShedReason, Weight, settings::after, wakeup::Arrival,
     weight::Amount,
 };
 
 /// What admission found out about a request.
-pub(super) struct Admitted<K> {
-    pub(super) partition: K,
-    pub(super) kind: usize,
-    pub(super) weight: Weight,
-    pub(super) amount: Amount,
-    pub(super) deadline: Option<Instant>,
-    pub(super) arrival: Arrival,
+pub(crate) struct Admitted<K> {
+    pub(crate) partition: K,
+    pub(crate) kind: usize,
+    pub(crate) weight: Weight,
+    pub(crate) amount: Amount,
+    pub(crate) deadline: Option<Instant>,
+    pub(crate) arrival: Arrival,
 }
 
-/// A reserved place in the queue: see [`Batcher::reserve`](super::Batcher::reserve). Drop
+/// A reserved place in the queue: see [`Batcher::reserve`](crate::batch::Batcher::reserve). Drop
 /// it, which gives the place up, before you submit its request; otherwise the request
 /// counts twice.
 pub struct Reservation<Req, C: Coalesce<Req>> {
@@ -39,7 +39,7 @@ pub struct Reservation<Req, C: Coalesce<Req>> {
 }
 
 impl<Req, C: Coalesce<Req>> Reservation<Req, C> {
-    pub(super) fn new(
+    pub(crate) fn new(
         rules: &Arc<C>,
         queue: &Arc<Queue>,
         admitted: Admitted<C::Partition>,

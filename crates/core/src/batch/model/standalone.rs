@@ -7,13 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
+use crate::batch::{
     ClosedBy, Held, QueueSettings, Sealed, ShedReason,
-    ceiling::Verdicts,
-    queue::Queue,
-    scheduler::{Departure, Finished, Scheduler, Windowing},
+    admit::queue::Queue,
+    schedule::scheduler::{Departure, Finished, Scheduler, Windowing},
     settings::earlier,
     weight::{Amount, Scale},
+    window::largest::Verdicts,
 };
 use crate::limit::{HeldBack, Limiter, Outcome, Sent, Want};
 
@@ -93,7 +93,7 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
         &self.limiter
     }
 
-    /// Judges an arrival as [`Batcher`](super::Batcher) does.
+    /// Judges an arrival as [`Batcher`](crate::batch::Batcher) does.
     ///
     /// # Errors
     /// The reason why it would be refused.
@@ -203,7 +203,7 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
     }
 
     /// While it drains, no entry waits for company.
-    pub(super) const fn set_draining(&mut self, is_draining: bool) {
+    pub(crate) const fn set_draining(&mut self, is_draining: bool) {
         self.scheduler.set_draining(is_draining);
     }
 }

@@ -5,15 +5,15 @@ use std::{
     time::Instant,
 };
 
-use super::leavers::Leavers;
+use crate::batch::admit::leavers::Leavers;
 use crate::{clock::now, lock::lock};
 
 /// Stands for a caller who waits. Dropping it means that the caller has given up.
 #[derive(Debug)]
 pub struct Waiter {
     /// `None` once the caller has its answer.
-    pub(super) leavers: Option<Arc<Mutex<Leavers>>>,
-    pub(super) since: Instant,
+    pub(crate) leavers: Option<Arc<Mutex<Leavers>>>,
+    pub(crate) since: Instant,
 }
 
 impl Waiter {

@@ -10,7 +10,7 @@ use std::{cmp::Reverse, time::Instant};
 
 /// A window's place in the order: the lowest leaves first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Turn {
+pub(crate) struct Turn {
     /// Since when its flow has waited for this batch.
     flow: Instant,
     entry: Instant,
@@ -20,7 +20,7 @@ pub(super) struct Turn {
 
 impl Turn {
     /// For a batch whose first entry `arrived` then, of a flow that was last `served` then.
-    pub(super) fn new(arrived: Instant, served: Option<Instant>) -> Self {
+    pub(crate) fn new(arrived: Instant, served: Option<Instant>) -> Self {
         Self {
             flow: served.map_or(arrived, |served| served.max(arrived)),
             entry: arrived,
@@ -28,7 +28,7 @@ impl Turn {
         }
     }
 
-    pub(super) const fn with_newest(self, arrived: Option<Instant>) -> Self {
+    pub(crate) const fn with_newest(self, arrived: Option<Instant>) -> Self {
         Self {
             newest: Reverse(arrived),
             ..self
@@ -37,7 +37,7 @@ impl Turn {
 }
 
 /// The windows that are due and have the highest priority, of those looked at so far.
-pub(super) struct Schedule<W> {
+pub(crate) struct Schedule<W> {
     priority: u8,
     /// The busy window whose last batch left the longest ago, and when that was.
     busy: Option<(Turn, W)>,
@@ -48,7 +48,7 @@ pub(super) struct Schedule<W> {
 }
 
 impl<W> Schedule<W> {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             priority: 0,
             busy: None,
@@ -58,7 +58,7 @@ impl<W> Schedule<W> {
     }
 
     /// Adds a window that is due. If it is busy, its last batch left at `cut_short`.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         priority: u8,
         turn: Turn,
@@ -86,12 +86,12 @@ impl<W> Schedule<W> {
         }
     }
 
-    pub(super) const fn priority(&self) -> u8 {
+    pub(crate) const fn priority(&self) -> u8 {
         self.priority
     }
 
     /// The window whose turn it is; `after_busy` says whether the last batch came from a busy one.
-    pub(super) fn next(self, after_busy: bool) -> Option<W> {
+    pub(crate) fn next(self, after_busy: bool) -> Option<W> {
         let others_since = self.other.as_ref().map(|(oldest, _)| *oldest);
         let (first, second) = match after_busy || others_since < self.busy_since {
             true => (self.other, self.busy),

@@ -3,7 +3,9 @@
 
 use std::time::Instant;
 
-use super::{BatchError, ClosedBy, Coalesce, Entry, Held, Sealing, ShedReason, queue::Queue};
+use crate::batch::{
+    BatchError, ClosedBy, Coalesce, Entry, Held, Sealing, ShedReason, admit::queue::Queue,
+};
 
 /// Whether callers are turned away at present because too much waits.
 ///
@@ -29,7 +31,7 @@ impl Refusals {
 }
 
 /// Sheds entries that would not be answered in time, while their callers still have some left.
-pub(super) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
+pub(crate) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
     rules: &C,
     queue: &Queue,
     partition: &C::Partition,
@@ -54,7 +56,7 @@ pub(super) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
 
 /// Sheds entries that have waited too long. One whose caller has left, or whose deadline has
 /// passed, counts as cancelled or expired instead.
-pub(super) fn shed_overdue<Req, C: Coalesce<Req>, P, E>(
+pub(crate) fn shed_overdue<Req, C: Coalesce<Req>, P, E>(
     rules: &C,
     queue: &Queue,
     partition: &C::Partition,

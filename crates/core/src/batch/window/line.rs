@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 const CHUNK_ITEMS: usize = 512;
 
 #[derive(Debug)]
-pub(super) struct Line<T> {
+pub(crate) struct Line<T> {
     /// Empty only if the whole line is. Most lines have no other chunk.
     first: VecDeque<T>,
     /// None of these is empty.
@@ -27,27 +27,27 @@ impl<T> Default for Line<T> {
 }
 
 impl<T> Line<T> {
-    pub(super) const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub(super) fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.first.capacity() + self.rest.iter().map(VecDeque::capacity).sum::<usize>()
     }
 
-    pub(super) fn front(&self) -> Option<&T> {
+    pub(crate) fn front(&self) -> Option<&T> {
         self.first.front()
     }
 
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &T> {
         self.first.iter().chain(self.rest.iter().flatten())
     }
 
-    pub(super) fn into_items(self) -> impl Iterator<Item = T> {
+    pub(crate) fn into_items(self) -> impl Iterator<Item = T> {
         self.first
             .into_iter()
             .chain(self.rest.into_iter().flatten())
@@ -58,7 +58,7 @@ impl<T> Line<T> {
     }
 
     #[inline]
-    pub(super) fn push_back(&mut self, item: T) {
+    pub(crate) fn push_back(&mut self, item: T) {
         if self.last_chunk().len() >= CHUNK_ITEMS {
             self.rest.push_back(VecDeque::with_capacity(CHUNK_ITEMS));
         }
@@ -66,13 +66,13 @@ impl<T> Line<T> {
         self.last_chunk().push_back(item);
     }
 
-    pub(super) fn push_front(&mut self, item: T) {
+    pub(crate) fn push_front(&mut self, item: T) {
         self.len += 1;
         self.first.push_front(item);
     }
 
     #[inline]
-    pub(super) fn pop_front(&mut self) -> Option<T> {
+    pub(crate) fn pop_front(&mut self) -> Option<T> {
         self.len = self.len.checked_sub(1)?;
         if self.first.len() == 1
             && let Some(next) = self.rest.pop_front()
@@ -82,12 +82,12 @@ impl<T> Line<T> {
         self.first.pop_front()
     }
 
-    pub(super) fn pop_front_if(&mut self, is_taken: impl FnOnce(&T) -> bool) -> Option<T> {
+    pub(crate) fn pop_front_if(&mut self, is_taken: impl FnOnce(&T) -> bool) -> Option<T> {
         is_taken(self.front()?).then(|| self.pop_front())?
     }
 
     /// Takes all but the first `len` items.
-    pub(super) fn split_off(&mut self, len: usize) -> Self {
+    pub(crate) fn split_off(&mut self, len: usize) -> Self {
         let mut last = Self::default();
         while self.len > len
             && let Some(item) = self.last_chunk().pop_back()

@@ -27,7 +27,7 @@ struct Period {
 
 /// The history of a queue since it was last empty.
 #[derive(Debug, Default)]
-pub(super) struct Overload {
+pub(crate) struct Overload {
     /// When FIFO began, or will begin again.
     fifo_from: Option<Instant>,
     period: Option<Period>,
@@ -37,7 +37,7 @@ pub(super) struct Overload {
 
 impl Overload {
     /// So many `calls` are shed after this `wait`.
-    pub(super) fn shed(&mut self, now: Instant, wait: Duration, calls: usize) {
+    pub(crate) fn shed(&mut self, now: Instant, wait: Duration, calls: usize) {
         if self.fifo_from.is_some_and(|from| now < from) {
             return;
         }
@@ -51,18 +51,18 @@ impl Overload {
     }
 
     /// Whether the last period was overloaded.
-    pub(super) fn is_lasting(&self, now: Instant) -> bool {
+    pub(crate) fn is_lasting(&self, now: Instant) -> bool {
         self.periods > 0 || self.fifo_from.is_some_and(|from| now < from)
     }
 
-    pub(super) const fn served(&mut self, calls: usize) {
+    pub(crate) const fn served(&mut self, calls: usize) {
         if let Some(period) = &mut self.period {
             period.served += calls;
         }
     }
 
     /// A batch leaves. Returns whether it takes the newest calls.
-    pub(super) fn serves_newest(&mut self, now: Instant) -> bool {
+    pub(crate) fn serves_newest(&mut self, now: Instant) -> bool {
         let fifo_from = self.fifo_from.get_or_insert(now);
         if let Some(period) = self
             .period

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::settings::after;
+use crate::batch::settings::after;
 use crate::limit::{LOST_AFTER, Pacing};
 
 /// A window that [stays at the floor](Pacing::is_at_floor) gives up after this fraction of its callers'
@@ -22,33 +22,33 @@ const URGENT_BATCHES: u32 = 10;
 
 /// What a window has in flight.
 #[derive(Debug, Default)]
-pub(super) struct Cadence {
+pub(crate) struct Cadence {
     /// When its batches left that have neither ended nor been overtaken, oldest first.
     unanswered: VecDeque<Instant>,
     /// Whether its next batch is one call that follows the last batch closely.
-    pub(super) owes_scout: bool,
+    pub(crate) owes_scout: bool,
     /// The calls in that last batch.
     calls: usize,
     /// Whether it waited for its pace when it was last looked at, and until when it last did.
-    pub(super) is_waiting: bool,
+    pub(crate) is_waiting: bool,
     waited_until: Option<Instant>,
 }
 
 impl Cadence {
-    pub(super) fn on_sent(&mut self, now: Instant, calls: usize) {
+    pub(crate) fn on_sent(&mut self, now: Instant, calls: usize) {
         self.unanswered.push_back(now);
         self.calls = calls;
     }
 
     /// When the scout that it owes may leave.
-    pub(super) fn scout_at(&self, pacing: &Pacing) -> Option<Instant> {
+    pub(crate) fn scout_at(&self, pacing: &Pacing) -> Option<Instant> {
         let gap = pacing.scout_gap * self.calls.min(MAX_SCOUT_GAPS) as u32;
         self.owes_scout
             .then_some(after(*self.unanswered.back()?, gap))
     }
 
     /// The batch that was `sent` then has ended. If it `was_served`, those before it stand in no queue.
-    pub(super) fn on_ended(&mut self, sent: Instant, was_served: bool) {
+    pub(crate) fn on_ended(&mut self, sent: Instant, was_served: bool) {
         let place = self.unanswered.partition_point(|at| *at < sent);
         if self.unanswered.get(place) == Some(&sent) {
             self.unanswered.remove(place);
@@ -60,7 +60,7 @@ impl Cadence {
 
     /// Since when an entry that `arrived` then has waited for anything but the window's pace. That
     /// wait is ferry's choice and no overload, so it sheds nobody.
-    pub(super) fn blocked_since(&mut self, now: Instant, arrived: Instant) -> Instant {
+    pub(crate) fn blocked_since(&mut self, now: Instant, arrived: Instant) -> Instant {
         if std::mem::take(&mut self.is_waiting) {
             self.waited_until = Some(now);
         }
@@ -69,12 +69,12 @@ impl Cadence {
     }
 
     /// Whether it has fewer in flight than it always may.
-    pub(super) fn is_below_floor(&self, pacing: &Pacing) -> bool {
+    pub(crate) fn is_below_floor(&self, pacing: &Pacing) -> bool {
         self.unanswered.len() < pacing.floor
     }
 
     /// When a call that `arrived` then leaves whatever is unanswered, since later it would fail.
-    pub(super) fn last_chance(
+    pub(crate) fn last_chance(
         &self,
         pacing: &Pacing,
         arrived: Instant,
@@ -89,7 +89,7 @@ impl Cadence {
     }
 
     /// When a partial batch may follow, unless a batch ends before.
-    pub(super) fn next_at(
+    pub(crate) fn next_at(
         &self,
         now: Instant,
         pacing: &Pacing,

@@ -8,7 +8,7 @@
 
 use std::{collections::HashMap, hash::Hash};
 
-use super::Window;
+use crate::batch::Window;
 
 /// How many windows may be kept while some are empty: their partitions may come back. From
 /// this number on empty ones are collected, since partitions come and go with their callers.
@@ -37,7 +37,7 @@ struct Owned<K, T> {
 
 /// Windows by partition.
 #[derive(Debug)]
-pub(super) struct Partitions<K, T> {
+pub(crate) struct Partitions<K, T> {
     /// A list, since the worker looks at all of them each time it runs.
     windows: Vec<Owned<K, T>>,
     /// The index of each window in the list.
@@ -65,7 +65,7 @@ impl<K, T> Default for Partitions<K, T> {
 
 impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
     /// The window of `partition`, if it has one.
-    pub(super) fn window_mut(&mut self, partition: &K) -> Option<&mut Window<T>> {
+    pub(crate) fn window_mut(&mut self, partition: &K) -> Option<&mut Window<T>> {
         // Mostly it is the window of the entry before, and comparing is cheaper than hashing
         // with a hash that no caller can predict.
         let recent = self.windows.get(self.recent);
@@ -77,19 +77,19 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
     }
 
     /// All of them, to be looked at and taken from.
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut Window<T>)> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut Window<T>)> {
         let windows = self.windows.iter_mut();
         windows.map(|owned| (&owned.owner, &mut owned.window))
     }
 
     /// Notes that something was taken from a window.
-    pub(super) fn taken(&mut self) {
+    pub(crate) fn taken(&mut self) {
         self.emptied = true;
     }
 
     /// Opens a window for a new `partition`, or finds the shared one if the bound is reached.
     /// Returns whose window it is, and whether it is the shared one.
-    pub(super) fn open(
+    pub(crate) fn open(
         &mut self,
         partition: K,
         limit: impl Fn(&K) -> Option<PartitionLimit<K>>,
@@ -151,7 +151,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
 mod tests {
     use std::{cell::Cell, time::Instant};
 
-    use super::{super::WindowSettings, *};
+    use crate::batch::{crate::batch::WindowSettings, *};
     use crate::batch::{Caller, Held, Weight};
 
     const OVERFLOW: u32 = u32::MAX;

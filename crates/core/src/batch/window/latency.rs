@@ -8,7 +8,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::settings::after;
+use crate::batch::settings::after;
 
 /// The weights of the newest latency in the mean and in the distance.
 const MEAN_GAIN: f64 = 0.125;
@@ -23,12 +23,12 @@ const SOON: f64 = 2.0;
 const OUTLIER: (f64, f64) = (8.0, 0.002);
 /// Of this many first latencies, the least counts as the usual one: a cold upstream or a
 /// new connection slows down every batch that is under way at the time.
-pub(super) const WARM_UP: u32 = 4;
+pub(crate) const WARM_UP: u32 = 4;
 
 /// The smoothed latency of batches that are alike. Until a few latencies are known,
 /// [`soonest`](Self::soonest) and [`latest`](Self::latest) are zero.
 #[derive(Debug, Default)]
-pub(super) struct Latency {
+pub(crate) struct Latency {
     known: u32,
     mean: f64,
     distance: f64,
@@ -36,7 +36,7 @@ pub(super) struct Latency {
 
 impl Latency {
     /// Learns that a batch was answered `rtt` after it was sent.
-    pub(super) fn learn(&mut self, rtt: Duration) {
+    pub(crate) fn learn(&mut self, rtt: Duration) {
         let rtt = rtt.as_secs_f64();
         if self.known < WARM_UP {
             let least = if self.known == 0 {
@@ -54,12 +54,12 @@ impl Latency {
     }
 
     /// The smoothed latency, known from the first answer on.
-    pub(super) fn mean(&self) -> Duration {
+    pub(crate) fn mean(&self) -> Duration {
         Duration::from_secs_f64(self.mean)
     }
 
     /// The latency within which nearly every answer comes.
-    pub(super) fn latest(&self) -> Duration {
+    pub(crate) fn latest(&self) -> Duration {
         self.once_known(self.mean + LATE * self.distance)
     }
 
@@ -119,7 +119,7 @@ impl InFlightBatches {
     }
 
     /// The latency that the next batch is as likely to exceed as not. The mean lags while batches grow.
-    pub(super) fn likely(&self) -> Duration {
+    pub(crate) fn likely(&self) -> Duration {
         self.latency.mean().max(self.last)
     }
 

@@ -14,13 +14,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
+use crate::batch::{
     Weight, WindowSettings,
-    latency::Latency,
-    partitions::PartitionLimit,
-    scheduler::Windowing,
+    model::standalone::{Cut, Flight, Standalone, Step},
+    schedule::scheduler::Windowing,
     settings::earlier,
-    standalone::{Cut, Flight, Standalone, Step},
+    window::latency::Latency,
+    window::partitions::PartitionLimit,
     window::{ClosedBy, Held},
 };
 use crate::limit::{Algorithm, LimitSettings, Limiter, Outcome};

@@ -20,7 +20,7 @@ type Size = [u64; 2];
 
 /// What the upstream said to a batch and to its parts.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Verdicts {
+pub(crate) struct Verdicts {
     /// The largest that it took.
     taken: Option<Size>,
     /// The smallest of several calls that it refused.
@@ -28,11 +28,11 @@ pub(super) struct Verdicts {
     /// It refused a single call.
     has_invalid: bool,
     /// Which of the two sizes its error blames, if the policy knows that.
-    pub(super) blamed: Option<usize>,
+    pub(crate) blamed: Option<usize>,
 }
 
 impl Verdicts {
-    pub(super) fn add(&mut self, size: Size, calls: usize, is_taken: bool) {
+    pub(crate) fn add(&mut self, size: Size, calls: usize, is_taken: bool) {
         match (is_taken, calls) {
             (true, _) => self.taken = self.taken.max(Some(size)),
             (false, 1) => self.has_invalid = true,
@@ -62,7 +62,7 @@ impl Bound {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ceiling {
+pub(crate) struct Ceiling {
     taken: Size,
     bounds: [Option<Bound>; 2],
     /// Refusals since a batch was taken that was as large as the last of them, and its entries.
@@ -71,17 +71,17 @@ pub(super) struct Ceiling {
 }
 
 impl Ceiling {
-    pub(super) fn most(&self) -> Size {
+    pub(crate) fn most(&self) -> Size {
         self.bounds
             .map(|bound| bound.map_or(u64::MAX, |it| it.most))
     }
 
-    pub(super) fn is_bounded(&self) -> bool {
+    pub(crate) fn is_bounded(&self) -> bool {
         self.bounds.iter().any(Option::is_some)
     }
 
     /// A batch has ended with these `verdicts`. `calls_wait` if others stand in line for a permit.
-    pub(super) fn learn(&mut self, now: Instant, verdicts: Verdicts, calls_wait: bool) {
+    pub(crate) fn learn(&mut self, now: Instant, verdicts: Verdicts, calls_wait: bool) {
         if let Some(size) = verdicts.taken {
             self.on_taken(now, size, calls_wait);
         }

@@ -13,20 +13,20 @@ const TYPICAL_ONE_IN: usize = 8;
 const TIMER_SPREAD: f64 = 1.05;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Leavers {
+pub(crate) struct Leavers {
     /// A ring, in seconds.
     waits: [f32; REMEMBERED],
     count: usize,
 }
 
 impl Leavers {
-    pub(super) const fn add(&mut self, waited: Duration) {
+    pub(crate) const fn add(&mut self, waited: Duration) {
         self.waits[self.count % REMEMBERED] = waited.as_secs_f32();
         self.count += 1;
     }
 
     /// Whether a caller who has `waited` is likely to leave `within` this time.
-    pub(super) fn leaves(&self, waited: Duration, within: Duration) -> bool {
+    pub(crate) fn leaves(&self, waited: Duration, within: Duration) -> bool {
         let span = waited.as_secs_f64() / TIMER_SPREAD..=(waited + within).as_secs_f64();
         let known = &self.waits[..self.count.min(REMEMBERED)];
         let alike = known

@@ -16,17 +16,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
+use crate::batch::{
     Close, Held, LatencyEstimate, PartitionLimit, Sealed, Weight, Window, WindowSettings,
-    ceiling::Verdicts,
-    flows::FLOWS,
-    lateness::Lateness,
-    merging::{Merging, NotMerging},
-    pace::{Pace, UpstreamState},
-    partitions::Partitions,
-    queue::Queue,
-    shed::Refusals,
+    admit::flows::FLOWS,
+    admit::queue::Queue,
+    admit::shed::Refusals,
+    schedule::lateness::Lateness,
+    schedule::merging::{Merging, NotMerging},
+    schedule::pace::{Pace, UpstreamState},
     weight::Scale,
+    window::largest::Verdicts,
+    window::partitions::Partitions,
     window::{Caller, ClosedBy},
 };
 use crate::limit::{BatchSize, ClassState, Kind, LimitState, Pacing, Want};
@@ -34,10 +34,10 @@ use crate::limit::{BatchSize, ClassState, Kind, LimitState, Pacing, Want};
 mod poll;
 mod prune;
 
-pub(super) use poll::Next;
+pub(crate) use poll::Next;
 
 /// What a policy says about partitions `K` and their entries `T`. The methods are those of
-/// [`Coalesce`](super::Coalesce), which needs bounds that only a task has to meet.
+/// [`Coalesce`](crate::batch::Coalesce), which needs bounds that only a task has to meet.
 pub trait Windowing<K: Clone, T> {
     /// The bounds of a partition's window.
     fn window(&self, partition: &K) -> WindowSettings;
@@ -140,34 +140,34 @@ struct Candidate<K> {
 
 /// A sealed window. If it had an entry left to send, the batch is in flight from now on.
 #[derive(Debug)]
-pub(super) struct Departure<K> {
-    pub(super) partition: K,
-    pub(super) class: usize,
-    pub(super) kind: Kind,
-    pub(super) closed_by: ClosedBy,
+pub(crate) struct Departure<K> {
+    pub(crate) partition: K,
+    pub(crate) class: usize,
+    pub(crate) kind: Kind,
+    pub(crate) closed_by: ClosedBy,
     /// When the batch began to wait for its permit.
-    pub(super) asked: Instant,
+    pub(crate) asked: Instant,
     /// Entries that wait behind it.
-    pub(super) backlog: u64,
+    pub(crate) backlog: u64,
     /// Whether callers are being turned away.
-    pub(super) refused: bool,
-    pub(super) is_scout: bool,
+    pub(crate) refused: bool,
+    pub(crate) is_scout: bool,
 }
 
 /// A batch that has ended.
 #[derive(Debug)]
-pub(super) struct Finished<K> {
-    pub(super) partition: K,
-    pub(super) class: usize,
-    pub(super) verdicts: Verdicts,
-    pub(super) sent: Instant,
+pub(crate) struct Finished<K> {
+    pub(crate) partition: K,
+    pub(crate) class: usize,
+    pub(crate) verdicts: Verdicts,
+    pub(crate) sent: Instant,
     /// From handing over to the answer; `None` if the batch failed or was sent again.
-    pub(super) rtt: Option<Duration>,
+    pub(crate) rtt: Option<Duration>,
 }
 
 /// The windows in front of one upstream.
 #[derive(Debug)]
-pub(super) struct Scheduler<K, T> {
+pub(crate) struct Scheduler<K, T> {
     /// Callers count their entries in, and the scheduler counts them out.
     queue: Arc<Queue>,
     windows: Partitions<K, T>,
@@ -179,7 +179,7 @@ pub(super) struct Scheduler<K, T> {
     due_since: Option<Instant>,
     is_draining: bool,
     refusals: Refusals,
-    /// Whether the last batch came from a busy window (`schedule.rs`).
+    /// Whether the last batch came from a busy window (`turns.rs`).
     after_busy: bool,
     /// When each flow last sent a batch.
     served: Box<[Option<Instant>; FLOWS]>,
@@ -187,7 +187,7 @@ pub(super) struct Scheduler<K, T> {
 }
 
 impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
-    pub(super) fn new(queue: Arc<Queue>) -> Self {
+    pub(crate) fn new(queue: Arc<Queue>) -> Self {
         Self {
             queue,
             windows: Partitions::default(),
@@ -204,13 +204,13 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     }
 
     /// The driver copies the limit's state here before each poll.
-    pub(super) const fn limit_mut(&mut self) -> &mut LimitState {
+    pub(crate) const fn limit_mut(&mut self) -> &mut LimitState {
         &mut self.limit
     }
 
     /// Adds an entry to its window. Returns whether its partition found no room, so that it leaves
     /// by itself.
-    pub(super) fn push(
+    pub(crate) fn push(
         &mut self,
         rules: &impl Windowing<K, T>,
         partition: &K,
@@ -260,12 +260,12 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     }
 
     /// The permits that the last poll asks for.
-    pub(super) fn wants(&self) -> impl Iterator<Item = Want> {
+    pub(crate) fn wants(&self) -> impl Iterator<Item = Want> {
         self.candidates.iter().map(|candidate| candidate.want)
     }
 
     /// The limit granted none of them.
-    pub(super) fn on_denied(&mut self) {
+    pub(crate) fn on_denied(&mut self) {
         let mut longest = None;
         for candidate in &self.candidates {
             let class = self.classes.entry(candidate.class).or_default();
@@ -285,7 +285,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     /// The limit granted the permit with this index among the [wants](Self::wants): cuts its batch
     /// into the emptied `sealed`. `size` returns what the limit allows a batch of a kind, given the
     /// entries that wait in its class and its callers' timeout.
-    pub(super) fn seal(
+    pub(crate) fn seal(
         &mut self,
         now: Instant,
         rules: &impl Windowing<K, T>,
@@ -374,7 +374,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         }
     }
 
-    pub(super) fn finish(
+    pub(crate) fn finish(
         &mut self,
         now: Instant,
         rules: &impl Windowing<K, T>,
@@ -415,25 +415,25 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     }
 
     /// The process did not run for a while. That is no overload, so the entries' waits begin anew.
-    pub(super) fn restart_waits(&mut self, now: Instant) {
+    pub(crate) fn restart_waits(&mut self, now: Instant) {
         for class in self.classes.values_mut() {
             class.pace.waits_for_rise(now);
         }
     }
 
     /// While it drains, no entry waits for company.
-    pub(super) const fn set_draining(&mut self, is_draining: bool) {
+    pub(crate) const fn set_draining(&mut self, is_draining: bool) {
         self.is_draining = is_draining;
     }
 
     /// Whether it drains, and the last poll left nothing to wait for.
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         let is_idle = |class: &Class| class.upstream.in_flight == 0 && class.waiting == 0;
         self.is_draining && self.classes.values().all(is_idle)
     }
 
     /// Takes every entry out of the windows.
-    pub(super) fn clear(&mut self, rules: &impl Windowing<K, T>, mut each: impl FnMut(T)) {
+    pub(crate) fn clear(&mut self, rules: &impl Windowing<K, T>, mut each: impl FnMut(T)) {
         for (partition, window) in self.windows.iter_mut() {
             self.queue.dequeued(rules.kind(partition), window.waits());
             window.clear().for_each(&mut each);

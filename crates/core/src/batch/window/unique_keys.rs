@@ -13,7 +13,7 @@ const KEPT: usize = 4_096;
 
 /// The keys of the batch that is being sealed.
 #[derive(Debug, Default)]
-pub(super) struct UniqueKeys {
+pub(crate) struct UniqueKeys {
     /// Hashed once more, with a seed: callers could find many keys whose hashes fall together.
     taken: HashSet<u64>,
 }
@@ -22,7 +22,7 @@ impl UniqueKeys {
     /// Whether none of `keys` is taken. From now on all of them are, even if one of them
     /// already was: their entry then waits, and no later entry with one of its keys may pass it.
     #[inline]
-    pub(super) fn admits(&mut self, keys: &[u64]) -> bool {
+    pub(crate) fn admits(&mut self, keys: &[u64]) -> bool {
         let mut free = true;
         for key in keys {
             free &= self.taken.insert(*key);
@@ -32,7 +32,7 @@ impl UniqueKeys {
 
     /// Forgets every key, but keeps their memory for the next batch. One call may have had very
     /// many, and the window may stay for long, so what is more than usual is freed.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.taken.clear();
         self.taken.shrink_to(KEPT);
     }

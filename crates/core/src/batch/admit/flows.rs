@@ -2,25 +2,25 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-use super::weight::Amount;
+use crate::batch::weight::Amount;
 
 /// Whose turn a partition's batches take, and how urgent they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Share {
-    pub(super) flow: u8,
-    pub(super) priority: u8,
+pub(crate) struct Share {
+    pub(crate) flow: u8,
+    pub(crate) priority: u8,
 }
 
 impl Share {
     /// A flow of calls at one priority is not the same as at another.
-    pub(super) const fn new(flow: u8, priority: u8) -> Self {
+    pub(crate) const fn new(flow: u8, priority: u8) -> Self {
         let flow = flow.wrapping_add(priority);
         Self { flow, priority }
     }
 }
 
 /// How many flows there are.
-pub(super) const FLOWS: usize = 1 << u8::BITS;
+pub(crate) const FLOWS: usize = 1 << u8::BITS;
 
 #[derive(Debug, Default)]
 struct Held {
@@ -30,7 +30,7 @@ struct Held {
 
 /// Flow 0, the default, holds what the others do not, and so costs nothing to count.
 #[derive(Debug)]
-pub(super) struct Flows {
+pub(crate) struct Flows {
     /// By flow; the first is the sum of the others.
     held: [Held; FLOWS],
     /// How many of the others hold anything. Threads may count a flow out before it is counted in.
@@ -48,7 +48,7 @@ impl Default for Flows {
 
 impl Flows {
     #[inline]
-    pub(super) fn add(&self, amount: Amount) {
+    pub(crate) fn add(&self, amount: Amount) {
         if amount.flow == 0 {
             return;
         }
@@ -62,7 +62,7 @@ impl Flows {
     }
 
     #[inline]
-    pub(super) fn remove(&self, amount: Amount) {
+    pub(crate) fn remove(&self, amount: Amount) {
         if amount.flow == 0 {
             return;
         }
@@ -78,7 +78,7 @@ impl Flows {
     /// What `flow` holds of these `batches` and `bytes`, times the number of flows that wait: the
     /// queue as it would be if all held as much.
     #[inline]
-    pub(super) fn as_if_all(&self, flow: u8, (batches, bytes): (u64, u64)) -> (u64, u64) {
+    pub(crate) fn as_if_all(&self, flow: u8, (batches, bytes): (u64, u64)) -> (u64, u64) {
         let others = u64::try_from(self.active.load(Relaxed)).unwrap_or(0);
         if flow == 0 && others == 0 {
             return (batches, bytes);

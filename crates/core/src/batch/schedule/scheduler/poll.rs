@@ -7,7 +7,7 @@ use super::{Candidate, Scheduler, Windowing};
 use crate::{
     batch::{
         Close, Held,
-        schedule::{Schedule, Turn},
+        schedule::turns::{Schedule, Turn},
         settings::earlier,
         window::{ClosedBy, Due},
     },

@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Held, latency::Latency, leavers::Leavers, settings::after};
+use crate::batch::{Held, admit::leavers::Leavers, settings::after, window::latency::Latency};
 
 /// Under overload, a call needs this multiple of the time within which nearly all answers come.
 const MARGIN: f64 = 1.5;
@@ -17,9 +17,9 @@ const LASTS_OF_WAIT: f64 = 0.25;
 const WAITS_PER_REST: u32 = 8;
 
 #[derive(Debug, Default)]
-pub(super) struct Lateness {
+pub(crate) struct Lateness {
     latency: Latency,
-    pub(super) leavers: Leavers,
+    pub(crate) leavers: Leavers,
     overloaded_until: Option<Instant>,
     /// When the latest call that was found late had arrived.
     horizon: Option<Instant>,
@@ -27,7 +27,7 @@ pub(super) struct Lateness {
 
 impl Lateness {
     /// A batch has ended after `elapsed`. If it has no `rtt`, an answer takes at least that long.
-    pub(super) fn learn(&mut self, rtt: Option<Duration>, elapsed: Duration) {
+    pub(crate) fn learn(&mut self, rtt: Option<Duration>, elapsed: Duration) {
         if rtt.is_some() || elapsed > self.latency.mean() {
             self.latency.learn(rtt.unwrap_or(elapsed));
         }
@@ -35,7 +35,7 @@ impl Lateness {
 
     /// Under overload, the time from which partitions and flows take turns. All that have not been
     /// served since then are equal.
-    pub(super) fn horizon(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn horizon(&self, now: Instant) -> Option<Instant> {
         if Some(now) < self.overloaded_until {
             self.horizon
         } else {
@@ -44,7 +44,7 @@ impl Lateness {
     }
 
     /// Judges the `oldest` call of a window. Returns whether it would be late.
-    pub(super) fn judge<T>(&mut self, now: Instant, oldest: &Held<T>) -> bool {
+    pub(crate) fn judge<T>(&mut self, now: Instant, oldest: &Held<T>) -> bool {
         let likely = self.latency.mean();
         let safe = likely.max(self.latency.latest()).mul_f64(MARGIN);
         // Until calls are lost, an even chance is enough: all may yet be served in order.
@@ -68,7 +68,7 @@ impl Lateness {
     }
 
     /// Whether the call has spent most of its time waiting, and has far too little left.
-    pub(super) fn is_hopeless<T>(&self, now: Instant, held: &Held<T>) -> bool {
+    pub(crate) fn is_hopeless<T>(&self, now: Instant, held: &Held<T>) -> bool {
         let needed = (self.latency.mean() / 2)
             .min(now.saturating_duration_since(held.arrived) / WAITS_PER_REST);
         held.deadline

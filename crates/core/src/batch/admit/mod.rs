@@ -1,0 +1,8 @@
+//! Admission: the counts of what waits, and which callers are let in or shed.
+
+pub(super) mod flows;
+pub(super) mod leavers;
+pub(super) mod queue;
+pub(super) mod reservation;
+pub(super) mod shed;
+pub(super) mod waiter;
