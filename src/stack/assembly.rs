@@ -156,7 +156,7 @@ impl Assembly {
             if lanes.lead_elsewhere {
                 // What hangs at the upstream of before takes no place at this one.
                 lane.limit.renew();
-                queue.iter().for_each(|queue| queue.forget_ceilings());
+                queue.iter().for_each(|queue| queue.forget_largest());
             }
             let mut batch = BatchLayer::new(Arc::clone(&rules))
                 .keeping_deadlines(timeout.keeps_deadlines)

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     limit::{
-        Hung, Kind, Load, Patience,
+        Hung, Load, PartitionId, Patience,
         ask::{Ask, asking},
     },
     lock::lock,
@@ -75,7 +75,7 @@ pub struct HandedOver(Arc<Handed>);
 
 #[derive(Debug, Default)]
 struct Handed {
-    kind: Option<Kind>,
+    id: Option<PartitionId>,
     is_scout: bool,
     verdicts: Mutex<Verdicts>,
     first: OnceLock<Instant>,
@@ -91,10 +91,9 @@ struct Handed {
 }
 
 impl HandedOver {
-    pub(super) fn of(kind: Kind, is_scout: bool) -> Self {
-        let kind = Some(kind);
+    pub(super) fn of(id: PartitionId, is_scout: bool) -> Self {
         Self(Arc::new(Handed {
-            kind,
+            id: Some(id),
             is_scout,
             ..Handed::default()
         }))
@@ -104,14 +103,14 @@ impl HandedOver {
     #[doc(hidden)]
     #[must_use]
     pub fn alike(&self) -> Self {
-        Self::of(self.0.kind.unwrap_or_default(), false)
+        Self::of(self.0.id.unwrap_or_default(), false)
     }
 
     /// A fresh report for a batch of no window, whose latency says nothing of theirs.
     #[doc(hidden)]
     #[must_use]
     pub fn apart() -> Self {
-        Self::of(Kind::APART, false)
+        Self::of(PartitionId::APART, false)
     }
 
     /// Whether the batch is a scout that has not been sent yet. It tests whether the upstream works
@@ -254,8 +253,8 @@ impl<Req> Load for Batch<Req> {
         self.patience
     }
 
-    fn limit_kind(&self) -> Option<Kind> {
-        self.handed_over.0.kind
+    fn partition_id(&self) -> Option<PartitionId> {
+        self.handed_over.0.id
     }
 
     fn hung(&self) -> Option<Hung> {
@@ -281,7 +280,7 @@ impl<Req> Batch<Req> {
     /// Waits until `below` is ready to send a part of this batch again, under the limit of its kind.
     #[doc(hidden)]
     pub async fn until_ready<S: Service<Self>>(&self, below: &mut S) -> Result<(), S::Error> {
-        let ask = Ask::Kind(self.limit_kind().unwrap_or_default());
+        let ask = Ask::One(self.partition_id().unwrap_or_default());
         std::future::poll_fn(|cx| asking(ask.clone(), || below.poll_ready(cx)).0).await
     }
 }

@@ -446,7 +446,7 @@ mod tests {
             room: None,
             awaits_permit: true,
             timer: None,
-            is_paced: false,
+            is_adaptive: false,
         };
         let mut history = SleepHistory::default();
         let mut woken = std::pin::pin!(queue.wakeup().wait(&mut history, asleep));

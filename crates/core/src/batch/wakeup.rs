@@ -48,7 +48,7 @@ pub(super) struct Sleep {
     pub(super) timer: Option<Instant>,
     /// Whether an adaptive window is open. If so, `timer` already allows for the upstream's
     /// pace, by which another adaptive window would close too.
-    pub(super) is_paced: bool,
+    pub(super) is_adaptive: bool,
 }
 
 impl Sleep {
@@ -61,7 +61,7 @@ impl Sleep {
         later
             || (self.room.is_some() && last.room.is_none())
             || (!self.awaits_permit && last.awaits_permit)
-            || (!self.is_paced && last.is_paced)
+            || (!self.is_adaptive && last.is_adaptive)
     }
 }
 
@@ -88,7 +88,7 @@ pub(super) struct Wakeup {
     /// The number of the arrival that wakes the worker.
     wake_at: AtomicU64,
     /// When the worker looks by itself, in nanoseconds, and below that the bits [`AWAITS_PERMIT`]
-    /// and [`IS_PACED`].
+    /// and [`IS_ADAPTIVE`].
     timer: AtomicU64,
     notify: Notify,
 }
@@ -99,7 +99,7 @@ const MOST_UNSEEN: u64 = 2_048;
 /// `wake_at` while a full window waits for a permit.
 const NONE: u64 = u64::MAX;
 /// The bits in `timer` for the fields of [`Sleep`] that have these names, and their number.
-const IS_PACED: u64 = 1;
+const IS_ADAPTIVE: u64 = 1;
 const AWAITS_PERMIT: u64 = 2;
 const BITS: u32 = 2;
 
@@ -145,9 +145,9 @@ impl Wakeup {
         if timer & AWAITS_PERMIT != 0 {
             return arrival.max_wait < left || (arrival.is_large && !is_full) || new >= MOST_UNSEEN;
         }
-        let is_paced = timer & IS_PACED != 0;
+        let is_adaptive = timer & IS_ADAPTIVE != 0;
         arrival.is_large
-            || (window.close == Close::Adaptive && !is_paced)
+            || (window.close == Close::Adaptive && !is_adaptive)
             // Perhaps all of them belong to one window that was not open before.
             || new >= u64::from(window.max_entries.get())
             || window.linger.min(arrival.max_wait) < left
@@ -166,7 +166,7 @@ impl Wakeup {
         let timer = sleep.timer.map_or(u64::MAX >> BITS, |at| self.nanos(at));
         let timer = timer << BITS
             | (u64::from(sleep.awaits_permit) * AWAITS_PERMIT)
-            | (u64::from(sleep.is_paced) * IS_PACED);
+            | (u64::from(sleep.is_adaptive) * IS_ADAPTIVE);
         self.timer.store(timer, Ordering::Relaxed);
         self.seen.store(sleep.seen, Ordering::Relaxed);
         self.wake_at.store(wake_at, Ordering::SeqCst);

@@ -218,7 +218,7 @@ where
             room: Some(room),
             awaits_permit: next.priority.is_some(),
             timer: next.timer,
-            is_paced: next.is_paced,
+            is_adaptive: next.is_adaptive,
         };
         if sleep.awaits_permit {
             // A window that is nearly full may wait for long, while entries join others.
@@ -357,7 +357,7 @@ where
         batch.deadline = earlier(batch.deadline, given_up);
         batch.backlog = departure.backlog;
         batch.refused = departure.refused;
-        batch.handed_over = HandedOver::of(departure.kind, departure.is_scout);
+        batch.handed_over = HandedOver::of(departure.id, departure.is_scout);
         let in_flight = InFlightBatch {
             partition: partition.clone(),
             asked: departure.asked,

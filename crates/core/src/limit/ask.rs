@@ -6,7 +6,7 @@
 
 use std::{cell::Cell, sync::Arc};
 
-use super::{kinds::Kind, permit::SharedLimiter, state::Want};
+use super::{permit::SharedLimiter, state::Want, tiers::PartitionId};
 
 /// A request for one permit.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub(crate) enum Ask {
     /// lower.
     Any(Arc<[Want]>, u8),
     /// For a batch of this kind, such as a retry. It passes nobody and is passed by nobody.
-    Kind(Kind),
+    One(PartitionId),
 }
 
 /// The limiter that was asked, and the index of the want if it granted one.
@@ -35,7 +35,7 @@ pub(crate) fn asking<T>(ask: Ask, poll_ready: impl FnOnce() -> T) -> (T, Option<
 
 /// What the permit is being asked for.
 pub(super) fn current() -> Ask {
-    (NOTE.try_with(|(ask, _)| ask.clone())).unwrap_or(Ask::Kind(Kind::default()))
+    (NOTE.try_with(|(ask, _)| ask.clone())).unwrap_or(Ask::One(PartitionId::default()))
 }
 
 pub(super) fn answer(limiter: &Arc<SharedLimiter>, granted: Option<usize>) {

@@ -6,7 +6,7 @@
 //!
 //! `little.rs` is the default rule. `aimd.rs`, `vegas.rs`, `gradient2.rs` and `fixed.rs`
 //! are others that a policy may ask for; `limiter.rs` keeps the count, for each class of
-//! calls (`kinds.rs`, `class.rs`). All of these are pure, and
+//! calls (`tiers.rs`, `class.rs`). All of these are pure, and
 //! `service.rs` and `permit.rs` drive them under a tower service.
 
 mod aimd;
@@ -14,7 +14,6 @@ pub(crate) mod ask;
 mod class;
 mod fixed;
 mod gradient2;
-pub(crate) mod kinds;
 mod limiter;
 mod little;
 mod permit;
@@ -22,12 +21,11 @@ mod rule;
 mod service;
 mod state;
 mod stragglers;
+pub(crate) mod tiers;
 mod vegas;
 
 #[doc(hidden)]
 pub use class::BatchSize;
-#[doc(hidden)]
-pub use kinds::Kind;
 pub use limiter::{Algorithm, LimitSettings, Limiter, Sent};
 pub use little::Little;
 #[doc(hidden)]
@@ -42,3 +40,5 @@ pub use service::{Classify, Limit, LimitLayer, LimitView, Limited, Load, OkOrFai
 pub use state::Pacing;
 pub(crate) use state::{ClassState, LimitState, Want};
 pub(crate) use stragglers::LOST_AFTER;
+#[doc(hidden)]
+pub use tiers::PartitionId;

@@ -13,11 +13,11 @@ use std::{
 
 use super::{
     ask::{self, Ask},
-    kinds::Kind,
     limiter::{LimitSettings, Limiter, Sent},
     rule::{HeldBack, Outcome},
     service::Load,
     state::Want,
+    tiers::PartitionId,
 };
 use crate::lock::lock;
 
@@ -94,8 +94,8 @@ impl SharedLimiter {
         let (asked, single) = (ask::current(), &mut [Want::default()]);
         let (wants, priority): (&[Want], _) = match &asked {
             Ask::Any(wants, priority) => (wants, Some(*priority)),
-            Ask::Kind(kind) => {
-                single[0].kind = *kind;
+            Ask::One(id) => {
+                single[0].id = *id;
                 (single, None)
             }
         };
@@ -103,7 +103,7 @@ impl SharedLimiter {
         // The first asks sooner if its pace allows it before, or a batch in flight will be late.
         let mut late = None;
         for (index, want) in wants.iter().enumerate() {
-            let class = state.limiter.class_of(want.kind);
+            let class = state.limiter.class_of(want.id);
             let mut ahead = state.line.iter().take(place);
             if ahead.any(|waiter| waiter.holds_up(class, priority)) {
                 continue;
@@ -121,7 +121,7 @@ impl SharedLimiter {
             return Ok(permit);
         }
         let now = now();
-        let with_class = |want: &Want| (state.limiter.class_of(want.kind), *want);
+        let with_class = |want: &Want| (state.limiter.class_of(want.id), *want);
         let wants = wants.iter().map(with_class).collect();
         let waiter = Waiter {
             ticket,
@@ -146,12 +146,12 @@ impl SharedLimiter {
     }
 
     /// A permit for a call that cannot share a batch, if one is free and nobody waits.
-    pub(super) fn try_unmerged(self: &Arc<Self>, kind: Kind) -> Option<Permit> {
+    pub(super) fn try_unmerged(self: &Arc<Self>, id: PartitionId) -> Option<Permit> {
         let mut state = self.lock();
         state.line.is_empty().then_some(())?;
-        let class = state.limiter.class_of(kind);
+        let class = state.limiter.class_of(id);
         let want = Want {
-            kind,
+            id,
             is_unmerged: true,
             ..Want::default()
         };
@@ -291,7 +291,7 @@ impl Permit {
     pub(super) fn sent(&mut self, now: Instant, load: &impl Load) {
         // Before the lock is taken: this is a user's code, and may ask for the limit.
         let (entries, backlog, refused) = (load.entries(), load.backlog(), load.refused());
-        let (patience, kind) = (load.patience(), load.limit_kind());
+        let (patience, id) = (load.patience(), load.partition_id());
         if let Some(shared) = &self.shared {
             let mut state = shared.lock();
             // Whoever stands in the line for a permit waits behind this batch, too.
@@ -305,7 +305,7 @@ impl Permit {
             let held_back = HeldBack::of(refused, self.waited);
             let limiter = state.limiter.select(self.class, Some(self.want));
             let sent = limiter.sent(now, entries, held_back, backlog);
-            self.sent = Some(sent.with_kind(kind).with_patience(patience));
+            self.sent = Some(sent.with_partition(id).with_patience(patience));
             // Whoever asked before could not be told yet when this batch will be late.
             state.wake_first();
         }
@@ -385,13 +385,13 @@ mod tests {
         }));
         let (waits, now) = (shared.ticket(), Instant::now());
         let held = shared
-            .try_unmerged(Kind::default())
+            .try_unmerged(PartitionId::default())
             .expect("nothing is in flight");
-        assert!(shared.try_unmerged(Kind::default()).is_none());
+        assert!(shared.try_unmerged(PartitionId::default()).is_none());
         assert!(ask(&shared, waits, now).is_err());
         drop(held);
         assert!(
-            shared.try_unmerged(Kind::default()).is_none(),
+            shared.try_unmerged(PartitionId::default()).is_none(),
             "it is another's turn"
         );
         assert!(ask(&shared, waits, now).is_ok());

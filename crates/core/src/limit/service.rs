@@ -20,10 +20,10 @@ use tokio::time::Sleep;
 use tower::{Layer, Service};
 
 use super::{
-    kinds::Kind,
     limiter::{LimitSettings, Limiter},
     permit::{Permit, SharedLimiter},
     rule::{Outcome, Patience, Rule},
+    tiers::PartitionId,
 };
 use crate::{clock::now, lock::lock};
 
@@ -53,7 +53,7 @@ pub trait Load {
 
     /// Its kind, if kinds are to be judged apart.
     #[doc(hidden)]
-    fn limit_kind(&self) -> Option<Kind> {
+    fn partition_id(&self) -> Option<PartitionId> {
         None
     }
 
@@ -232,7 +232,8 @@ impl<C> LimitLayer<C> {
     /// Admits a call that cannot share a batch and leaves now, unless it would have to wait.
     #[doc(hidden)]
     pub fn try_unmerged(&self, call: &impl Load) -> Option<Permit> {
-        let mut permit = lock(&self.current).try_unmerged(call.limit_kind().unwrap_or_default())?;
+        let mut permit =
+            lock(&self.current).try_unmerged(call.partition_id().unwrap_or_default())?;
         permit.sent(now(), call);
         Some(permit)
     }

@@ -18,7 +18,7 @@ use ferry_layers::{
         WindowSettings,
     },
     clock::now,
-    limit::{Kind, LimitLayer, Load, Patience},
+    limit::{LimitLayer, Load, PartitionId, Patience},
     lock::lock,
     wire::Piece,
 };
@@ -90,7 +90,7 @@ impl Ticket {
 }
 
 /// A call as the limit sees it: its entries, its deadline and its kind.
-struct Lone(u32, Option<Instant>, Kind);
+struct Lone(u32, Option<Instant>, PartitionId);
 
 impl Admission {
     /// Puts single calls behind `limit`, in the same `queue` as batched ones. `counter` counts those
@@ -172,14 +172,14 @@ impl Admission {
     ) -> Option<Turn> {
         let (identity, host) = (caller.identity.as_deref(), caller.authority.clone());
         let partition = Partition::of(method, 0, identity, host, piece.partition().clone());
-        let kind = self.queue.limit_kind(method, &partition);
+        let kind = self.queue.partition_id(method, &partition);
         self.take_free(&Lone(piece.entries(), deadline, kind), &self.queue, method)
     }
 
     /// The same for a call of a limited method.
     pub(super) fn take_for(&self, ticket: &Ticket) -> Option<Turn> {
         let partition = self.methods.partition(ticket);
-        let kind = self.tickets.queue().limit_kind(ticket.method, &partition);
+        let kind = self.tickets.queue().partition_id(ticket.method, &partition);
         self.take_free(
             &Lone(1, ticket.deadline, kind),
             self.tickets.queue(),
@@ -310,7 +310,7 @@ impl Load for Lone {
         self.0
     }
 
-    fn limit_kind(&self) -> Option<Kind> {
+    fn partition_id(&self) -> Option<PartitionId> {
         Some(self.2)
     }
 

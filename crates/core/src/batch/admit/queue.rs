@@ -21,7 +21,7 @@ use crate::batch::{
     schedule::merging::{Latest, NotMerging},
     wakeup::Wakeup,
     weight::{Amount, FULL},
-    window::largest::Ceiling,
+    window::largest::LargestBatch,
 };
 use crate::{limit, lock::lock};
 
@@ -42,14 +42,14 @@ const FEW_BATCHES: u32 = 4;
 const HEADROOM: u64 = 4;
 
 /// The most partitions whose largest batch is remembered beyond their windows.
-const MAX_CEILINGS: usize = 1_024;
+const MAX_REMEMBERED: usize = 1_024;
 
 /// What waits in front of the upstream, readable without a lock.
 #[derive(Debug)]
 pub struct Queue {
     shared: Arc<SharedCounts>,
     /// Indexed by the partitions' kind.
-    kinds: Box<[Arc<Kind>]>,
+    kinds: Box<[Arc<KindState>]>,
     /// By kind; 0 for kinds beyond its end.
     pub(crate) priorities: Vec<u8>,
     /// By kind, whether its entries are cheap; false for kinds beyond its end.
@@ -81,14 +81,14 @@ struct SharedCounts {
     flows: Flows,
     hasher: RandomState,
     /// The sizes at which the upstream refuses batches. They outlive idle windows and reloads.
-    ceilings: Mutex<BTreeMap<limit::Kind, Ceiling>>,
+    largest: Mutex<BTreeMap<limit::PartitionId, LargestBatch>>,
     /// Every kind that there has been, by name.
-    kinds: Mutex<BTreeMap<String, Arc<Kind>>>,
+    kinds: Mutex<BTreeMap<String, Arc<KindState>>>,
 }
 
 /// What is known about the partitions of one kind.
 #[derive(Debug, Default)]
-struct Kind {
+struct KindState {
     /// It stays the same across reloads.
     number: u64,
     merging: Mutex<Latest>,
@@ -109,7 +109,7 @@ struct Kind {
 }
 
 impl SharedCounts {
-    fn kinds(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Kind>>> {
+    fn kinds(&self) -> MutexGuard<'_, BTreeMap<String, Arc<KindState>>> {
         // Insertions only, so a panic leaves nothing half done.
         lock(&self.kinds)
     }
@@ -132,9 +132,9 @@ impl Queue {
         let own = names.into_iter().map(|name| {
             let number = kinds.len() as u64;
             let kind = kinds.entry(name).or_insert_with(|| {
-                Arc::new(Kind {
+                Arc::new(KindState {
                     number,
-                    ..Kind::default()
+                    ..KindState::default()
                 })
             });
             Arc::clone(kind)
@@ -180,32 +180,32 @@ impl Queue {
 
     /// What the limit calls a `partition` of this kind.
     #[doc(hidden)]
-    pub fn limit_kind(&self, kind: usize, partition: &impl Hash) -> limit::Kind {
+    pub fn partition_id(&self, kind: usize, partition: &impl Hash) -> limit::PartitionId {
         let partition = self.shared.hasher.hash_one(partition);
-        limit::Kind::new(self.kinds[kind].number, partition)
+        limit::PartitionId::new(self.kinds[kind].number, partition)
             .with_cheap_entries(self.cheap_entries.get(kind) == Some(&true))
     }
 
-    pub(crate) fn ceiling(&self, kind: limit::Kind) -> Ceiling {
-        let ceilings = lock(&self.shared.ceilings);
-        ceilings.get(&kind).cloned().unwrap_or_default()
+    pub(crate) fn largest(&self, id: limit::PartitionId) -> LargestBatch {
+        let largest = lock(&self.shared.largest);
+        largest.get(&id).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn keep_ceiling(&self, kind: limit::Kind, ceiling: &Ceiling) {
-        let mut ceilings = lock(&self.shared.ceilings);
-        ceilings.remove(&kind);
-        if ceiling.is_bounded() {
-            if ceilings.len() >= MAX_CEILINGS {
-                ceilings.pop_first();
+    pub(crate) fn keep_largest(&self, id: limit::PartitionId, largest: &LargestBatch) {
+        let mut known = lock(&self.shared.largest);
+        known.remove(&id);
+        if largest.is_bounded() {
+            if known.len() >= MAX_REMEMBERED {
+                known.pop_first();
             }
-            ceilings.insert(kind, ceiling.clone());
+            known.insert(id, largest.clone());
         }
     }
 
     /// The upstream is another from now on, and may take other sizes.
     #[doc(hidden)]
-    pub fn forget_ceilings(&self) {
-        lock(&self.shared.ceilings).clear();
+    pub fn forget_largest(&self) {
+        lock(&self.shared.largest).clear();
     }
 
     pub(crate) fn leavers(&self, kind: usize) -> MutexGuard<'_, Leavers> {

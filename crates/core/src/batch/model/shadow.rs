@@ -19,7 +19,7 @@ use crate::batch::{
     model::standalone::{Cut, Flight, Standalone, Step},
     schedule::scheduler::Windowing,
     settings::earlier,
-    window::latency::Latency,
+    window::latency::SmoothedLatency,
     window::partitions::PartitionLimit,
     window::{ClosedBy, Held},
 };
@@ -115,7 +115,7 @@ pub struct Shadow<K> {
     in_flight: BTreeMap<(Instant, u64), Flight<K>>,
     batches: u64,
     /// By kind; a kind past the end has not been answered yet.
-    latencies: Vec<Latency>,
+    latencies: Vec<SmoothedLatency>,
     now: Instant,
     /// Nothing happens before this moment.
     wake: Option<Instant>,
@@ -181,7 +181,8 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
     /// Learns how long a call of this kind took that was passed on.
     pub fn answered(&mut self, kind: usize, latency: Duration) {
         if self.latencies.len() <= kind {
-            self.latencies.resize_with(kind + 1, Latency::default);
+            self.latencies
+                .resize_with(kind + 1, SmoothedLatency::default);
         }
         self.latencies[kind].learn(latency);
     }
@@ -253,7 +254,7 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         left(&cut.partition, batch);
         if let Some(flight) = cut.flight {
             let latency = self.latencies.get((self.rules.own.kind)(&cut.partition));
-            let ends = self.now + latency.map(Latency::mean).unwrap_or_default();
+            let ends = self.now + latency.map(SmoothedLatency::mean).unwrap_or_default();
             self.batches += 1;
             self.in_flight.insert((ends, self.batches), flight);
         }

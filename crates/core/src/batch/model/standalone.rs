@@ -218,7 +218,7 @@ impl<K: Clone> Flight<K> {
                 sent: now,
                 rtt: None,
             },
-            sent: sent.with_kind(Some(departure.kind)),
+            sent: sent.with_partition(Some(departure.id)),
         }
     }
 

@@ -7,7 +7,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::batch::{Held, admit::leavers::Leavers, settings::after, window::latency::Latency};
+use crate::batch::{
+    Held, admit::leavers::Leavers, settings::after, window::latency::SmoothedLatency,
+};
 
 /// Under overload, a call needs this multiple of the time within which nearly all answers come.
 const MARGIN: f64 = 1.5;
@@ -18,7 +20,7 @@ const WAITS_PER_REST: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Lateness {
-    latency: Latency,
+    latency: SmoothedLatency,
     pub(crate) leavers: Leavers,
     overloaded_until: Option<Instant>,
     /// When the latest call that was found late had arrived.

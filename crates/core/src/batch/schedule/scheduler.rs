@@ -29,7 +29,7 @@ use crate::batch::{
     window::partitions::Partitions,
     window::{Caller, ClosedBy},
 };
-use crate::limit::{BatchSize, ClassState, Kind, LimitState, Pacing, Want};
+use crate::limit::{BatchSize, ClassState, LimitState, Pacing, PartitionId, Want};
 
 mod poll;
 mod prune;
@@ -143,7 +143,7 @@ struct Candidate<K> {
 pub(crate) struct Departure<K> {
     pub(crate) partition: K,
     pub(crate) class: usize,
-    pub(crate) kind: Kind,
+    pub(crate) id: PartitionId,
     pub(crate) closed_by: ClosedBy,
     /// When the batch began to wait for its permit.
     pub(crate) asked: Instant,
@@ -220,9 +220,9 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             Some(window) => (window, false),
             None => self.open(rules, partition, held.weight),
         };
-        let (kind, entries) = (window.kind, held.weight.entries);
+        let (id, entries) = (window.id, held.weight.entries);
         window.push(held);
-        let class = self.classes.entry(self.limit.class_of(kind)).or_default();
+        let class = self.classes.entry(self.limit.class_of(id)).or_default();
         class.waiting += u64::from(entries);
         is_overflow
     }
@@ -243,8 +243,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             |partition| rules.partition_limit(partition),
             |partition| {
                 let mut window = Window::new(rules.window(partition)).with_share(share(partition));
-                window.kind = queue.limit_kind(rules.kind(partition), partition);
-                window.ceiling = queue.ceiling(window.kind);
+                window.id = queue.partition_id(rules.kind(partition), partition);
+                window.largest = queue.largest(window.id);
                 window
             },
         );
@@ -290,7 +290,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         now: Instant,
         rules: &impl Windowing<K, T>,
         granted: usize,
-        size: impl FnOnce(Kind, u64, Option<Duration>) -> Option<BatchSize>,
+        size: impl FnOnce(PartitionId, u64, Option<Duration>) -> Option<BatchSize>,
         sealed: &mut Sealed<T>,
     ) -> Departure<K> {
         let Candidate {
@@ -307,7 +307,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         self.served[usize::from(window.share().flow)] = Some(now);
 
         let estimate = class.estimate(now, window);
-        let (waited, kind) = (window.waits(), window.kind);
+        let (waited, kind) = (window.waits(), window.id);
         window.bound_by(|held| {
             rules.bounds(&held.entry, now.saturating_duration_since(held.arrived))
         });
@@ -365,7 +365,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         Departure {
             partition,
             class: number,
-            kind,
+            id: kind,
             closed_by,
             asked: self.due_since.unwrap_or(now).max(oldest).min(now),
             backlog,
@@ -394,12 +394,12 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         upstream.spacing = pace.spacing();
         let window = self.windows.window_mut(&finished.partition);
         let known = window.map(|window| {
-            let was_bounded = window.ceiling.is_bounded();
+            let was_bounded = window.largest.is_bounded();
             // Under a fixed linger they always wait for a larger batch.
             let calls_wait = self.due_since.is_some() || window.closes() == Close::Fixed;
-            window.ceiling.learn(now, finished.verdicts, calls_wait);
-            if was_bounded || window.ceiling.is_bounded() {
-                self.queue.keep_ceiling(window.kind, &window.ceiling);
+            window.largest.learn(now, finished.verdicts, calls_wait);
+            if was_bounded || window.largest.is_bounded() {
+                self.queue.keep_largest(window.id, &window.largest);
             }
             window
                 .cadence

@@ -13,7 +13,7 @@ fn sleep(wakeup: &Wakeup, room: Option<u64>) -> Sleep {
         room,
         awaits_permit: room.is_none(),
         timer: Some(wakeup.base + Duration::from_secs(1)),
-        is_paced: true,
+        is_adaptive: true,
     }
 }
 
@@ -114,9 +114,9 @@ async fn an_entry_that_is_due_before_the_worker_looks_wakes_it() {
 #[tokio::test]
 async fn an_adaptive_entry_wakes_a_worker_that_looks_for_no_pace() {
     let room = Some(1_000);
-    assert!(wakes(room, |sleep, _| sleep.is_paced = false).await);
+    assert!(wakes(room, |sleep, _| sleep.is_adaptive = false).await);
     let fixed = |sleep: &mut Sleep, it: &mut Arrival| {
-        (sleep.is_paced, it.window.close) = (false, Close::Fixed);
+        (sleep.is_adaptive, it.window.close) = (false, Close::Fixed);
     };
     assert!(!wakes(room, fixed).await);
 }

@@ -62,7 +62,7 @@ impl Bound {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ceiling {
+pub(crate) struct LargestBatch {
     taken: Size,
     bounds: [Option<Bound>; 2],
     /// Refusals since a batch was taken that was as large as the last of them, and its entries.
@@ -70,7 +70,7 @@ pub(crate) struct Ceiling {
     struck: u64,
 }
 
-impl Ceiling {
+impl LargestBatch {
     pub(crate) fn most(&self) -> Size {
         self.bounds
             .map(|bound| bound.map_or(u64::MAX, |it| it.most))
@@ -138,7 +138,7 @@ mod tests {
     /// Sends ten batches a second, of up to 100 entries with `bytes` each, none of which is resent.
     /// Returns how many were refused, and the entries of the last.
     fn send(
-        (ceiling, now): &mut (Ceiling, Instant),
+        (largest, now): &mut (LargestBatch, Instant),
         seconds: u32,
         bytes: u64,
         takes: impl Fn(Size) -> bool,
@@ -146,20 +146,20 @@ mod tests {
         let (mut refused, mut entries) = (0, 0);
         for _ in 0..10 * seconds {
             *now += Duration::from_millis(100);
-            entries = ceiling.most()[0]
-                .min(ceiling.most()[1] / bytes)
+            entries = largest.most()[0]
+                .min(largest.most()[1] / bytes)
                 .clamp(1, 100);
             let (size, mut verdicts) = ([entries, entries * bytes], Verdicts::default());
             verdicts.add(size, entries as usize, takes(size));
             refused += u32::from(!takes(size));
-            ceiling.learn(*now, verdicts, true);
+            largest.learn(*now, verdicts, true);
         }
         (refused, entries)
     }
 
     #[test]
     fn a_limit_on_entries_is_followed_down_and_up() {
-        let mut state = (Ceiling::default(), Instant::now());
+        let mut state = (LargestBatch::default(), Instant::now());
         assert_eq!(send(&mut state, 60, 1, |it| it[0] <= 8), (7, 8));
         assert_eq!(send(&mut state, 70, 1, |_| true), (0, 100));
         assert_eq!(send(&mut state, 1, 1, |it| it[0] <= 50), (3, 50));
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_limit_on_bytes_does_not_bound_small_entries() {
-        let (mut state, takes) = ((Ceiling::default(), Instant::now()), |it: Size| {
+        let (mut state, takes) = ((LargestBatch::default(), Instant::now()), |it: Size| {
             it[1] <= 3_000
         });
         assert_eq!(send(&mut state, 1, 10, takes), (0, 100));
@@ -177,7 +177,10 @@ mod tests {
 
     #[test]
     fn an_invalid_entry_lowers_the_bound_briefly_or_not_at_all() {
-        let (mut state, mut verdicts) = ((Ceiling::default(), Instant::now()), Verdicts::default());
+        let (mut state, mut verdicts) = (
+            (LargestBatch::default(), Instant::now()),
+            Verdicts::default(),
+        );
         verdicts.add([100, 100], 100, false);
         state.0.learn(state.1, verdicts, true);
         assert_eq!(send(&mut state, 1, 1, |_| true), (0, 50));
@@ -196,21 +199,21 @@ mod tests {
 
     #[test]
     fn batches_of_one_size_raise_the_bound_by_one_step() {
-        let (mut ceiling, now) = (Ceiling::default(), Instant::now());
-        ceiling.learn(now, verdicts(32, false), true);
+        let (mut largest, now) = (LargestBatch::default(), Instant::now());
+        largest.learn(now, verdicts(32, false), true);
         for _ in 0..4 {
-            ceiling.learn(now + FIRST_HOLD, verdicts(16, true), true);
+            largest.learn(now + FIRST_HOLD, verdicts(16, true), true);
         }
-        assert_eq!(ceiling.most()[0], 20);
+        assert_eq!(largest.most()[0], 20);
     }
 
     #[test]
     fn a_probe_that_may_fail_callers_is_rare_while_none_waits() {
-        let (mut ceiling, now) = (Ceiling::default(), Instant::now());
-        ceiling.learn(now, verdicts(32, false), false);
-        ceiling.learn(now + MAX_HOLD / 2, verdicts(16, true), false);
-        assert_eq!(ceiling.most()[0], 16);
-        ceiling.learn(now + MAX_HOLD, verdicts(16, true), false);
-        assert_eq!(ceiling.most()[0], 20);
+        let (mut largest, now) = (LargestBatch::default(), Instant::now());
+        largest.learn(now, verdicts(32, false), false);
+        largest.learn(now + MAX_HOLD / 2, verdicts(16, true), false);
+        assert_eq!(largest.most()[0], 16);
+        largest.learn(now + MAX_HOLD, verdicts(16, true), false);
+        assert_eq!(largest.most()[0], 20);
     }
 }

@@ -28,13 +28,13 @@ pub(crate) const WARM_UP: u32 = 4;
 /// The smoothed latency of batches that are alike. Until a few latencies are known,
 /// [`soonest`](Self::soonest) and [`latest`](Self::latest) are zero.
 #[derive(Debug, Default)]
-pub(crate) struct Latency {
+pub(crate) struct SmoothedLatency {
     known: u32,
     mean: f64,
     distance: f64,
 }
 
-impl Latency {
+impl SmoothedLatency {
     /// Learns that a batch was answered `rtt` after it was sent.
     pub(crate) fn learn(&mut self, rtt: Duration) {
         let rtt = rtt.as_secs_f64();
@@ -92,7 +92,7 @@ pub struct LatencyEstimate {
 /// light, although they call the same method.
 #[derive(Debug, Default)]
 pub struct InFlightBatches {
-    latency: Latency,
+    latency: SmoothedLatency,
     last: Duration,
     in_flight: u32,
     /// When the last of them was sent.
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_steady_latency_leaves_no_doubt_and_a_scattered_one_leaves_room() {
-        let (mut steady, mut scattered) = (Latency::default(), Latency::default());
+        let (mut steady, mut scattered) = (SmoothedLatency::default(), SmoothedLatency::default());
         for n in 0..100 {
             steady.learn(10 * MS);
             scattered.learn(if n % 2 == 0 { 5 * MS } else { 15 * MS });
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn one_batch_that_was_lost_says_little_and_a_few_slow_ones_say_it_all() {
-        let mut latency = Latency::default();
+        let mut latency = SmoothedLatency::default();
         (0..100).for_each(|_| latency.learn(5 * MS));
         latency.learn(20_000 * MS);
         assert!(latency.latest() < 60 * MS, "{:?}", latency.latest());
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn until_a_few_answers_are_known_nobody_is_too_late_and_then_the_quickest_counts() {
-        let mut latency = Latency::default();
+        let mut latency = SmoothedLatency::default();
         for slow in [1_000, 900, 10, 700] {
             assert_eq!([latency.soonest(), latency.latest()], [Duration::ZERO; 2]);
             latency.learn(slow * MS);

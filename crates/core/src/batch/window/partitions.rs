@@ -151,7 +151,8 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
 mod tests {
     use std::{cell::Cell, time::Instant};
 
-    use crate::batch::{crate::batch::WindowSettings, *};
+    use super::*;
+    use crate::batch::WindowSettings;
     use crate::batch::{Caller, Held, Weight};
 
     const OVERFLOW: u32 = u32::MAX;

@@ -27,8 +27,8 @@ pub(crate) struct Next<K, T> {
     pub(crate) open: u64,
     /// The fewest entries that would fill one of them.
     pub(crate) room: Option<u64>,
-    /// Whether one of them closes at the upstream's pace.
-    pub(crate) is_paced: bool,
+    /// Whether one of them closes adaptively.
+    pub(crate) is_adaptive: bool,
     /// Whether the next entry may be free to leave although these are not.
     pub(crate) may_be_passed: bool,
 }
@@ -71,7 +71,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             timer: None,
             open: 0,
             room: None,
-            is_paced: false,
+            is_adaptive: false,
             may_be_passed: self.limit.has_classes(),
         };
         self.prune(now, rules, &mut next);
@@ -103,7 +103,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let Some(oldest) = window.oldest() else {
                 continue;
             };
-            let number = self.limit.class_of(window.kind);
+            let number = self.limit.class_of(window.id);
             let class = self.classes.entry(number).or_default();
             next.open += 1;
             let pacing = class.limit.pacing;
@@ -111,7 +111,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let room = window.room().min(full.saturating_sub(window.count()));
             next.room = next.room.into_iter().chain([room]).min();
             let is_adaptive = window.closes() == Close::Adaptive;
-            next.is_paced |= is_adaptive;
+            next.is_adaptive |= is_adaptive;
             class.waiting += window.count();
 
             let mut upstream = class.upstream;
@@ -168,7 +168,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 class: number,
                 closed_by,
                 want: Want {
-                    kind: window.kind,
+                    id: window.id,
                     is_full: false,
                     is_unmerged: permit.is_unpaced || window.is_lone().is_none(),
                     is_scout: permit.is_scout,

@@ -21,7 +21,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             };
             let class = self
                 .classes
-                .entry(self.limit.class_of(window.kind))
+                .entry(self.limit.class_of(window.id))
                 .or_default();
             let method = rules.kind(partition);
             let is_patient = self.queue.is_patient(method);

@@ -1,4 +1,4 @@
-//! Sorts kinds of call into classes, each of which has a limit of its own. PURE.
+//! Sorts partitions into classes, each of which has a limit of its own. PURE.
 //!
 //! Each method has its own classes, so its latency and its refusals hold up no other. Partitions that
 //! wait in one queue upstream have similar latencies. So one that is answered far sooner than the others
@@ -16,29 +16,29 @@ use super::rule::Outcome;
 /// The classes of one method. The first is the slowest, and has every partition of which nothing is known.
 const TIERS: usize = 4;
 /// The most partitions of a method that are remembered.
-const MAX_KINDS: usize = 1_024;
-/// A kind leaves others that are slower by the first factor, and returns below the second.
+const MAX_PARTITIONS: usize = 1_024;
+/// A partition leaves others that are slower by the first factor, and returns below the second.
 const APART: f64 = 3.0;
 const ALIKE: f64 = 1.5;
 /// Its very first reply is enough if the last two of the others were slower by this factor: each further
 /// one would wait behind them.
 const FAR_APART: u32 = 6;
-/// A kind is judged after so many replies. The number doubles each time it moves back, up to the
-/// second, so that a kind near the threshold seldom moves.
+/// A partition is judged after so many replies. The number doubles each time it moves back, up to the
+/// second, so that a partition near the threshold seldom moves.
 const REPLIES: u32 = 4;
 const MAX_REPLIES: u32 = 256;
-/// For how long a quota error, or a success, says something about its kind.
+/// For how long a quota error, or a success, says something about its partition.
 const RECENT: Duration = Duration::from_secs(1);
 
-/// A kind of call: the number of its method, and a hash of its partition.
+/// A partition as the limit knows it: the number of its method, and its hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Kind {
+pub struct PartitionId {
     method: u64,
     partition: u64,
     has_cheap_entries: bool,
 }
 
-impl Kind {
+impl PartitionId {
     /// That of no method's windows.
     pub(crate) const APART: Self = Self::new(u16::MAX as u64, 0);
 
@@ -57,7 +57,7 @@ impl Kind {
         }
     }
 
-    /// Its class under a limit with this `sorting`; without one, all kinds share a class.
+    /// Its class under a limit with this `sorting`; without one, all partitions share a class.
     pub(crate) fn class(self, sorting: Option<&Sorting>) -> usize {
         sorting.map_or(0, |sorting| self.first_class() + sorting.tier_of(self))
     }
@@ -73,13 +73,13 @@ pub(super) const fn has_cheap_entries(class: usize) -> bool {
     class / TIERS % 2 == 1
 }
 
-/// The tiers of the kinds that have moved. Clones are cheap, and do not change.
+/// The tiers of the partitions that have moved. Clones are cheap, and do not change.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sorting(Arc<BTreeMap<Kind, usize>>);
+pub(crate) struct Sorting(Arc<BTreeMap<PartitionId, usize>>);
 
 impl Sorting {
-    fn tier_of(&self, kind: Kind) -> usize {
-        self.0.get(&kind).copied().unwrap_or(0)
+    fn tier_of(&self, id: PartitionId) -> usize {
+        self.0.get(&id).copied().unwrap_or(0)
     }
 }
 
@@ -123,53 +123,53 @@ struct Seen {
 /// The partitions of one method.
 #[derive(Debug, Default)]
 struct Method {
-    seen: BTreeMap<Kind, Seen>,
+    seen: BTreeMap<PartitionId, Seen>,
     sums: [Sum; TIERS],
     /// The two latest latencies of each tier.
     latest: [[Duration; 2]; TIERS],
     /// The partition that was last refused, and when another last succeeded.
-    refused: Option<Kind>,
+    refused: Option<PartitionId>,
     spared: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Kinds {
+pub(super) struct Tiers {
     pub(super) sorting: Sorting,
     /// By their first class.
     methods: BTreeMap<usize, Method>,
 }
 
-impl Kinds {
+impl Tiers {
     /// Learns from a reply in `class`. Returns its outcome for that class: the quota errors of one
     /// partition are no congestion while others get none.
     pub(super) fn learn(
         &mut self,
-        (kind, class): (Kind, usize),
+        (id, class): (PartitionId, usize),
         now: Instant,
         rtt: Duration,
         outcome: Outcome,
         may_have_queued: bool,
     ) -> Outcome {
-        let method = self.methods.entry(kind.first_class()).or_default();
-        if outcome == Outcome::Exhausted && method.is_over_quota(kind, now) {
+        let method = self.methods.entry(id.first_class()).or_default();
+        if outcome == Outcome::Exhausted && method.is_over_quota(id, now) {
             return Outcome::Unavailable;
         }
         if outcome != Outcome::Success {
             return outcome;
         }
-        if method.refused != Some(kind) {
+        if method.refused != Some(id) {
             method.spared = Some(now);
         }
         let tier = class % TIERS;
         method.sums[tier].add(rtt);
-        if method.seen.len() >= MAX_KINDS {
+        if method.seen.len() >= MAX_PARTITIONS {
             method.forget_older_half(&mut self.sorting);
         }
-        if self.sorting.tier_of(kind) == tier {
-            let next = method.judge(kind, tier, now, rtt);
+        if self.sorting.tier_of(id) == tier {
+            let next = method.judge(id, tier, now, rtt);
             // In one queue, latencies differ with its length, and say nothing of partitions.
             if next < tier || next > tier && !may_have_queued {
-                Arc::make_mut(&mut self.sorting.0).insert(kind, next);
+                Arc::make_mut(&mut self.sorting.0).insert(id, next);
             }
         }
         method.latest[tier] = [rtt, method.latest[tier][0]];
@@ -179,10 +179,10 @@ impl Kinds {
 
 impl Method {
     /// Whether a refusal of this partition concerns it alone.
-    fn is_over_quota(&mut self, kind: Kind, now: Instant) -> bool {
-        let is_again = self.refused.replace(kind) == Some(kind);
+    fn is_over_quota(&mut self, id: PartitionId, now: Instant) -> bool {
+        let is_again = self.refused.replace(id) == Some(id);
         let others_succeed = self.spared.is_some_and(|at| now - at < RECENT);
-        let has_never_succeeded = !self.seen.contains_key(&kind);
+        let has_never_succeeded = !self.seen.contains_key(&id);
         if self.seen.len() <= 1 && !has_never_succeeded {
             return false;
         }
@@ -190,12 +190,12 @@ impl Method {
     }
 
     /// Returns the tier in which a partition belongs after a reply in `tier`.
-    fn judge(&mut self, kind: Kind, tier: usize, now: Instant, rtt: Duration) -> usize {
+    fn judge(&mut self, id: PartitionId, tier: usize, now: Instant, rtt: Duration) -> usize {
         let (sums, quicker) = (self.sums, (tier + 1).min(TIERS - 1));
         let is_far_apart = self.latest[tier]
             .iter()
             .all(|other| *other > rtt * FAR_APART);
-        let seen = self.seen.entry(kind).or_insert_with(|| Seen {
+        let seen = self.seen.entry(id).or_insert_with(|| Seen {
             tier: None,
             own: Sum::default(),
             before: sums,
@@ -235,10 +235,10 @@ impl Method {
 
     fn forget_older_half(&mut self, sorting: &mut Sorting) {
         let mut times: Vec<_> = self.seen.values().map(|seen| seen.last).collect();
-        let (_, &mut median, _) = times.select_nth_unstable(MAX_KINDS / 2);
+        let (_, &mut median, _) = times.select_nth_unstable(MAX_PARTITIONS / 2);
         let tiers = Arc::make_mut(&mut sorting.0);
-        for (kind, _) in self.seen.extract_if(.., |_, seen| seen.last <= median) {
-            tiers.remove(&kind);
+        for (id, _) in self.seen.extract_if(.., |_, seen| seen.last <= median) {
+            tiers.remove(&id);
         }
     }
 }
@@ -247,14 +247,14 @@ impl Method {
 mod tests {
     use super::*;
 
-    fn class_of(kinds: &Kinds, kind: Kind) -> usize {
-        kind.class(Some(&kinds.sorting))
+    fn class_of(partitions: &Tiers, id: PartitionId) -> usize {
+        id.class(Some(&partitions.sorting))
     }
 
-    fn reply(kinds: &mut Kinds, kind: Kind, millis: u64, outcome: Outcome) -> Outcome {
+    fn reply(partitions: &mut Tiers, id: PartitionId, millis: u64, outcome: Outcome) -> Outcome {
         let rtt = Duration::from_millis(millis);
-        kinds.learn(
-            (kind, class_of(kinds, kind)),
+        partitions.learn(
+            (id, class_of(partitions, id)),
             Instant::now(),
             rtt,
             outcome,
@@ -264,37 +264,56 @@ mod tests {
 
     #[test]
     fn a_quick_kind_leaves_and_returns_once_it_queues_with_the_others() {
-        let (mut kinds, slow, quick) = (Kinds::default(), Kind::new(0, 0), Kind::new(0, 1));
+        let (mut partitions, slow, quick) = (
+            Tiers::default(),
+            PartitionId::new(0, 0),
+            PartitionId::new(0, 1),
+        );
         for (millis, class) in [(50, 0), (5, 1), (50, 1), (90, 0)] {
             for _ in 0..20 {
-                reply(&mut kinds, slow, 100, Outcome::Success);
-                reply(&mut kinds, quick, millis, Outcome::Success);
+                reply(&mut partitions, slow, 100, Outcome::Success);
+                reply(&mut partitions, quick, millis, Outcome::Success);
             }
-            assert_eq!([slow, quick].map(|kind| class_of(&kinds, kind)), [0, class]);
+            assert_eq!(
+                [slow, quick].map(|id| class_of(&partitions, id)),
+                [0, class]
+            );
         }
     }
 
     #[test]
     fn partitions_that_come_once_follow_their_method_in_bounded_memory() {
-        let mut kinds = Kinds::default();
+        let mut partitions = Tiers::default();
         for token in 0..5_000 {
-            reply(&mut kinds, Kind::new(0, token), 100, Outcome::Success);
-            reply(&mut kinds, Kind::new(1, token), 5, Outcome::Success);
+            reply(
+                &mut partitions,
+                PartitionId::new(0, token),
+                100,
+                Outcome::Success,
+            );
+            reply(
+                &mut partitions,
+                PartitionId::new(1, token),
+                5,
+                Outcome::Success,
+            );
         }
-        let [slow, quick] = [0, 1].map(|method| class_of(&kinds, Kind::new(method, u64::MAX)));
+        let [slow, quick] =
+            [0, 1].map(|method| class_of(&partitions, PartitionId::new(method, u64::MAX)));
         assert_ne!(slow, quick);
         assert!(
-            kinds
+            partitions
                 .methods
                 .values()
-                .all(|method| method.seen.len() <= MAX_KINDS)
+                .all(|method| method.seen.len() <= MAX_PARTITIONS)
         );
     }
 
     #[test]
     fn quota_errors_are_congestion_unless_another_kind_is_spared() {
-        let mut kinds = Kinds::default();
-        let mut reply = |tenant, outcome| reply(&mut kinds, Kind::new(0, tenant), 10, outcome);
+        let mut partitions = Tiers::default();
+        let mut reply =
+            |tenant, outcome| reply(&mut partitions, PartitionId::new(0, tenant), 10, outcome);
         for outcome in [
             Outcome::Success,
             Outcome::Exhausted,
