@@ -301,9 +301,9 @@ where
         self.take_finished();
         let now = now();
         let mut sealed = std::mem::take(&mut self.sealed);
-        let size = |kind, waiting, timeout| {
+        let size = |id, waiting, timeout| {
             let limiter = self.limiter.as_ref()?;
-            limiter.with_mut(|limiter| limiter.select_kind(kind).batch_size(waiting, timeout))
+            limiter.with_mut(|limiter| limiter.batch_size(id, waiting, timeout))
         };
         let rules = Rules(&*self.rules);
         let departure = self.scheduler.seal(now, &rules, granted, size, &mut sealed);

@@ -24,8 +24,8 @@ mod stragglers;
 pub(crate) mod tiers;
 mod vegas;
 
-#[doc(hidden)]
-pub use class::BatchSize;
+pub(crate) use class::BatchSize;
+pub(crate) use limiter::ClassIndex;
 pub use limiter::{Algorithm, LimitSettings, Limiter, Sent};
 pub use little::Little;
 #[doc(hidden)]

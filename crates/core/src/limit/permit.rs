@@ -13,7 +13,7 @@ use std::{
 
 use super::{
     ask::{self, Ask},
-    limiter::{LimitSettings, Limiter, Sent},
+    limiter::{ClassIndex, LimitSettings, Limiter, Sent},
     rule::{HeldBack, Outcome},
     service::Load,
     state::Want,
@@ -108,13 +108,16 @@ impl SharedLimiter {
             if ahead.any(|waiter| waiter.holds_up(class, priority)) {
                 continue;
             }
-            if let Err(again) = state.limiter.try_take(*want, &now) {
-                late = late.into_iter().chain(again).min();
-                continue;
-            }
+            let granted = match state.limiter.try_take(*want, &now) {
+                Ok(granted) => granted,
+                Err(again) => {
+                    late = late.into_iter().chain(again).min();
+                    continue;
+                }
+            };
             let before = position.and_then(|position| state.line.remove(position));
             let waited = waited && before.is_none_or(|before| before.wants_class(class));
-            let permit = self.permit(&state.limiter, waited);
+            let permit = self.permit(&state.limiter, granted, waited);
             state.untaken = None;
             state.wake_first();
             ask::answer(self, Some(index));
@@ -155,16 +158,17 @@ impl SharedLimiter {
             is_unmerged: true,
             ..Want::default()
         };
-        let is_admitted = state.limiter.select(class, Some(want)).try_admit();
-        is_admitted.then(|| self.permit(&state.limiter, false))
+        let class = state.limiter.asked_for(class, want);
+        let is_admitted = state.limiter.admit(class);
+        is_admitted.then(|| self.permit(&state.limiter, class, false))
     }
 
-    /// A permit of the class that `limiter` has selected.
-    fn permit(self: &Arc<Self>, limiter: &Limiter, waited: bool) -> Permit {
+    /// A permit that `limiter` has granted in this `class`.
+    fn permit(self: &Arc<Self>, limiter: &Limiter, class: ClassIndex, waited: bool) -> Permit {
         Permit {
             shared: Some(Arc::clone(self)),
-            class: limiter.selected(),
-            want: limiter.want(),
+            class: limiter.class(class).number,
+            want: limiter.class(class).want,
             sent: None,
             waited,
         }
@@ -240,7 +244,10 @@ impl State {
         }
         let now = now();
         let mut wanted = self.line[0].wants.iter();
-        if !wanted.any(|(class, want)| self.limiter.select(*class, Some(*want)).is_free(now)) {
+        if !wanted.any(|(class, want)| {
+            let class = self.limiter.asked_for(*class, *want);
+            self.limiter.is_free(class, now)
+        }) {
             self.untaken = None;
             return;
         }
@@ -261,8 +268,10 @@ impl State {
                 .wants
                 .iter()
                 .filter(|(class, _)| !taken.contains(class));
-            if wants.any(|(class, want)| self.limiter.select(*class, Some(*want)).is_worth_asking())
-            {
+            if wants.any(|(class, want)| {
+                let class = self.limiter.asked_for(*class, *want);
+                self.limiter.is_worth_asking(class)
+            }) {
                 waiter.waker.wake_by_ref();
             }
             taken.extend(waiter.wants.iter().map(|(class, _)| *class));
@@ -303,8 +312,8 @@ impl Permit {
             };
             let backlog = backlog.max(behind as u64);
             let held_back = HeldBack::of(refused, self.waited);
-            let limiter = state.limiter.select(self.class, Some(self.want));
-            let sent = limiter.sent(now, entries, held_back, backlog);
+            let class = state.limiter.asked_for(self.class, self.want);
+            let sent = state.limiter.send(class, now, entries, held_back, backlog);
             self.sent = Some(sent.with_partition(id).with_patience(patience));
             // Whoever asked before could not be told yet when this batch will be late.
             state.wake_first();
@@ -343,7 +352,10 @@ impl Drop for Permit {
             let mut state = shared.lock();
             match self.sent {
                 Some(sent) => _ = state.limiter.lost(sent),
-                None => state.limiter.select(self.class, None).release(),
+                None => {
+                    let class = state.limiter.index_of(self.class);
+                    state.limiter.give_back(class);
+                }
             }
             state.wake_first();
         }

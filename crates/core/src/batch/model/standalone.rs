@@ -15,7 +15,7 @@ use crate::batch::{
     weight::{Amount, Scale},
     window::largest::Verdicts,
 };
-use crate::limit::{HeldBack, Limiter, Outcome, Sent, Want};
+use crate::limit::{ClassIndex, HeldBack, Limiter, Outcome, Sent, Want};
 
 /// What the driver has to do next.
 #[derive(Debug)]
@@ -144,33 +144,41 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
             return Step::Sleep(next.timer);
         }
         let mut timer = next.timer;
-        let take = |want: Want| match self.limiter.try_take(want, || now) {
-            Ok(()) => true,
+        let take = |(granted, want): (usize, Want)| match self.limiter.try_take(want, || now) {
+            Ok(class) => Some((granted, class)),
             Err(again) => {
                 timer = earlier(timer, again);
-                false
+                None
             }
         };
-        let granted = self.scheduler.wants().position(take);
-        if let Some(granted) = granted {
-            return Step::Seal(self.seal(now, rules, granted));
+        let granted = self.scheduler.wants().enumerate().find_map(take);
+        if let Some((granted, class)) = granted {
+            return Step::Seal(self.seal(now, rules, granted, class));
         }
         self.has_waited = true;
         self.scheduler.on_denied();
         Step::Sleep(timer)
     }
 
-    fn seal(&mut self, now: Instant, rules: &impl Windowing<K, T>, granted: usize) -> Cut<K, T> {
+    fn seal(
+        &mut self,
+        now: Instant,
+        rules: &impl Windowing<K, T>,
+        granted: usize,
+        class: ClassIndex,
+    ) -> Cut<K, T> {
         let mut sealed = Sealed::default();
-        let size = |_, waiting, timeout| self.limiter.batch_size(waiting, timeout);
+        let size = |id, waiting, timeout| self.limiter.batch_size(id, waiting, timeout);
         let departure = self.scheduler.seal(now, rules, granted, size, &mut sealed);
         let has_waited = std::mem::take(&mut self.has_waited);
         let flight = if sealed.entries.is_empty() {
-            self.limiter.release();
+            self.limiter.give_back(class);
             None
         } else {
             let held_back = HeldBack::of(departure.refused, has_waited);
-            let sent = (self.limiter).sent(now, sealed.count, held_back, departure.backlog);
+            let sent = self
+                .limiter
+                .send(class, now, sealed.count, held_back, departure.backlog);
             let sent = sent.with_patience(sealed.patience());
             Some(Flight::new(now, &departure, sent))
         };
