@@ -14,8 +14,8 @@ use tokio::sync::SetOnce;
 use tower::Service;
 
 use super::{
-    Callers, ClosedBy, PartitionLimit, QueueSettings, ShedReason, Split, TraceContext, Weight,
-    WindowSettings, reply::Reply, window::largest::Verdicts,
+    Callers, ClosedBy, PartitionLimit, QueueSettings, Reasons, ShedReason, Split, TraceContext,
+    Weight, WindowSettings, reply::Reply, window::largest::Verdicts,
 };
 use crate::{
     limit::{
@@ -407,6 +407,10 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
 
     /// Called when a window is sealed, even if nothing was left in it to send.
     fn sealed(&self, _partition: &Self::Partition, _sealing: &Sealing<'_>) {}
+
+    /// Called when a batch leaves.
+    #[doc(hidden)]
+    fn departs(&self, _partition: &Self::Partition, _reasons: &Reasons) {}
 
     /// Called when a batch has been answered.
     fn answered(&self, _partition: &Self::Partition, _answering: &Answering<'_>) {}

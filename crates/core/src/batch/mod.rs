@@ -68,7 +68,7 @@ pub use model::shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, Shado
 #[doc(hidden)]
 pub use model::standalone::{Cut, Flight, Standalone, Step};
 #[doc(hidden)]
-pub use schedule::merging::NotMerging;
+pub use schedule::merging::{NotMerging, Reasons};
 pub use schedule::pace::{Pace, UpstreamState};
 #[doc(hidden)]
 pub use schedule::scheduler::Windowing;

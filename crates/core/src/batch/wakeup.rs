@@ -23,7 +23,7 @@ use crate::clock::now;
 
 /// What decides whether an arrival wakes the worker.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Arrival {
+pub(crate) struct Arrival {
     pub(super) at: Instant,
     /// The settings of its window.
     pub(super) window: WindowSettings,
@@ -78,7 +78,7 @@ pub(super) struct SleepHistory {
 
 /// Callers notify it, and the worker waits for it.
 #[derive(Debug)]
-pub(super) struct Wakeup {
+pub(crate) struct Wakeup {
     /// The moment that `timer` counts from.
     base: Instant,
     /// Entries that arrived since the start, by weight.

@@ -24,7 +24,7 @@ use super::{
     admit::queue::Queue,
     admit::shed::{shed_doomed, shed_overdue},
     in_flight::{InFlightBatch, Report, unzip},
-    schedule::scheduler::{Departure, Finished, Next, Scheduler, Windowing},
+    schedule::scheduler::{Finished, Next, Scheduler, Windowing},
     service::Submitted,
     settings::{after, earlier},
     wakeup::{Sleep, SleepHistory},
@@ -51,7 +51,7 @@ type SubmittedOf<Req, C, S> = Submitted<
 const TAKEN_AT_ONCE: usize = 256;
 /// A timer that is this late shows that the process did not run.
 const FROZEN: Duration = Duration::from_millis(200);
-/// Once so many entries arrive between two looks, the worker no longer wakes for each. It looks at
+/// Once this number of entries arrives between two looks, the worker no longer wakes for each. It looks at
 /// intervals instead, like a network card's interrupt coalescing.
 const BUSY_ENTRIES: u64 = 4;
 const BUSY_INTERVAL: Duration = Duration::from_millis(1);
@@ -209,7 +209,7 @@ where
         }
     }
 
-    /// What the worker may sleep through, after so many entries have `arrived` since its last look.
+    /// What the worker may sleep through, given the entries that have `arrived` since its last look.
     fn sleep<T>(&self, now: Instant, next: &Next<C::Partition, T>, arrived: u64) -> Sleep {
         // When nothing waits the very next entry matters, since it starts a linger.
         let room = next.room.unwrap_or(0).max(1);
@@ -307,11 +307,7 @@ where
         };
         let rules = Rules(&*self.rules);
         let departure = self.scheduler.seal(now, &rules, granted, size, &mut sealed);
-        let Departure {
-            ref partition,
-            closed_by,
-            ..
-        } = departure;
+        let (partition, closed_by) = (&departure.partition, departure.reasons.closed_by);
 
         let arrivals: Vec<Instant> = sealed.entries.iter().map(|held| held.arrived).collect();
         let mut weights = Vec::new();
@@ -343,6 +339,7 @@ where
             self.sealed = sealed;
             return;
         }
+        catch_panic(|| self.rules.departs(partition, &departure.reasons));
         let timed_out = self.rules.timeout(partition);
         let timed_out = timed_out.map(|timeout| after(now, timeout));
         let deadlines = sealed.entries.iter().map(|held| held.deadline);

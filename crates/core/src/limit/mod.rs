@@ -9,8 +9,10 @@
 //! calls (`tiers.rs`, `class.rs`). All of these are pure, and
 //! `service.rs` and `permit.rs` drive them under a tower service.
 
+mod adapter;
 mod aimd;
 pub(crate) mod ask;
+mod bound_by;
 mod class;
 mod fixed;
 mod gradient2;
@@ -24,6 +26,8 @@ mod stragglers;
 pub(crate) mod tiers;
 mod vegas;
 
+#[doc(hidden)]
+pub use bound_by::BoundBy;
 pub(crate) use class::BatchSize;
 pub(crate) use limiter::ClassIndex;
 pub use limiter::{Algorithm, LimitSettings, Limiter, Sent};
@@ -36,9 +40,9 @@ pub use rule::{HeldBack, Outcome, Patience, Rule, Sample};
 #[doc(hidden)]
 pub use service::Hung;
 pub use service::{Classify, Limit, LimitLayer, LimitView, Limited, Load, OkOrFailed, Single};
-#[doc(hidden)]
-pub use state::Pacing;
 pub(crate) use state::{ClassState, LimitState, Want};
+#[doc(hidden)]
+pub use state::{Pacing, PacingRule};
 pub(crate) use stragglers::LOST_AFTER;
 #[doc(hidden)]
 pub use tiers::PartitionId;

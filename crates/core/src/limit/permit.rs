@@ -335,8 +335,9 @@ impl Permit {
     #[doc(hidden)]
     pub fn hung(self, now: Instant) {
         // A rule that paces batches takes a timeout for callers who gave up. This may be a long poll.
-        let is_paced =
-            |shared: &Arc<SharedLimiter>| shared.with(|limiter| limiter.rule().pacing().is_some());
+        let is_paced = |shared: &Arc<SharedLimiter>| {
+            shared.with(|limiter| limiter.rule().as_pacing().is_some())
+        };
         let outcome = if self.shared.as_ref().is_some_and(is_paced) {
             Outcome::Failed
         } else {

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::state::Pacing;
+use super::state::PacingRule;
 
 /// How a batch ended, as far as the limit has to know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +132,7 @@ pub trait Rule: Send + fmt::Debug {
     /// then do at the same time as the others.
     fn align(&mut self, _origin: Instant) {}
 
-    /// A batch of so many entries leaves now, and `backlog` more still wait behind it.
+    /// A batch of `entries` leaves now, and `backlog` more still wait behind it.
     fn leaves(&mut self, _now: Instant, _entries: u32, _backlog: u64) {}
 
     /// The least time from the batch that has just left to the next one, if batches are to be
@@ -186,23 +186,17 @@ pub trait Rule: Send + fmt::Debug {
         None
     }
 
-    /// How each window spaces its batches. With `None`, windows close by their own settings.
+    /// The rule as one that paces windows. With `None`, windows close by their own settings.
     #[doc(hidden)]
-    fn pacing(&self) -> Option<Pacing> {
+    fn as_pacing(&self) -> Option<&dyn PacingRule> {
         None
     }
 
-    /// The batch that has just left is a scout, as [`pacing`](Self::pacing) asked for.
+    /// The same, to report to it.
     #[doc(hidden)]
-    fn was_scout(&mut self) {}
-
-    /// The policy says that a batch of this rule's calls costs about what one call does.
-    #[doc(hidden)]
-    fn expect_cheap_entries(&mut self) {}
-
-    /// Whether the policy says that the upstream commits all waiting requests together.
-    #[doc(hidden)]
-    fn expect_group_commit(&mut self, _is_declared: bool) {}
+    fn as_pacing_mut(&mut self) -> Option<&mut dyn PacingRule> {
+        None
+    }
 
     /// The estimated bandwidth-delay product in batches: how many the upstream has in work
     /// when it is busy and nothing queues. 0 if unknown.

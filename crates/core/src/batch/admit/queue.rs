@@ -18,7 +18,7 @@ use crate::batch::{
     admit::flows::{Flows, Share},
     admit::leavers::Leavers,
     admit::waiter::Waiter,
-    schedule::merging::{Latest, NotMerging},
+    schedule::merging::{Latest, NotMerging, Reasons},
     wakeup::Wakeup,
     weight::{Amount, FULL},
     window::largest::LargestBatch,
@@ -37,8 +37,8 @@ const MIN_RETRY_AFTER: Duration = Duration::from_millis(1);
 /// permit does. Admission cannot tell when that is.
 const FEW_BATCHES: u32 = 4;
 
-/// A flow that holds less than half of an equal share may exceed the bound in bytes by one part in
-/// so many.
+/// A flow that holds less than half of an equal share may exceed the bound in bytes by that bound
+/// divided by this.
 const HEADROOM: u64 = 4;
 
 /// The most partitions whose largest batch is remembered beyond their windows.
@@ -171,11 +171,10 @@ impl Queue {
         self.unmerged.store(is_unmerged, Ordering::Relaxed);
     }
 
-    /// A limit that [spreads](crate::limit::Rule::spread) has no one pace, and under overload serves
-    /// the newest calls. So its calls are shed only once they have waited.
-    #[doc(hidden)]
-    pub fn set_spreads(&self, spreads: bool) {
-        self.predicts.store(!spreads, Ordering::Relaxed);
+    /// Under a rule that sizes batches, their spacing predicts no wait, and overload needs the newest
+    /// calls. So calls are then shed only once they have waited.
+    pub(crate) fn set_predicts(&self, predicts: bool) {
+        self.predicts.store(predicts, Ordering::Relaxed);
     }
 
     /// What the limit calls a `partition` of this kind.
@@ -220,8 +219,19 @@ impl Queue {
         Waiter { leavers, since }
     }
 
-    pub(crate) fn note_merging(&self, kind: usize, why_not: Option<NotMerging>) {
-        lock(&self.kinds[kind].merging).note(why_not);
+    pub(crate) fn note_batch(&self, kind: usize, why_not: Option<NotMerging>, reasons: Reasons) {
+        let mut latest = lock(&self.kinds[kind].merging);
+        latest.note(why_not);
+        if reasons.calls > 0 {
+            latest.last = Some(reasons);
+        }
+    }
+
+    /// The reasons for the last batch of the kind with this `name`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_batch(&self, name: &str) -> Option<Reasons> {
+        lock(&self.shared.kinds().get(name)?.merging).last
     }
 
     /// Why calls of the kind with this `name` are not being merged; `None` if they are.
@@ -498,7 +508,7 @@ impl Queue {
         self.time_for(self.shared.batches.load(Ordering::Relaxed))
     }
 
-    /// The same for so many parts of batches.
+    /// The same for this number of `parts` of batches.
     fn time_for(&self, parts: u64) -> Duration {
         let spacing = self.shared.spacing.load(Ordering::Relaxed);
         Duration::from_nanos((parts / FULL).saturating_mul(spacing))

@@ -184,7 +184,7 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
         };
         Cut {
             partition: departure.partition,
-            closed_by: departure.closed_by,
+            closed_by: departure.reasons.closed_by,
             sealed,
             flight,
         }

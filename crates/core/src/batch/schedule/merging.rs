@@ -5,14 +5,16 @@
 
 use std::time::{Duration, Instant};
 
+use crate::{batch::ClosedBy, limit::BoundBy};
+
 /// The evidence needed: lone calls that wait, plus those that did when the last batches left.
 const EVIDENCE: u64 = 32;
-/// At most one in so many of the entries that wait may have company.
+/// At most one in this number of the entries that wait may have company.
 const EXCEPTIONS: u64 = 10;
 /// How long the finding holds. Calls that do not wait cannot show that they would merge.
 const HOLDS: Duration = Duration::from_secs(1);
 
-/// A kind of call counts as merging for so many batches after one that merged calls.
+/// A kind of call counts as merging for this number of batches after one that merged calls.
 const RECENT_BATCHES: u8 = 16;
 
 /// Why the latest batches of a kind held one call each.
@@ -29,11 +31,28 @@ pub enum NotMerging {
     NoCompany,
 }
 
+/// Why a batch left when it did, and why it was no larger.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Reasons {
+    /// The calls in it.
+    pub calls: usize,
+    /// Why its window was due.
+    pub closed_by: ClosedBy,
+    /// What limited its size.
+    pub bound_by: BoundBy,
+    /// How long its first call waited for the window to be due.
+    pub until_due: Duration,
+    /// How long it then waited for a permit.
+    pub until_permit: Duration,
+}
+
 /// What the latest batches of a kind were like.
 #[derive(Debug, Default)]
 pub(crate) struct Latest {
     why_not: NotMerging,
     merging_for: u8,
+    pub(crate) last: Option<Reasons>,
 }
 
 impl Latest {
@@ -61,7 +80,7 @@ pub(crate) struct Merging {
 }
 
 impl Merging {
-    /// Of the entries that are `waiting`, so many are `lone`.
+    /// `lone` counts the calls without company among those that are `waiting`.
     pub(crate) fn look(&mut self, now: Instant, lone: u64, waiting: u64) {
         let is_evidence = lone >= 2 && (waiting - lone) * EXCEPTIONS <= waiting;
         self.lone = if is_evidence { lone } else { 0 };
@@ -71,7 +90,7 @@ impl Merging {
         self.until.take_if(|until| *until <= now);
     }
 
-    /// A batch of so many calls leaves.
+    /// A batch with this number of `calls` leaves.
     pub(crate) fn leaves(&mut self, calls: usize) {
         match calls {
             ..=1 => self.evidence += self.lone,

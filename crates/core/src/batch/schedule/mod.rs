@@ -1,7 +1,10 @@
 //! Scheduling: when a batch leaves, and from which window.
 
+mod discipline;
 pub(super) mod lateness;
+mod lingering;
 pub(super) mod merging;
 pub(super) mod pace;
+mod paced;
 pub(super) mod scheduler;
 pub(super) mod turns;

@@ -114,7 +114,7 @@ impl UpstreamState {
     /// That alone would let the spacing grow for ever, since an upstream that is sent batches
     /// less often finishes them less often. But by Little's law `in_flight · spacing` is the
     /// time to an answer, and a window waits for its pace at most for a fixed part of that.
-    pub(crate) fn paced_at(&self) -> Option<Instant> {
+    pub(crate) fn next_partial_at(&self) -> Option<Instant> {
         let part = f64::from(self.in_flight) / PARTS;
         Some(self.last_sent? + self.spacing?.mul_f64(part.min(PACE)))
     }

@@ -21,15 +21,17 @@ use crate::batch::{
     admit::flows::FLOWS,
     admit::queue::Queue,
     admit::shed::Refusals,
+    schedule::discipline::Discipline,
     schedule::lateness::Lateness,
-    schedule::merging::{Merging, NotMerging},
+    schedule::merging::{Merging, NotMerging, Reasons},
     schedule::pace::{Pace, UpstreamState},
     weight::Scale,
+    window::bounds::{Constraints, Scouting},
     window::largest::Verdicts,
     window::partitions::Partitions,
     window::{Caller, ClosedBy},
 };
-use crate::limit::{BatchSize, ClassState, LimitState, Pacing, PartitionId, Want};
+use crate::limit::{BatchSize, LimitState, PartitionId, Want};
 
 mod poll;
 mod prune;
@@ -88,10 +90,12 @@ pub trait Windowing<K: Clone, T> {
 
 /// What the scheduler knows of one of the limit's classes of calls.
 #[derive(Debug, Default)]
-struct Class {
-    limit: ClassState,
+struct ClassSchedule {
+    discipline: Discipline,
+    /// Whether its limit [is rising](crate::limit::Rule::is_rising).
+    is_rising: bool,
     upstream: UpstreamState,
-    pace: Pace,
+    throughput: Pace,
     /// Entries in its windows.
     waiting: u64,
     /// Whether it has had to wait for a permit since it last had no window that was due.
@@ -100,32 +104,22 @@ struct Class {
     lateness: BTreeMap<usize, Lateness>,
 }
 
-impl Class {
+impl ClassSchedule {
     /// Whether the calls of `window` compete for permits. They do not while one is free, or before the
     /// upstream has shown a queue.
     fn is_backlogged<T>(&self, window: &Window<T>) -> bool {
-        let has_backlog =
-            self.limit.pacing.is_some() && window.count() > u64::from(window.full_entries());
-        !self.limit.is_rising && (self.is_held || has_backlog)
+        !self.is_rising && (self.is_held || self.discipline.has_backlog(window))
     }
 
     /// The latencies by which a sealing of `window` sheds calls that would be answered too late.
     fn estimate<T>(&self, now: Instant, window: &Window<T>) -> LatencyEstimate {
-        let is_paced = self.limit.pacing.is_some();
         if !self.is_backlogged(window) {
             return LatencyEstimate::default();
         }
-        let mut estimate = window.in_flight.estimate(now);
-        let are_entries_free = window.full_entries() > 1
-            && self
-                .limit
-                .pacing
-                .is_some_and(|pacing| pacing.full == u32::MAX);
-        if is_paced && (are_entries_free || !window.is_overloaded(now)) {
-            // An even chance is enough: it costs the upstream nothing, or all may yet be served in order.
-            estimate.latest = estimate.latest.min(window.in_flight.likely());
+        match &self.discipline {
+            Discipline::Paced(paced) => paced.estimate(now, window),
+            Discipline::Lingering(_) => window.in_flight.estimate(now),
         }
-        estimate
     }
 }
 
@@ -144,7 +138,7 @@ pub(crate) struct Departure<K> {
     pub(crate) partition: K,
     pub(crate) class: usize,
     pub(crate) id: PartitionId,
-    pub(crate) closed_by: ClosedBy,
+    pub(crate) reasons: Reasons,
     /// When the batch began to wait for its permit.
     pub(crate) asked: Instant,
     /// Entries that wait behind it.
@@ -172,7 +166,7 @@ pub(crate) struct Scheduler<K, T> {
     queue: Arc<Queue>,
     windows: Partitions<K, T>,
     limit: LimitState,
-    classes: BTreeMap<usize, Class>,
+    classes: BTreeMap<usize, ClassSchedule>,
     /// The next window for each sort of permit, in the order of their turns.
     candidates: Vec<Candidate<K>>,
     /// Since when there has been a candidate without a break.
@@ -275,15 +269,15 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             {
                 window.cadence.owes_scout = false;
             }
-            if !class.limit.is_rising {
-                longest = longest.max(class.pace.spacing_of(class.upstream.in_flight));
+            if !class.is_rising {
+                longest = longest.max(class.throughput.spacing_of(class.upstream.in_flight));
             }
         }
         self.queue.set_spacing(longest);
     }
 
     /// The limit granted the permit with this index among the [wants](Self::wants): cuts its batch
-    /// into the emptied `sealed`. `size` returns what the limit allows a batch of a kind, given the
+    /// into the emptied `sealed`. `size` returns what the limit allows a batch of a partition, given the
     /// entries that wait in its class and its callers' timeout.
     pub(crate) fn seal(
         &mut self,
@@ -307,20 +301,26 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         self.served[usize::from(window.share().flow)] = Some(now);
 
         let estimate = class.estimate(now, window);
-        let (waited, kind) = (window.waits(), window.id);
-        window.bound_by(|held| {
-            rules.bounds(&held.entry, now.saturating_duration_since(held.arrived))
-        });
-        let is_spread = window.size_by(|timeout| {
-            let timeout = timeout.into_iter().chain(rules.timeout(&partition)).min();
-            size(kind, class.waiting, timeout)
-        });
-        if closed_by == ClosedBy::Deadline
-            && class.limit.pacing.is_some_and(|pacing| pacing.is_probing)
-        {
-            window.take_all();
+        let (waited, id) = (window.waits(), window.id);
+        let timeout = window
+            .timeout()
+            .into_iter()
+            .chain(rules.timeout(&partition))
+            .min();
+        let mut constraints = Constraints {
+            largest: window.largest.most(),
+            user: window.front().map_or(Constraints::NONE.user, |held| {
+                rules.bounds(&held.entry, now.saturating_duration_since(held.arrived))
+            }),
+            rule: size(id, class.waiting, timeout),
+            scouting: Scouting::None,
+        };
+        if let Discipline::Paced(paced) = &class.discipline {
+            paced.constrain(&mut constraints, want, closed_by);
         }
-        let is_scouted = plan_scout(window, want, class.limit.pacing);
+        window.bound(constraints);
+        let share = constraints.rule.and_then(|size| size.share);
+        let is_spread = share.is_some_and(|share| window.is_spread(share));
         window.seal_into(
             sealed,
             now,
@@ -329,19 +329,28 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             |entry| rules.keys(entry),
         );
 
-        window.cadence.owes_scout = is_scouted && !sealed.entries.is_empty() && !window.is_empty();
+        window.cadence.owes_scout =
+            window.bounds.is_scouted && !sealed.entries.is_empty() && !window.is_empty();
 
         let method = rules.kind(&partition);
         self.queue.dequeued(method, waited - window.waits());
         self.queue.sealed(method, sealed);
-        let is_costly = class.limit.pacing.is_some_and(|pacing| pacing.full == 1);
         let why_not = match sealed.entries.len() {
             2.. => None,
-            _ if class.limit.is_open || is_costly => Some(NotMerging::NoQueue),
+            _ if class.discipline.sends_at_once() => Some(NotMerging::NoQueue),
             _ if window.full_entries() <= sealed.count => Some(NotMerging::Bounded),
             _ => Some(NotMerging::NoCompany),
         };
-        self.queue.note_merging(method, why_not);
+        let oldest = sealed.entries.first().map_or(now, |held| held.arrived);
+        let asked = self.due_since.unwrap_or(now).max(oldest).min(now);
+        let reasons = Reasons {
+            calls: sealed.entries.len(),
+            closed_by,
+            bound_by: window.bound_of(sealed),
+            until_due: asked.saturating_duration_since(oldest),
+            until_permit: now - asked,
+        };
+        self.queue.note_batch(method, why_not, reasons);
         self.merging.leaves(sealed.entries.len());
 
         let backlog = if self.limit.has_classes() {
@@ -361,13 +370,12 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             self.queue.batch_left();
         }
         self.windows.taken();
-        let oldest = sealed.entries.first().map_or(now, |held| held.arrived);
         Departure {
             partition,
             class: number,
-            id: kind,
-            closed_by,
-            asked: self.due_since.unwrap_or(now).max(oldest).min(now),
+            id,
+            reasons,
+            asked,
             backlog,
             refused,
             is_scout: want.is_scout,
@@ -380,9 +388,9 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         rules: &impl Windowing<K, T>,
         finished: &Finished<K>,
     ) {
-        let Class {
+        let ClassSchedule {
             upstream,
-            pace,
+            throughput,
             lateness,
             ..
         } = self.classes.entry(finished.class).or_default();
@@ -390,8 +398,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         lateness.learn(finished.rtt, now.saturating_duration_since(finished.sent));
         upstream.in_flight -= 1;
         self.queue.batch_ended();
-        pace.finished(now, finished.sent);
-        upstream.spacing = pace.spacing();
+        throughput.finished(now, finished.sent);
+        upstream.spacing = throughput.spacing();
         let window = self.windows.window_mut(&finished.partition);
         let known = window.map(|window| {
             let was_bounded = window.largest.is_bounded();
@@ -417,7 +425,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     /// The process did not run for a while. That is no overload, so the entries' waits begin anew.
     pub(crate) fn restart_waits(&mut self, now: Instant) {
         for class in self.classes.values_mut() {
-            class.pace.waits_for_rise(now);
+            class.throughput.waits_for_rise(now);
         }
     }
 
@@ -428,7 +436,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
     /// Whether it drains, and the last poll left nothing to wait for.
     pub(crate) fn is_done(&self) -> bool {
-        let is_idle = |class: &Class| class.upstream.in_flight == 0 && class.waiting == 0;
+        let is_idle = |class: &ClassSchedule| class.upstream.in_flight == 0 && class.waiting == 0;
         self.is_draining && self.classes.values().all(is_idle)
     }
 
@@ -441,22 +449,4 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         self.windows.taken();
         self.candidates.clear();
     }
-}
-
-/// Sizes the next batch if it is a scout, or keeps a call back if one is to follow it. Returns whether
-/// one is.
-fn plan_scout<T>(window: &mut Window<T>, want: Want, pacing: Option<Pacing>) -> bool {
-    if want.is_scout {
-        window.take_only(1);
-        return false;
-    }
-    let all_but_one = u32::try_from(window.count().saturating_sub(1)).unwrap_or(u32::MAX);
-    let entries = all_but_one.min(window.full_entries());
-    let scout_from = pacing.and_then(|pacing| pacing.scout_from);
-    let is_due =
-        window.closes() == Close::Adaptive && scout_from.is_some_and(|from| entries >= from);
-    if is_due {
-        window.take_only(entries);
-    }
-    is_due
 }

@@ -37,7 +37,7 @@ impl Turn {
 }
 
 /// The windows that are due and have the highest priority, of those looked at so far.
-pub(crate) struct Schedule<W> {
+pub(crate) struct Turns<W> {
     priority: u8,
     /// The busy window whose last batch left the longest ago, and when that was.
     busy: Option<(Turn, W)>,
@@ -47,7 +47,7 @@ pub(crate) struct Schedule<W> {
     other: Option<(Turn, W)>,
 }
 
-impl<W> Schedule<W> {
+impl<W> Turns<W> {
     pub(crate) const fn new() -> Self {
         Self {
             priority: 0,

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, num::NonZeroU32};
 use proptest::prelude::*;
 
 use super::*;
+use crate::batch::UpstreamState;
 
 fn settings(max_entries: u32, max_bytes: usize) -> WindowSettings {
     WindowSettings {

@@ -385,7 +385,7 @@ fn a_paced_batch_waits_for_its_gap_unless_nothing_is_in_flight() {
     assert!(limiter.try_admit());
     let first = limiter.sent(now, 1, HeldBack::Nothing, 0);
     assert!(!limiter.try_admit() && !limiter.try_pass(now + GAP / 2));
-    assert!(limiter.is_worth_asking() && !limiter.is_free(now));
+    assert!(limiter.is_worth_asking(FIRST) && !limiter.is_free(FIRST, now));
     assert_eq!(limiter.passes_at(), Some(now + GAP));
     assert!(limiter.try_pass(now + GAP));
     let second = limiter.sent(now + GAP, 1, HeldBack::Batch, 0);

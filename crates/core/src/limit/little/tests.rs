@@ -65,7 +65,7 @@ impl Bench {
     }
 
     fn pacing(&self) -> Pacing {
-        self.rule.pacing().unwrap()
+        self.rule.pacing()
     }
 }
 

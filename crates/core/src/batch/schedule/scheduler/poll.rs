@@ -7,9 +7,10 @@ use super::{Candidate, Scheduler, Windowing};
 use crate::{
     batch::{
         Close, Held,
-        schedule::turns::{Schedule, Turn},
+        schedule::discipline::{Discipline, Moment},
+        schedule::turns::{Turn, Turns},
         settings::earlier,
-        window::{ClosedBy, Due},
+        window::Due,
     },
     limit::Want,
 };
@@ -36,7 +37,7 @@ pub(crate) struct Next<K, T> {
 /// What windows compete for. Under a rule that paces them, a window's first batch has another limit than
 /// its further ones, and must not wait behind those of other windows.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Permit {
+struct PermitSort {
     class: usize,
     is_unpaced: bool,
     is_scout: bool,
@@ -44,8 +45,8 @@ struct Permit {
 
 /// The windows that are due and want the same.
 struct Contest<K> {
-    permit: Permit,
-    schedule: Schedule<(Turn, Candidate<K>)>,
+    permit: PermitSort,
+    turns: Turns<(Turn, Candidate<K>)>,
     /// The candidate counts as full if one that waits behind it is.
     is_full: bool,
 }
@@ -53,12 +54,14 @@ struct Contest<K> {
 impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     /// Sheds what has waited too long, and chooses for each class the next of the windows that are due.
     pub(crate) fn poll(&mut self, now: Instant, rules: &impl Windowing<K, T>) -> Next<K, T> {
-        self.queue.set_spreads(self.limit.spreads);
+        self.queue.set_predicts(!self.limit.sizes_batches);
         for (number, class) in &mut self.classes {
-            class.limit = self.limit.class(*number);
+            let limit = self.limit.class(*number);
+            class.discipline = Discipline::of(limit);
+            class.is_rising = limit.is_rising;
             class.waiting = 0;
-            if class.limit.is_rising {
-                class.pace.waits_for_rise(now);
+            if class.is_rising {
+                class.throughput.waits_for_rise(now);
             } else {
                 for (method, lateness) in &mut class.lateness {
                     lateness.leavers = *self.queue.leavers(*method);
@@ -106,30 +109,21 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let number = self.limit.class_of(window.id);
             let class = self.classes.entry(number).or_default();
             next.open += 1;
-            let pacing = class.limit.pacing;
-            let full = pacing.map_or(u64::MAX, |pacing| pacing.full.into());
+            let full = class.discipline.full_entries();
             let room = window.room().min(full.saturating_sub(window.count()));
             next.room = next.room.into_iter().chain([room]).min();
-            let is_adaptive = window.closes() == Close::Adaptive;
-            next.is_adaptive |= is_adaptive;
+            next.is_adaptive |= window.closes() == Close::Adaptive;
             class.waiting += window.count();
 
             let mut upstream = class.upstream;
             upstream.draining = self.is_draining;
-            if is_futile || class.limit.is_open {
-                // Windows wait for company no more than they do in front of an idle upstream.
-                upstream.in_flight = 0;
-            }
-            let due = match &pacing {
-                Some(pacing) if is_adaptive && !self.is_draining => {
-                    let due = window.due_if_paced(now, pacing, rules.timeout(partition));
-                    let last_chance = window.last_chance(pacing).filter(|at| *at > now);
-                    next.timer = earlier(next.timer, last_chance);
-                    window.cadence.is_waiting = matches!(due, Due::At(_));
-                    due
-                }
-                _ => window.due(now, &upstream),
+            let moment = Moment {
+                now,
+                upstream,
+                is_futile,
+                batch_timeout: rules.timeout(partition),
             };
+            let due = class.discipline.due(window, &moment, &mut next.timer);
             if let Some(is_lone) = window.is_lone() {
                 // A call that waits for its pace may still get company.
                 mergeable += window.calls();
@@ -155,12 +149,9 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let share = window.share();
             let turn = Turn::new(since, self.served[usize::from(share.flow)]);
             let turn = turn.with_newest(horizon.and(window.newest()));
-            let permit = Permit {
+            let permit = PermitSort {
                 class: number,
-                is_unpaced: pacing.is_some_and(|it| {
-                    is_adaptive && closed_by == ClosedBy::Deadline
-                        || window.is_unpaced(&it) && !window.is_held_apart(&it)
-                }),
+                is_unpaced: class.discipline.is_unpaced(window, closed_by),
                 is_scout: window.cadence.owes_scout,
             };
             let candidate = || Candidate {
@@ -176,10 +167,11 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             };
             let contest = contest_of(&mut contests, permit);
             contest.is_full |= room == 0;
-            let schedule = &mut contest.schedule;
-            schedule.add(share.priority, turn, window.cut_short(), || {
-                (turn, candidate())
-            });
+            contest
+                .turns
+                .add(share.priority, turn, window.cut_short(), || {
+                    (turn, candidate())
+                });
         }
         self.merging.look(now, lone, mergeable);
         contests
@@ -192,16 +184,16 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 .iter()
                 .any(|contest| contest.permit.class == *number);
         }
-        let priorities = contests.iter().map(|contest| contest.schedule.priority());
+        let priorities = contests.iter().map(|contest| contest.turns.priority());
         let priority = priorities.max();
         let mut winners = Vec::new();
         for contest in contests {
-            if Some(contest.schedule.priority()) == priority
-                && let Some((turn, mut candidate)) = contest.schedule.next(self.after_busy)
+            if Some(contest.turns.priority()) == priority
+                && let Some((turn, mut candidate)) = contest.turns.next(self.after_busy)
             {
                 candidate.want.is_full = contest.is_full;
-                candidate.want.is_unmerged |=
-                    self.merging.is_futile() && self.limit.class(candidate.class).pacing.is_none();
+                candidate.want.is_unmerged |= self.merging.is_futile()
+                    && !Discipline::of(self.limit.class(candidate.class)).is_paced();
                 winners.push((turn, candidate));
             }
         }
@@ -214,12 +206,12 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     }
 }
 
-fn contest_of<K>(contests: &mut Vec<Contest<K>>, permit: Permit) -> &mut Contest<K> {
+fn contest_of<K>(contests: &mut Vec<Contest<K>>, permit: PermitSort) -> &mut Contest<K> {
     let known = contests.iter().position(|contest| contest.permit == permit);
     let place = known.unwrap_or_else(|| {
         contests.push(Contest {
             permit,
-            schedule: Schedule::new(),
+            turns: Turns::new(),
             is_full: false,
         });
         contests.len() - 1

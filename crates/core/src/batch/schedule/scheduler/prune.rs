@@ -30,7 +30,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
             window.is_late = false;
             // Other algorithms refuse calls on arrival, so that none waits until it is late.
-            if (is_patient || class.limit.pacing.is_some()) && class.is_backlogged(window) {
+            if (is_patient || class.discipline.is_paced()) && class.is_backlogged(window) {
                 let lateness = class.lateness.entry(method).or_default();
                 window.is_late = window.front().is_some_and(|held| lateness.judge(now, held));
                 gone = window.take_lost(|held: &Held<T>| {
@@ -45,7 +45,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let max_wait = self.queue.longest_wait(method, rules.max_wait(partition));
             let since = window.cadence.blocked_since(now, oldest);
             let overdue_at = |arrived: Instant, swept: Option<Instant>| {
-                let at = class.pace.overdue_at(since.max(arrived), max_wait);
+                let at = class.throughput.overdue_at(since.max(arrived), max_wait);
                 swept.map_or(at, |swept| at.max(after(swept, max_wait)))
             };
             if overdue_at(oldest, window.swept) <= now {

@@ -1,0 +1,59 @@
+//! Scheduling under a rule that only sets a limit. PURE.
+//!
+//! A window is due after its linger, or sooner if the upstream is idle or ready for the next batch.
+//! Calls that would wait too long are refused on arrival, in `admit/queue.rs`.
+
+use std::time::Instant;
+
+use super::discipline::Moment;
+use crate::batch::{Close, ClosedBy, Due, UpstreamState, Window, settings::after};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Lingering {
+    /// Whether the upstream [has shown no queue](crate::limit::Rule::is_open).
+    pub(super) is_open: bool,
+}
+
+impl Lingering {
+    pub(super) fn due<T>(self, window: &Window<T>, moment: &Moment) -> Due {
+        let mut upstream = moment.upstream;
+        if moment.is_futile || self.is_open {
+            // Windows then wait for company no more than they do before an idle upstream.
+            upstream.in_flight = 0;
+        }
+        window.due(moment.now, &upstream)
+    }
+}
+
+impl<T> Window<T> {
+    /// When this window wants to be sealed, given the state of the upstream.
+    #[must_use]
+    pub fn due(&self, now: Instant, upstream: &UpstreamState) -> Due {
+        let Some(oldest) = self.oldest() else {
+            return Due::Never;
+        };
+        if self.is_full() {
+            return Due::Now(ClosedBy::Full);
+        }
+        if upstream.draining {
+            return Due::Now(ClosedBy::Drain);
+        }
+        let (mut at, mut reason) = (after(oldest, self.settings.linger), ClosedBy::Linger);
+        if let Some(urgent) = self.urgent.filter(|urgent| *urgent < at) {
+            (at, reason) = (urgent, ClosedBy::Deadline);
+        }
+        if self.settings.close == Close::Adaptive {
+            if upstream.in_flight == 0 {
+                return Due::Now(ClosedBy::Ready);
+            }
+            if let Some(ready) = upstream.next_partial_at().filter(|ready| *ready < at) {
+                (at, reason) = (ready, ClosedBy::Ready);
+            }
+        }
+        if at <= now {
+            Due::Now(reason)
+        } else {
+            Due::At(at)
+        }
+    }
+}

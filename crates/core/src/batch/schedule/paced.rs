@@ -1,0 +1,104 @@
+//! Scheduling under a rule that paces each window, as `little` does. PURE.
+//!
+//! A window is due when the rule's gap behind its unanswered batches has passed, when it is full, or at a
+//! call's last chance. The linger has no part in that. Calls are shed from their windows, not on arrival.
+
+use std::time::Instant;
+
+use super::discipline::Moment;
+use crate::{
+    batch::{
+        Close, ClosedBy, Due, LatencyEstimate, Window,
+        settings::earlier,
+        window::bounds::{Constraints, Scouting},
+    },
+    limit::{Pacing, Want},
+};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Paced(pub(super) Pacing);
+
+impl Paced {
+    /// When `window` is due. Moves `timer` up to its last chance, at which it may take another permit.
+    pub(super) fn due<T>(
+        &self,
+        window: &mut Window<T>,
+        moment: &Moment,
+        timer: &mut Option<Instant>,
+    ) -> Due {
+        let now = moment.now;
+        let last_chance = self.last_chance(window);
+        *timer = earlier(*timer, last_chance.filter(|at| *at > now));
+        let due = if let Some(at) = window.cadence.scout_at(&self.0).filter(|at| *at > now) {
+            Due::At(at)
+        } else if last_chance.is_some_and(|at| at <= now) {
+            Due::Now(ClosedBy::Deadline)
+        } else if window.is_full() || window.count() >= u64::from(self.0.full) {
+            Due::Now(ClosedBy::Full)
+        } else if self.needs_no_gap(window) || window.cadence.owes_scout {
+            Due::Now(ClosedBy::Ready)
+        } else {
+            match window
+                .cadence
+                .next_at(now, &self.0, window.timeout().or(moment.batch_timeout))
+            {
+                at if at <= now => Due::Now(ClosedBy::Ready),
+                at => Due::At(at),
+            }
+        };
+        window.cadence.is_waiting = matches!(due, Due::At(_));
+        due
+    }
+
+    /// When the call that leads `window` must leave to be answered in time.
+    fn last_chance<T>(&self, window: &Window<T>) -> Option<Instant> {
+        window
+            .cadence
+            .last_chance(&self.0, window.leader()?, window.timeout()?)
+    }
+
+    /// Whether the next batch need not keep a distance from the last: none is unanswered, waiting cannot
+    /// make it any larger, or the window's own settings say when it closes.
+    fn needs_no_gap<T>(&self, window: &Window<T>) -> bool {
+        window.cadence.is_below_floor(&self.0)
+            || window.bounds.max_entries == 1
+            || window.has_hot_key()
+            || window.closes() == Close::Fixed
+    }
+
+    /// Whether the batch that is due counts against the higher limit for calls that cannot merge.
+    pub(super) fn is_unpaced<T>(&self, window: &Window<T>, closed_by: ClosedBy) -> bool {
+        // These calls leave singly only for now, and the upstream may depend on their batches.
+        let is_held_apart =
+            window.bounds.max_entries == 1 && !window.cadence.is_below_floor(&self.0);
+        window.closes() == Close::Adaptive && closed_by == ClosedBy::Deadline
+            || self.needs_no_gap(window) && !is_held_apart
+    }
+
+    /// Adds what scouting means for the batch that has got the permit for `want`.
+    pub(super) fn constrain(&self, constraints: &mut Constraints, want: Want, closed_by: ClosedBy) {
+        if closed_by == ClosedBy::Deadline
+            && self.0.is_probing
+            && let Some(size) = &mut constraints.rule
+        {
+            // Calls at their last chance cannot wait for the result of a small batch.
+            size.most = u32::MAX;
+        }
+        constraints.scouting = if want.is_scout {
+            Scouting::Scout
+        } else {
+            self.0.scout_from.map_or(Scouting::None, Scouting::From)
+        };
+    }
+
+    /// The latencies by which a backlogged `window` sheds calls that would be answered too late.
+    pub(super) fn estimate<T>(&self, now: Instant, window: &Window<T>) -> LatencyEstimate {
+        let mut estimate = window.in_flight.estimate(now);
+        let are_entries_free = window.full_entries() > 1 && self.0.full == u32::MAX;
+        if are_entries_free || !window.is_overloaded(now) {
+            // An even chance is enough: it costs the upstream nothing, or all may yet be served in order.
+            estimate.latest = estimate.latest.min(window.in_flight.likely());
+        }
+        estimate
+    }
+}
