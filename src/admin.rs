@@ -6,6 +6,7 @@ mod about;
 mod clients;
 mod controls;
 mod host;
+mod last_batch;
 mod page;
 mod plan;
 mod scrape;

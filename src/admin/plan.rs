@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
-use ferry_layers::batch::NotMerging;
+use ferry_layers::batch::{NotMerging, Reasons};
 use ferry_policy::{self as policy, Mode};
 use ferry_proxy::{
     breaker::Breakers,
@@ -27,6 +27,8 @@ pub(crate) struct MethodCounts {
     pub(crate) not_merging: Option<NotMerging>,
     #[serde(skip)]
     pub(crate) breakers: Option<Arc<Breakers>>,
+    #[serde(skip)]
+    pub(crate) last_batch: Option<Reasons>,
     /// Entries that went alone, by reason.
     pub(crate) alone: BTreeMap<String, u64>,
     /// The metadata key because of which the last one went alone.
@@ -50,6 +52,8 @@ struct MethodPlan {
     merging: bool,
     /// A method that merges has this too, if some of its calls do not.
     why_not_merging: Option<String>,
+    /// Why its last batch left when it did, and what limited it.
+    last_batch: Option<String>,
     /// Audits by their result.
     audits: Option<BTreeMap<&'static str, u64>>,
     /// What is done with it, in the words of `ferry check`.
@@ -78,6 +82,9 @@ impl MethodPlan {
             .as_ref()
             .map(|why| format!("{verdict}: {why}"));
         line("merging", why_not.as_deref().unwrap_or("yes"));
+        if let Some(last) = &self.last_batch {
+            line("last", last);
+        }
         if let Some(audits) = &self.audits {
             let all: Vec<_> = audits
                 .iter()
@@ -186,6 +193,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
             plan: policy::plan(&policy, method),
             merging: may_merge && why_not_merging.is_none(),
             why_not_merging: held.or(why_not_merging.map(Into::into)),
+            last_batch: counts.last_batch.map(super::last_batch::describe),
             audits: breakers.and_then(|it| it.audits()),
             counts,
         }

@@ -309,11 +309,13 @@ impl Assembly {
             .lanes
             .iter()
             .filter_map(|lane| lock(&lane.queue).clone());
+        let last_batch = queues.clone().find_map(|queue| queue.last_batch(path));
         let reasons = queues.map(|queue| queue.why_not_merging(path));
         // The group that has most to say stands for all.
         let reason = reasons.min_by_key(|it| it.map(|it| it == NotMerging::NoCalls));
         MethodCounts {
             breakers: self.evidence.of(path),
+            last_batch,
             ..self.counters.counts(path, reason.flatten())
         }
     }
@@ -421,6 +423,7 @@ impl MethodCounters {
         MethodCounts {
             not_merging,
             breakers: None,
+            last_batch: None,
             last_key: counters.as_ref().and_then(|counters| counters.last_key()),
             alone: counters
                 .map(|counters| counters.alone())

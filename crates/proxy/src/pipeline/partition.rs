@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use ferry_layers::{
     batch::{
-        Answering, Coalesce, PartitionLimit, QueueSettings, Sealing, ShedReason, Weight,
+        Answering, Coalesce, PartitionLimit, QueueSettings, Reasons, Sealing, ShedReason, Weight,
         WindowSettings,
     },
     wire::frame::HEADER,
@@ -233,6 +233,18 @@ impl Coalesce<Call> for CallRules {
 
     fn sealed(&self, partition: &Partition, sealing: &Sealing<'_>) {
         self.0[partition.method].metrics.on_sealed(sealing);
+    }
+
+    fn departs(&self, partition: &Partition, reasons: &Reasons) {
+        tracing::debug!(
+            method = self.0[partition.method].path,
+            calls = reasons.calls,
+            closed_by = reasons.closed_by.name(),
+            bound_by = ?reasons.bound_by,
+            until_due = ?reasons.until_due,
+            until_permit = ?reasons.until_permit,
+            "a batch leaves"
+        );
     }
 
     fn answered(&self, partition: &Partition, answering: &Answering<'_>) {
