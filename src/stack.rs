@@ -26,7 +26,7 @@ use ferry_base::{
     transport::{ListenAddress, Listener, ServerTls},
 };
 use ferry_layers::lock::lock;
-use ferry_policy::{Guards, Policy, Reload, ReloadCause, Source, Upstream};
+use ferry_policy::{Guards, Policy, Reload, ReloadCause, Resolved, Source, Upstream};
 use ferry_proxy::{
     accept::{connection::Server, request::Dispatcher},
     call::Submit,
@@ -132,9 +132,9 @@ impl Stack {
             (groups, _) => groups,
         };
         let (service, kept) = (groups.clone().map(MetaService::new), Mutex::new(None));
-        let upstreams = move |policy: &Policy| {
+        let upstreams = move |resolved: &Resolved<'_>| {
             let mut kept = lock(&kept);
-            let made = upstreams::of(policy, service.as_ref(), kept.as_ref())?;
+            let made = upstreams::of(resolved, service.as_ref(), kept.as_ref())?;
             // Connections are kept if the next policy names the same endpoints.
             if let Forward::Remote(client, tracker) = &made.1 {
                 *kept = Some((client.clone(), tracker.clone()));
@@ -161,7 +161,8 @@ impl Stack {
         forward: Forward,
         metrics: Metrics,
     ) -> Result<Self, StackError> {
-        let upstreams = move |_: &Policy| Ok((Lanes::single(upstream.clone()), forward.clone()));
+        let upstreams =
+            move |_: &Resolved<'_>| Ok((Lanes::single(upstream.clone()), forward.clone()));
         // ferry does not see that upstream's replies, so it has no evidence for a breaker.
         let policy = policy.clone().always_merging();
         Self::assemble(&policy, None, Box::new(upstreams), None, metrics).await

@@ -9,8 +9,8 @@ use std::{
 
 use ferry_layers::{
     batch::{
-        Caller, Cut, Flight, Held, QueueSettings, Standalone, Step, Weight, WindowSettings,
-        Windowing,
+        Caller, Cut, Flight, Held, KindSettings, QueueSettings, Standalone, Step, Weight,
+        WindowSettings, Windowing,
     },
     limit::{Limiter, Outcome},
 };
@@ -129,7 +129,7 @@ pub(crate) fn run(setup: &Setup<'_>, limiter: impl Fn() -> Limiter) -> Trace {
         let mut limiter = limiter();
         limiter.align(base - Duration::from_secs_f64(between * number as f64));
         Side {
-            ferry: Standalone::new(limiter, vec![false]),
+            ferry: Standalone::new(limiter, vec![KindSettings::default()]),
             wake: u64::MAX,
             waits: 0,
         }

@@ -204,7 +204,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
         routes: routes
             .map(|(methods, route)| Route { methods, route })
             .collect(),
-        pending: policy.extensions().reflection.pending.clone(),
+        pending: policy.reflection().pending.clone(),
         separating_keys: (controls.separating)(),
     }
 }

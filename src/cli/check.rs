@@ -135,7 +135,7 @@ fn read(path: &Path) -> Result<Read, Faults> {
     if !faults.is_empty() {
         return Err(refused(faults));
     }
-    if policy.extensions().reflection.is_used {
+    if policy.reflection().is_used {
         match service::block_on(service::reflect(&policy, &[])) {
             Ok(set) => policy = load(Some(set))?,
             Err(error) => warnings.push(format!("the methods were not checked: {error}")),

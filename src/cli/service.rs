@@ -45,7 +45,7 @@ pub(super) fn client(policy: &Policy) -> Result<RemoteClient> {
     else {
         bail!("the policy has no endpoints; name a server with --upstream");
     };
-    let proxy = policy.extensions().proxy.clone();
+    let proxy = policy.resolve().upstream.proxy.clone();
     Ok(RemoteClient::through(proxy, endpoints, tls, connections)?)
 }
 
@@ -65,7 +65,7 @@ pub(super) fn quoted(text: &str) -> String {
 
 /// The descriptor set that the upstream of `policy` gives to a caller with `more` headers.
 pub(super) async fn reflect(policy: &Policy, more: &[Header]) -> Result<Arc<[u8]>> {
-    let mut all = policy.extensions().reflection.headers.clone();
+    let mut all = policy.reflection().headers.clone();
     all.extend(headers(more));
     Ok(client(policy)?.reflect(&all).await?)
 }
@@ -82,12 +82,12 @@ impl Described {
     pub(super) async fn read(mut source: Source, headers: &[Header]) -> Result<Self> {
         let mut policy = source.read()?;
         let mut reflected = None;
-        if policy.extensions().reflection.is_used {
+        if policy.reflection().is_used {
             reflected = Some(reflect(&policy, headers).await?);
             source = source.with_reflected(reflected.clone());
             policy = source.read()?;
         }
-        let descriptors = Descriptors::of(&policy.extensions().descriptors, reflected.as_deref());
+        let descriptors = Descriptors::of(policy.descriptor_files(), reflected.as_deref());
         Ok(Self {
             descriptors: descriptors.map_err(anyhow::Error::msg)?,
             policy,

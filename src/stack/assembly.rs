@@ -12,20 +12,22 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{BatchLayer, NotMerging, Queue},
+    batch::{BatchLayer, NotMerging, Queue, Timeout},
     limit::{LimitLayer, LimitView},
     lock::lock,
     wire::KeyUse,
 };
-use ferry_policy::{CollectorSettings, Health, Method, Mode, Policy, Routes, Upstream};
+use ferry_policy::{
+    CollectorSettings, Health, Method, MethodState, Mode, Policy, Resolved, Upstream,
+};
 use ferry_proxy::{
     accept::request::{DispatchMethod, Dispatcher, Observer},
     call::{BarrierRule, Barriers, ByStatus},
     forward::{Broadcast, Forward, Forwarder},
     health,
     pipeline::{
-        BarrierWait, BatchTimeout, CallRules, MethodRules, RecordCallsLayer, RetryLayer, Sharded,
-        WaitForReady, Waiting,
+        BarrierWait, CallRules, MethodRules, RecordCallsLayer, RetryLayer, Sharded, WaitForReady,
+        Waiting,
     },
     route::{
         Admission,
@@ -49,7 +51,7 @@ use crate::admin::MethodCounts;
 
 /// Builds the upstream that a policy names: one for batches, and one for all other calls.
 pub(super) type Upstreams =
-    Box<dyn Fn(&Policy) -> Result<(Lanes, Forward), StackError> + Send + Sync>;
+    Box<dyn Fn(&Resolved<'_>) -> Result<(Lanes, Forward), StackError> + Send + Sync>;
 
 /// What all policies of one sidecar share.
 pub(super) struct Assembly {
@@ -129,28 +131,26 @@ impl Assembly {
         &self,
         policy: &Policy,
     ) -> Result<Dispatcher<WaitForReady>, StackError> {
-        let policy = &self.evidence.adopted_by(policy);
-        let methods = in_mode(policy, Mode::Enforce);
-        let observed = in_mode(policy, Mode::Observe);
+        let mut resolved = policy.resolve();
+        self.evidence.adopt_plans(&mut resolved);
+        let resolved = &resolved;
+        let methods = resolved.in_mode(Mode::Enforce);
+        let observed = resolved.in_mode(Mode::Observe);
         let counters = self.counters.methods(&methods)?;
         // Before the upstreams, which take this policy for the last one from then on.
         let exporter = self.exporter(policy)?;
-        let (lanes, forward) = (self.upstreams)(policy)?;
+        let (lanes, forward) = (self.upstreams)(resolved)?;
         let broadcast = Broadcast::of(policy, &forward)?;
-        let breakers = self.evidence.keep_for(policy, &forward);
+        let breakers = self.evidence.keep_for(resolved, &forward);
         let Lanes { services, keys, .. } = lanes;
-        let timeout = BatchTimeout::from(policy);
-        let retry = RetryLayer::of_methods(&methods, timeout, self.retries.clone());
+        let plain: Vec<_> = methods.iter().map(|state| &state.method).collect();
+        let retry = RetryLayer::of_methods(&plain, resolved.into(), self.retries.clone());
         let rules = Arc::new(call_rules(policy, &methods, &counters));
         lock(&self.traces).clone_from(&exporter);
         let traces = exporter.map(|(_, traces)| traces);
         let traced = traces.is_some();
         let paths: Arc<[String]> = methods.iter().map(|method| method.path.clone()).collect();
-        let cheap: Vec<_> = paths
-            .iter()
-            .map(|path| policy.has_cheap_entries(path))
-            .collect();
-        let (routes, mut admission) = (Routes::of(policy), None);
+        let mut admission = None;
         let batched = self.lanes.iter().zip(services).map(|(lane, upstream)| {
             let mut queue = lock(&lane.queue);
             if lanes.lead_elsewhere {
@@ -159,11 +159,7 @@ impl Assembly {
                 queue.iter().for_each(|queue| queue.forget_largest());
             }
             let mut batch = BatchLayer::new(Arc::clone(&rules))
-                .keeping_deadlines(timeout.keeps_deadlines)
-                .inventing_no_deadline(timeout.invents_no_deadline)
-                .with_patient_kinds(paths.iter().map(|it| policy.is_patient(it)).collect())
-                .with_cheap_entries(cheap.clone())
-                .with_priorities(paths.iter().map(|path| policy.priority(path)).collect());
+                .with_kinds(methods.iter().map(|method| method.kind));
             if let Some(queue) = &*queue {
                 batch = batch.beside(queue);
             }
@@ -190,16 +186,17 @@ impl Assembly {
                 .service(upstream);
             lane.limit.retune(policy.limit);
             lane.limit
-                .expect_group_commit(policy.extensions().group_commit);
+                .expect_group_commit(resolved.upstream.group_commit);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             // Only endpoints admit single calls, and they have one lane.
             if matches!(policy.upstream, Upstream::Remote { .. }) {
                 let (lane, timeout) = ((&lane.limit, batched.queue()), policy.batch_timeout);
                 // A fixed limit states the server's room. Under any other, long polls would use it up.
                 let is_fixed = policy.limit.algorithm == ferry_layers::limit::Algorithm::Fixed;
-                let own = Admission::new(&routes, lane, timeout, &self.limited_calls);
-                admission =
-                    Some(own.holding_until_deadline(is_fixed && policy.invents_no_deadline()));
+                let own = Admission::new(&resolved.routes, lane, timeout, &self.limited_calls);
+                admission = Some(
+                    own.holding_until_deadline(is_fixed && resolved.timeout == Timeout::Never),
+                );
             }
             batched
         });
@@ -210,8 +207,8 @@ impl Assembly {
         // In front of that: makes calls wait where the policy has barriers.
         let rules = barrier_rules(&methods);
         let batched = BarrierWait::new(batched, rules, Arc::clone(&self.barriers));
-        let with_sampler = |(method, breakers): (&Method, _)| -> Guarded {
-            let sampler = || upstreams::sampler(policy, method, &forward, &self.lanes[0].limit);
+        let with_sampler = |(method, breakers): (&MethodState, _)| -> Guarded {
+            let sampler = || upstreams::sampler(resolved, method, &forward, &self.lanes[0].limit);
             (
                 breakers,
                 (method.mode == Mode::Observe).then(sampler).flatten(),
@@ -222,13 +219,13 @@ impl Assembly {
         let forward = Forwarder::new(forward, self.forwarded.clone()).broadcasting(broadcast);
         let upstream = forward
             .client()
-            .filter(|_| policy.extensions().wait_for_ready);
+            .filter(|_| resolved.upstream.wait_for_ready);
         let batched = WaitForReady {
             below: batched.clone(),
-            waiting: upstream.map(|to| Arc::new(Waiting::new(to, batched, policy, &methods))),
+            waiting: upstream.map(|to| Arc::new(Waiting::new(to, batched, resolved))),
         };
         Ok(Dispatcher {
-            router: Router::of(routes, &self.validation_failures)
+            router: Router::of(resolved.routes.clone(), &self.validation_failures)
                 .limiting(admission)
                 .guarded(guarded)
                 .watching(self.separating(policy)),
@@ -243,7 +240,7 @@ impl Assembly {
             batched,
             forward,
             health: self
-                .health(policy)
+                .health(resolved)
                 .map(|own| Forwarder::new(own, self.forwarded.clone())),
         })
     }
@@ -254,11 +251,12 @@ impl Assembly {
     }
 
     /// What answers health checks, unless they are forwarded.
-    fn health(&self, policy: &Policy) -> Option<Forward> {
+    fn health(&self, resolved: &Resolved<'_>) -> Option<Forward> {
+        let policy = resolved.policy;
         if policy.health == Health::Own {
             return Some(own_health(&self.readiness, &self.services, &policy.methods));
         }
-        policy.sums_up_health().then(|| {
+        resolved.sums_up_health.then(|| {
             let (own, others) = (Arc::clone(&self.readiness), Arc::clone(&self.readiness));
             let state = Arc::new(move || own.serving_state());
             Forward::Local(Box::new(health::routes_of_upstream(state, move || {
@@ -271,20 +269,19 @@ impl Assembly {
     fn observer(
         &self,
         policy: &Policy,
-        methods: &[&Method],
+        methods: &[&MethodState],
     ) -> Result<Option<Arc<Observer>>, StackError> {
         if methods.is_empty() {
             return Ok(None);
         }
         let rules = call_rules(policy, methods, &self.counters.methods(methods)?);
-        let has_cheap_entries = |method: &&Method| policy.has_cheap_entries(&method.path);
-        let cheap_entries: Vec<_> = methods.iter().map(has_cheap_entries).collect();
+        let kinds: Vec<_> = methods.iter().map(|method| method.kind).collect();
         Ok(Some(Observer::with_limit(
             dispatch_methods(methods, &self.counters.observed(methods)?),
             rules,
             policy.metadata.clone(),
             policy.limit,
-            &cheap_entries,
+            &kinds,
             Arc::clone(&self.kept),
         )))
     }
@@ -407,13 +404,13 @@ impl MethodCounters {
     /// The counters of `methods`, in their order.
     pub(super) fn methods(
         &self,
-        methods: &[&Method],
+        methods: &[&MethodState],
     ) -> Result<Vec<Arc<MethodMetrics>>, StackError> {
         counters_of(&self.methods, methods, |path| self.metrics.method(path))
     }
 
     /// The counters of `methods` as observed methods, in their order.
-    fn observed(&self, methods: &[&Method]) -> Result<Vec<Arc<ObservedMetrics>>, StackError> {
+    fn observed(&self, methods: &[&MethodState]) -> Result<Vec<Arc<ObservedMetrics>>, StackError> {
         counters_of(&self.observed, methods, |path| self.metrics.observed(path))
     }
 
@@ -461,7 +458,7 @@ pub(super) fn own_health(
 /// Looks up the counters of `methods`, and registers those that are new.
 fn counters_of<C>(
     known: &Mutex<HashMap<String, Arc<C>>>,
-    methods: &[&Method],
+    methods: &[&MethodState],
     register: impl Fn(&str) -> prometheus::Result<C>,
 ) -> Result<Vec<Arc<C>>, StackError> {
     let mut known = lock(known);
@@ -476,15 +473,9 @@ fn counters_of<C>(
     Ok(counters)
 }
 
-/// The methods in one mode, in the policy's order.
-pub(super) fn in_mode(policy: &Policy, mode: Mode) -> Vec<&Method> {
-    let methods = policy.methods.iter();
-    methods.filter(|method| method.mode == mode).collect()
-}
-
 /// What the barriers of a policy demand of the calls of `methods`.
-fn barrier_rules(methods: &[&Method]) -> Vec<Option<BarrierRule>> {
-    let rule = |method: &&Method| {
+fn barrier_rules(methods: &[&MethodState]) -> Vec<Option<BarrierRule>> {
+    let rule = |method: &&MethodState| {
         let mut others = methods.iter();
         let awaited = others.any(|other| other.barrier.contains(&method.path));
         let awaits = method.barrier.iter().map(String::as_str);
@@ -496,7 +487,7 @@ fn barrier_rules(methods: &[&Method]) -> Vec<Option<BarrierRule>> {
 
 pub(super) fn call_rules(
     policy: &Policy,
-    methods: &[&Method],
+    methods: &[&MethodState],
     counters: &[Arc<MethodMetrics>],
 ) -> CallRules {
     let rules = methods
@@ -515,7 +506,7 @@ pub(super) fn call_rules(
 }
 
 pub(super) fn dispatch_methods<M>(
-    methods: &[&Method],
+    methods: &[&MethodState],
     counters: &[Arc<M>],
 ) -> Vec<DispatchMethod<M>> {
     let methods = methods

@@ -8,7 +8,7 @@ use std::{
 
 use ferry_base::transport::Endpoint;
 use ferry_layers::lock::lock;
-use ferry_policy::{Method, Mode, Policy, Upstream};
+use ferry_policy::{MethodState, Mode, Policy, Resolved, Upstream};
 use ferry_proxy::{
     breaker::{BreakerMetrics, Breakers},
     forward::Forward,
@@ -36,7 +36,7 @@ fn endpoints(policy: &Policy) -> &[Endpoint] {
 impl Known {
     /// The breakers whose evidence holds for this `method` of `policy`. An upstream is the same while
     /// any of its endpoints stays.
-    fn holding_for(&self, policy: &Policy, method: &Method) -> Option<&Arc<Breakers>> {
+    fn holding_for(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<Breakers>> {
         let is_same = endpoints(policy)
             .iter()
             .any(|it| self.endpoints.contains(it));
@@ -55,30 +55,30 @@ impl Evidence {
         }
     }
 
-    /// `policy` with the present plans of its unchanged methods, since plans learn too.
-    pub(super) fn adopted_by(&self, policy: &Policy) -> Policy {
-        let (known, mut adopting) = (lock(&self.known), policy.clone());
-        for method in &mut adopting.methods {
-            if let Some(breakers) = known.holding_for(policy, method)
-                && method.mode != Mode::Off
+    /// Gives the unchanged methods their present plans, since plans learn too.
+    pub(super) fn adopt_plans(&self, resolved: &mut Resolved<'_>) {
+        let known = lock(&self.known);
+        for state in &mut resolved.methods {
+            if let Some(breakers) = known.holding_for(resolved.policy, state)
+                && state.mode != Mode::Off
             {
-                method.plan = Arc::clone(breakers.plan());
+                state.method.plan = Arc::clone(breakers.plan());
             }
         }
-        adopting
     }
 
-    /// Forgets what does not hold for `policy`. Returns the breakers that its methods use.
+    /// Forgets what does not hold for this policy. Returns the breakers that its methods use.
     pub(super) fn keep_for<'a>(
         &self,
-        policy: &'a Policy,
+        resolved: &'a Resolved<'_>,
         forward: &Forward,
-    ) -> Vec<(&'a Method, Arc<Breakers>)> {
+    ) -> Vec<(&'a MethodState, Arc<Breakers>)> {
+        let policy = resolved.policy;
         let sees_replies =
-            matches!(forward, Forward::Remote(..)) && !policy.extensions().always_merges;
+            matches!(forward, Forward::Remote(..)) && !resolved.upstream.always_merges;
         let mut known = lock(&self.known);
         let (mut kept, mut used) = (HashMap::new(), Vec::new());
-        for method in &policy.methods {
+        for method in &resolved.methods {
             self.metrics.start_at_zero(&method.path);
             let is_audited = method.mode == Mode::Observe && method.plan.rules().audit.is_some();
             let is_used = sees_replies && (is_audited || method.mode == Mode::Enforce);

@@ -2,7 +2,7 @@
 
 use std::{io, num::NonZeroU32};
 
-use ferry_policy::{Method, Policy, Upstream};
+use ferry_policy::{MethodState, Policy, Resolved, Upstream};
 use ferry_proxy::{forward::Forward, telemetry::Metrics};
 
 use super::{StackError, upstreams::Lanes};
@@ -54,8 +54,8 @@ pub(super) fn pages(groups: Groups) -> axum::Router {
 
 pub(super) fn lanes(
     service: &MetaService,
-    _: &[&Method],
-    _: &Policy,
+    _: &[&MethodState],
+    _: &Resolved<'_>,
 ) -> Result<(Lanes, Forward), StackError> {
     match *service {}
 }

@@ -14,7 +14,7 @@ const RESERVED: usize = 1_024;
 /// How many files `policy` needs for each of `guards.max_connections`: one on each listener, and one
 /// more for an HTTP/1 connection, whose request has a socket to the upstream for itself.
 pub(crate) fn per_connection(policy: &Policy) -> usize {
-    policy.listen.len() * (1 + usize::from(policy.extensions().http1))
+    policy.listen.len() * (1 + usize::from(policy.resolve().upstream.http1))
 }
 
 /// Raises the process's limit as far as these `guards` need, at so many `files` per connection.

@@ -20,7 +20,7 @@ pub(super) async fn keep_reflected(
     let (mut last_read, mut last_error) = (None, None);
     loop {
         let policy = live.policy();
-        let reflection = &policy.extensions().reflection;
+        let reflection = policy.reflection();
         let is_fresh = |(at, upstream): &(Instant, _)| {
             at.elapsed() < REFRESH_EVERY && policy.upstream == *upstream
         };
@@ -41,7 +41,7 @@ pub(super) async fn keep_reflected(
 }
 
 fn warn(policy: &Policy, error: String, last: &mut Option<String>) {
-    let meanwhile = match policy.extensions().reflection.pending.is_empty() {
+    let meanwhile = match policy.reflection().pending.is_empty() {
         true => "the descriptors read before stay in use",
         false => "all calls are forwarded until it succeeds",
     };

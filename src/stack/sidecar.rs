@@ -100,7 +100,7 @@ impl Sidecar {
         metrics.reflection(move || {
             asked
                 .upgrade()
-                .is_some_and(|live| !live.policy().extensions().reflection.pending.is_empty())
+                .is_some_and(|live| !live.policy().reflection().pending.is_empty())
         })?;
         let watched = Arc::clone(&live);
         Ok(Self {

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use ferry_layers::limit::LimitLayer;
-use ferry_policy::{Method, Mode, Policy, Routes, Upstream};
+use ferry_policy::{Method, MethodState, Mode, Resolved, Upstream};
 use ferry_proxy::{
     call::{BatchMethod, ByStatus},
     forward::Forward,
-    pipeline::{DroppedKeys, GroupKey, RemoteBatches, Sampler},
+    pipeline::{DroppedKeys, GroupKey, RemoteBatches, RemoteMethod, Sampler},
     upstream::{LeaderTracker, RemoteClient},
 };
 use tonic::Code;
@@ -16,7 +16,6 @@ use tower::Layer as _;
 
 use super::{
     Batches, StackError,
-    assembly::in_mode,
     embedded::{self, MetaService},
 };
 
@@ -41,17 +40,17 @@ impl Lanes {
     }
 }
 
-/// Builds the upstream that `policy` names. `service` is that of the embedded groups, and `kept`
+/// Builds the upstream that a policy names. `service` is that of the embedded groups, and `kept`
 /// is the client of the previous policy.
 pub(super) fn of(
-    policy: &Policy,
+    resolved: &Resolved<'_>,
     service: Option<&MetaService>,
     kept: Option<&(RemoteClient, Option<LeaderTracker>)>,
 ) -> Result<(Lanes, Forward), StackError> {
-    let methods = in_mode(policy, Mode::Enforce);
+    let (policy, methods) = (resolved.policy, resolved.in_mode(Mode::Enforce));
     let before = kept.and_then(|kept| kept.1.as_ref());
     match (service, &policy.upstream) {
-        (Some(service), _) => embedded::lanes(service, &methods, policy),
+        (Some(service), _) => embedded::lanes(service, &methods, resolved),
         (
             None,
             Upstream::Remote {
@@ -62,8 +61,8 @@ pub(super) fn of(
         ) => {
             let old = kept.map(|(client, _)| client);
             let lead_elsewhere = old.is_some_and(|old| !old.has_any(endpoints));
-            let proxy = policy.extensions().proxy.as_ref();
-            let pooling = policy.extensions().pooling;
+            let proxy = resolved.upstream.proxy.as_ref();
+            let pooling = resolved.upstream.pooling;
             let kept = kept.filter(|(client, _)| {
                 client.serves(endpoints, tls, *connections)
                     && client.proxy() == proxy
@@ -89,52 +88,41 @@ pub(super) fn of(
                 },
                 None => None,
             };
-            let (mut lanes, forward) = remote(client, tracker, &methods, policy);
+            let mut lanes = Lanes::single(batches(&client, tracker.as_ref(), &methods, resolved));
             lanes.lead_elsewhere = lead_elsewhere;
-            Ok((lanes, forward))
+            Ok((lanes, Forward::Remote(client, tracker)))
         }
         (None, Upstream::Embedded { .. }) => Err(StackError::NoGroup),
     }
 }
 
-fn remote(
-    client: RemoteClient,
-    tracker: Option<LeaderTracker>,
-    methods: &[&Method],
-    policy: &Policy,
-) -> (Lanes, Forward) {
-    let routes = Routes::of(policy);
-    // A policy that retries UNKNOWN expects that after a lost connection.
-    let is_idempotent = |place: &usize| {
-        let retry = methods[*place].on_error.retry.as_ref();
-        routes.get(&methods[*place].path).idempotent
-            && retry.is_none_or(|it| !it.on.contains(&Code::Unknown))
-    };
-    let idempotent = (0..methods.len()).filter(is_idempotent).collect();
-    let upstream =
-        batches(&client, tracker.as_ref(), methods, policy).into_service_with(idempotent);
-    (Lanes::single(upstream), Forward::Remote(client, tracker))
-}
-
 fn batches(
     client: &RemoteClient,
     tracker: Option<&LeaderTracker>,
-    methods: &[&Method],
-    policy: &Policy,
-) -> RemoteBatches {
+    methods: &[&MethodState],
+    resolved: &Resolved<'_>,
+) -> Batches {
+    let remote = |method: &&MethodState| {
+        // A policy that retries UNKNOWN expects that after a lost connection.
+        let retry = method.on_error.retry.as_ref();
+        let is_idempotent =
+            method.route.idempotent && retry.is_none_or(|retry| !retry.on.contains(&Code::Unknown));
+        RemoteMethod::new(batch_method(method), is_idempotent)
+    };
     RemoteBatches {
         client: client.clone(),
         tracker: tracker.cloned(),
-        methods: methods.iter().map(|method| batch_method(method)).collect(),
-        timeout: policy.into(),
-        dropped: DroppedKeys(policy.extensions().dropped.clone()),
+        methods: methods.iter().map(remote).collect(),
+        timeout: resolved.into(),
+        dropped: DroppedKeys(resolved.upstream.dropped.clone()),
     }
+    .into_service()
 }
 
 /// What audits this observed `method`, behind `limit`; `None` if it has no audit.
 pub(super) fn sampler(
-    policy: &Policy,
-    method: &Method,
+    resolved: &Resolved<'_>,
+    method: &MethodState,
     forward: &Forward,
     limit: &LimitLayer<ByStatus>,
 ) -> Option<Arc<Sampler>> {
@@ -142,7 +130,7 @@ pub(super) fn sampler(
         return None;
     };
     method.plan.rules().audit.as_ref()?;
-    let upstream = batches(client, tracker.as_ref(), &[method], policy).into_service();
+    let upstream = batches(client, tracker.as_ref(), &[method], resolved);
     Some(Arc::new(Sampler::new(Batches::new(limit.layer(upstream)))))
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use fastrand::Rng;
 use ferry_layers::{
-    batch::{Batch, BatchLayer, Batcher, Coalesce, WindowSettings},
+    batch::{Batch, BatchLayer, Batcher, Coalesce, KindSettings, Wait, WindowSettings},
     limit::{Classify, LimitLayer, LimitSettings, Outcome},
 };
 use futures_util::future::join_all;
@@ -206,9 +206,10 @@ pub(super) fn run(case: &Case, ferries: usize, seconds: f64, seed: u64) -> Vec<V
         }));
         let ferry = |_| {
             let server = Arc::clone(&server);
-            let cheap = (0..=u8::MAX).map(|method| case.cheap.contains(&method));
+            let kinds = (0..=u8::MAX)
+                .map(|method| KindSettings::new(Wait::Default, case.cheap.contains(&method)));
             ServiceBuilder::new()
-                .layer(BatchLayer::new(Arc::new(Rules)).with_cheap_entries(cheap.collect()))
+                .layer(BatchLayer::new(Arc::new(Rules)).with_kinds(kinds))
                 .layer(
                     LimitLayer::classified(LimitSettings::default(), Rules)
                         .aligned(start.into_std()),

@@ -19,6 +19,7 @@ mod infer;
 mod load;
 mod method;
 mod reload;
+mod resolve;
 mod routes;
 mod sections;
 mod services;
@@ -41,8 +42,9 @@ pub use {
     describe::{KeyRow, key_rows, other_routes, summary, warnings},
     infer::{Inferred, has_no_side_effects, infer, infer_some},
     method::Descriptors,
+    resolve::{MethodState, Resolved},
     routes::{Fallback, Merge, RouteSpec, Routes, Target},
-    sections::{Defaults, Layout, Limited, Pooling, Role, application_baggage},
+    sections::{Defaults, Layout, Limited, Pooling, Role, UpstreamSpec, application_baggage},
     services::{Check, OnFailure, kserve},
     tiers::Tiers,
     yaml::spelling::{address, endpoint, selector},

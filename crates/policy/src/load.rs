@@ -8,8 +8,8 @@ use std::{
 use crate::{
     method::{self, Descriptors, broadcast, limited},
     sections::{
-        AddressOverrides, File, Health, Policy, Secret, TOKEN_CHARS, TOP, Upstream, idempotent,
-        listen, metadata, upstream,
+        AddressOverrides, File, Health, MethodKeys, Policy, Secret, TOKEN_CHARS, TOP, Upstream,
+        idempotent, listen, metadata, upstream,
     },
     yaml::{At, Faults, FileStamp, Found, regular_file, spelling, tree},
 };
@@ -193,18 +193,16 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
         found,
     );
     metadata.extensions = file.extensions;
-    let bounded = file
-        .methods
-        .iter()
-        .filter(|method| method.bounds.has_max_wait);
-    let bounded = bounded.map(|method| format!("/{}", method.selector.value));
-    metadata.extensions.with_max_wait = bounded.collect();
-    let urgent = file.methods.iter().filter(|it| it.bounds.priority > 0);
-    let urgent = urgent.map(|it| (format!("/{}", it.selector.value), it.bounds.priority));
-    metadata.extensions.priorities = urgent.collect();
-    let cheap = file.methods.iter().filter(|method| method.cheap_entries);
-    let cheap = cheap.map(|method| format!("/{}", method.selector.value));
-    metadata.extensions.cheap_entries = cheap.collect();
+    for method in &file.methods {
+        let keys = MethodKeys {
+            kind: method.kind,
+            audited: None,
+        };
+        metadata
+            .extensions
+            .methods
+            .insert(format!("/{}", method.selector.value), keys);
+    }
     // A policy may have a file of that name.
     let is_reflection =
         |it: &mut At<String>| it.value == REFLECTION && !folder.join(REFLECTION).is_file();
@@ -241,15 +239,22 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
         }
     }
     let methods = method::check_all(file.methods, &descriptors, embedded, found);
-    let audited = methods.iter().filter(|it| it.plan.rules().audit.is_some());
-    let audited = audited.filter_map(|it| {
-        Some((
-            it.path.clone(),
-            descriptors.method(&it.path[1..]).ok()?.output(),
-        ))
-    });
-    metadata.extensions.audited = audited.collect();
-    metadata.extensions.broadcast = broadcast::check(&broadcast, &methods, &descriptors, found);
+    for method in methods
+        .iter()
+        .filter(|method| method.plan.rules().audit.is_some())
+    {
+        let keys = metadata
+            .extensions
+            .methods
+            .entry(method.path.clone())
+            .or_default();
+        keys.audited = descriptors
+            .method(&method.path[1..])
+            .ok()
+            .map(|own| own.output());
+    }
+    metadata.extensions.upstream.broadcast =
+        broadcast::check(&broadcast, &methods, &descriptors, found);
     metadata.extensions.limited = limited::check(file.limited, &descriptors, embedded, found);
     metadata.extensions.lacks_health = file.health.is_none();
     let health = health(file.health, embedded, found);

@@ -2,10 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ferry_layers::wire::Plan;
+use ferry_layers::{batch::Timeout, wire::Plan};
 
 use crate::{
-    sections::{Health, Idempotent, Limited, MetadataRules, Method, Mode, Policy, Upstream},
+    resolve::Resolved,
+    sections::{
+        Extensions, Health, Idempotent, Limited, MetadataRules, Method, Mode, Policy, Upstream,
+    },
     services::{Check, stepwise_method},
 };
 
@@ -123,27 +126,29 @@ fn covers(key: &str, path: &str) -> bool {
 }
 
 impl Routes {
-    /// The routes of `policy` as it is now. A program may have changed its fields.
-    pub fn of(policy: &Policy) -> Self {
-        let (mut routes, extensions) = (Self::default(), policy.extensions());
+    /// The part of [`Policy::resolve`] that finds the routes.
+    pub(crate) fn of(resolved: &Resolved<'_>, extensions: &Extensions) -> Self {
+        let (mut routes, policy) = (Self::default(), resolved.policy);
         if policy.leader_hint.is_some() {
             routes.edit("", |spec| spec.target = Target::Leader);
         }
-        routes.set_waits_for_ready(extensions.wait_for_ready);
+        routes.set_waits_for_ready(extensions.upstream.wait_for_ready);
         routes.set_idempotent(&policy.idempotent);
-        routes.edit("", |spec| spec.reports_lost = extensions.reports_lost);
-        if extensions.retry_idempotent {
+        routes.edit("", |spec| {
+            spec.reports_lost = extensions.upstream.reports_lost
+        });
+        if extensions.upstream.retry_idempotent {
             routes.edit("", |spec| spec.is_repeated = spec.idempotent);
             // A health check asks how things are now.
             routes.edit(HEALTH, |spec| spec.is_repeated = false);
         }
-        routes.set_broadcast(&extensions.broadcast);
+        routes.set_broadcast(&extensions.upstream.broadcast);
         if policy.health == Health::Own {
             routes.set_own_health();
         }
         for method in ["Check", "Watch"]
             .iter()
-            .filter(|_| policy.sums_up_health())
+            .filter(|_| resolved.sums_up_health)
         {
             routes.edit(&format!("{HEALTH}{method}"), |spec| {
                 spec.target = Target::OwnHealth
@@ -162,7 +167,8 @@ impl Routes {
                 spec.set_plan(&method.plan, method.max_message_bytes);
                 spec.is_ordered = is_ordered(policy, method);
                 spec.may_skip_window = !spec.is_ordered && may_skip_window(policy, method);
-                let is_bound = spec.may_skip_window && !policy.keeps_deadlines();
+                let is_bound =
+                    spec.may_skip_window && matches!(resolved.timeout, Timeout::Always(_));
                 spec.timeout = is_bound.then_some(policy.batch_timeout);
             });
         }
@@ -179,10 +185,10 @@ impl Routes {
                 routes.edit(&method.target, |spec| spec.takes_batches = true);
             }
         }
-        for (path, check) in Check::of_policy(policy) {
+        for (path, check) in Check::of_policy(resolved) {
             routes.edit(path, |spec| spec.check = Some(check));
         }
-        if let Some(path) = stepwise_method(policy) {
+        if let Some(path) = stepwise_method(resolved) {
             routes.edit(path, |spec| spec.is_stepwise = true);
         }
         for limited in &extensions.limited {
@@ -190,7 +196,7 @@ impl Routes {
         }
         Self {
             is_complete: true,
-            http1: extensions.http1,
+            http1: extensions.upstream.http1,
             max_connection_age: extensions.max_connection_age,
             shed_message: extensions.shed_message.as_deref().map(Into::into),
             ..routes
@@ -251,12 +257,8 @@ impl Routes {
 
     /// Takes the settings of the policy that `metadata` was read from.
     pub fn set_extensions_of(&mut self, metadata: &MetadataRules) {
-        self.http1 = metadata.extensions().http1;
-        self.shed_message = metadata
-            .extensions()
-            .shed_message
-            .as_deref()
-            .map(Into::into);
+        self.http1 = metadata.extensions.upstream.http1;
+        self.shed_message = metadata.extensions.shed_message.as_deref().map(Into::into);
     }
 }
 

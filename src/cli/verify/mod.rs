@@ -181,7 +181,13 @@ impl Verify {
                 }
                 .run(findings)
                 .await;
-                findings.advise_on_cost(policy.extensions().cheap_entries.contains(&method.path));
+                findings.advise_on_cost(
+                    policy
+                        .resolve()
+                        .methods
+                        .iter()
+                        .any(|state| state.path == method.path && state.kind.cheap_entries),
+                );
                 findings.advise_on_missing(method.plan.rules());
             }
         }

@@ -9,7 +9,7 @@ use ferry_base::{
         mqtt::mqtt_service_server::MqttServiceServer,
     },
 };
-use ferry_policy::{Method, Policy};
+use ferry_policy::{MethodState, Resolved};
 use ferry_proxy::{forward::Forward, pipeline::GroupKey};
 use ferry_store::meta::MetaService;
 use tonic::{codec::CompressionEncoding, service::Routes};
@@ -27,8 +27,8 @@ const MESSAGE_MAX: usize = 4 << 20;
 /// itself. All policies share it, since it bounds how many listings run at once.
 pub(in crate::stack) fn lanes(
     service: &MetaService,
-    methods: &[&Method],
-    policy: &Policy,
+    methods: &[&MethodState],
+    resolved: &Resolved<'_>,
 ) -> Result<(Lanes, Forward), StackError> {
     let groups = service.groups();
     let (mut batch_methods, mut keys) = (Vec::new(), Vec::new());
@@ -43,7 +43,7 @@ pub(in crate::stack) fn lanes(
             fields: kind.group_key().to_vec(),
         });
     }
-    let upstream = embedded_batches(groups.clone(), batch_methods, policy.into());
+    let upstream = embedded_batches(groups.clone(), batch_methods, resolved.into());
     let lanes = Lanes {
         services: vec![upstream; groups.all().len()],
         keys,
@@ -51,7 +51,7 @@ pub(in crate::stack) fn lanes(
     };
     // The service has to take whatever the dispatcher would have read, also of calls that are
     // not batched and of methods that are off.
-    let bounds = policy.methods.iter();
+    let bounds = resolved.methods.iter();
     let bounds = bounds.map(|method| method.max_message_bytes);
     let bound = bounds.fold(MESSAGE_MAX, usize::max);
     let mut mqtt = MqttServiceServer::new(service.clone()).max_decoding_message_size(bound);
@@ -88,7 +88,11 @@ mod tests {
         let groups = Groups::open(GroupSettings::new(home.path()), &Registry::new()).await;
         let service = MetaService::new(groups.expect("it is empty"));
         let under_a_new_policy = || {
-            let made = of(&Policy::embedded(), Some(&service), None);
+            let made = of(
+                &ferry_policy::Policy::embedded().resolve(),
+                Some(&service),
+                None,
+            );
             let Ok((_, Forward::Local(routes))) = made else {
                 panic!("the groups are in this process");
             };

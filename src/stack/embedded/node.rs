@@ -38,12 +38,13 @@ impl Stack {
         super::check_memory_budget(groups.all().len());
         let policy = Policy::embedded();
         let (readiness, forwarded) = (Readiness::of(Some(groups.clone())), metrics.forwarded()?);
-        let methods: Vec<_> = policy.methods.iter().collect();
+        let resolved = policy.resolve();
+        let methods: Vec<_> = resolved.methods.iter().collect();
         let counters: Arc<[_]> = MethodCounters::new(metrics.clone())
             .methods(&methods)?
             .into();
         let service = MetaService::new(groups);
-        let (lanes, forward) = lanes(&service, &methods, &policy)?;
+        let (lanes, forward) = lanes(&service, &methods, &resolved)?;
         let direct = lanes.services.into_iter().map(|upstream| Direct {
             upstream,
             timeout: policy.batch_timeout,

@@ -83,7 +83,7 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
     }
 
     /// The longest that an item waits for a batch to fill; 2 ms by default. While the function is
-    /// idle, items leave at once.
+    /// idle, items leave at once. [`LimitSettings::default`] ignores it.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.settings.window.linger = linger;
         self

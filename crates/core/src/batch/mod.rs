@@ -74,6 +74,8 @@ pub use schedule::pace::{Pace, UpstreamState};
 pub use schedule::scheduler::Windowing;
 pub use service::{Answer, BatchLayer, Batcher};
 pub use settings::{Close, QueueSettings, WindowSettings};
+#[doc(hidden)]
+pub use settings::{KindSettings, Timeout, Wait};
 pub use split::{Replicate, Split};
 pub use trace::TraceContext;
 pub use weight::{Amount, Weight};

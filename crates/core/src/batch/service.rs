@@ -18,13 +18,14 @@ use tokio::{sync::mpsc, time::Sleep};
 use tower::{Layer, Service};
 
 use super::{
-    Batch, BatchError, Coalesce, Entry, Held, PartOf, Reservation, Split, Waiter,
+    Batch, BatchError, Coalesce, Entry, Held, KindSettings, PartOf, Reservation, Split, Timeout,
+    Waiter,
     admit::queue::Queue,
     admit::reservation::Admitted,
     reply::{self, Outcome, Receiver},
     wakeup::Arrival,
     weight::Scale,
-    worker::{TimeoutUse, Worker},
+    worker::Worker,
 };
 use crate::clock::now;
 
@@ -60,10 +61,8 @@ use crate::clock::now;
 pub struct BatchLayer<Req, C> {
     rules: Arc<C>,
     beside: Option<Arc<Queue>>,
-    timeout: TimeoutUse,
-    patient: Vec<bool>,
-    priorities: Vec<u8>,
-    cheap_entries: Vec<bool>,
+    timeout_of: fn(Duration) -> Timeout,
+    kinds: Vec<KindSettings>,
     _request: PhantomData<fn(Req)>,
 }
 
@@ -74,10 +73,8 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
         Self {
             rules,
             beside: None,
-            timeout: TimeoutUse::Always,
-            patient: Vec::new(),
-            priorities: Vec::new(),
-            cheap_entries: Vec::new(),
+            timeout_of: Timeout::Always,
+            kinds: Vec::new(),
             _request: PhantomData,
         }
     }
@@ -97,30 +94,11 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
     /// it bounds only the wait of those that have none.
     #[must_use]
     pub fn keeping_deadlines(mut self, keeps: bool) -> Self {
-        self.timeout = if keeps {
-            TimeoutUse::WithoutDeadline
+        self.timeout_of = if keeps {
+            Timeout::WithoutDeadline
         } else {
-            TimeoutUse::Always
+            Timeout::Always
         };
-        self
-    }
-
-    /// If `is_so`, [`Coalesce::timeout`] ends no batch, and only says how long one may be expected to take.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn inventing_no_deadline(mut self, is_so: bool) -> Self {
-        if is_so {
-            self.timeout = TimeoutUse::Never;
-        }
-        self
-    }
-
-    /// Says for each of the [kinds](Coalesce::kinds) whether its requests wait as long as their callers
-    /// do. Its `max_wait` is then only the wait from which a growing backlog counts as overload.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_patient_kinds(mut self, patient: Vec<bool>) -> Self {
-        self.patient = patient;
         self
     }
 
@@ -128,16 +106,21 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
     /// with a higher one is due, no other leaves, nor one of another service under the same limit.
     #[must_use]
     pub fn with_priorities(mut self, priorities: Vec<u8>) -> Self {
-        self.priorities = priorities;
+        self.kinds.resize(
+            priorities.len().max(self.kinds.len()),
+            KindSettings::default(),
+        );
+        for (index, kind) in self.kinds.iter_mut().enumerate() {
+            kind.priority = priorities.get(index).copied().unwrap_or(0);
+        }
         self
     }
 
-    /// Says for each of the [kinds](Coalesce::kinds) whether a batch costs about what one request
-    /// does. Those kinds share a limit of their own, so use it only with the default algorithm.
+    /// Gives each of the [kinds](Coalesce::kinds) its settings.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_cheap_entries(mut self, cheap_entries: Vec<bool>) -> Self {
-        self.cheap_entries = cheap_entries;
+    pub fn with_kinds(mut self, kinds: impl IntoIterator<Item = KindSettings>) -> Self {
+        self.kinds = kinds.into_iter().collect();
         self
     }
 }
@@ -160,12 +143,10 @@ where
             Some(queue) => queue.beside(rules.kinds()),
             None => Queue::new(rules.kinds()),
         };
-        queue.priorities.clone_from(&self.priorities);
-        queue.cheap_entries.clone_from(&self.cheap_entries);
-        queue.patient.clone_from(&self.patient);
+        queue.settings.clone_from(&self.kinds);
         let queue = Arc::new(queue);
         let mut worker = Worker::new(below, Arc::clone(&rules), Arc::clone(&queue), entries);
-        worker.timeout = self.timeout;
+        worker.timeout_of = self.timeout_of;
         // This panics if there are no timers: now, and not in the worker once calls have to wait.
         drop(tokio::time::sleep(Duration::ZERO));
         tokio::spawn(worker.run());

@@ -9,7 +9,7 @@ use std::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
     /// At once when the upstream is idle, otherwise at the upstream's pace, and after the
-    /// linger at the latest.
+    /// linger at the latest. The algorithm `little` ignores the linger.
     Adaptive,
     /// Whatever the upstream does: only when it is full, when the linger has elapsed, when
     /// an entry's deadline presses, or when intake has ended.
@@ -58,6 +58,67 @@ impl Default for QueueSettings {
         Self {
             max_wait: Duration::from_secs(1),
             max_bytes: 64 << 20,
+        }
+    }
+}
+
+/// How long the requests of a kind may wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Wait {
+    /// For [`QueueSettings::max_wait`], which is a default for a queue that moves.
+    #[default]
+    Default,
+    /// For `max_wait`, which the operator has chosen.
+    Written,
+    /// As long as their callers do. `max_wait` is only the interval at which those who left are removed.
+    WhileCallerWaits,
+}
+
+/// When a batch is given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timeout {
+    /// After this time, whatever its callers' deadlines.
+    Always(Duration),
+    /// After this time, or at its callers' last deadline if that is later.
+    WithoutDeadline(Duration),
+    /// At its callers' deadlines only.
+    Never,
+}
+
+impl Timeout {
+    /// How long a batch may take if its callers have no deadline.
+    #[must_use]
+    pub const fn without_deadline(self) -> Option<Duration> {
+        match self {
+            Self::Always(time) | Self::WithoutDeadline(time) => Some(time),
+            Self::Never => None,
+        }
+    }
+}
+
+/// How the partitions of one [kind](super::Coalesce::kinds) are scheduled. In the proxy, a kind is a method.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KindSettings {
+    /// How long its requests may wait.
+    pub wait: Wait,
+    /// With `None`, [`Coalesce::timeout`](super::Coalesce::timeout) decides.
+    pub timeout: Option<Timeout>,
+    /// The highest goes first.
+    pub priority: u8,
+    /// Whether a batch costs about what one request does.
+    pub cheap_entries: bool,
+}
+
+impl KindSettings {
+    /// Settings with the lowest priority and no timeout of their own.
+    #[must_use]
+    pub const fn new(wait: Wait, cheap_entries: bool) -> Self {
+        Self {
+            wait,
+            timeout: None,
+            priority: 0,
+            cheap_entries,
         }
     }
 }

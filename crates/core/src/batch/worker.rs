@@ -20,7 +20,7 @@ use tower::Service;
 
 use super::{
     Batch, BatchError, Caller, Coalesce, Entry, HandedOver, PartOf, PartitionLimit, Sealed,
-    Sealing, Split, WindowSettings,
+    Sealing, Split, Timeout, WindowSettings,
     admit::queue::Queue,
     admit::shed::{shed_doomed, shed_overdue},
     in_flight::{InFlightBatch, Report, unzip},
@@ -56,15 +56,6 @@ const FROZEN: Duration = Duration::from_millis(200);
 const BUSY_ENTRIES: u64 = 4;
 const BUSY_INTERVAL: Duration = Duration::from_millis(1);
 
-/// When [`Coalesce::timeout`] ends a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TimeoutUse {
-    Always,
-    /// Only for callers without a deadline.
-    WithoutDeadline,
-    Never,
-}
-
 pub(super) struct Worker<Req, C, S>
 where
     C: Coalesce<Req>,
@@ -86,7 +77,8 @@ where
     report: mpsc::UnboundedSender<Finished<C::Partition>>,
     /// The limit below, once it has been asked.
     limiter: Option<Arc<SharedLimiter>>,
-    pub(super) timeout: TimeoutUse,
+    /// What [`Coalesce::timeout`] means.
+    pub(super) timeout_of: fn(Duration) -> Timeout,
     /// Whether the service below was asked for readiness and has not answered yet: we then
     /// hold a place in its line.
     awaits_permit: bool,
@@ -122,7 +114,7 @@ where
             finished,
             report,
             limiter: None,
-            timeout: TimeoutUse::Always,
+            timeout_of: Timeout::Always,
             awaits_permit: false,
             has_just_sent: false,
         }
@@ -340,15 +332,15 @@ where
             return;
         }
         catch_panic(|| self.rules.departs(partition, &departure.reasons));
-        let timed_out = self.rules.timeout(partition);
-        let timed_out = timed_out.map(|timeout| after(now, timeout));
+        let timeout = self.queue.settings_of(self.rules.kind(partition)).timeout;
         let deadlines = sealed.entries.iter().map(|held| held.deadline);
-        let given_up = match self.timeout {
-            TimeoutUse::Always => timed_out,
-            TimeoutUse::WithoutDeadline => {
-                timed_out.and_then(|at| deadlines.fold(Some(at), Option::max))
+        let given_up = match timeout.or_else(|| self.rules.timeout(partition).map(self.timeout_of))
+        {
+            Some(Timeout::Always(time)) => Some(after(now, time)),
+            Some(Timeout::WithoutDeadline(time)) => {
+                deadlines.fold(Some(after(now, time)), Option::max)
             }
-            TimeoutUse::Never => None,
+            Some(Timeout::Never) | None => None,
         };
         let (mut batch, replies) = unzip(&mut sealed, closed_by);
         batch.deadline = earlier(batch.deadline, given_up);

@@ -1,7 +1,7 @@
 //! Describes what happens to the calls of one method, in words that a person can check.
 
 use ferry_layers::{
-    batch::Close,
+    batch::{Close, Wait},
     limit::Algorithm,
     wire::{Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField, rules::Matching},
 };
@@ -37,11 +37,8 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         )
     });
     text.push(("mode", format!("{mode}{unlifted}")));
-    let routes = crate::routes::Routes::of(policy);
-    text.push((
-        "route",
-        super::describe_route::route(policy, routes.get(&method.path)),
-    ));
+    let state = policy.resolve().state_of(method);
+    text.push(("route", super::describe_route::route(policy, &state.route)));
     if method.target != method.path {
         text.push(("calls", format!("{} with each batch", &method.target[1..])));
     }
@@ -90,7 +87,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         };
         text.push(("retries", format!("{once}{twice}")));
     }
-    if policy.has_cheap_entries(&method.path) {
+    if state.kind.cheap_entries {
         let what =
             "entries are cheap: one batch is in flight at first, and takes all calls that wait";
         text.push(("cost", what.to_owned()));
@@ -113,7 +110,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     );
     text.push(("window", sizes));
     let (wait, bytes) = (
-        wait_of(method.queue.max_wait, policy.is_patient(&method.path)),
+        wait_of(method.queue.max_wait, state.kind.wait),
         show_size(method.queue.max_bytes as u64),
     );
     text.push((
@@ -485,8 +482,8 @@ fn required_of_reply(text: &mut Lines, plan: &Plan) {
 }
 
 /// How long a call may wait.
-pub(super) fn wait_of(max_wait: std::time::Duration, is_patient: bool) -> String {
-    if is_patient {
+pub(super) fn wait_of(max_wait: std::time::Duration, wait: Wait) -> String {
+    if wait == Wait::WhileCallerWaits {
         return "the caller's time".to_owned();
     }
     show_duration(max_wait)

@@ -1,7 +1,7 @@
 //! A method's route in words.
 
 use crate::{
-    routes::{Fallback, Merge, RouteSpec, Routes, Target},
+    routes::{Fallback, Merge, RouteSpec, Target},
     sections::{Policy, Upstream},
     yaml::{show_duration, show_size},
 };
@@ -43,10 +43,10 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
     step(spec.may_skip_window, &skipping);
     if let Some(limited) = &spec.admit {
         let (wait, bytes) = (
-            super::describe_method::wait_of(limited.queue.max_wait, limited.is_patient),
+            super::describe_method::wait_of(limited.queue.max_wait, limited.kind.wait),
             show_size(limited.queue.max_bytes as u64),
         );
-        let priority = limited.priority;
+        let priority = limited.kind.priority;
         step(
             true,
             &format!(
@@ -54,7 +54,7 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
             ),
         );
         step(
-            limited.is_serial,
+            limited.kind.cheap_entries,
             "the server is serial, so that limit starts at its floor",
         );
     }
@@ -81,7 +81,7 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
 /// The routes of all methods that are not under `methods`, each with the selectors that have it.
 /// `*` stands for the rest.
 pub fn other_routes(policy: &Policy) -> Vec<(Vec<String>, String)> {
-    let routes = Routes::of(policy);
+    let routes = policy.resolve().routes;
     let is_listed = |key: &str| policy.methods.iter().any(|method| method.path == key);
     let mut all: Vec<(Vec<String>, String)> = Vec::new();
     for (key, spec) in routes.iter().filter(|(key, _)| !is_listed(key)) {

@@ -14,9 +14,10 @@ mod warnings;
 use std::fmt::Write as _;
 
 use ferry_base::store_settings::{Pipeline, Runtime};
-use ferry_layers::limit::Algorithm;
+use ferry_layers::{batch::Timeout, limit::Algorithm};
 
 use crate::{
+    Resolved,
     sections::{Health, OtherMetadata, Policy, Upstream, guards, on_error, telemetry},
     yaml::{show_duration, show_size},
 };
@@ -32,7 +33,8 @@ pub use warnings::warnings;
 /// What `policy` does, method by method, as `ferry check` prints it.
 #[must_use]
 pub fn describe(policy: &Policy) -> String {
-    let mut text = methods(policy);
+    let resolved = policy.resolve();
+    let mut text = methods(&resolved);
     let listen: Vec<_> = policy.listen.iter().map(ToString::to_string).collect();
     line(&mut text, "listen", &listen.join(", "));
     line(
@@ -45,23 +47,27 @@ pub fn describe(policy: &Policy) -> String {
     line(&mut text, "guards", &guards::describe(&policy.guards));
     let health = match policy.health {
         Health::Own => "answered by ferry: SERVING while /ready is 200, until ferry drains",
-        Health::Forward if policy.sums_up_health() => {
+        Health::Forward if resolved.sums_up_health => {
             "answered by ferry: what the best of the endpoints says"
         }
         Health::Forward => "answered by the upstream",
     };
     line(&mut text, "health", health);
-    line(&mut text, "upstream", &upstream(policy));
-    let extensions = policy.extensions();
-    if let Some(outlook) = extensions.defaults.outlook() {
+    line(&mut text, "upstream", &upstream(&resolved));
+    if let Some(outlook) = resolved.defaults.outlook() {
         line(&mut text, "version", outlook);
     }
-    if !extensions.broadcast.is_empty() {
-        let names: Vec<_> = extensions.broadcast.iter().map(|path| &path[1..]).collect();
+    if !resolved.upstream.broadcast.is_empty() {
+        let names: Vec<_> = resolved
+            .upstream
+            .broadcast
+            .iter()
+            .map(|path| &path[1..])
+            .collect();
         let what = format!("{}: to every endpoint", names.join(", "));
         line(&mut text, "broadcast", &what);
     }
-    if let Some(layout) = extensions.validate {
+    if let Some(layout) = resolved.upstream.validate {
         let what = format!(
             "sessions and subscriptions that {} cannot decode are refused; in observe mode only \
              counted",
@@ -70,7 +76,7 @@ pub fn describe(policy: &Policy) -> String {
         line(&mut text, "validate", &what);
     }
     line(&mut text, "limit", &limit(policy));
-    line(&mut text, "shed", &shed(policy));
+    line(&mut text, "shed", &shed(&resolved));
     let rules = &policy.metadata;
     let identity = match &rules.identity()[..] {
         [] => "no key must be equal within a batch".to_owned(),
@@ -100,20 +106,20 @@ pub fn describe(policy: &Policy) -> String {
     text
 }
 
-fn methods(policy: &Policy) -> String {
-    let (mut text, extensions) = (String::new(), policy.extensions());
-    for method in &policy.methods {
+fn methods(resolved: &Resolved<'_>) -> String {
+    let (mut text, policy) = (String::new(), resolved.policy);
+    for method in &resolved.methods {
         text += &format!("{}\n", &method.path[1..]);
         for (name, what) in plan(policy, method) {
             line(&mut text, &format!("  {name} "), &what);
         }
-        if policy.priority(&method.path) > 0 {
-            let priority = policy.priority(&method.path).to_string();
+        if method.kind.priority > 0 {
+            let priority = method.kind.priority.to_string();
             line(&mut text, "  priority ", &priority);
         }
         text.push('\n');
     }
-    for selector in &extensions.reflection.pending {
+    for selector in &policy.reflection().pending {
         text += &format!("{selector}\n");
         let what = "forwarded until the upstream's descriptors have been read by reflection";
         line(&mut text, "  pending ", what);
@@ -131,7 +137,8 @@ pub(super) fn line(text: &mut String, name: &str, what: &str) {
     writeln!(text, "{name:<13}{what}").expect("a String takes all that is written");
 }
 
-fn upstream(policy: &Policy) -> String {
+fn upstream(resolved: &Resolved<'_>) -> String {
+    let policy = resolved.policy;
     let target = match &policy.upstream {
         Upstream::Embedded {
             data_dir,
@@ -165,7 +172,7 @@ fn upstream(policy: &Policy) -> String {
         } => {
             let to: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
             let to = to.join(", ").replace("http://", "");
-            let proxy = policy.extensions().proxy.as_ref();
+            let proxy = resolved.upstream.proxy.as_ref();
             let through = proxy.map_or_else(String::new, |it| format!(" through the proxy {it}"));
             format!("{to}{through}, {connections}; methods not listed are forwarded")
         }
@@ -177,19 +184,21 @@ fn upstream(policy: &Policy) -> String {
         [] => String::new(),
         twice => format!("; idempotent: {}", twice.join(", ")),
     };
-    let extensions = policy.extensions();
     let when = |is: bool, text| if is { text } else { "" };
-    let longer = when(
-        policy.keeps_deadlines(),
-        ", or until its callers' deadlines",
-    );
-    let waits = when(extensions.wait_for_ready, "; calls wait for a connection").to_owned()
-        + when(extensions.group_commit, "; it commits in groups");
-    let http1 = when(extensions.http1, "; HTTP/1.1 is passed on");
-    let time = if policy.invents_no_deadline() {
-        "as long as its callers wait".to_owned()
-    } else {
-        format!("{} at most{longer}", show_duration(policy.batch_timeout))
+    let waits = when(
+        resolved.upstream.wait_for_ready,
+        "; calls wait for a connection",
+    )
+    .to_owned()
+        + when(resolved.upstream.group_commit, "; it commits in groups");
+    let http1 = when(resolved.upstream.http1, "; HTTP/1.1 is passed on");
+    let time = match resolved.timeout {
+        Timeout::Never => "as long as its callers wait".to_owned(),
+        Timeout::Always(time) => format!("{} at most", show_duration(time)),
+        Timeout::WithoutDeadline(time) => format!(
+            "{} at most, or until its callers' deadlines",
+            show_duration(time)
+        ),
     };
     format!("{target}{leader}; a batch may take {time}{twice}{waits}{http1}")
 }
@@ -208,14 +217,15 @@ fn limit(policy: &Policy) -> String {
     }
 }
 
-fn shed(policy: &Policy) -> String {
+fn shed(resolved: &Resolved<'_>) -> String {
+    let policy = resolved.policy;
     let status = on_error::name(policy.shed.code);
     let pushback = if policy.shed.pushback {
         "with"
     } else {
         "without"
     };
-    let message = policy.extensions().shed_message.as_ref();
+    let message = resolved.routes.shed_message.as_ref();
     let message = message.map_or_else(String::new, |message| format!(" {message:?}"));
     format!("{status}{message}, {pushback} retry pushback")
 }

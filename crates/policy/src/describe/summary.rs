@@ -10,17 +10,17 @@ use crate::{
 /// Where calls go, and one line for each method.
 #[must_use]
 pub fn summary(policy: &Policy) -> String {
-    let extensions = policy.extensions();
+    let resolved = policy.resolve();
     let mut lines = vec![path(policy)];
     lines.extend(policy.methods.iter().map(method));
-    let pending = extensions.reflection.pending.iter();
+    let pending = policy.reflection().pending.iter();
     lines.extend(pending.map(|name| format!("{name}: forwarded until its descriptors are read")));
-    let limited = extensions.limited.iter();
+    let limited = resolved.limited.iter();
     lines.extend(limited.map(|it| format!("{}: not merged, but under the limit", &it.path[1..])));
     lines
         .push("Other methods are forwarded. `ferry check --verbose` prints the whole plan.".into());
     lines.extend(
-        extensions
+        resolved
             .defaults
             .outlook()
             .map(|it| format!("version {it}")),
@@ -34,7 +34,7 @@ fn path(policy: &Policy) -> String {
         Upstream::Embedded { data_dir, .. } => format!("the store in {}", data_dir.display()),
         Upstream::Remote { endpoints, .. } => {
             let all: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
-            let proxy = policy.extensions().proxy.as_ref();
+            let proxy = policy.resolve().upstream.proxy.as_ref();
             let through = proxy.map_or_else(String::new, |it| format!(" through the proxy {it}"));
             all.join(", ").replace("http://", "") + &through
         }

@@ -290,7 +290,7 @@ impl ReloadablePolicy {
             }
         }
         (self.install)(&new).map_err(|why| vec![new.redact(&why)])?;
-        if !new.extensions().reflection.pending.is_empty() {
+        if !new.reflection().pending.is_empty() {
             *lock(&self.reflected) = None;
         }
         lock(&self.read).clone_from(&new.files);

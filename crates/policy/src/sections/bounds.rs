@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use ferry_layers::batch::{Close, QueueSettings, WindowSettings};
+use ferry_layers::batch::{Close, QueueSettings, Wait, WindowSettings};
 
 use crate::yaml::{Found, Key, Keys, Section, Takes::*, key, names, show_duration, show_size};
 
@@ -91,9 +91,8 @@ pub(crate) struct MethodBounds {
     pub(crate) max_partitions: usize,
     /// The most bytes that the message of one call may have.
     pub(crate) max_message_bytes: usize,
-    /// Whether the file has `queue.max_wait`.
-    pub(crate) has_max_wait: bool,
-    /// Whether it has `max_message_bytes`.
+    pub(crate) wait: Wait,
+    /// Whether the file has `max_message_bytes`.
     pub(crate) has_max_message_bytes: bool,
 }
 
@@ -117,8 +116,8 @@ pub(super) fn read(
     if defaults.obeys_linger && window.node("linger").is_some() && window.node("close").is_none() {
         close = Close::Fixed;
     }
-    let has_max_wait = queue.node("max_wait").is_some();
-    if defaults.waits_for_caller && !has_max_wait && close == Close::Fixed {
+    let wait = wait(&queue, defaults);
+    if wait == Wait::WhileCallerWaits && close == Close::Fixed {
         bounds.max_wait += linger;
     }
     let (max_wait, queue_bytes) = (bounds.max_wait, bounds.max_bytes);
@@ -129,7 +128,7 @@ pub(super) fn read(
         }
     };
     // Otherwise every entry of a quiet window would be shed before the window closes.
-    if linger >= max_wait {
+    if wait != Wait::WhileCallerWaits && linger >= max_wait {
         let (linger, wait) = (show_duration(linger), show_duration(max_wait));
         let what = format!("{linger}: must be shorter than queue.max_wait, which is {wait}");
         contradicts("linger", "max_wait", what);
@@ -150,7 +149,7 @@ pub(super) fn read(
     }
     MethodBounds {
         priority: priority(method, found),
-        has_max_wait,
+        wait,
         has_max_message_bytes: method.node("max_message_bytes").is_some(),
         window: WindowSettings {
             max_entries: NonZeroU32::new(max_entries).expect("a count is at least 1"),
@@ -169,6 +168,15 @@ pub(super) fn queue(queue: &Section<'_>, found: &mut Found) -> QueueSettings {
     QueueSettings {
         max_bytes: queue.size("max_bytes", found),
         max_wait: queue.duration("max_wait", found),
+    }
+}
+
+/// What `max_wait` of a `queue` section, or its absence, means.
+pub(super) fn wait(queue: &Section<'_>, defaults: super::Defaults) -> Wait {
+    match queue.node("max_wait") {
+        Some(_) => Wait::Written,
+        None if defaults.waits_for_caller => Wait::WhileCallerWaits,
+        None => Wait::Default,
     }
 }
 

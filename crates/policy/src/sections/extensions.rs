@@ -1,33 +1,56 @@
 //! Settings of a whole policy that have no field in [`Policy`]. All of its fields are public, so
 //! another one would break programs that construct it or match on it.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use ferry_base::transport::EgressProxy;
-use ferry_layers::limit::Algorithm;
+use ferry_layers::batch::{KindSettings, Timeout};
+use prost_reflect::MessageDescriptor;
 
 use super::{
-    Defaults, Health, Layout, Limited, MetadataRules, Policy, Pooling, Upstream,
-    reflection::Reflection, upstream::UPSTREAM,
+    Defaults, Layout, Limited, Policy, Pooling, reflection::Reflection, upstream::UPSTREAM,
 };
 use crate::yaml::units;
 
 /// They travel in the policy's `idempotent` and `metadata`, whose fields are private. A program may
 /// replace either, so each has a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Extensions {
+pub(crate) struct Extensions {
     /// Those of its `version`.
-    pub defaults: Defaults,
-    /// A lost connection is UNAVAILABLE also for methods that ferry must not repeat.
-    pub reports_lost: bool,
-    /// The rest of `upstream.connections`.
-    pub pooling: Pooling,
+    pub(crate) defaults: Defaults,
+    pub(crate) upstream: UpstreamSpec,
+    /// By the path of each method under `methods`.
+    pub(crate) methods: BTreeMap<String, MethodKeys>,
+    pub(crate) limited: Vec<Limited>,
     /// `guards.max_connection_age`.
-    pub max_connection_age: Option<Duration>,
+    pub(crate) max_connection_age: Option<Duration>,
     /// The file has `upstream.batch_timeout`.
     pub(super) has_batch_timeout: bool,
     /// The file has no `health`.
     pub(crate) lacks_health: bool,
+    /// `shed.message`.
+    pub(crate) shed_message: Option<String>,
+    /// The files and folders under `descriptors`.
+    pub(crate) descriptors: Vec<PathBuf>,
+    pub(crate) reflection: Reflection,
+}
+
+/// The settings of a method that have no field in [`Method`](super::Method) or its plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MethodKeys {
+    pub(crate) kind: KindSettings,
+    /// The type of its reply, if it has `audit`.
+    pub(crate) audited: Option<MessageDescriptor>,
+}
+
+/// The settings of the upstream that have no field in [`Policy`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UpstreamSpec {
+    /// A lost connection is UNAVAILABLE also for methods that ferry must not repeat.
+    pub reports_lost: bool,
+    /// The rest of `upstream.connections`.
+    pub pooling: Pooling,
     /// `metadata.drop_from_replies`.
     pub dropped: Vec<String>,
     /// `upstream.wait_for_ready`.
@@ -36,8 +59,6 @@ pub struct Extensions {
     pub retry_idempotent: bool,
     /// `upstream.group_commit`.
     pub group_commit: bool,
-    /// The paths of the methods that have `queue.max_wait` in the file.
-    pub with_max_wait: Vec<String>,
     /// `upstream.http1`.
     pub http1: bool,
     /// `upstream.proxy`, unless that is `environment` and the environment names none.
@@ -46,34 +67,26 @@ pub struct Extensions {
     pub broadcast: Vec<String>,
     /// `upstream.validate`.
     pub validate: Option<Layout>,
-    /// `shed.message`.
-    pub shed_message: Option<String>,
-    /// The files and folders under `descriptors`.
-    pub descriptors: Vec<PathBuf>,
-    /// `descriptors: reflection`.
-    pub reflection: Reflection,
-    /// The paths of the methods that have `audit`, each with the type of its reply.
-    pub audited: Vec<(String, prost_reflect::MessageDescriptor)>,
     /// Methods merge from their first call, and go on whatever their replies show.
     pub always_merges: bool,
-    /// `limited`.
-    pub limited: Vec<Limited>,
-    /// The paths of the batched methods that have a `priority`, with it.
-    pub(crate) priorities: Vec<(String, u8)>,
-    /// The paths of the methods that have `cheap_entries: true`.
-    pub cheap_entries: Vec<String>,
 }
 
-impl MetadataRules {
-    #[doc(hidden)]
-    pub const fn extensions(&self) -> &Extensions {
-        &self.extensions
+impl Extensions {
+    /// What this value of [`Policy::batch_timeout`] means. A program may have set that field.
+    pub(crate) fn timeout(&self, value: Duration) -> Timeout {
+        let default = UPSTREAM.key("batch_timeout").default_by(units::duration);
+        if self.has_batch_timeout || value != default {
+            Timeout::Always(value)
+        } else if self.defaults.invents_no_deadline {
+            Timeout::Never
+        } else {
+            Timeout::WithoutDeadline(value)
+        }
     }
 }
 
 impl Policy {
-    #[doc(hidden)]
-    pub fn extensions(&self) -> &Extensions {
+    pub(crate) fn extensions(&self) -> &Extensions {
         match &self.idempotent.extensions {
             Some((text, own)) if Arc::ptr_eq(text, &self.text) => own,
             _ => &self.metadata.extensions,
@@ -91,53 +104,21 @@ impl Policy {
     /// The same policy without the tests and breakers that keep calls from merging.
     #[doc(hidden)]
     pub fn always_merging(mut self) -> Self {
-        self.metadata.extensions = Extensions {
-            always_merges: true,
-            ..self.extensions().clone()
-        };
+        self.metadata.extensions = self.extensions().clone();
+        self.metadata.extensions.upstream.always_merges = true;
         self.idempotent.extensions = None;
         self
     }
 
-    /// The priority of the batches of the method with this `path`.
+    /// `descriptors: reflection`.
     #[doc(hidden)]
-    pub fn priority(&self, path: &str) -> u8 {
-        let mut all = self.extensions().priorities.iter();
-        all.find(|(known, _)| known == path).map_or(0, |it| it.1)
+    pub fn reflection(&self) -> &Reflection {
+        &self.extensions().reflection
     }
 
-    /// Whether `cheap_entries` is in effect for the method with this `path`.
+    /// The files and folders under `descriptors`.
     #[doc(hidden)]
-    pub fn has_cheap_entries(&self, path: &str) -> bool {
-        let mut declared = self.extensions().cheap_entries.iter();
-        self.limit.algorithm == Algorithm::Little && declared.any(|known| known == path)
-    }
-
-    /// Whether ferry answers health checks from what its several endpoints say.
-    #[doc(hidden)]
-    pub fn sums_up_health(&self) -> bool {
-        let has_several =
-            matches!(&self.upstream, Upstream::Remote { endpoints, .. } if endpoints.len() > 1);
-        has_several && self.health == Health::Forward && self.extensions().lacks_health
-    }
-
-    /// Whether the calls of the method with this `path` wait as long as their callers do.
-    #[doc(hidden)]
-    pub fn is_patient(&self, path: &str) -> bool {
-        let extensions = self.extensions();
-        extensions.defaults.waits_for_caller && extensions.with_max_wait.iter().all(|it| it != path)
-    }
-
-    /// Whether calls without a deadline get none.
-    #[doc(hidden)]
-    pub fn invents_no_deadline(&self) -> bool {
-        self.extensions().defaults.invents_no_deadline && self.keeps_deadlines()
-    }
-
-    /// Whether `batch_timeout` gives way to callers' deadlines, as its default does.
-    #[doc(hidden)]
-    pub fn keeps_deadlines(&self) -> bool {
-        let default = UPSTREAM.key("batch_timeout").default_by(units::duration);
-        self.batch_timeout == default && !self.extensions().has_batch_timeout
+    pub fn descriptor_files(&self) -> &[PathBuf] {
+        &self.extensions().descriptors
     }
 }

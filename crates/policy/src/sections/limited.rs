@@ -1,8 +1,8 @@
 //! The `limited` key: unary methods whose forwarded calls wait for the limit.
 
-use ferry_layers::batch::QueueSettings;
+use ferry_layers::batch::{KindSettings, QueueSettings};
 
-use super::bounds::{MAX_BYTES, MAX_WAIT, PRIORITY, priority, queue};
+use super::bounds::{MAX_BYTES, MAX_WAIT, PRIORITY, priority, queue, wait};
 use crate::yaml::{At, Found, Keys, Section, Takes::*, key};
 
 pub(super) static LIMITED: Keys = Keys::new(&[
@@ -29,12 +29,8 @@ pub struct Limited {
     pub path: String,
     /// The bounds of what waits.
     pub queue: QueueSettings,
-    /// The highest goes first.
-    pub priority: u8,
-    /// Its calls wait as long as their callers do.
-    pub is_patient: bool,
-    /// `serial`.
-    pub is_serial: bool,
+    /// `serial` counts as cheap entries here: the limit opens for neither.
+    pub kind: KindSettings,
 }
 
 /// Reads the list, with each item's place.
@@ -45,19 +41,12 @@ pub(super) fn read(
 ) -> Vec<At<Limited>> {
     top.maps("limited", found, |item, found| {
         let section = item.part("queue", found);
-        let is_patient = defaults.waits_for_caller && section.node("max_wait").is_none();
         let queue = queue(&section, found);
-        let priority = priority(item, found);
-        let is_serial = item.flag("serial", found);
+        let mut kind = KindSettings::new(wait(&section, defaults), item.flag("serial", found));
+        kind.priority = priority(item, found);
         let At { value, at } = item.text("selector", found)?;
         let path = format!("/{value}");
-        let value = Limited {
-            path,
-            queue,
-            priority,
-            is_patient,
-            is_serial,
-        };
+        let value = Limited { path, queue, kind };
         Some(At { value, at })
     })
 }

@@ -410,7 +410,7 @@ pub(super) fn read(
             false => key.fault("metadata.drop_from_replies", what, found),
         }
     });
-    more.dropped = dropped.collect();
+    more.upstream.dropped = dropped.collect();
     MetadataFile {
         identity: section.texts("identity", found),
         ignore: section.texts("ignore", found).unwrap_or_default(),

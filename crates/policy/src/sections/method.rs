@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ferry_base::command::Kind;
 use ferry_layers::{
-    batch::{QueueSettings, WindowSettings},
+    batch::{KindSettings, QueueSettings, WindowSettings},
     wire::{FieldState, KeyUse, Plan, rules::Audit},
 };
 
@@ -24,7 +24,7 @@ const STATES: [(&str, FieldState); 2] = [
     ("empty", FieldState::Empty),
 ];
 
-pub(super) static METHOD: Keys = Keys::new(&[
+pub(crate) static METHOD: Keys = Keys::new(&[
     key("selector", Text)
         .required("write selector: package.Service/Method")
         .example("shop.Orders/Place")
@@ -267,7 +267,7 @@ pub(crate) struct MethodFile {
     pub(crate) barrier: Vec<At<String>>,
     /// Whether a barrier needs its keys.
     pub(crate) ordered: bool,
-    pub(crate) cheap_entries: bool,
+    pub(crate) kind: KindSettings,
     pub(crate) bounds: MethodBounds,
     pub(crate) on_error: OnError,
     pub(crate) rejections: Rejections,
@@ -312,6 +312,9 @@ pub(super) fn read(
 ) -> Option<MethodFile> {
     let mode = method.chosen("mode", &Mode::ALL, found);
     let (on_error, rejections) = on_error::read(method, batch_timeout, found);
+    let bounds = bounds::read(method, defaults, found);
+    let mut kind = KindSettings::new(bounds.wait, method.flag("cheap_entries", found));
+    kind.priority = bounds.priority;
     Some(MethodFile {
         path: method.path.clone(),
         mode,
@@ -321,8 +324,8 @@ pub(super) fn read(
         require: method.texts("require", found).unwrap_or_default(),
         barrier: method.texts("barrier", found).unwrap_or_default(),
         ordered: false,
-        cheap_entries: method.flag("cheap_entries", found),
-        bounds: bounds::read(method, defaults, found),
+        kind,
+        bounds,
         on_error,
         rejections,
         selector: method.text("selector", found)?,

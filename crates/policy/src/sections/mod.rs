@@ -33,12 +33,15 @@ mod version;
 pub(crate) use columns::{ColumnsFile, ValuesFile};
 pub use connections::Connections;
 pub use connections::Pooling;
-pub(crate) use extensions::Extensions;
+pub use extensions::UpstreamSpec;
+pub(crate) use extensions::{Extensions, MethodKeys};
 pub use guards::Guards;
 pub use idempotent::Idempotent;
 pub use limited::Limited;
 pub use listen::{AddressOverrides, Listen};
 pub use metadata::{Classify, MetadataRules, OtherMetadata, Role, application_baggage};
+#[cfg(test)]
+pub(crate) use method::METHOD;
 pub(crate) use method::{LiftFile, MethodFile};
 pub use method::{Method, Mode};
 pub use node::{NodeAdmin, NodeFile};

@@ -74,7 +74,7 @@ static RETRY: Keys = Keys::new(&[
         .example("3s")
         .help(
             "Send the batch again if no answer comes within this time, which must be below \
-             batch_timeout, or below 10s if that is not set. The first attempt may still take \
+             batch_timeout if that is set, and else below 10s in version 1. The first attempt may still take \
              effect later, even after a newer write.",
         ),
 ]);

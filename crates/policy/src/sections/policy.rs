@@ -148,7 +148,11 @@ impl File {
         let guards = top.part("guards", found);
         extensions.max_connection_age = guards.written_duration("max_connection_age", found);
         let upstream = upstream::read(&top, &mut extensions, found);
-        let batch_timeout = upstream.as_ref().map(|upstream| upstream.batch_timeout);
+        let batch_timeout = upstream.as_ref().and_then(|upstream| {
+            extensions
+                .timeout(upstream.batch_timeout)
+                .without_deadline()
+        });
         Some(Self {
             listen: listen::read(&top, found),
             guards: guards::read(&guards, found),

@@ -198,13 +198,13 @@ pub(super) fn read(
         }
         flag => flag,
     };
-    extensions.wait_for_ready = of_remote("wait_for_ready");
-    extensions.retry_idempotent = of_remote("retry_idempotent");
-    extensions.group_commit = of_remote("group_commit");
-    extensions.http1 = of_remote("http1");
-    extensions.proxy = connections::proxy(&upstream, found);
+    extensions.upstream.wait_for_ready = of_remote("wait_for_ready");
+    extensions.upstream.retry_idempotent = of_remote("retry_idempotent");
+    extensions.upstream.group_commit = of_remote("group_commit");
+    extensions.upstream.http1 = of_remote("http1");
+    extensions.upstream.proxy = connections::proxy(&upstream, found);
     extensions.reflection.headers = reflection::headers(&upstream, found);
-    extensions.validate = upstream.chosen("validate", &Layout::ALL, found);
+    extensions.upstream.validate = upstream.chosen("validate", &Layout::ALL, found);
     let broadcast = upstream.texts("broadcast", found).unwrap_or_default();
     if !broadcast.is_empty() && upstream.node("embedded").is_some() {
         let what = "is for endpoints, not for embedded groups; leave it out";
@@ -239,8 +239,8 @@ pub(super) fn read(
     let defaults = extensions.defaults;
     // The members of a cluster with a leader have an address each.
     let may_spread = defaults.spreads_connections && upstream.node("leader_hint").is_none();
-    extensions.pooling = connections::pooling(&section, bounds, may_spread, found);
-    extensions.reports_lost =
+    extensions.upstream.pooling = connections::pooling(&section, bounds, may_spread, found);
+    extensions.upstream.reports_lost =
         defaults.reports_lost_as_unavailable && upstream.node("idempotent").is_none();
     Some(UpstreamFile {
         target,

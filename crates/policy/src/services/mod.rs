@@ -9,6 +9,7 @@ use ferry_base::command::{Expansion, Kind};
 use ferry_layers::wire::Plan;
 
 use self::robustmq::{METHODS, Values};
+use crate::Resolved;
 use crate::sections::{Layout, Method, Mode, Policy};
 
 const MILVUS_UPSERT: &str = "/milvus.proto.milvus.MilvusService/Upsert";
@@ -44,7 +45,8 @@ pub enum OnFailure {
 
 impl Check {
     /// The checks of `upstream.validate`, each with the path of its method.
-    pub(crate) fn of_policy(policy: &Policy) -> impl Iterator<Item = (&'static str, Self)> {
+    pub(crate) fn of_policy(resolved: &Resolved<'_>) -> impl Iterator<Item = (&'static str, Self)> {
+        let policy = resolved.policy;
         let has = |mode| policy.methods.iter().any(|method| method.mode == mode);
         let only_observes = has(Mode::Observe) && !has(Mode::Enforce);
         METHODS.into_iter().filter_map(move |(path, values)| {
@@ -53,7 +55,7 @@ impl Check {
                 true => OnFailure::Count,
                 false => OnFailure::Refuse,
             };
-            let subject = Subject::Values(values, policy.extensions().validate?);
+            let subject = Subject::Values(values, resolved.upstream.validate?);
             Some((
                 path,
                 Self {
@@ -132,7 +134,8 @@ pub(crate) fn warning(policy: &Policy) -> Option<String> {
 }
 
 /// The method that writes to two Raft groups in turn, if `policy` is for RobustMQ.
-pub(crate) fn stepwise_method(policy: &Policy) -> Option<&'static str> {
-    let is_robustmq = policy.extensions().validate.is_some() && policy.leader_hint.is_some();
+pub(crate) fn stepwise_method(resolved: &Resolved<'_>) -> Option<&'static str> {
+    let policy = resolved.policy;
+    let is_robustmq = resolved.upstream.validate.is_some() && policy.leader_hint.is_some();
     is_robustmq.then_some("/meta.service.mqtt.MqttService/DeleteSession")
 }

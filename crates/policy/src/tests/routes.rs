@@ -15,7 +15,7 @@ limited: [{selector: shop.Orders/Search}]
 
 #[test]
 fn general_settings_reach_listed_methods() {
-    let routes = Routes::of(&policy());
+    let routes = policy().resolve().routes;
     let search = routes.get("/shop.Orders/Search");
     assert!(search.admit.is_some() && search.idempotent && search.waits_for_ready);
     let cancel = routes.get("/shop.Orders/Cancel");
@@ -27,9 +27,9 @@ fn general_settings_reach_listed_methods() {
 
 #[test]
 fn replacing_metadata_keeps_other_settings() {
-    let (mut changed, before) = (policy(), Routes::of(&policy()));
+    let (mut changed, before) = (policy(), policy().resolve().routes);
     changed.metadata = load(SOUND).unwrap().metadata;
-    let after = Routes::of(&changed);
+    let after = changed.resolve().routes;
     assert!(after.http1 && after.iter().eq(before.iter()));
 }
 
@@ -37,5 +37,23 @@ fn replacing_metadata_keeps_other_settings() {
 fn a_changed_mode_changes_the_route() {
     let mut policy = policy();
     policy.methods[0].mode = Mode::Observe;
-    assert_eq!(Routes::of(&policy).get(CREATE).merge, Merge::Observe(0));
+    assert_eq!(policy.resolve().routes.get(CREATE).merge, Merge::Observe(0));
+}
+
+#[test]
+fn version_2_is_not_checked_against_the_defaults_of_version_1() {
+    for keys in [
+        "on_error: {retry: {on: [UNAVAILABLE], idempotent: true, attempt_timeout: 30s}}",
+        "window: {close: adaptive, linger: 2s}",
+    ] {
+        let loads = |version| {
+            load(&format!(
+                "version: {version}\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
+                 methods: [{{selector: {}, batched_field: sessions, {keys}}}]",
+                &CREATE[1..]
+            ))
+            .is_ok()
+        };
+        assert_eq!([1, 2].map(loads), [false, true], "{keys}");
+    }
 }

@@ -24,7 +24,7 @@ fn shipped(name: &str) -> String {
 fn split(yaml: &str) -> Split {
     let source = Source::new(root().join("policy.yaml"), AddressOverrides::default());
     let policy = source.load(yaml).unwrap();
-    let descriptors = Descriptors::of(&policy.extensions().descriptors, None).unwrap();
+    let descriptors = Descriptors::of(policy.descriptor_files(), None).unwrap();
     let tiers = Tiers::of(&policy, &source, &descriptors).unwrap();
     Split {
         gateway: source.load(&tiers.gateway(None).unwrap()).unwrap(),
@@ -72,8 +72,8 @@ fn both_tiers_merge_and_only_one_retries() {
             assert_eq!(retries(first) + retries(second), retries(before), "{name}");
             assert!(!first.has_write_ids(), "{name}");
             assert_eq!(
-                two.gateway.has_cheap_entries(&second.path),
-                one.has_cheap_entries(&before.path)
+                two.gateway.resolve().state_of(second).kind,
+                one.resolve().state_of(before).kind
             );
         }
         assert_eq!(two.sidecar.methods.len(), one.methods.len());

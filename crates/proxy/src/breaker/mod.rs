@@ -22,7 +22,7 @@ use ferry_layers::{
     lock::lock,
     wire::{Piece, Plan, rules::Guess},
 };
-use ferry_policy::{Method, Mode, OnError, Policy, kserve};
+use ferry_policy::{MethodState, Mode, OnError, Policy, kserve};
 use prometheus::{IntCounter, IntCounterVec};
 use prost_reflect::MessageDescriptor;
 
@@ -72,9 +72,7 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    fn of(policy: &Policy, method: &Method, metrics: &BreakerMetrics) -> Self {
-        let mut audited = policy.extensions().audited.iter();
-        let audited = audited.find(|(path, _)| *path == method.path);
+    fn of(policy: &Policy, method: &MethodState, metrics: &BreakerMetrics) -> Self {
         let is_observed = method.mode == Mode::Observe;
         let rules = method.plan.rules();
         // A write that returns its records has their own keys, so a fixed linger needs no test.
@@ -90,7 +88,7 @@ impl Subject {
         Self {
             path: method.path.clone(),
             plan: Arc::clone(&method.plan),
-            audited: audited.map(|(_, reply)| reply.clone()),
+            audited: method.audited.clone(),
             guess,
             is_eager: is_fixed && guess == Some(Guess::Clues),
             target: method.target.clone(),
@@ -139,7 +137,7 @@ pub struct Breakers {
 
 impl Breakers {
     /// The breakers for a `method` of `policy`, which know nothing yet.
-    pub fn new(policy: &Policy, method: &Method, metrics: &BreakerMetrics) -> Self {
+    pub fn new(policy: &Policy, method: &MethodState, metrics: &BreakerMetrics) -> Self {
         let subject = Subject::of(policy, method, metrics);
         Self {
             own: Arc::new(Breaker::new(Arc::new(subject), None)),
@@ -149,7 +147,7 @@ impl Breakers {
     }
 
     /// Whether what they know still holds for this `method` of `policy`, before the same upstream.
-    pub fn hold_for(&self, policy: &Policy, method: &Method) -> bool {
+    pub fn hold_for(&self, policy: &Policy, method: &MethodState) -> bool {
         let own = self.subject();
         own.is_like(&Subject::of(policy, method, &own.metrics))
     }

@@ -41,7 +41,8 @@ struct Endpoints {
 impl Broadcast {
     /// What `policy` broadcasts, if anything. Its other calls go to `forward`.
     pub fn of(policy: &Policy, forward: &Forward) -> Result<Option<Self>, TlsError> {
-        let paths = policy.extensions().broadcast.clone();
+        let spec = policy.resolve().upstream;
+        let paths = spec.broadcast.clone();
         let (
             Upstream::Remote {
                 endpoints,
@@ -54,7 +55,7 @@ impl Broadcast {
         else {
             return Ok(None);
         };
-        let proxy = &policy.extensions().proxy;
+        let proxy = &spec.proxy;
         let client = |to| RemoteClient::through(proxy.clone(), vec![to], tls.clone(), *connections);
         let endpoints = Arc::new(Endpoints {
             clients: endpoints
@@ -64,7 +65,7 @@ impl Broadcast {
                 .collect::<Result<_, _>>()?,
             tracker: tracker.clone(),
             idempotent: policy.idempotent.clone(),
-            reports_lost: policy.extensions().reports_lost,
+            reports_lost: spec.reports_lost,
             timeout: policy.batch_timeout,
         });
         let service = tower::service_fn(move |request| {

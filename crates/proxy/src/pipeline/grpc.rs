@@ -66,7 +66,10 @@ pub fn remote_upstream(
     let remote = RemoteBatches {
         client,
         tracker,
-        methods,
+        methods: methods
+            .into_iter()
+            .map(|method| RemoteMethod::new(method, false))
+            .collect(),
         timeout: timeout.into(),
         dropped: DroppedKeys::default(),
     };
@@ -80,52 +83,58 @@ pub struct RemoteBatches {
     /// Its leader, if it has one.
     pub tracker: Option<LeaderTracker>,
     /// In the policy's order.
-    pub methods: Vec<BatchMethod>,
+    pub methods: Vec<Arc<RemoteMethod>>,
     /// How long a batch may take.
     pub timeout: BatchTimeout,
     /// Reply metadata that shared batches do not pass on.
     pub dropped: DroppedKeys,
 }
 
+/// A method whose batches go to a remote service.
+#[derive(Debug)]
+pub struct RemoteMethod {
+    method: BatchMethod,
+    is_idempotent: bool,
+    usual: UsualTime,
+}
+
+impl RemoteMethod {
+    /// If it `is_idempotent`, a lost connection gives its batches UNAVAILABLE, as it does a forwarded call.
+    pub fn new(method: BatchMethod, is_idempotent: bool) -> Arc<Self> {
+        Arc::new(Self {
+            method,
+            is_idempotent,
+            usual: UsualTime::default(),
+        })
+    }
+}
+
 impl RemoteBatches {
     /// The service that sends batches.
     pub fn into_service(self) -> Batches {
-        self.into_service_with(Vec::new())
-    }
-
-    /// The same, where the methods at these places are `idempotent`: a lost connection gives their
-    /// batches UNAVAILABLE, as it does a forwarded call.
-    #[doc(hidden)]
-    pub fn into_service_with(self, idempotent: Vec<usize>) -> Batches {
-        let usual: Vec<Arc<UsualTime>> = self.methods.iter().map(|_| Arc::default()).collect();
-        let (remote, of_methods) = (Arc::new(self), Arc::new((usual, idempotent)));
+        let remote = Arc::new(self);
         // Always ready: the limiter decides how much may be in flight.
         Batches::new(service_fn(move |batch: Batch<Call>| {
-            let ((usual, idempotent), method) = (&*of_methods, batch.requests[0].method);
-            Arc::clone(&remote).answer(
-                batch,
-                Arc::clone(&usual[method]),
-                idempotent.contains(&method),
-            )
+            let own = Arc::clone(&remote.methods[batch.requests[0].method]);
+            Arc::clone(&remote).answer(batch, own)
         }))
     }
 
     async fn answer(
         self: Arc<Self>,
         batch: Batch<Call>,
-        usual: Arc<UsualTime>,
-        is_idempotent: bool,
+        own: Arc<RemoteMethod>,
     ) -> Result<BatchReply, Status> {
-        let method = &self.methods[batch.requests[0].method];
+        let method = &own.method;
         // The service holds one reference, and so does each of the method's batches in flight.
-        let has_company = batch.backlog > 0 || Arc::strong_count(&usual) > 2;
+        let has_company = batch.backlog > 0 || Arc::strong_count(&own) > 2;
         let (first, sending) = (&batch.requests[0], Sending::of(method, &batch, has_company));
         let sent = Box::pin(self.send(&batch, sending));
         let answer = if holds_barrier(method, &batch) {
             sent.await
         } else {
             let timeout = self.timeout.after;
-            usual.unless_abandoned(&batch, timeout, sent).await
+            own.usual.unless_abandoned(&batch, timeout, sent).await
         };
         if batch.requests.len() == 1
             && let Some((breaker, sent)) = first.breaker().zip(batch.handed_over.last())
@@ -144,7 +153,7 @@ impl RemoteBatches {
                 Ok(reply)
             }
             Err(lost)
-                if (is_idempotent || method.plan.rules().read) && is_connection_lost(&lost) =>
+                if (own.is_idempotent || method.plan.rules().read) && is_connection_lost(&lost) =>
             {
                 Err(Status::unavailable(lost.message()))
             }
@@ -153,7 +162,7 @@ impl RemoteBatches {
     }
 
     async fn send(&self, batch: &Batch<Call>, sending: Sending<'_>) -> Result<BatchReply, Status> {
-        let method = &self.methods[batch.requests[0].method];
+        let method = &self.methods[batch.requests[0].method].method;
         // The upstream is told when the last caller stops waiting; whether it can
         // stop working then is its own business.
         let begun = Instant::now();

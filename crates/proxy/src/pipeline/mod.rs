@@ -24,7 +24,7 @@ mod write_session;
 pub use audit::Sampler;
 pub use barrier::BarrierWait;
 pub use direct::Direct;
-pub use grpc::{RemoteBatches, remote_upstream};
+pub use grpc::{RemoteBatches, RemoteMethod, remote_upstream};
 pub use partition::{CallRules, MethodRules, Partition};
 pub use prune::Pruned;
 pub use record_calls::{RecordCalls, RecordCallsLayer, RecordedAnswer};

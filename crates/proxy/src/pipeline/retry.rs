@@ -49,15 +49,18 @@ pub struct RetryLayer(Arc<Rules>);
 
 #[derive(Debug)]
 struct Rules {
-    /// By method.
-    errors: Vec<MethodErrors>,
-    /// By method too, since an upstream may serve one method and fail another.
-    budgets: Vec<RetryBudget>,
-    allowances: Vec<Allowance>,
-    /// By method: whether its attempts carry a write id.
-    identified: Vec<bool>,
+    methods: Vec<Resends>,
     /// No attempt begins later than this after the first.
     timeout: BatchTimeout,
+}
+
+/// What decides and bounds the resends of one method. An upstream may serve one method and fail another.
+#[derive(Debug)]
+struct Resends {
+    errors: MethodErrors,
+    budget: RetryBudget,
+    allowance: Allowance,
+    has_write_ids: bool,
 }
 
 impl RetryLayer {
@@ -71,7 +74,7 @@ impl RetryLayer {
             on_error,
             plan: None,
         });
-        Self::of(errors.collect(), Vec::new(), timeout.into(), counted)
+        Self::of(errors.collect(), |_| false, timeout.into(), counted)
     }
 
     /// A layer that does only what the plans of these `methods` call for.
@@ -82,7 +85,7 @@ impl RetryLayer {
         });
         let uncounted = IntCounterVec::new(prometheus::Opts::new("retries", "-"), &["reason"]);
         let uncounted = uncounted.expect("its name is valid");
-        Self::of(errors.collect(), Vec::new(), timeout, uncounted)
+        Self::of(errors.collect(), |_| false, timeout, uncounted)
     }
 
     /// A layer for these `methods`, whose plans may ask for bisection too.
@@ -91,23 +94,29 @@ impl RetryLayer {
             on_error: method.on_error.clone(),
             plan: Some(Arc::clone(&method.plan)),
         });
-        let identified = methods.iter().map(|method| method.has_write_ids());
-        Self::of(errors.collect(), identified.collect(), timeout, counted)
+        Self::of(
+            errors.collect(),
+            |index| methods[index].has_write_ids(),
+            timeout,
+            counted,
+        )
     }
 
     fn of(
         errors: Vec<MethodErrors>,
-        identified: Vec<bool>,
+        has_write_ids: impl Fn(usize) -> bool,
         timeout: BatchTimeout,
         counted: IntCounterVec,
     ) -> Self {
         let methods = errors.iter().filter(|rules| rules.has_resends()).count();
-        let new = |_| RetryBudget::new(methods, counted.clone());
-        Self(Arc::new(Rules {
-            budgets: errors.iter().map(new).collect(),
-            allowances: errors.iter().map(|_| Allowance::default()).collect(),
+        let of_method = |(index, errors)| Resends {
             errors,
-            identified,
+            budget: RetryBudget::new(methods, counted.clone()),
+            allowance: Allowance::default(),
+            has_write_ids: has_write_ids(index),
+        };
+        Self(Arc::new(Rules {
+            methods: errors.into_iter().enumerate().map(of_method).collect(),
             timeout,
         }))
     }
@@ -159,7 +168,7 @@ where
             batch.deadline = Some(end.into());
         }
         let all = 0..batch.requests.len();
-        let is_identified = self.rules.identified.get(batch.requests[0].method) == Some(&true);
+        let is_identified = self.rules.methods[batch.requests[0].method].has_write_ids;
         let session = is_identified.then(|| WriteSession::begin(all.len()));
         let session = session.flatten();
         if let Some(session) = &session {
@@ -225,12 +234,12 @@ struct Recovering<S> {
 
 impl<S: Below> Recovering<S> {
     fn errors(&self) -> &MethodErrors {
-        &self.rules.errors[self.batch.requests[0].method]
+        &self.rules.methods[self.batch.requests[0].method].errors
     }
 
     /// What bounds the resends of the batch's method.
     fn budget(&self) -> &RetryBudget {
-        &self.rules.budgets[self.batch.requests[0].method]
+        &self.rules.methods[self.batch.requests[0].method].budget
     }
 
     /// The answer to `all` calls of the batch, whose `first` attempt is under way.
@@ -238,7 +247,9 @@ impl<S: Below> Recovering<S> {
         let (batch, calls) = (&self.batch, all.places.len());
         if self.errors().has_resends() {
             self.budget().sent();
-            self.rules.allowances[batch.requests[0].method].earn(batch.entries.into());
+            self.rules.methods[batch.requests[0].method]
+                .allowance
+                .earn(batch.entries.into());
         }
         let retry = self.errors().on_error.retry.as_ref();
         let answer = in_time(first, &batch.handed_over, retry).await;

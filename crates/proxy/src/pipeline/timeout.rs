@@ -2,8 +2,11 @@
 
 use std::{pin::pin, time::Duration};
 
-use ferry_layers::{batch::Batch, clock::answered_by};
-use ferry_policy::Policy;
+use ferry_layers::{
+    batch::{Batch, Timeout},
+    clock::answered_by,
+};
+use ferry_policy::{Policy, Resolved};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
@@ -16,47 +19,48 @@ const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 /// `upstream.batch_timeout`.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchTimeout {
+    timeout: Timeout,
+    /// When a batch counts as hung. Without a timeout, it only gives up its permit then.
     pub(crate) after: Duration,
-    /// It applies only to callers without a deadline.
-    pub keeps_deadlines: bool,
-    /// It applies to no caller. A batch without a deadline only gives up its permit then.
-    pub invents_no_deadline: bool,
 }
 
 impl From<Duration> for BatchTimeout {
     fn from(after: Duration) -> Self {
         Self {
+            timeout: Timeout::Always(after),
             after,
-            keeps_deadlines: false,
-            invents_no_deadline: false,
+        }
+    }
+}
+
+impl From<&Resolved<'_>> for BatchTimeout {
+    fn from(resolved: &Resolved<'_>) -> Self {
+        Self {
+            timeout: resolved.timeout,
+            after: resolved.policy.batch_timeout,
         }
     }
 }
 
 impl From<&Policy> for BatchTimeout {
     fn from(policy: &Policy) -> Self {
-        Self {
-            after: policy.batch_timeout,
-            keeps_deadlines: policy.keeps_deadlines(),
-            invents_no_deadline: policy.invents_no_deadline(),
-        }
+        Self::from(&policy.resolve())
     }
 }
 
 impl BatchTimeout {
     /// Whether `batch` has no deadline at all.
     pub(super) fn is_endless(self, batch: &Batch<Call>) -> bool {
-        self.invents_no_deadline && batch.deadline.is_none()
+        self.timeout == Timeout::Never && batch.deadline.is_none()
     }
 
     /// How long `batch` may take from `now` on.
     pub(super) fn of(self, batch: &Batch<Call>, now: Instant) -> Duration {
-        if self.is_endless(batch) {
-            return FOREVER;
+        match (self.timeout, batch.deadline) {
+            (Timeout::Never, None) => FOREVER,
+            (Timeout::Always(time), _) | (Timeout::WithoutDeadline(time), None) => time,
+            (_, Some(at)) => at.saturating_duration_since(now.into_std()).max(self.after),
         }
-        let deadline = batch.deadline.filter(|_| self.keeps_deadlines);
-        let remains = deadline.map(|at| at.saturating_duration_since(now.into_std()));
-        remains.map_or(self.after, |remains| remains.max(self.after))
     }
 
     /// Waits for the `answer` to `batch` as long as that may take.

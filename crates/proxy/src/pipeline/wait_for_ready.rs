@@ -10,10 +10,10 @@ use std::{
 
 use bytes::Bytes;
 use ferry_layers::{
-    batch::{BatchError, Reservation},
-    wire::{Plan, Scan},
+    batch::{BatchError, Reservation, Wait},
+    wire::Scan,
 };
-use ferry_policy::{Method, Policy};
+use ferry_policy::{MethodState, Mode, Resolved};
 use futures_util::future::{BoxFuture, Either, FutureExt as _, TryFutureExt as _};
 use http::uri::Authority;
 use tokio::time::{Instant, timeout_at};
@@ -32,11 +32,9 @@ use crate::{
 pub struct Waiting {
     upstream: RemoteClient,
     below: BarrierWait,
-    plans: Vec<Arc<Plan>>,
+    methods: Vec<MethodState>,
     /// For callers without a deadline.
     timeout: Option<Duration>,
-    /// For each method, `queue.max_wait` if the policy has it.
-    max_wait: Vec<Option<Duration>>,
 }
 
 /// Submits a call again for as long as it could not be sent.
@@ -100,7 +98,10 @@ impl Unscanned {
 
     fn scan(&self) -> Result<Call, BatchError<Status>> {
         let common = &self.common;
-        let Ok(Scan::Merge(piece)) = common.waiting.plans[common.method].scan(&self.message) else {
+        let Ok(Scan::Merge(piece)) = common.waiting.methods[common.method]
+            .plan
+            .scan(&self.message)
+        else {
             let why = "the call can no longer join a batch, and was not sent; retry it";
             return Err(BatchError::Own(Status::unavailable(why)));
         };
@@ -155,22 +156,18 @@ impl Submit for WaitForReady {
 }
 
 impl Waiting {
-    /// How the calls of `methods` wait for `upstream`. The default `max_wait` is for a queue that
+    /// How batched calls wait for `upstream`. The default `max_wait` is for a queue that
     /// moves, and would end the wait of a caller who has time for a restart.
-    pub fn new(
-        upstream: RemoteClient,
-        below: BarrierWait,
-        policy: &Policy,
-        methods: &[&Method],
-    ) -> Self {
-        let written = &policy.extensions().with_max_wait;
-        let max_wait = |m: &&Method| written.contains(&m.path).then_some(m.queue.max_wait);
+    pub fn new(upstream: RemoteClient, below: BarrierWait, resolved: &Resolved<'_>) -> Self {
         Self {
             upstream,
             below,
-            plans: methods.iter().map(|it| Arc::clone(&it.plan)).collect(),
-            timeout: (!policy.invents_no_deadline()).then_some(policy.batch_timeout),
-            max_wait: methods.iter().map(max_wait).collect(),
+            methods: resolved
+                .in_mode(Mode::Enforce)
+                .into_iter()
+                .cloned()
+                .collect(),
+            timeout: resolved.timeout.without_deadline(),
         }
     }
 
@@ -188,7 +185,9 @@ impl Waiting {
     ) -> Result<(), BatchError<Status>> {
         let given_up = self.timeout.map(|timeout| call.arrived + timeout);
         let deadline = call.deadline.map(Instant::from_std).or(given_up);
-        let shed_at = self.max_wait[call.common.method].map(|wait| call.arrived + wait);
+        let method = &self.methods[call.common.method];
+        let shed_at =
+            (method.kind.wait == Wait::Written).then(|| call.arrived + method.queue.max_wait);
         let place = self.reserve(call)?;
         let connected = self.upstream.until_connected(has_failed);
         let Some(until) = shed_at.into_iter().chain(deadline).min() else {

@@ -114,16 +114,13 @@ impl Admission {
             (method, counts)
         });
         let methods = Arc::new(Methods(counted.collect()));
-        let priorities = methods.0.iter().map(|(method, _)| method.priority);
-        let patient = methods.0.iter().map(|(method, _)| method.is_patient);
-        let serial = methods.0.iter().map(|(method, _)| method.is_serial);
-        let batch = BatchLayer::new(Arc::clone(&methods))
-            .beside(queue)
-            // The limit opens for neither.
-            .with_cheap_entries(serial.collect())
-            .with_patient_kinds(patient.collect());
+        let kinds = methods.0.iter().map(|(method, _)| method.kind);
         let tickets = ServiceBuilder::new()
-            .layer(batch.with_priorities(priorities.collect()))
+            .layer(
+                BatchLayer::new(Arc::clone(&methods))
+                    .beside(queue)
+                    .with_kinds(kinds),
+            )
             .layer(limit.clone())
             .service_fn(|batch| hold_permit(&batch));
         Self {

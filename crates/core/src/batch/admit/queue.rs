@@ -14,7 +14,7 @@ use std::{
 };
 
 use crate::batch::{
-    QueueSettings, Sealed, ShedReason,
+    KindSettings, QueueSettings, Sealed, ShedReason, Wait,
     admit::flows::{Flows, Share},
     admit::leavers::Leavers,
     admit::waiter::Waiter,
@@ -50,12 +50,8 @@ pub struct Queue {
     shared: Arc<SharedCounts>,
     /// Indexed by the partitions' kind.
     kinds: Box<[Arc<KindState>]>,
-    /// By kind; 0 for kinds beyond its end.
-    pub(crate) priorities: Vec<u8>,
-    /// By kind, whether its entries are cheap; false for kinds beyond its end.
-    pub(crate) cheap_entries: Vec<bool>,
-    /// By kind, whether its entries wait as long as their callers do; false for kinds beyond its end.
-    pub(crate) patient: Vec<bool>,
+    /// Kinds beyond its end have the defaults.
+    pub(crate) settings: Vec<KindSettings>,
     wakeup: Wakeup,
     /// Whether a caller was turned away since the last batch left.
     refused: AtomicBool,
@@ -144,9 +140,7 @@ impl Queue {
         Self {
             shared,
             kinds: own,
-            priorities: Vec::new(),
-            cheap_entries: Vec::new(),
-            patient: Vec::new(),
+            settings: Vec::new(),
             wakeup: Wakeup::default(),
             refused: AtomicBool::new(false),
             unmerged: AtomicBool::new(false),
@@ -182,7 +176,7 @@ impl Queue {
     pub fn partition_id(&self, kind: usize, partition: &impl Hash) -> limit::PartitionId {
         let partition = self.shared.hasher.hash_one(partition);
         limit::PartitionId::new(self.kinds[kind].number, partition)
-            .with_cheap_entries(self.cheap_entries.get(kind) == Some(&true))
+            .with_cheap_entries(self.settings_of(kind).cheap_entries)
     }
 
     pub(crate) fn largest(&self, id: limit::PartitionId) -> LargestBatch {
@@ -274,12 +268,16 @@ impl Queue {
         bytes.sum()
     }
 
+    pub(crate) fn settings_of(&self, kind: usize) -> KindSettings {
+        self.settings.get(kind).copied().unwrap_or_default()
+    }
+
     pub(crate) fn share(&self, kind: usize, flow: u8) -> Share {
-        Share::new(flow, self.priorities.get(kind).copied().unwrap_or(0))
+        Share::new(flow, self.settings_of(kind).priority)
     }
 
     pub(crate) fn is_patient(&self, kind: usize) -> bool {
-        self.patient.get(kind) == Some(&true)
+        self.settings_of(kind).wait == Wait::WhileCallerWaits
     }
 
     pub(crate) fn wakeup(&self) -> &Wakeup {

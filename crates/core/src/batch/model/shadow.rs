@@ -15,7 +15,7 @@ use std::{
 };
 
 use crate::batch::{
-    Weight, WindowSettings,
+    KindSettings, Wait, Weight, WindowSettings,
     model::standalone::{Cut, Flight, Standalone, Step},
     schedule::scheduler::Windowing,
     settings::earlier,
@@ -133,21 +133,28 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         Self::with_limit(rules, limit.unwrap_or_default(), &[], now)
     }
 
-    /// The same under any `limit`. `cheap_entries` says for each kind whether its entries are cheap.
+    /// The same under any `limit`, with settings for its `kinds`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_limit(
         rules: ShadowRules<K>,
         limit: LimitSettings,
-        cheap_entries: &[bool],
+        kinds: &[KindSettings],
         now: Instant,
     ) -> Self {
+        // Its callers never leave, so only `LONGEST_WAIT` ends a wait, and a priority could starve a kind.
+        let modelled = kinds
+            .iter()
+            .map(|kind| KindSettings::new(Wait::Default, kind.cheap_entries));
         Self {
             rules: Rules {
                 own: rules,
-                last_kind: cheap_entries.len(),
+                last_kind: kinds.len(),
             },
-            ferry: Standalone::new(Limiter::new(limit), [cheap_entries, &[false]].concat()),
+            ferry: Standalone::new(
+                Limiter::new(limit),
+                modelled.chain([KindSettings::default()]).collect(),
+            ),
             in_flight: BTreeMap::new(),
             batches: 0,
             latencies: Vec::new(),

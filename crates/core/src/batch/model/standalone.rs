@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::batch::{
-    ClosedBy, Held, QueueSettings, Sealed, ShedReason,
+    ClosedBy, Held, KindSettings, QueueSettings, Sealed, ShedReason,
     admit::queue::Queue,
     schedule::scheduler::{Departure, Finished, Scheduler, Windowing},
     settings::earlier,
@@ -60,24 +60,12 @@ pub struct Standalone<K, T> {
 }
 
 impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
-    /// `cheap_entries` has an item for each kind of partition, which says whether a batch costs about
-    /// what one call does.
+    /// `kinds` has an item for each kind of partition.
     #[must_use]
-    pub fn new(limiter: Limiter, cheap_entries: Vec<bool>) -> Self {
-        Self::with_patient_kinds(limiter, cheap_entries, Vec::new())
-    }
-
-    /// The same, where the calls of the `patient` kinds wait as long as their callers do.
-    #[must_use]
-    pub fn with_patient_kinds(
-        limiter: Limiter,
-        cheap_entries: Vec<bool>,
-        patient: Vec<bool>,
-    ) -> Self {
-        let names = (0..cheap_entries.len()).map(|kind| kind.to_string());
+    pub fn new(limiter: Limiter, kinds: Vec<KindSettings>) -> Self {
+        let names = (0..kinds.len()).map(|kind| kind.to_string());
         let mut queue = Queue::new(names.collect());
-        queue.cheap_entries = cheap_entries;
-        queue.patient = patient;
+        queue.settings = kinds;
         let queue = Arc::new(queue);
         Self {
             scheduler: Scheduler::new(Arc::clone(&queue)),

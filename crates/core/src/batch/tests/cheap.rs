@@ -16,7 +16,10 @@ impl Proxy {
         let sizes = Arc::<Mutex<Vec<usize>>>::default();
         let seen = Arc::clone(&sizes);
         let calls = ServiceBuilder::new()
-            .layer(BatchLayer::new(Arc::new(Rules::default())).with_cheap_entries(vec![true]))
+            .layer(
+                BatchLayer::new(Arc::new(Rules::default()))
+                    .with_kinds([KindSettings::new(Wait::Default, true)]),
+            )
             .layer(LimitLayer::new(LimitSettings {
                 min,
                 ..LimitSettings::default()

@@ -11,7 +11,10 @@ fn caller(is_patient: bool) -> impl Fn() -> JoinHandle<Option<Duration>> + Clone
     };
     let worker = Arc::new(tokio::sync::Mutex::new(()));
     let calls = ServiceBuilder::new()
-        .layer(BatchLayer::new(Arc::new(rules)).with_patient_kinds(vec![is_patient]))
+        .layer(
+            BatchLayer::new(Arc::new(rules))
+                .with_kinds(is_patient.then_some(KindSettings::new(Wait::WhileCallerWaits, false))),
+        )
         .layer(LimitLayer::new(LimitSettings::default()))
         .service_fn(move |_: Batch<Ask>| {
             let worker = Arc::clone(&worker);

@@ -163,7 +163,7 @@ async fn of_many_small_messages_that_stand_for_large_ones_a_turn_decodes_one() {
         async move {
             let whole = poll_fn(|cx| reading.poll_whole(cx, &head.headers)).await;
             let whole = whole.expect("it comes whole");
-            let (routes, method) = (Routes::of(&policy), &policy.methods[0]);
+            let (routes, method) = (policy.resolve().routes, &policy.methods[0]);
             let route = (routes.get(&method.path), &*method.plan, None);
             let (found, _) = inspect(route, &policy.metadata, (&head, &whole), reading.budget());
             assert_eq!(found, Finding::Unreadable, "zeros are no message");

@@ -23,7 +23,7 @@ use std::{
 
 use bytes::Bytes;
 use ferry_layers::{
-    batch::{ShadowCall, Weight},
+    batch::{KindSettings, ShadowCall, Weight},
     clock::now,
     limit::{Algorithm, LimitSettings},
     wire::{
@@ -88,12 +88,12 @@ impl Observer {
             min: 1,
             max: u32::try_from(max).unwrap_or(u32::MAX),
         });
-        let cheap_entries = vec![false; methods.len()];
+        let kinds = vec![KindSettings::default(); methods.len()];
         let limit = limit.unwrap_or_default();
-        Self::with_limit(methods, rules, metadata, limit, &cheap_entries, kept)
+        Self::with_limit(methods, rules, metadata, limit, &kinds, kept)
     }
 
-    /// The same under any `limit`. `cheap_entries` says for each method whether its entries are cheap.
+    /// The same under any `limit`, with the settings of each method in `kinds`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_limit(
@@ -101,12 +101,12 @@ impl Observer {
         rules: CallRules,
         metadata: MetadataRules,
         limit: LimitSettings,
-        cheap_entries: &[bool],
+        kinds: &[KindSettings],
         kept: Arc<AtomicUsize>,
     ) -> Arc<Self> {
         let (shadow, events) = mpsc::channel(QUEUE_MAX);
         let metrics = methods.iter().map(|method| Arc::clone(&method.metrics));
-        let shadows = Shadows::new(&rules, limit, cheap_entries, metrics.collect(), now());
+        let shadows = Shadows::new(&rules, limit, kinds, metrics.collect(), now());
         tokio::spawn(shadows.run(events));
         Arc::new(Self {
             methods,

@@ -6,7 +6,9 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{Close, Coalesce, Shadow, ShadowBatch, ShadowCall, ShadowRules, WindowSettings},
+    batch::{
+        Close, Coalesce, KindSettings, Shadow, ShadowBatch, ShadowCall, ShadowRules, WindowSettings,
+    },
     clock::now,
     limit::{Algorithm, LimitSettings},
 };
@@ -86,7 +88,7 @@ impl<C: Coalesce<Call, Partition = Partition> + Clone> Shadows<C> {
     pub(super) fn new(
         rules: &C,
         limit: LimitSettings,
-        cheap_entries: &[bool],
+        kinds: &[KindSettings],
         metrics: Vec<Arc<ObservedMetrics>>,
         now: Instant,
     ) -> Self {
@@ -107,7 +109,7 @@ impl<C: Coalesce<Call, Partition = Partition> + Clone> Shadows<C> {
             };
             let shadow = match model {
                 Model::Backlogged(_) => Shadow::with_limit(rules, ONE_AT_A_TIME, &[], now),
-                _ => Shadow::with_limit(rules, limit, cheap_entries, now),
+                _ => Shadow::with_limit(rules, limit, kinds, now),
             };
             (model, shadow)
         };
@@ -218,7 +220,7 @@ mod tests {
         let shadows = Shadows::new(
             &Defaults,
             limit,
-            &[false],
+            &[KindSettings::default()],
             vec![Arc::clone(&metrics)],
             start,
         );

@@ -65,7 +65,7 @@ impl<S: Below> Recovering<S> {
     /// The answers for the reads of `share`, which have failed with `status`.
     pub(super) async fn isolate(&self, share: Share, status: Status) -> Parts {
         let (batch, range) = (&self.batch, share.places.clone());
-        let allowance = &self.rules.allowances[batch.requests[0].method];
+        let allowance = &self.rules.methods[batch.requests[0].method].allowance;
         let mut parts = vec![Err(BatchError::Upstream(status.clone())); range.len()];
         let patience = MAX_PUSHBACK.min(share.remains() / 2);
         if !allowance.is_left()
