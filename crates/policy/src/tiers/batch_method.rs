@@ -11,23 +11,30 @@ use crate::{
     yaml::{Node, Value},
 };
 
-/// The keys that mean the same for both methods.
-const KEPT: [&str; 14] = [
-    "selector",
-    "mode",
-    "batched_field",
-    "read",
-    "deduplicate",
-    "call_id",
-    "on_duplicate_key",
-    "reply",
-    "on_error",
-    "cheap_entries",
-    "window",
-    "queue",
-    "priority",
-    "max_field_bytes",
-];
+/// Whether a method's `key` means the same for its batch method. The others describe the single form, and
+/// are translated or left to the sidecar. `None` for a key that has not been classified.
+fn is_kept(key: &str) -> Option<bool> {
+    match key {
+        "selector" | "mode" | "batched_field" | "read" | "deduplicate" | "call_id"
+        | "on_duplicate_key" | "reply" | "on_error" | "cheap_entries" | "window" | "queue"
+        | "priority" | "max_field_bytes" => Some(true),
+        "call"
+        | "lone_call"
+        | "columns"
+        | "tensors"
+        | "audit"
+        | "wrap"
+        | "share"
+        | "lift"
+        | "discriminator_fields"
+        | "entry_key"
+        | "barrier"
+        | "require"
+        | "unbatchable_if"
+        | "max_message_bytes" => Some(false),
+        _ => None,
+    }
+}
 
 /// The item for `target`, to which `method` sends its batches by this `item`.
 pub(super) fn rule(
@@ -43,7 +50,7 @@ pub(super) fn rule(
         lifted: item.get("lift").and_then(|lift| lift.get("fields")),
     };
     let mut rule = item.clone();
-    rule.retain(|key| KEPT.contains(&key));
+    rule.retain(|key| is_kept(key) != Some(false));
     *rule.entry("selector") = Node::of_text(&method.target[1..]);
     let call_id = item
         .texts("call_id")
@@ -185,5 +192,15 @@ impl Layout<'_> {
             }
         }
         paths
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_key_of_a_method_is_classified() {
+        for key in crate::sections::METHOD.names() {
+            assert!(super::is_kept(key).is_some(), "{key}");
+        }
     }
 }
