@@ -1,15 +1,34 @@
 //! ferry: merges concurrent gRPC calls into batches, and returns each caller's own reply.
 //!
-//! Many calls have a high fixed cost, such as a disk sync, a Raft proposal or a model invocation.
-//! ferry gathers the single calls of many clients into batches, and keeps only as many batches in
-//! flight as the service can use.
+//! [`Builder`](batch::Builder) turns an async function from many items to many results into a service for
+//! single items. Depend on the crate by its path in a checkout:
 //!
-//! ```text
-//!  legacy client ─┐                                                        ┌─ embedded Raft group   openraft + RocksDB
-//!  legacy client ─┼─► accept (route) ──┬─► batch ─► limit ─► upstream ─────┼─ ferry nodes
-//!  legacy client ─┘             │      └──────── reply ◄───────┘           └─ any gRPC service with a batch form
-//!                               └─► forward (everything else, byte for byte)
+//! ```toml
+//! [dependencies]
+//! ferry = { path = "../ferry", default-features = false }
+//! tokio = { version = "1", features = ["macros", "rt", "time"] }
 //! ```
+//!
+//! ```
+//! use std::io;
+//!
+//! #[tokio::main(flavor = "current_thread")]
+//! async fn main() {
+//!     let squares = ferry::batch::Builder::new()
+//!         .size(100)
+//!         .build(async |all: Vec<u64>| io::Result::Ok(all.iter().map(|n| n * n).collect()));
+//!     // Both items go to the function in one call.
+//!     let (a, b) = tokio::join!(squares.submit(3), squares.submit(4));
+//!     assert_eq!((a.unwrap(), b.unwrap()), (9, 16));
+//! }
+//! ```
+//!
+//! For deadlines, or to bound batches in bytes, use the two [`tower`] layers beneath it:
+//!
+//! - [`BatchLayer`](batch::BatchLayer) turns a service that takes batches into one that takes single requests.
+//! - [`LimitLayer`](limit::LimitLayer) finds how many calls a service can work on, and lets no more be in flight.
+//!
+//! [`wire`] merges protobuf requests and splits their replies as bytes.
 //!
 //! # The program
 //!
@@ -17,22 +36,9 @@
 //! its policy names, and forwards everything else. It can also run Raft groups itself, within the
 //! sidecar or as the nodes of a cluster. The README shows how to use it.
 //!
-//! # The library
-//!
-//! [`Builder`](batch::Builder) batches the calls to any async function. Beneath it are two
-//! [`tower`] layers:
-//!
-//! - [`BatchLayer`](batch::BatchLayer) turns a service that takes batches into one that takes
-//!   single requests.
-//! - [`LimitLayer`](limit::LimitLayer) finds out how many calls a service can work on at a
-//!   time, and lets no more be in flight.
-//!
-//! The documentation of [`batch`] begins with an example that has both in one stack, and
-//! [`limit::Single`] shows the limit in front of any other service. The layers need none of this
-//! crate's features: with `default-features = false`, only [`batch`], [`limit`], [`reply`] and
-//! [`wire`] are compiled, and RocksDB is not.
-//!
 //! # Features
+//!
+//! The layers need none of them.
 //!
 //! | feature | what it adds |
 //! |---|---|
@@ -54,8 +60,10 @@ mod paths;
 #[cfg(feature = "proxy")]
 pub mod stack;
 
+#[doc(hidden)]
+pub use ferry_layers::batch::reply;
 #[doc(inline)]
-pub use ferry_layers::{batch, batch::reply, limit, wire};
+pub use ferry_layers::{batch, limit, wire};
 #[cfg(feature = "proxy")]
 #[doc(inline)]
 pub use ferry_policy as policy;

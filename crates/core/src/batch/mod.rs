@@ -44,6 +44,7 @@ mod entry;
 mod error;
 mod in_flight;
 mod model;
+#[doc(hidden)]
 pub mod reply;
 mod schedule;
 mod service;
@@ -57,18 +58,23 @@ mod worker;
 
 pub use admit::queue::Queue;
 pub use admit::reservation::Reservation;
+#[doc(hidden)]
 pub use admit::shed::Refusals;
 #[doc(hidden)]
 pub use admit::waiter::Waiter;
 pub use builder::{Batched, Builder};
 pub use callers::Callers;
-pub use entry::{Answering, Batch, Coalesce, Entry, HandedOver, PartOf, Sealing, Stages};
+#[doc(hidden)]
+pub use entry::Entry;
+pub use entry::{Answering, Batch, Coalesce, HandedOver, PartOf, Sealing, Stages};
 pub use error::{BatchError, ShedReason};
+#[doc(hidden)]
 pub use model::shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, ShadowRules};
 #[doc(hidden)]
 pub use model::standalone::{Cut, Flight, Standalone, Step};
 #[doc(hidden)]
 pub use schedule::merging::{NotMerging, Reasons};
+#[doc(hidden)]
 pub use schedule::pace::{Pace, UpstreamState};
 #[doc(hidden)]
 pub use schedule::scheduler::Windowing;
@@ -77,11 +83,17 @@ pub use settings::{Close, QueueSettings, WindowSettings};
 #[doc(hidden)]
 pub use settings::{KindSettings, Timeout, Wait};
 pub use split::{Replicate, Split};
+#[doc(hidden)]
 pub use trace::TraceContext;
-pub use weight::{Amount, Weight};
+#[doc(hidden)]
+pub use weight::Amount;
+pub use weight::Weight;
+pub use window::ClosedBy;
+#[doc(hidden)]
 pub use window::latency::{InFlightBatches, LatencyEstimate};
 pub use window::partitions::PartitionLimit;
-pub use window::{Caller, ClosedBy, Due, Held, Sealed, Window};
+#[doc(hidden)]
+pub use window::{Caller, Due, Held, Sealed, Window};
 
 #[cfg(test)]
 mod tests;

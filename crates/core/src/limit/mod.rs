@@ -4,10 +4,7 @@
 //! fewer calls are in flight than the limit, and a rule moves the limit by what it learns
 //! from the answers.
 //!
-//! `little.rs` is the default rule. `aimd.rs`, `vegas.rs`, `gradient2.rs` and `fixed.rs`
-//! are others that a policy may ask for; `limiter.rs` keeps the count, for each class of
-//! calls (`tiers.rs`, `class.rs`). All of these are pure, and
-//! `service.rs` and `permit.rs` drive them under a tower service.
+//! [`Little`] is the default rule, and [`Algorithm`] lists the others. Implement [`Rule`] for one of your own.
 
 mod adapter;
 mod aimd;
@@ -30,10 +27,13 @@ mod vegas;
 pub use bound_by::BoundBy;
 pub(crate) use class::BatchSize;
 pub(crate) use limiter::ClassIndex;
-pub use limiter::{Algorithm, LimitSettings, Limiter, Sent};
+pub use limiter::{Algorithm, LimitSettings};
+#[doc(hidden)]
+pub use limiter::{Limiter, Sent};
 pub use little::Little;
 #[doc(hidden)]
 pub use little::Mechanism;
+#[doc(hidden)]
 pub use permit::Permit;
 pub(crate) use permit::SharedLimiter;
 pub use rule::{HeldBack, Outcome, Patience, Rule, Sample};
