@@ -61,7 +61,10 @@ fn a_batch_that_hangs_holds_no_place_for_longer_than_batches_take() {
     assert_eq!((limiter.in_flight(), limiter.passes_at()), (3, None), "max");
     limiter.answered(now, hangs, Outcome::TimedOut);
     limiter.lost(second);
-    assert_eq!((limiter.in_flight(), limiter.class().counted()), (1, 1));
+    assert_eq!(
+        (limiter.in_flight(), limiter.class(FIRST).counted()),
+        (1, 1)
+    );
 }
 
 #[test]
@@ -398,7 +401,7 @@ fn a_paced_batch_waits_for_its_gap_unless_nothing_is_in_flight() {
 #[test]
 fn calls_that_cannot_merge_pass_a_limit_that_is_not_reported_at_its_bound() {
     let mut limiter = Limiter::new(LimitSettings::default());
-    limiter.class_mut().want.is_unmerged = true;
+    limiter.class_mut(FIRST).want.is_unmerged = true;
     let admitted = (0..1_000).filter(|_| limiter.try_admit()).count();
     assert_eq!((admitted, limiter.limit()), (256, 1));
 }
