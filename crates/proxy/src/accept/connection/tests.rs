@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_policy::{Guards, Policy, Routes};
+use ferry_policy::{Guards, Policy};
 use flate2::{Compression, write::GzEncoder};
 use futures_util::{future::join_all, poll};
 use http::StatusCode;

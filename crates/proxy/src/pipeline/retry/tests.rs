@@ -651,7 +651,7 @@ async fn however_many_methods_send_again_what_waits_has_one_bound() {
     let rules = vec![on_error(&[], Some((3, &[Code::Unavailable]))); METHODS];
     let layer = RetryLayer::new(rules, Duration::from_secs(10), counted());
     let (mut waiting, mut bytes) = (Vec::new(), 1 << 20);
-    for budget in &layer.0.budgets {
+    for Resends { budget, .. } in &layer.0.methods {
         let end = Instant::now() + Duration::from_secs(1);
         let turn = || Box::pin(budget.acquire("retry", bytes, end, || true));
         let mut under_way = Vec::new();
