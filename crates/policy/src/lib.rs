@@ -20,7 +20,6 @@ mod load;
 mod method;
 mod reload;
 mod resolve;
-mod routes;
 mod sections;
 mod services;
 #[cfg(test)]
@@ -42,8 +41,8 @@ pub use {
     describe::{KeyRow, key_rows, other_routes, summary, warnings},
     infer::{Inferred, has_no_side_effects, infer, infer_some},
     method::Descriptors,
+    resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},
-    routes::{Fallback, Merge, RouteSpec, Routes, Target},
     sections::{Defaults, Layout, Limited, Pooling, Role, UpstreamSpec, application_baggage},
     services::{Check, OnFailure, kserve},
     tiers::Tiers,

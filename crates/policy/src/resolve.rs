@@ -1,5 +1,7 @@
 //! Resolves a policy into the settings that the layers use. They read nothing else of `Extensions`.
 
+pub(crate) mod routes;
+
 use std::ops::Deref;
 
 use ferry_layers::{
@@ -8,10 +10,8 @@ use ferry_layers::{
 };
 use prost_reflect::MessageDescriptor;
 
-use crate::{
-    routes::{RouteSpec, Routes},
-    sections::{Defaults, Health, Limited, Method, Mode, Policy, Upstream, UpstreamSpec},
-};
+use self::routes::{RouteSpec, Routes};
+use crate::sections::{Defaults, Health, Limited, Method, Mode, Policy, Upstream, UpstreamSpec};
 
 /// A policy with the defaults of its version applied.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ const PURE: &[&str] = &[
     "crates/core/src/batch/",
     "crates/core/src/limit/",
     "crates/core/src/wire/",
-    "crates/policy/src/routes.rs",
+    "crates/policy/src/resolve/routes.rs",
     "crates/policy/src/sections/guards.rs",
     "crates/policy/src/yaml/fault.rs",
     "crates/policy/src/yaml/key.rs",

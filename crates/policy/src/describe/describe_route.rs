@@ -1,7 +1,7 @@
 //! A method's route in words.
 
 use crate::{
-    routes::{Fallback, Merge, RouteSpec, Target},
+    resolve::routes::{Fallback, Merge, RouteSpec, Target},
     sections::{Policy, Upstream},
     yaml::{show_duration, show_size},
 };

@@ -9,8 +9,7 @@ use ferry_base::command::{Expansion, Kind};
 use ferry_layers::wire::Plan;
 
 use self::robustmq::{METHODS, Values};
-use crate::Resolved;
-use crate::sections::{Layout, Method, Mode, Policy};
+use crate::sections::{Layout, Method, Mode, Policy, UpstreamSpec};
 
 const MILVUS_UPSERT: &str = "/milvus.proto.milvus.MilvusService/Upsert";
 
@@ -45,8 +44,10 @@ pub enum OnFailure {
 
 impl Check {
     /// The checks of `upstream.validate`, each with the path of its method.
-    pub(crate) fn of_policy(resolved: &Resolved<'_>) -> impl Iterator<Item = (&'static str, Self)> {
-        let policy = resolved.policy;
+    pub(crate) fn of_policy(
+        policy: &Policy,
+        upstream: &UpstreamSpec,
+    ) -> impl Iterator<Item = (&'static str, Self)> {
         let has = |mode| policy.methods.iter().any(|method| method.mode == mode);
         let only_observes = has(Mode::Observe) && !has(Mode::Enforce);
         METHODS.into_iter().filter_map(move |(path, values)| {
@@ -55,7 +56,7 @@ impl Check {
                 true => OnFailure::Count,
                 false => OnFailure::Refuse,
             };
-            let subject = Subject::Values(values, resolved.upstream.validate?);
+            let subject = Subject::Values(values, upstream.validate?);
             Some((
                 path,
                 Self {
@@ -134,8 +135,7 @@ pub(crate) fn warning(policy: &Policy) -> Option<String> {
 }
 
 /// The method that writes to two Raft groups in turn, if `policy` is for RobustMQ.
-pub(crate) fn stepwise_method(resolved: &Resolved<'_>) -> Option<&'static str> {
-    let policy = resolved.policy;
-    let is_robustmq = resolved.upstream.validate.is_some() && policy.leader_hint.is_some();
+pub(crate) fn stepwise_method(policy: &Policy, upstream: &UpstreamSpec) -> Option<&'static str> {
+    let is_robustmq = upstream.validate.is_some() && policy.leader_hint.is_some();
     is_robustmq.then_some("/meta.service.mqtt.MqttService/DeleteSession")
 }

@@ -185,10 +185,10 @@ impl Routes {
                 routes.edit(&method.target, |spec| spec.takes_batches = true);
             }
         }
-        for (path, check) in Check::of_policy(resolved) {
+        for (path, check) in Check::of_policy(policy, resolved.upstream) {
             routes.edit(path, |spec| spec.check = Some(check));
         }
-        if let Some(path) = stepwise_method(resolved) {
+        if let Some(path) = stepwise_method(policy, resolved.upstream) {
             routes.edit(path, |spec| spec.is_stepwise = true);
         }
         for limited in &extensions.limited {
