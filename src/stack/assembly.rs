@@ -22,7 +22,7 @@ use ferry_policy::{
 };
 use ferry_proxy::{
     accept::request::{DispatchMethod, Dispatcher, Observer},
-    call::{BarrierRule, Barriers, ByStatus},
+    call::{BarrierRule, Barriers, ByStatus, Call},
     forward::{Broadcast, Forward, Forwarder},
     health,
     pipeline::{
@@ -158,8 +158,13 @@ impl Assembly {
                 lane.limit.renew();
                 queue.iter().for_each(|queue| queue.forget_largest());
             }
+            let plans: Vec<_> = methods
+                .iter()
+                .map(|method| Arc::clone(&method.plan))
+                .collect();
             let mut batch = BatchLayer::new(Arc::clone(&rules))
-                .with_kinds(methods.iter().map(|method| method.kind));
+                .with_kinds(methods.iter().map(|method| method.kind))
+                .sorting_by(move |call: &Call| plans[call.method].sort_key(&call.piece));
             if let Some(queue) = &*queue {
                 batch = batch.beside(queue);
             }

@@ -9,6 +9,7 @@ mod models;
 mod outcomes;
 mod refusals;
 mod retreats;
+mod sorting;
 
 use std::{
     net::SocketAddr,

@@ -39,7 +39,7 @@ pub struct Entry<Req, P, E> {
 /// Clones share the requests, so a batch can be sent again without copying any of them.
 #[derive(Debug)]
 pub struct Batch<Req> {
-    /// The requests, oldest first; never empty.
+    /// The requests, oldest first unless a policy sorts them; never empty.
     pub requests: Arc<Vec<Req>>,
     /// The entries in it, by weight: one request may hold several.
     pub entries: u32,

@@ -178,7 +178,6 @@ where
     P: Send + 'static,
     E: Send + 'static,
 {
-    let patience = sealed.patience();
     let mut requests = Vec::with_capacity(sealed.entries.len());
     let mut replies = Vec::with_capacity(sealed.entries.len());
     let mut deadline = sealed.entries.first().and_then(|held| held.deadline);
@@ -196,7 +195,6 @@ where
         bytes: sealed.bytes,
         closed_by,
         deadline,
-        patience,
         callers: Callers::of(&replies),
         ..Batch::from(requests)
     };

@@ -7,7 +7,7 @@
 
 use std::{
     future::Future,
-    marker::PhantomData,
+    panic::RefUnwindSafe,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -25,7 +25,7 @@ use super::{
     reply::{self, Outcome, Receiver},
     wakeup::Arrival,
     weight::Scale,
-    worker::Worker,
+    worker::{SortKey, Worker},
 };
 use crate::clock::now;
 
@@ -63,7 +63,7 @@ pub struct BatchLayer<Req, C> {
     beside: Option<Arc<Queue>>,
     timeout_of: fn(Duration) -> Timeout,
     kinds: Vec<KindSettings>,
-    _request: PhantomData<fn(Req)>,
+    sort_key: Option<SortKey<Req>>,
 }
 
 impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
@@ -75,7 +75,7 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
             beside: None,
             timeout_of: Timeout::Always,
             kinds: Vec::new(),
-            _request: PhantomData,
+            sort_key: None,
         }
     }
 
@@ -116,6 +116,17 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
         self
     }
 
+    /// Sorts each batch whose requests have one entry each, and a `key`. Equal keys keep their order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sorting_by(
+        mut self,
+        key: impl Fn(&Req) -> Option<Vec<Vec<u8>>> + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        self.sort_key = Some(Arc::new(key));
+        self
+    }
+
     /// Gives each of the [kinds](Coalesce::kinds) its settings.
     #[doc(hidden)]
     #[must_use]
@@ -147,6 +158,7 @@ where
         let queue = Arc::new(queue);
         let mut worker = Worker::new(below, Arc::clone(&rules), Arc::clone(&queue), entries);
         worker.timeout_of = self.timeout_of;
+        worker.sort_key.clone_from(&self.sort_key);
         // This panics if there are no timers: now, and not in the worker once calls have to wait.
         drop(tokio::time::sleep(Duration::ZERO));
         tokio::spawn(worker.run());

@@ -8,7 +8,7 @@
 
 use std::{
     future::{Future, pending, poll_fn},
-    panic::{AssertUnwindSafe, catch_unwind},
+    panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind},
     pin::pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
@@ -47,6 +47,9 @@ type SubmittedOf<Req, C, S> = Submitted<
     <S as Service<Batch<Req>>>::Error,
 >;
 
+pub(super) type SortKey<Req> =
+    Arc<dyn Fn(&Req) -> Option<Vec<Vec<u8>>> + Send + Sync + RefUnwindSafe>;
+
 /// Entries taken from the channel in one go.
 const TAKEN_AT_ONCE: usize = 256;
 /// A timer that is this late shows that the process did not run.
@@ -79,6 +82,7 @@ where
     limiter: Option<Arc<SharedLimiter>>,
     /// What [`Coalesce::timeout`] means.
     pub(super) timeout_of: fn(Duration) -> Timeout,
+    pub(super) sort_key: Option<SortKey<Req>>,
     /// Whether the service below was asked for readiness and has not answered yet: we then
     /// hold a place in its line.
     awaits_permit: bool,
@@ -115,6 +119,7 @@ where
             report,
             limiter: None,
             timeout_of: Timeout::Always,
+            sort_key: None,
             awaits_permit: false,
             has_just_sent: false,
         }
@@ -342,7 +347,17 @@ where
             }
             Some(Timeout::Never) | None => None,
         };
+        let patience = sealed.patience();
+        if let (Some(key), [first, _, ..]) = (&self.sort_key, &sealed.entries[..])
+            && weights.is_empty()
+            && key(&first.entry.request).is_some()
+        {
+            sealed
+                .entries
+                .sort_by_cached_key(|held| key(&held.entry.request));
+        }
         let (mut batch, replies) = unzip(&mut sealed, closed_by);
+        batch.patience = patience;
         batch.deadline = earlier(batch.deadline, given_up);
         batch.backlog = departure.backlog;
         batch.refused = departure.refused;

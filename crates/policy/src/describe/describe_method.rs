@@ -60,6 +60,25 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         lists(text, &method.plan);
     }
     keys(text, &method.plan);
+    if let fields @ [_, ..] = &method.plan.rules().sort_by[..] {
+        let names: Vec<_> = fields
+            .iter()
+            .map(|field| {
+                if field.name.is_empty() {
+                    "their entries"
+                } else {
+                    &field.name
+                }
+            })
+            .collect();
+        text.push((
+            "sort",
+            format!(
+                "calls are sorted by {}, unless one has several entries",
+                names.join(", ")
+            ),
+        ));
+    }
     if !method.barrier.is_empty() {
         text.push(("waits for", waits_for(policy, method)));
     }

@@ -19,7 +19,7 @@ use self::{
     request::{
         barrier, call_id, columns,
         form::{self, Form},
-        lift,
+        lift, sort,
     },
 };
 use crate::{
@@ -275,6 +275,7 @@ fn plan(
     alone_if.extend(condition.filter(|condition| !alone_if.contains(condition)));
     let (mut reply, mut rules) = reply?;
     rules.entry_numbers = Place::root(form.batched.kind()).number_wire();
+    rules.sort_by = sort::fields(file, form, &rules, found)?;
     rules.entries_holder.clone_from(&form.holder);
     call_id::resolve(file, (method, form), (&mut reply, &mut rules), found)?;
     // A request that is an entry as a whole keeps its id.

@@ -108,6 +108,10 @@ pub(crate) static METHOD: Keys = Keys::new(&[
             "keep: two entries with the same key may share a batch. next_batch: the second one \
              waits for the next batch.",
         ),
+    key("sort", Flag).default("false").example("true").help(
+        "true: a batch has its calls in the order of their entry_key, or else of the key under reply.match, \
+         so that batches do not deadlock on row locks. One that holds a call with several entries is not sorted.",
+    ),
     key("barrier", Texts).example("[shop.Orders/Cancel]").help(
         "Methods of this policy whose earlier calls on the same entry_key a call waits for. \
          Unbatched calls bypass the barrier.",
@@ -263,6 +267,8 @@ pub(crate) struct MethodFile {
     pub(crate) lift: Option<LiftFile>,
     pub(crate) form: FormFile,
     pub(crate) entry_key: Vec<At<String>>,
+    /// Where the file has `sort: true`.
+    pub(crate) sort: Option<Position>,
     pub(crate) require: Vec<At<String>>,
     pub(crate) barrier: Vec<At<String>>,
     /// Whether a barrier needs its keys.
@@ -324,6 +330,7 @@ pub(super) fn read(
         require: method.texts("require", found).unwrap_or_default(),
         barrier: method.texts("barrier", found).unwrap_or_default(),
         ordered: false,
+        sort: method.flag("sort", found).then(|| method.place_of("sort")),
         kind,
         bounds,
         on_error,

@@ -16,8 +16,8 @@ use crate::{
 fn is_kept(key: &str) -> Option<bool> {
     match key {
         "selector" | "mode" | "batched_field" | "read" | "deduplicate" | "call_id"
-        | "on_duplicate_key" | "reply" | "on_error" | "cheap_entries" | "window" | "queue"
-        | "priority" | "max_field_bytes" => Some(true),
+        | "on_duplicate_key" | "sort" | "reply" | "on_error" | "cheap_entries" | "window"
+        | "queue" | "priority" | "max_field_bytes" => Some(true),
         "call"
         | "lone_call"
         | "columns"

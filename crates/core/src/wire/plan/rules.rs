@@ -18,6 +18,8 @@ pub struct Rules {
     pub more: Vec<Path>,
     /// Its other fields that the policy does not account for.
     pub unexplained: Vec<Path>,
+    /// The fields of an entry by which the calls of a batch are sorted, if they are.
+    pub sort_by: Vec<Path>,
     /// How parts are matched with entries.
     pub matching: Matching,
     /// The key of `matching` is a guess, which single calls have to confirm.

@@ -8,6 +8,7 @@ mod piece;
 pub(super) mod rows;
 mod scan;
 mod shard;
+mod sort;
 
 pub(super) use self::entries::{Entries, ID_BYTES};
 pub use self::{piece::*, shard::*};

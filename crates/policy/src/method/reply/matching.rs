@@ -37,15 +37,12 @@ pub(super) struct Sides<'a> {
 
 impl<'a> Sides<'a> {
     pub(super) fn of(file: &'a MethodFile, form: &'a Form, parts: &'a Parts) -> Self {
-        let element = Place::root(form.batched.kind());
-        let wrapped = form.wrap.as_ref().and_then(|wrap| wrap.field.as_ref());
-        let wrapped = wrapped.and_then(|(number, _)| element.message()?.get_field(*number));
         Self {
             file,
             form,
             parts,
-            entry: wrapped.map_or_else(|| element.clone(), |field| element.child(&field)),
-            element,
+            entry: form.entry_place(),
+            element: Place::root(form.batched.kind()),
         }
     }
 

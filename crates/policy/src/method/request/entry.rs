@@ -6,12 +6,22 @@ use prost_reflect::MessageDescriptor;
 
 use super::form::Form;
 use crate::{
-    method::descriptors::{Types, kind},
+    method::descriptors::{Place, Types, kind},
     sections::MethodFile,
     yaml::Found,
 };
 
 impl Form {
+    /// What a policy calls an entry: an element of the batch's list, or the caller's request within it.
+    pub(crate) fn entry_place(&self) -> Place {
+        let element = Place::root(self.batched.kind());
+        let wrapped = self.wrap.as_ref().and_then(|wrap| wrap.field.as_ref());
+        match wrapped.and_then(|(number, _)| element.message()?.get_field(*number)) {
+            Some(field) => element.child(&field),
+            None => element,
+        }
+    }
+
     /// The type of an entry that `lift` takes whole, if that is a message.
     pub(crate) fn whole(&self) -> Option<MessageDescriptor> {
         self.batched

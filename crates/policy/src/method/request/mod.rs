@@ -7,3 +7,4 @@ mod entry;
 pub(super) mod form;
 pub(super) mod lift;
 mod share;
+pub(super) mod sort;
