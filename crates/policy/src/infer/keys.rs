@@ -10,7 +10,7 @@ use super::{
 use crate::method::is_key_name;
 
 /// Keys that need no other beside them, the most reliable first.
-const SUFFICIENT: [&str; 5] = ["id", "key", "digest", "uuid", "name"];
+pub(super) const SUFFICIENT: [&str; 5] = ["id", "key", "digest", "uuid", "name"];
 const INDEXES: [&str; 5] = ["index", "idx", "position", "entry_index", "request_index"];
 
 /// A value for `reply.match`.

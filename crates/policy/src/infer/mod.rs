@@ -12,6 +12,7 @@ mod hazards;
 mod keys;
 mod names;
 mod replies;
+mod sorting;
 
 use std::{cmp::Reverse, path::Path};
 
@@ -196,8 +197,14 @@ fn first_accepted(
         draft
             .doubts
             .extend(hazards::hazards(single, batch, entries));
-        match load(&draft.yaml(&selector(single), "enforce", &[]), descriptors) {
-            Ok(loaded) => accepted.push(reviewed(draft, &loaded, single, batch)),
+        let checked =
+            |draft: &Draft| load(&draft.yaml(&selector(single), "enforce", &[]), descriptors);
+        match checked(&draft) {
+            Ok(loaded) => {
+                let sorted = sorting::sorted(&draft, loaded.plan.rules(), single, entries);
+                let sorted = sorted.filter(|sorted| checked(sorted).is_ok());
+                accepted.push(reviewed(sorted.unwrap_or(draft), &loaded, single, batch));
+            }
             // A key that does not fit is no reason yet: a later draft has none.
             Err(why) if why.starts_with("reply.match") => {}
             Err(why) => refusal = refusal.or(Some(why)),
@@ -248,8 +255,8 @@ fn reviewed(
         draft = draft.doubt(format!("a batch leaves the required {field} empty"));
     }
     if plan.wrap().is_none() && !plan.rules().read {
-        let note = "If the service rejects a batch because of one entry, all of its calls fail; see \
-                    on_error.bisect.";
+        let note = "If the service rejects a batch because of one entry, all of its calls fail. If it \
+                    then applies nothing, add: on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ABORTED]}";
         notes.push(note.into());
     }
     let keeps_apart =

@@ -212,7 +212,7 @@ fn warn(file: &MethodFile, rules: &mut Rules) {
         rules.warnings.push(format!(
             "if {} rejects a batch because of one call, all calls of that batch fail; for a read, \
              set read: true. For a write that then applies nothing, add: \
-             on_error: {{atomic: true, bisect: [INVALID_ARGUMENT]}}",
+             on_error: {{atomic: true, bisect: [INVALID_ARGUMENT, ABORTED]}}",
             call.value
         ));
     }
