@@ -107,7 +107,11 @@ fn batches(
         let retry = method.on_error.retry.as_ref();
         let is_idempotent =
             method.route.idempotent && retry.is_none_or(|retry| !retry.on.contains(&Code::Unknown));
-        RemoteMethod::new(batch_method(method), is_idempotent)
+        RemoteMethod::new(
+            batch_method(method),
+            is_idempotent,
+            resolved.upstream.compression,
+        )
     };
     RemoteBatches {
         client: client.clone(),

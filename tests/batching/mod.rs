@@ -4,6 +4,7 @@
 mod bad_input;
 mod barrier;
 mod cancellation;
+mod compression;
 mod evidence;
 mod fairness;
 mod merging;

@@ -43,7 +43,9 @@ pub use {
     method::Descriptors,
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},
-    sections::{Defaults, Layout, Limited, Pooling, Role, UpstreamSpec, application_baggage},
+    sections::{
+        Compression, Defaults, Layout, Limited, Pooling, Role, UpstreamSpec, application_baggage,
+    },
     services::{Check, OnFailure, kserve},
     tiers::Tiers,
     yaml::spelling::{address, endpoint, selector},

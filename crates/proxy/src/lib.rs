@@ -12,6 +12,7 @@ pub mod accept;
 pub mod breaker;
 pub mod call;
 pub mod clients;
+mod codec;
 mod connected;
 pub mod forward;
 pub mod health;

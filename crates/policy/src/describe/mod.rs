@@ -18,7 +18,7 @@ use ferry_layers::{batch::Timeout, limit::Algorithm};
 
 use crate::{
     Resolved,
-    sections::{Health, OtherMetadata, Policy, Upstream, guards, on_error, telemetry},
+    sections::{Compression, Health, OtherMetadata, Policy, Upstream, guards, on_error, telemetry},
     yaml::{show_duration, show_size},
 };
 pub use describe_method::plan;
@@ -192,6 +192,11 @@ fn upstream(resolved: &Resolved<'_>) -> String {
     .to_owned()
         + when(resolved.upstream.group_commit, "; it commits in groups");
     let http1 = when(resolved.upstream.http1, "; HTTP/1.1 is passed on");
+    let compression = match resolved.upstream.compression {
+        Compression::Callers => "; batches are compressed as their calls were",
+        Compression::Gzip => "; batches are compressed with gzip",
+        Compression::None => "",
+    };
     let time = match resolved.timeout {
         Timeout::Never => "as long as its callers wait".to_owned(),
         Timeout::Always(time) => format!("{} at most", show_duration(time)),
@@ -200,7 +205,7 @@ fn upstream(resolved: &Resolved<'_>) -> String {
             show_duration(time)
         ),
     };
-    format!("{target}{leader}; a batch may take {time}{twice}{waits}{http1}")
+    format!("{target}{leader}; a batch may take {time}{twice}{waits}{http1}{compression}")
 }
 
 fn limit(policy: &Policy) -> String {

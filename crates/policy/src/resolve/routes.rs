@@ -7,7 +7,8 @@ use ferry_layers::{batch::Timeout, wire::Plan};
 use crate::{
     resolve::Resolved,
     sections::{
-        Extensions, Health, Idempotent, Limited, MetadataRules, Method, Mode, Policy, Upstream,
+        Compression, Extensions, Health, Idempotent, Limited, MetadataRules, Method, Mode, Policy,
+        Upstream,
     },
     services::{Check, stepwise_method},
 };
@@ -37,6 +38,8 @@ pub struct RouteSpec {
     pub oversized: Fallback,
     /// Sending a call singly does all that a batch of one would.
     pub may_skip_window: bool,
+    /// Its batches are compressed as their calls were.
+    pub keeps_encoding: bool,
     /// A barrier orders its calls, so they pass the windows even while they do not merge.
     pub is_ordered: bool,
     /// An error that names another leader may follow a first write.
@@ -166,7 +169,11 @@ impl Routes {
                 spec.merge = merge;
                 spec.set_plan(&method.plan, method.max_message_bytes);
                 spec.is_ordered = is_ordered(policy, method);
-                spec.may_skip_window = !spec.is_ordered && may_skip_window(policy, method);
+                let compression = resolved.upstream.compression;
+                spec.keeps_encoding = compression == Compression::Callers;
+                spec.may_skip_window = !spec.is_ordered
+                    && compression != Compression::Gzip
+                    && may_skip_window(policy, method);
                 let is_bound =
                     spec.may_skip_window && matches!(resolved.timeout, Timeout::Always(_));
                 spec.timeout = is_bound.then_some(policy.batch_timeout);

@@ -8,7 +8,8 @@ use ferry_layers::batch::{KindSettings, Timeout};
 use prost_reflect::MessageDescriptor;
 
 use super::{
-    Defaults, Layout, Limited, Policy, Pooling, reflection::Reflection, upstream::UPSTREAM,
+    Compression, Defaults, Layout, Limited, Policy, Pooling, reflection::Reflection,
+    upstream::UPSTREAM,
 };
 use crate::yaml::units;
 
@@ -59,6 +60,8 @@ pub struct UpstreamSpec {
     pub retry_idempotent: bool,
     /// `upstream.group_commit`.
     pub group_commit: bool,
+    /// `upstream.compression`.
+    pub compression: Compression,
     /// `upstream.http1`.
     pub http1: bool,
     /// `upstream.proxy`, unless that is `environment` and the environment names none.

@@ -54,7 +54,7 @@ pub(crate) use secret::TOKEN_CHARS;
 pub use shed::ShedAnswer;
 pub use telemetry::Telemetry;
 pub use traces::{CollectorSettings, SecretHeader};
-pub use upstream::Upstream;
+pub use upstream::{Compression, Upstream};
 pub use validate::Layout;
 pub use version::Defaults;
 pub(crate) use {

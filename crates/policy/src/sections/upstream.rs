@@ -14,11 +14,30 @@ use ferry_layers::limit::LimitSettings;
 use regex::Regex;
 
 use super::{
-    Connections, Extensions, Layout, Listen,
+    Connections, Defaults, Extensions, Layout, Listen,
     client_tls::{self, ClientTlsFile},
     connections, embedded, limit, reflection,
 };
 use crate::yaml::{At, Found, Keys, Node, Section, Takes::*, Value, key, names};
+
+const COMPRESSIONS: [(&str, Compression); 3] = [
+    ("callers", Compression::Callers),
+    ("gzip", Compression::Gzip),
+    ("none", Compression::None),
+];
+
+/// How batches are compressed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Compression {
+    /// As their calls were.
+    Callers,
+    /// Always with gzip.
+    Gzip,
+    /// They are not.
+    #[default]
+    None,
+}
 
 pub(super) static UPSTREAM: Keys = Keys::new(&[
     key("embedded", Map(&embedded::EMBEDDED))
@@ -56,6 +75,13 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
         .help(
             "true: while the upstream cannot be reached, calls wait for a connection until their \
              deadline. false: they fail at once with UNAVAILABLE.",
+        ),
+    key("compression", OneOf(&names(&COMPRESSIONS)))
+        .unset("callers; in version 1, none")
+        .example("gzip")
+        .help(
+            "How batches are compressed. callers: as their calls were, with gzip or deflate; calls of \
+             different encodings then share no batch. A server that lacks the encoding gets plain batches.",
         ),
     key("http1", Flag)
         .default("false")
@@ -205,6 +231,7 @@ pub(super) fn read(
     extensions.upstream.proxy = connections::proxy(&upstream, found);
     extensions.reflection.headers = reflection::headers(&upstream, found);
     extensions.upstream.validate = upstream.chosen("validate", &Layout::ALL, found);
+    extensions.upstream.compression = compression(&upstream, extensions.defaults, found);
     let broadcast = upstream.texts("broadcast", found).unwrap_or_default();
     if !broadcast.is_empty() && upstream.node("embedded").is_some() {
         let what = "is for endpoints, not for embedded groups; leave it out";
@@ -252,6 +279,21 @@ pub(super) fn read(
         idempotent: upstream.texts("idempotent", found).unwrap_or_default(),
         broadcast,
     })
+}
+
+fn compression(upstream: &Section<'_>, defaults: Defaults, found: &mut Found) -> Compression {
+    let is_embedded = upstream.node("embedded").is_some();
+    match upstream.choice("compression", &COMPRESSIONS, found) {
+        Some(_) if is_embedded => {
+            let what = "is for endpoints, not for embedded groups; leave it out";
+            upstream
+                .fault("compression", what, found)
+                .unwrap_or_default()
+        }
+        Some(written) => written.value,
+        None if defaults.keeps_compression && !is_embedded => Compression::Callers,
+        None => Compression::None,
+    }
 }
 
 /// Checks where batches go; `None` if that is invalid.

@@ -25,6 +25,8 @@ pub struct Defaults {
     pub obeys_linger: bool,
     /// `upstream.connections`: busy clients get several to an address.
     pub spreads_connections: bool,
+    /// `upstream.compression`: it is `callers`.
+    pub keeps_compression: bool,
     /// `metadata`: more per-call headers keep no calls apart.
     pub knows_more_headers: bool,
 }
@@ -38,6 +40,7 @@ impl Defaults {
             reports_lost_as_unavailable: is_second,
             keeps_lone_calls: is_second,
             obeys_linger: is_second,
+            keeps_compression: is_second,
             spreads_connections: is_second,
             knows_more_headers: is_second,
         }
@@ -48,7 +51,7 @@ impl Defaults {
         (self != Self::of(NEWEST)).then_some(
             "1. Where keys are not set, version 2 would shed no call that has time left, invent no \
              deadline, report a lost connection as UNAVAILABLE, send lone calls unchanged, obey \
-             linger, spread connections and batch across more tracing headers",
+             linger, keep compression, spread connections and batch across more tracing headers",
         )
     }
 }

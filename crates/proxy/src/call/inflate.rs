@@ -10,8 +10,10 @@ use bytes::Bytes;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use http::HeaderMap;
 
+use crate::codec::Codec;
+
 /// The header in which a call says how its messages are compressed.
-const GRPC_ENCODING: &str = "grpc-encoding";
+pub(crate) const GRPC_ENCODING: &str = "grpc-encoding";
 
 /// How the messages of a call are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +61,14 @@ impl Encoding {
             Some(b"gzip") => Self::Gzip,
             Some(b"deflate") => Self::Deflate,
             _ => Self::Other,
+        }
+    }
+
+    pub(crate) const fn codec(self) -> Option<Codec> {
+        match self {
+            Self::Gzip => Some(Codec::Gzip),
+            Self::Deflate => Some(Codec::Deflate),
+            Self::Other => None,
         }
     }
 

@@ -33,6 +33,7 @@ use tower::util::BoxCloneSyncService;
 use self::codes::{Topic, is_too_large};
 use crate::{
     breaker::{Breaker, Scope},
+    codec::Codec,
     telemetry::{CallRecord, Unbatched},
 };
 pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
@@ -79,6 +80,10 @@ pub struct Call {
 impl Call {
     pub(crate) fn breaker(&self) -> Option<&Arc<Breaker>> {
         self.record.as_ref()?.common.breaker.as_ref()
+    }
+
+    pub(crate) fn codec(&self) -> Option<Codec> {
+        self.record.as_ref()?.codec
     }
 
     /// Whether it was in a conflict before, and so shares no batch.

@@ -14,6 +14,7 @@ use ferry_layers::{
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::{
+    compress::Compressor,
     received::{Received, Unread},
     relay::{self, DroppedKeys},
 };
@@ -97,6 +98,7 @@ impl<'a> Sending<'a> {
 pub(super) struct Delivery<'a> {
     pub(super) method: &'a BatchMethod,
     pub(super) batch: &'a Batch<Call>,
+    pub(super) compressor: &'a Compressor,
     pub(super) dropped: &'a DroppedKeys,
     pub(super) sending: Sending<'a>,
 }

@@ -9,6 +9,7 @@ use ferry_layers::{
     clock::now,
     wire::frame::{HEADER, framed},
 };
+use ferry_policy::Compression;
 use http::{
     HeaderValue, Request, Uri, header,
     uri::{Authority, PathAndQuery, Scheme},
@@ -19,6 +20,7 @@ use tonic::{Code, Status};
 use tower::{Layer as _, service_fn};
 
 use super::{
+    compress::{self, Compressor},
     deliver::{Delivery, Sending, reply_bound},
     model_config, probe,
     prune::Pruned,
@@ -36,6 +38,7 @@ use crate::{
         fingerprint, is_from_upstream, own_metadata,
         usual_time::UsualTime,
     },
+    codec::Codec,
     memory,
     telemetry::{OwnMetadata, TRACEPARENT},
     upstream::{
@@ -68,7 +71,7 @@ pub fn remote_upstream(
         tracker,
         methods: methods
             .into_iter()
-            .map(|method| RemoteMethod::new(method, false))
+            .map(|method| RemoteMethod::new(method, false, Compression::None))
             .collect(),
         timeout: timeout.into(),
         dropped: DroppedKeys::default(),
@@ -96,15 +99,17 @@ pub struct RemoteMethod {
     method: BatchMethod,
     is_idempotent: bool,
     usual: UsualTime,
+    compressor: Compressor,
 }
 
 impl RemoteMethod {
     /// If it `is_idempotent`, a lost connection gives its batches UNAVAILABLE, as it does a forwarded call.
-    pub fn new(method: BatchMethod, is_idempotent: bool) -> Arc<Self> {
+    pub fn new(method: BatchMethod, is_idempotent: bool, compression: Compression) -> Arc<Self> {
         Arc::new(Self {
             method,
             is_idempotent,
             usual: UsualTime::default(),
+            compressor: Compressor::new(compression),
         })
     }
 }
@@ -162,7 +167,9 @@ impl RemoteBatches {
     }
 
     async fn send(&self, batch: &Batch<Call>, sending: Sending<'_>) -> Result<BatchReply, Status> {
-        let method = &self.methods[batch.requests[0].method].method;
+        let RemoteMethod {
+            method, compressor, ..
+        } = &*self.methods[batch.requests[0].method];
         // The upstream is told when the last caller stops waiting; whether it can
         // stop working then is its own business.
         let begun = Instant::now();
@@ -175,6 +182,7 @@ impl RemoteBatches {
         let all = Delivery {
             method,
             batch,
+            compressor,
             dropped: &self.dropped,
             sending,
         };
@@ -257,13 +265,28 @@ fn unless_expired(status: Status, deadline: Instant) -> Status {
     }
 }
 
-/// Sends a batch without the calls whose callers have left since it was sealed, also if
-/// they left while it waited for a connection or to be sent again.
+/// Sends a batch, and once more uncompressed if the upstream lacks its encoding.
 async fn send(
     client: &RemoteClient,
     all: Delivery<'_>,
     deadline: Option<Instant>,
 ) -> Result<BatchReply, Status> {
+    let mut codec = all.compressor.codec_for(&all.batch.requests[0]);
+    loop {
+        if let Some(reply) = send_once(client, all, codec.take(), deadline).await? {
+            return Ok(reply);
+        }
+    }
+}
+
+/// Sends a batch without the calls whose callers have left since it was sealed, also if
+/// they left while it waited for a connection or to be sent again. `None` if `codec` is refused.
+async fn send_once(
+    client: &RemoteClient,
+    all: Delivery<'_>,
+    codec: Option<Codec>,
+    deadline: Option<Instant>,
+) -> Result<Option<BatchReply>, Status> {
     let Delivery { method, batch, .. } = all;
     let is_late = memory::room_for_replies(batch.requests.len()).await?;
     let mut pruned = None;
@@ -271,15 +294,27 @@ async fn send(
         if waited || is_late || batch.handed_over.at().is_some() || batch.handed_over.has_ghosts() {
             pruned = Pruned::of(batch)?;
             if let Some(pruned) = &pruned {
-                *body = RequestBody::whole(merged(method, &pruned.calls));
+                *body = RequestBody::whole(compress::compress_now(
+                    codec,
+                    merged(method, &pruned.calls),
+                ));
             }
         }
         batch.handed_over.on(now());
         Ok(())
     };
-    let mut request = request(method, batch, all.sending.unchanged);
+    let (path, mut body) = match all.sending.unchanged {
+        Some(path) => (path, framed(batch.requests[0].piece.message())),
+        None => (&*method.path, merged(method, batch)),
+    };
+    let mut request = head(path, batch);
     // A server may quote the call's id in its error, so a probe needs the same.
     let probe_headers = all.is_converted().then(|| request.headers().clone());
+    if let Some(codec) = codec {
+        compress::add_headers(codec, request.headers_mut());
+        // Boxed: every batch pays for the size of its future.
+        body = Box::pin(all.compressor.compress(codec, &body)).await;
+    }
     if deadline.is_some() {
         // A placeholder: the client writes the time that remains each time it sends the call.
         let placeholder = HeaderValue::from_static("0u");
@@ -294,7 +329,12 @@ async fn send(
     {
         request.extensions_mut().insert(caller);
     }
-    let sent = client.send_as(request, deadline, before_send, |_| false);
+    let sent = client.send_as(
+        request.map(|()| Full::new(body)),
+        deadline,
+        before_send,
+        |_| false,
+    );
     let mut response = sent.await?;
     let sent = pruned.as_ref().map_or(batch, |pruned| &pruned.calls);
     let (bound, stream) = (
@@ -306,6 +346,13 @@ async fn send(
             .filter(|_| all.sending.unchanged.is_none()),
     );
     let reply = received::read(&mut response, bound, stream).await;
+    if let (Some(codec), Ok(reply)) = (codec, &reply) {
+        let (origin, head) = (response.body().origin.clone(), || head(path, batch));
+        if Box::pin(compress::is_refused(codec, reply, &origin, head, deadline)).await {
+            all.compressor.on_refused(codec, path);
+            return Ok(None);
+        }
+    }
     if all.is_converted() && reply.as_ref().is_ok_and(|reply| reply.failure.is_none()) {
         response.body().origin.on_served(&method.path);
     }
@@ -316,7 +363,7 @@ async fn send(
                 && all.is_converted() =>
         {
             let origin = response.into_body().origin.clone();
-            let mut request = self::request(method, batch, None);
+            let mut request = head(path, batch);
             *request.headers_mut() = probe_headers.unwrap_or_default();
             // Boxed: few batches are probed, and every batch pays for the size of its future.
             return Err(Box::pin(probe::examined(all, status, origin, request, deadline)).await);
@@ -326,10 +373,10 @@ async fn send(
     // Its end wakes the connection's task.
     batch.handed_over.keep(response);
     let reply = reply?;
-    Ok(match &pruned {
+    Ok(Some(match &pruned {
         None => reply,
         Some(pruned) => pruned.expand_reply(batch, reply),
-    })
+    }))
 }
 
 /// Asks the endpoint that is thought to lead, then whichever one its answer names.
@@ -377,16 +424,9 @@ fn merged(method: &BatchMethod, batch: &Batch<Call>) -> Bytes {
     framed.freeze()
 }
 
-fn request(
-    method: &BatchMethod,
-    batch: &Batch<Call>,
-    unchanged: Option<&str>,
-) -> Request<Full<Bytes>> {
-    let (path, body) = match unchanged {
-        Some(path) => (path, framed(batch.requests[0].piece.message())),
-        None => (&*method.path, merged(method, batch)),
-    };
-    let mut request = Request::new(Full::new(body));
+/// The head of the call of `batch` to the method with this `path`.
+fn head(path: &str, batch: &Batch<Call>) -> Request<()> {
+    let mut request = Request::new(());
     *request.method_mut() = http::Method::POST;
     *request.version_mut() = http::Version::HTTP_2;
     *request.uri_mut() = addressed(path, batch.requests[0].authority.as_ref());

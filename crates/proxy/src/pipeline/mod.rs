@@ -3,6 +3,7 @@
 mod audit;
 mod barrier;
 mod cancel;
+mod compress;
 mod deliver;
 mod direct;
 mod grpc;

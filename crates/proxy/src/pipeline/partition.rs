@@ -22,6 +22,7 @@ use http::uri::Authority;
 
 use crate::{
     call::{Call, Identity},
+    codec::Codec,
     telemetry::MethodMetrics,
 };
 
@@ -34,6 +35,7 @@ pub struct Partition {
     /// The canonical bytes of the caller's identity, if it has one.
     identity: Option<Bytes>,
     flow: u8,
+    codec: Option<Codec>,
     /// The host that its calls are addressed to, where the upstream is told.
     host: Option<Host>,
     /// The message's top-level fields other than its entries. `None` if there are none, since
@@ -60,8 +62,13 @@ impl Partition {
             flow: identity.map_or(0, Identity::flow),
             host: host.map(Host),
             other: (!other.is_empty()).then_some(other),
+            codec: None,
             overflow: false,
         }
+    }
+
+    pub(crate) fn with_codec(self, codec: Option<Codec>) -> Self {
+        Self { codec, ..self }
     }
 
     /// The index of its method.
@@ -120,6 +127,7 @@ impl Coalesce<Call> for CallRules {
         let (identity, host) = (call.identity.as_deref(), call.authority.clone());
         Partition {
             overflow: call.is_retry(),
+            codec: call.codec(),
             ..Partition::of(call.method, call.group, identity, host, other)
         }
     }
@@ -209,6 +217,7 @@ impl Coalesce<Call> for CallRules {
                 flow: partition.flow,
                 host: None,
                 other: None,
+                codec: None,
                 overflow: true,
             },
         })

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use ferry_layers::wire::frame::framed;
 use http::Request;
-use http_body_util::Full;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -33,20 +32,10 @@ pub(super) async fn examined(
     delivery: Delivery<'_>,
     status: Status,
     origin: Origin,
-    request: Request<Full<Bytes>>,
+    request: Request<()>,
     deadline: Option<Instant>,
 ) -> Status {
-    let refusal = async {
-        let mut response = origin.clone().send(request.map(|_| framed(&[]))).await?;
-        match received::read(&mut response, 0, None).await {
-            Ok(received) => received.failure,
-            Err(Unread::Refused(status)) => Some(status),
-            Err(Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_)) => None,
-        }
-    };
-    let latest = Instant::now() + PROBE_TIMEOUT;
-    let end = deadline.map_or(latest, |deadline| deadline.min(latest));
-    let Ok(Some(refusal)) = timeout_at(end, refusal).await else {
+    let Some(refusal) = refusal_of(&origin, request.map(|()| framed(&[])), deadline).await else {
         return status;
     };
     let is_same = refusal.code() == status.code() && refusal.message() == status.message();
@@ -63,4 +52,23 @@ pub(super) async fn examined(
         }
     }
     status
+}
+
+/// The error with which `origin` answers `request`, if it does so in time.
+pub(super) async fn refusal_of(
+    origin: &Origin,
+    request: Request<Bytes>,
+    deadline: Option<Instant>,
+) -> Option<Status> {
+    let refusal = async {
+        let mut response = origin.clone().send(request).await?;
+        match received::read(&mut response, 0, None).await {
+            Ok(received) => received.failure,
+            Err(Unread::Refused(status)) => Some(status),
+            Err(Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_)) => None,
+        }
+    };
+    let latest = Instant::now() + PROBE_TIMEOUT;
+    let end = deadline.map_or(latest, |deadline| deadline.min(latest));
+    timeout_at(end, refusal).await.ok()?
 }

@@ -16,6 +16,7 @@ use tonic::Status;
 use super::decide::Reason;
 use crate::{
     call::{Identity, timeout},
+    codec::Codec,
     http2::escaped_authority,
     telemetry::{self, EXPLAIN, OwnMetadata, TRACEPARENT},
 };
@@ -95,6 +96,8 @@ pub(crate) struct Caller {
     /// It has a span that is not recorded.
     pub(crate) is_unrecorded: bool,
     pub(crate) own: OwnMetadata,
+    /// How its message was compressed, if its batch is to keep that.
+    pub(crate) codec: Option<Codec>,
 }
 
 /// Reads the metadata in one pass.
@@ -149,6 +152,7 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
         trace,
         is_unrecorded,
         own,
+        codec: None,
     })
 }
 

@@ -115,7 +115,10 @@ pub(crate) fn inspect(
         }
         Ok(Scan::Merge(piece)) => match caller::caller(rules, head) {
             Err(AloneKey(key)) => (Reason::Metadata, piece.form(), piece.entries(), Some(key)),
-            Ok(caller) => {
+            Ok(mut caller) => {
+                if route.keeps_encoding && frame::is_compressed(body) {
+                    caller.codec = Encoding::of(&head.headers).codec();
+                }
                 let breaker = breakers.map(|it| it.of(&piece));
                 let (entries, call) = (piece.entries(), Some((piece, caller)));
                 return (

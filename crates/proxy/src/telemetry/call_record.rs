@@ -21,6 +21,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::IdShape;
 use crate::{
     breaker::Breaker,
+    codec::Codec,
     connected::Connected,
     memory::shared::{Last, address, shared},
 };
@@ -154,6 +155,8 @@ pub struct CallRecord {
     pub(crate) common: Arc<Common>,
     /// Whose upstream connection the call takes if it shares no batch.
     pub(crate) client: Option<Arc<Connected>>,
+    /// How its message was compressed, if its batch is to keep that.
+    pub(crate) codec: Option<Codec>,
     unbatched: OnceLock<Unbatched>,
     metadata: OnceLock<Arc<ReplyMetadata>>,
 }
@@ -200,6 +203,7 @@ impl CallRecord {
             asked: None,
             common,
             client: None,
+            codec: None,
             unbatched: OnceLock::new(),
             metadata: OnceLock::new(),
         }
@@ -209,12 +213,18 @@ impl CallRecord {
     pub(crate) fn of_copy(&self) -> Self {
         Self {
             client: self.client.clone(),
+            codec: self.codec,
             ..Self::of(Arc::clone(&self.common))
         }
     }
 
     pub(crate) fn with_client(mut self, client: &Arc<Connected>) -> Self {
         self.client = Some(Arc::clone(client));
+        self
+    }
+
+    pub(crate) const fn with_codec(mut self, codec: Option<Codec>) -> Self {
+        self.codec = codec;
         self
     }
 

@@ -334,6 +334,7 @@ impl<S: Submit> Dispatcher<S> {
             caller.wants_explain,
             caller.trace,
             CallRecord::unasked(caller.own, inspected.breaker, is_retry)
+                .with_codec(caller.codec)
                 .with_client(&call.body.from().connected),
             access.as_deref(),
         );

@@ -197,7 +197,8 @@ impl Observer {
             caller.identity.as_deref(),
             caller.authority,
             other,
-        );
+        )
+        .with_codec(caller.codec);
         let call = ShadowCall {
             weight,
             deadline,

@@ -29,6 +29,7 @@ where
     B: Body<Data = Bytes, Error: Into<tower::BoxError>> + Unpin,
 {
     let delivery = Delivery {
+        compressor: &Compressor::default(),
         sending: Sending::default(),
         method: &BatchMethod {
             path: "/s.S/Set".into(),
