@@ -114,7 +114,7 @@ test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-s
 	$(ISOLATED) MILVUS_SERVER="$(REAL)-milvus-server/bin/milvus-server" \
 	  $(call real-test,milvus) tests/real/test_milvus_server.py
 	$(call real-test,milvus) tests/real/test_milvus.py
-	$(call real-test,kserve) tests/real/test_kserve.py tests/real/test_otlp.py
+	$(call real-test,kserve) tests/real/test_kserve.py
 	$(ISOLATED) TRITON_VENV="$(REAL)-triton" $(call real-test,kserve) tests/real/test_triton.py
 	$(call real-test,recipes) tests/real/test_recipes.py
 	$(call real-test,qdrant) tests/real/test_recipes.py -k qdrant
@@ -321,10 +321,11 @@ test-full: setup-test $(VENV)/.test $(NODE)/.done
 	scripts/dev test --locked --workspace --doc
 
 .PHONY: test-real-quick
-test-real-quick: debug-binary $(REAL)-buildgrid/.done $(REAL)-etcd/.done
+test-real-quick: debug-binary setup-working $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
 	$(call real-test,buildgrid) tests/real/test_buildgrid.py & failed=0; \
 	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_helm.py || failed=1; \
 	  wait $$! && exit $$failed
+	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py
 
 # With the tests' features, so that nothing is compiled twice.
 .PHONY: debug-binary

@@ -58,14 +58,14 @@ SCENARIOS = {
     "upsert": Scenario(
         "PostgreSQL upserts, row by row",
         callers=200,
-        sql_flags=("-write=upsert-each", "-sorted"),
+        sql_flags=("-write=upsert-each",),
         rows=2_000,
     ),
     "model": Scenario("Python model", callers=16),
     "fleet": Scenario(
         "PostgreSQL upserts, 6 sidecars",
         callers=240,
-        sql_flags=("-write=upsert", "-sorted"),
+        sql_flags=("-write=upsert",),
         rows=100_000,
         sidecars=6,
     ),

@@ -9,7 +9,6 @@ import (
 	"flag"
 	"log"
 	"net"
-	"sort"
 
 	"github.com/lib/pq"
 	"google.golang.org/grpc"
@@ -85,17 +84,11 @@ func upsertEach(ctx context.Context, db *sql.DB, items []*Item) error {
 }
 
 type service struct {
-	db     *sql.DB
-	write  writer
-	sorted bool
+	db    *sql.DB
+	write writer
 }
 
 func (s *service) put(ctx context.Context, items []*Item) error {
-	if s.sorted {
-		// The reply keeps the request's order.
-		items = append([]*Item{}, items...)
-		sort.SliceStable(items, func(a, b int) bool { return items[a].Id < items[b].Id })
-	}
 	err := s.write(ctx, s.db, items)
 	var rejected *pq.Error
 	switch {
@@ -130,7 +123,6 @@ func main() {
 	listen := flag.String("listen", "", "HOST:PORT")
 	database := flag.String("database", "", "PostgreSQL's URL")
 	write := flag.String("write", "insert", "insert or upsert in one statement, or upsert-each with one for each row")
-	sorted := flag.Bool("sorted", false, "lock rows in the order of their ids, which rules out deadlocks")
 	flag.Parse()
 	if *listen == "" || *database == "" || writers[*write] == nil {
 		flag.Usage()
@@ -154,6 +146,6 @@ func main() {
 			{MethodName: "PutItem", Handler: putItem},
 			{MethodName: "BatchPutItems", Handler: batchPutItems},
 		},
-	}, &service{db: db, write: writers[*write], sorted: *sorted})
+	}, &service{db: db, write: writers[*write]})
 	log.Fatal(server.Serve(listener))
 }

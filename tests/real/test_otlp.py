@@ -2,6 +2,10 @@
 
 import collections
 import contextlib
+import select
+import socket
+import socketserver
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -114,3 +118,57 @@ def test_every_export_arrives_once_under_its_tenant(service, lingers, rng, tmp_p
         with harness.Pair(None, None, ferry, lingers).batching(service, CALLS):
             assert export(ferry.address) == [("OK", "SUCCESS")] * CALLS
     assert collections.Counter(got) == collections.Counter(wanted)
+
+
+@contextlib.contextmanager
+def counting_link(address):
+    """A TCP relay to `address`, and the sizes of what it has passed in that direction."""
+    sizes = []
+
+    def relay(near, *_):
+        with socket.create_connection(address.split(":")) as far, contextlib.suppress(OSError):
+            while True:
+                source = select.select([near, far], [], [])[0][0]
+                if not (data := source.recv(1 << 16)):
+                    return
+                if source is near:
+                    sizes.append(len(data))
+                (far if source is near else near).sendall(data)
+
+    with socketserver.ThreadingTCPServer((harness.HOST, 0), relay) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"{harness.HOST}:{server.server_address[1]}", sizes
+        finally:
+            server.shutdown()
+
+
+def test_compressed_exports_take_no_more_bytes_than_directly(rng, tmp_path):
+    def line():
+        return f"level=info service=checkout route=/orders/{rng.randrange(10**6)} status=200"
+
+    calls = [logs("\n".join(line() for _ in range(100))) for _ in range(CALLS)]
+
+    def export(address):
+        exporter = OTLPLogExporter(
+            address,
+            insecure=True,
+            headers={"x-scope-orgid": "a"},
+            compression=grpc.Compression.Gzip,
+            timeout=harness.TIMEOUT_SECONDS,
+        )
+        outcomes = harness.together(lambda records: exporter.export(records).name, calls)
+        assert outcomes == [("OK", "SUCCESS")] * CALLS
+
+    policy = harness.lingering(harness.shipped("otlp"), tmp_path)
+    with (
+        collector() as (address, _),
+        counting_link(address) as (direct, direct_bytes),
+        counting_link(address) as (behind, batched_bytes),
+        harness.Ferry(tmp_path, policy, behind) as ferry,
+    ):
+        export(direct)
+        with harness.Pair(None, None, ferry, lingers=True).batching("LogsService", CALLS):
+            export(ferry.address)
+    assert sum(batched_bytes) <= sum(direct_bytes)

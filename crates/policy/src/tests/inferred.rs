@@ -346,3 +346,36 @@ fn errors_within_an_envelope_are_named_or_doubted() {
     let keys = first(twins, types).unwrap();
     assert!(keys.starts_with("mode: observe"), "{keys}");
 }
+
+#[test]
+fn keyed_writes_are_sorted_unless_their_order_may_matter() {
+    let types = "message Event { string id = 1; } message Events { repeated Event events = 1; }";
+    for (methods, is_sorted) in [
+        (
+            "rpc UpdateUser(User) returns (User); rpc UpdateUsers(Users) returns (Users);",
+            true,
+        ),
+        (
+            "rpc PutUser(User) returns (None); rpc PutUsers(Users) returns (None);",
+            true,
+        ),
+        (
+            "rpc GetUser(Id) returns (User); rpc GetUsers(Ids) returns (Users);",
+            false,
+        ),
+        (
+            "rpc Put(Event) returns (None); rpc PutAll(Events) returns (None);",
+            false,
+        ),
+        (
+            "rpc Append(User) returns (None); rpc AppendAll(Users) returns (None);",
+            false,
+        ),
+    ] {
+        assert_eq!(
+            first(methods, types).unwrap().contains("sort: true"),
+            is_sorted,
+            "{methods}"
+        );
+    }
+}
