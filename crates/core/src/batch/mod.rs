@@ -75,9 +75,9 @@ pub use model::standalone::{Cut, Flight, Standalone, Step};
 #[doc(hidden)]
 pub use schedule::merging::{NotMerging, Reasons};
 #[doc(hidden)]
-pub use schedule::pace::{Pace, UpstreamState};
-#[doc(hidden)]
 pub use schedule::scheduler::Windowing;
+#[doc(hidden)]
+pub use schedule::throughput::{Pace, UpstreamState};
 pub use service::{Answer, BatchLayer, Batcher};
 pub use settings::{Close, QueueSettings, WindowSettings};
 #[doc(hidden)]

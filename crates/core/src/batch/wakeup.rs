@@ -93,7 +93,7 @@ pub(crate) struct Wakeup {
     notify: Notify,
 }
 
-/// The worker takes so many entries even while it waits for a permit. They need half as much memory
+/// The worker takes this number of entries even while it waits for a permit. They need half as much memory
 /// again in the channel as in their window.
 const MOST_UNSEEN: u64 = 2_048;
 /// `wake_at` while a full window waits for a permit.

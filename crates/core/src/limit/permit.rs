@@ -27,7 +27,7 @@ const ASKS_AGAIN: Duration = Duration::from_secs(1);
 /// Whoever is first is woken when a permit is free, and takes it at once. If it has not for this
 /// long, it has been given up.
 const TAKES_AT_ONCE: Duration = Duration::from_millis(10);
-/// So many at most lose their place with it. Each of them is woken, and while thousands ask again
+/// The most that lose their place with it. Each of them is woken, and while thousands ask again
 /// whoever is first then seems to have been given up, too, and so on for ever.
 const GIVEN_UP_AT_ONCE: usize = 100;
 

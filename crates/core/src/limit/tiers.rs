@@ -23,7 +23,7 @@ const ALIKE: f64 = 1.5;
 /// Its very first reply is enough if the last two of the others were slower by this factor: each further
 /// one would wait behind them.
 const FAR_APART: u32 = 6;
-/// A partition is judged after so many replies. The number doubles each time it moves back, up to the
+/// A partition is judged after the first number of replies. It doubles each time it moves back, up to the
 /// second, so that a partition near the threshold seldom moves.
 const REPLIES: u32 = 4;
 const MAX_REPLIES: u32 = 256;

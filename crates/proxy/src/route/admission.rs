@@ -89,7 +89,7 @@ impl Ticket {
     }
 }
 
-/// A call as the limit sees it: its entries, its deadline and its kind.
+/// A call as the limit sees it: its entries, its deadline and its partition.
 struct Lone(u32, Option<Instant>, PartitionId);
 
 impl Admission {
@@ -169,16 +169,16 @@ impl Admission {
     ) -> Option<Turn> {
         let (identity, host) = (caller.identity.as_deref(), caller.authority.clone());
         let partition = Partition::of(method, 0, identity, host, piece.partition().clone());
-        let kind = self.queue.partition_id(method, &partition);
-        self.take_free(&Lone(piece.entries(), deadline, kind), &self.queue, method)
+        let id = self.queue.partition_id(method, &partition);
+        self.take_free(&Lone(piece.entries(), deadline, id), &self.queue, method)
     }
 
     /// The same for a call of a limited method.
     pub(super) fn take_for(&self, ticket: &Ticket) -> Option<Turn> {
         let partition = self.methods.partition(ticket);
-        let kind = self.tickets.queue().partition_id(ticket.method, &partition);
+        let id = self.tickets.queue().partition_id(ticket.method, &partition);
         self.take_free(
-            &Lone(1, ticket.deadline, kind),
+            &Lone(1, ticket.deadline, id),
             self.tickets.queue(),
             ticket.method,
         )

@@ -13,7 +13,7 @@ use crate::batch::{
 /// it seems as if the callers wanted no more. PURE.
 #[derive(Debug, Default)]
 pub struct Refusals {
-    /// So many more batches leave while one is in flight that left when callers were.
+    /// The number of further batches that leave while one is in flight that left when callers were.
     batches: u32,
 }
 

@@ -4,7 +4,7 @@ mod discipline;
 pub(super) mod lateness;
 mod lingering;
 pub(super) mod merging;
-pub(super) mod pace;
 mod paced;
 pub(super) mod scheduler;
+pub(super) mod throughput;
 pub(super) mod turns;

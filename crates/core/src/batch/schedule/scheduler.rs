@@ -24,7 +24,7 @@ use crate::batch::{
     schedule::discipline::Discipline,
     schedule::lateness::Lateness,
     schedule::merging::{Merging, NotMerging, Reasons},
-    schedule::pace::{Pace, UpstreamState},
+    schedule::throughput::{Pace, UpstreamState},
     weight::Scale,
     window::bounds::{Constraints, Scouting},
     window::largest::Verdicts,

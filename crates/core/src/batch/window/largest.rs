@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 const FIRST_HOLD: Duration = Duration::from_secs(2);
 const MAX_HOLD: Duration = Duration::from_secs(64);
 const BACKOFF: u32 = 4;
-/// A probe is larger than the batch before by one part in so many.
+/// A probe is larger than the batch before by its size divided by this.
 const GROWTH: u64 = 4;
-/// A size that the upstream has taken before is suspected after so many refusals in a row.
+/// A size that the upstream has taken before is suspected after this number of refusals in a row.
 const STRIKES: u32 = 3;
 
 /// Entries and bytes.

@@ -6,11 +6,11 @@
 
 use std::time::{Duration, Instant};
 
-/// Overload lasts if, for so many waits in a row, at least one call is shed for so many that are served.
+/// Overload lasts if, for this number of waits in a row, a call is shed for every `SERVED_PER_SHED` that are served.
 /// A closed loop sheds that many only while it recovers from a stall.
 const PERIODS: u32 = 2;
 const SERVED_PER_SHED: usize = 2;
-/// LIFO lasts so many times as long as FIFO did before it, but no longer than so many of the waits
+/// LIFO lasts a multiple of the time that FIFO did before it, up to a multiple of the wait
 /// after which calls are shed.
 const TIMES_FIFO: u32 = 4;
 const MAX_WAITS: u32 = 12;
@@ -36,7 +36,7 @@ pub(crate) struct Overload {
 }
 
 impl Overload {
-    /// So many `calls` are shed after this `wait`.
+    /// This number of `calls` is shed after this `wait`.
     pub(crate) fn shed(&mut self, now: Instant, wait: Duration, calls: usize) {
         if self.fifo_from.is_some_and(|from| now < from) {
             return;

@@ -8,7 +8,7 @@
 
 use std::collections::HashSet;
 
-/// The memory of so many keys is kept.
+/// The number of keys whose memory is kept.
 const KEPT: usize = 4_096;
 
 /// The keys of the batch that is being sealed.

@@ -9,9 +9,9 @@ const ASSUMED: f64 = 3.0;
 const ASSUMED_OF_LEAST: f64 = 4.0;
 
 #[derive(Debug, Default)]
-pub(super) struct Timeout(Option<[f64; 3]>);
+pub(super) struct UsualTimeout(Option<[f64; 3]>);
 
-impl Timeout {
+impl UsualTimeout {
     pub(super) fn learn(&mut self, sample: &Sample, least: Option<f64>) {
         let newest = match sample.patience {
             Some(patience) => patience.length().as_secs_f64(),
