@@ -143,9 +143,12 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         now: Instant,
     ) -> Self {
         // Its callers never leave, so only `LONGEST_WAIT` ends a wait, and a priority could starve a kind.
-        let modelled = kinds
-            .iter()
-            .map(|kind| KindSettings::new(Wait::Default, kind.cheap_entries));
+        let modelled = kinds.iter().map(|kind| KindSettings {
+            wait: Wait::Default,
+            timeout: None,
+            priority: 0,
+            ..*kind
+        });
         Self {
             rules: Rules {
                 own: rules,
