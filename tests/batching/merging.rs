@@ -383,7 +383,12 @@ fn gzipped(body: &[u8]) -> Bytes {
 #[tokio::test]
 async fn compressed_calls_and_plain_ones_share_a_batch() {
     let upstream = Upstream::holding().await;
-    let served = Served::before(upstream.address).await;
+    let served = Served::before_with(
+        upstream.address,
+        "  batch_timeout:",
+        "  compression: none\n  batch_timeout:",
+    )
+    .await;
     let line = served.line().await;
     let gzip = || {
         with(
