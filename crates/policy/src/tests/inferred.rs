@@ -66,14 +66,14 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
         (
             "rpc UpdateUser(OneUser) returns (OneUser); rpc UpdateUsers(Users) returns (Users);",
             "",
-            "lift: {fields: {user: users}} unbatchable_if: [{field: user.id, is: empty}] reply: \
+            "lift: {fields: {user: users}} unbatchable_if: [{field: user.id, is: empty}] sort: true reply: \
              subresponse_field: users match: {key: {id: id}, inferred: true} wrap: user",
         ),
         (
             // The service may choose the id, so the loader's check by position stays.
             "rpc AddUser(User) returns (User); rpc AddManyUsers(Users) returns (Users);",
             "",
-            "batched_field: users reply: subresponse_field: users",
+            "batched_field: users entry_key: [id] sort: true reply: subresponse_field: users",
         ),
         (
             "rpc Place(User) returns (Receipt); rpc PlaceAll(Users) returns (Receipts);",
