@@ -11,6 +11,7 @@ upstream:
   endpoints: [http://127.0.0.1:8081]
 
 descriptors: reflection
+# Behind a proxy that routes by host, add ":authority" to metadata.ignore.
 methods:
   - selector: openfga.v1.OpenFGAService/Check
     call: openfga.v1.OpenFGAService/BatchCheck

@@ -13,6 +13,7 @@ upstream:
   endpoints: [http://127.0.0.1:6334]
 
 descriptors: reflection
+# Behind a proxy that routes by host, add ":authority" to metadata.ignore.
 metadata: {identity: [authorization, api-key]}
 methods:
   - selector: qdrant.Points/Query

@@ -15,6 +15,7 @@ upstream:
   endpoints: [http://127.0.0.1:20160]
 
 descriptors: reflection
+# Behind a proxy that routes by host, add ":authority" to metadata.ignore.
 methods:
   - selector: tikvpb.Tikv/RawPut
     call: tikvpb.Tikv/RawBatchPut

@@ -274,7 +274,8 @@ impl Init {
             true => " []\n".to_owned(),
             false => format!("\n{}", inferred.methods.join("\n")),
         };
-        text + &format!("descriptors: {descriptors}\n\nmethods:{methods}")
+        text + &presets::own_authority()
+            + &format!("descriptors: {descriptors}\n\nmethods:{methods}")
     }
 
     fn report(&self, inferred: &Inferred) {

@@ -3,6 +3,31 @@
 use ferry_policy::Descriptors;
 
 const SELECTOR: &str = "  - selector: ";
+/// The line by which a shipped policy offers what a generated one does.
+const AUTHORITY_OFFER: &str =
+    "# Behind a proxy that routes by host, add \":authority\" to metadata.ignore.\n";
+const AUTHORITY_COMMENT: &str =
+    "# Ignoring :authority makes the upstream see its own name, as it does in a direct call.\n";
+
+/// The section that sends the endpoint's name upstream.
+pub(super) fn own_authority() -> String {
+    format!("{AUTHORITY_COMMENT}metadata: {{ignore: [\":authority\"]}}\n")
+}
+
+/// The text of a shipped policy, changed to do that too.
+fn with_own_authority(text: &str) -> String {
+    let Some((before, after)) = text.split_once(AUTHORITY_OFFER) else {
+        return text.to_owned();
+    };
+    let after = if after.starts_with("metadata: {") {
+        after.replacen('{', "{ignore: [\":authority\"], ", 1)
+    } else if after.starts_with("metadata:") {
+        after.replacen("\n  ignore: [", "\n  ignore: [\":authority\", ", 1)
+    } else {
+        return format!("{before}{}{after}", own_authority());
+    };
+    format!("{before}{AUTHORITY_COMMENT}{after}")
+}
 
 /// A policy for a known service.
 #[derive(Debug)]
@@ -88,8 +113,8 @@ impl Preset {
             "observe"
         };
         let dropped = ["# yaml-language-server", "    mode:", "descriptors:"];
-        let lines = self
-            .text
+        let text = with_own_authority(self.text);
+        let lines = text
             .lines()
             .filter(|line| !dropped.iter().any(|it| line.starts_with(it)));
         let lines = lines.map(|line| match (line, endpoint, descriptors) {
@@ -122,6 +147,7 @@ mod tests {
             );
             let policy = Policy::load(&text, "p.yaml".as_ref()).unwrap();
             assert!(text.contains("endpoints: [db:1]"));
+            assert!(!policy.metadata.by_authority(), "{}", preset.name);
             assert_eq!(
                 text.contains("mode: enforce"),
                 enforce && !preset.is_recipe()

@@ -131,7 +131,11 @@ impl Verify {
                 "hint: leave out fields that change by themselves, such as times, with --ignore FIELD",
             );
         }
-        if findings.iter().any(Findings::differs) {
+        if policy.metadata.by_authority() && findings.iter().any(Findings::was_misrouted) {
+            say(
+                "hint: after HTTP 404, the upstream may route by host. To send its own name, write metadata: {ignore: [\":authority\"]}",
+            );
+        } else if findings.iter().any(Findings::differs) {
             self.hint(&called);
         }
         Ok(if ok {

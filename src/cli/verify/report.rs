@@ -38,6 +38,8 @@ pub(super) struct Findings {
     has_merged: bool,
     #[serde(skip)]
     last_error: String,
+    #[serde(skip)]
+    was_misrouted: bool,
 }
 
 /// A finding beyond the samples' own answers.
@@ -85,6 +87,7 @@ impl Findings {
     /// Counts the two answers to one sample.
     pub(super) fn count(&mut self, single: &Answer, batched: &Answer) {
         self.compared += 1;
+        self.was_misrouted |= batched.status().1.contains("HTTP 404");
         match single.status() {
             ("OK", _) => self.succeeded += 1,
             (code, message) => self.last_error = format!("{code} {message}"),
@@ -157,6 +160,11 @@ impl Findings {
     pub(super) fn differs_in_reply(&self) -> bool {
         let mut found = self.differences.iter();
         found.any(|it| it.fails && !it.difference.field.starts_with("status"))
+    }
+
+    /// Whether a call got the answer of a proxy that does not know the host.
+    pub(super) const fn was_misrouted(&self) -> bool {
+        self.was_misrouted
     }
 
     pub(super) fn differs(&self) -> bool {
