@@ -36,7 +36,7 @@ const SOURCES: &[&str] = &[
     include_str!("../../crates/core/src/batch/window.rs"),
     include_str!("../../crates/core/src/batch/window/bounds.rs"),
     include_str!("../../crates/core/src/batch/window/line.rs"),
-    include_str!("../../crates/core/src/batch/schedule/pace.rs"),
+    include_str!("../../crates/core/src/batch/schedule/throughput.rs"),
     include_str!("../../crates/core/src/batch/window/latency.rs"),
     include_str!("../../crates/core/src/batch/window/unique_keys.rs"),
     include_str!("../../crates/core/src/limit/limiter.rs"),
