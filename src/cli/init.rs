@@ -9,16 +9,18 @@ use std::{
     fs,
     path::{self, Path, PathBuf},
     process::ExitCode,
+    sync::Arc,
 };
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::builder::PossibleValuesParser;
-use ferry_policy::{AddressOverrides, Descriptors, Inferred, Source};
+use ferry_policy::{AddressOverrides, Descriptors, Inferred, Policy, Source};
 
 use self::presets::{PRESETS, Preset};
 use super::{
     service::{self, Header, quoted},
     stderr::say,
+    tls_hint,
 };
 
 /// The upstream of a policy for which none was named.
@@ -111,12 +113,7 @@ impl Init {
         );
         let bare = service::policy_for(&endpoint, &upstream)?;
         let reflected = match self.descriptors.is_empty() && self.preset.is_none() {
-            true => Some(
-                service::client(&bare)?
-                    .reflect_services(&service::headers(&self.header))
-                    .await
-                    .map_err(|error| anyhow!("{endpoint}: {error}. {WITHOUT_REFLECTION}"))?,
-            ),
+            true => Some(self.reflect(&bare, &endpoint, &upstream).await?),
             false => None,
         };
         let (reflected, served) = reflected.unzip();
@@ -182,6 +179,31 @@ impl Init {
         )?;
         self.report(&inferred);
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// The descriptors and the services of the upstream of the `bare` policy.
+    async fn reflect(
+        &self,
+        bare: &Policy,
+        endpoint: &str,
+        upstream: &str,
+    ) -> Result<(Arc<[u8]>, Vec<String>)> {
+        let client = service::client(bare)?;
+        let error = match client
+            .reflect_services(&service::headers(&self.header))
+            .await
+        {
+            Ok(reflected) => return Ok(reflected),
+            Err(error) => error.to_string(),
+        };
+        let cure = match client.unreachable() {
+            Some(why) => tls_hint::cure(endpoint, upstream, &why).await,
+            None => None,
+        };
+        bail!(
+            "{endpoint}: {error}. {}",
+            cure.unwrap_or(WITHOUT_REFLECTION)
+        )
     }
 
     fn print_preset(&self, preset: &Preset, text: &str, inferred: usize) -> Result<ExitCode> {

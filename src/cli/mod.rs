@@ -45,6 +45,7 @@ mod signals;
 #[cfg(feature = "store")]
 mod snapshot;
 mod stderr;
+mod tls_hint;
 mod trim;
 mod verify;
 

@@ -67,7 +67,27 @@ pub(super) fn quoted(text: &str) -> String {
 pub(super) async fn reflect(policy: &Policy, more: &[Header]) -> Result<Arc<[u8]>> {
     let mut all = policy.reflection().headers.clone();
     all.extend(headers(more));
-    Ok(client(policy)?.reflect(&all).await?)
+    let client = client(policy)?;
+    match client.reflect(&all).await {
+        Ok(set) => Ok(set),
+        Err(error) => Err(with_cure(error.into(), policy, &client).await),
+    }
+}
+
+/// Adds to the `error` of a `client` of this `policy` what to change, if TLS is the cause.
+pub(super) async fn with_cure(
+    error: anyhow::Error,
+    policy: &Policy,
+    client: &RemoteClient,
+) -> anyhow::Error {
+    if let Upstream::Remote { endpoints, .. } = &policy.upstream
+        && let Some((endpoint, why)) = endpoints.first().zip(client.unreachable())
+        && policy.resolve().upstream.proxy.is_none()
+        && let Some(cure) = super::tls_hint::cure(&endpoint.to_string(), "", &why).await
+    {
+        return anyhow!("{error}. {cure}");
+    }
+    error
 }
 
 /// A policy with all of its methods, also those that wait for server reflection.

@@ -156,7 +156,10 @@ impl Verify {
         let through = service::client(&service::policy_for(&proxy.local_addr().to_string(), "")?)?;
         for order in 1..=self.orders {
             let pass: Pass<'_> = groups.iter().map(|it| (*it, ordered(it, order))).collect();
-            let single = self.send(&direct, &pass, 1).await?;
+            let single = match self.send(&direct, &pass, 1).await {
+                Ok(answers) => answers,
+                Err(error) => return Err(service::with_cure(error, policy, &direct).await),
+            };
             let batched = self.send(&through, &pass, AT_ONCE).await?;
             let mut answers = single.iter().zip(&batched);
             for ((group, samples), findings) in pass.iter().zip(&mut findings) {
