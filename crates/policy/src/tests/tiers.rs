@@ -170,3 +170,20 @@ fn the_manual_shows_what_is_written() {
     let tree = |yaml| serde_yaml::from_str::<serde_json::Value>(yaml).unwrap();
     assert_eq!(tree(&written.text), tree(blocks[1]));
 }
+
+#[test]
+fn a_listed_batch_method_gets_the_single_methods_error_handling_and_bounds() {
+    let two = split("version: 2\nupstream: db:1\nmethods:
+  - {selector: etcdserverpb.KV/Txn, batched_field: success, reply: {subresponse_field: responses, match: position},
+     on_error: {atomic: true, bisect: [ABORTED]}, window: {max_bytes: 64KiB}}
+  - {selector: etcdserverpb.KV/Put, call: etcdserverpb.KV/Txn, batched_field: success, wrap: request_put,
+     reply: {subresponse_field: responses, match: position, unwrap: response_put},
+     on_error: {atomic: true, bisect: [ALREADY_EXISTS, ABORTED]}, window: {max_entries: 20}}");
+    let batches = method(&two.gateway, "/Txn");
+    assert_eq!(batches.on_error.bisect.len(), 2);
+    assert_eq!(
+        (batches.window.max_entries.get(), batches.window.max_bytes),
+        (20, 64 << 10)
+    );
+    assert_eq!(method(&two.sidecar, "/Txn").on_error.bisect.len(), 1);
+}

@@ -5,6 +5,7 @@
 //! the gateway retries such methods.
 
 mod batch_method;
+mod inherit;
 
 use crate::{
     Descriptors, Faults, Method, Mode, Policy, Source,
@@ -42,12 +43,45 @@ impl Tiers {
             sidecar: root.clone(),
             changes: Vec::new(),
         };
-        for (method, item) in policy.methods.iter().zip(items) {
-            let batches = tiers.rule_for_batches(policy, method, &item, descriptors);
+        let mut at_gateway = items.clone();
+        let inherited: Vec<_> = policy
+            .methods
+            .iter()
+            .zip(&items)
+            .map(|(method, item)| {
+                tiers.complete_listed(&root, policy, &mut at_gateway, method, item)
+            })
+            .collect();
+        for (i, (method, inherited)) in policy.methods.iter().zip(inherited).enumerate() {
+            let batches = inherited
+                .and_then(|()| tiers.rule_for_batches(policy, method, &items[i], descriptors));
             let batches = batches.and_then(|rule| tiers.checked(&root, rule));
-            tiers.add(method, item, batches);
+            tiers.add(method, items[i].clone(), at_gateway[i].clone(), batches);
         }
         Ok(tiers)
+    }
+
+    /// Completes the one of the gateway's `rules` that takes the batches of `method`, if there is one.
+    fn complete_listed(
+        &self,
+        root: &Node,
+        policy: &Policy,
+        rules: &mut [Node],
+        method: &Method,
+        item: &Node,
+    ) -> Result<(), String> {
+        let listed = policy
+            .methods
+            .iter()
+            .zip(rules)
+            .find(|(batch, _)| batch.path == method.target && batch.path != method.path);
+        if let Some((batch, rule)) = listed.filter(|_| method.mode != Mode::Off) {
+            let mut completed = rule.clone();
+            inherit::inherit(&mut completed, batch, item, method);
+            self.checked(root, Some(completed.clone()))?;
+            *rule = completed;
+        }
+        Ok(())
     }
 
     /// The item that the gateway needs to merge the batches of `method`, if it needs one.
@@ -85,11 +119,16 @@ impl Tiers {
         Ok(rule)
     }
 
-    /// Adds the `item` of `method` to both tiers, and the rule for its `batches` to the gateway.
-    fn add(&mut self, method: &Method, item: Node, batches: Result<Option<Node>, String>) {
+    /// Adds the items of `method` to both tiers, and the rule for its `batches` to the gateway.
+    fn add(
+        &mut self,
+        method: &Method,
+        mut at_sidecar: Node,
+        at_gateway: Node,
+        batches: Result<Option<Node>, String>,
+    ) {
         let selector = &method.path[1..];
-        let mut at_sidecar = item.clone();
-        let mut at_gateway = vec![item];
+        let mut at_gateway = vec![at_gateway];
         if method.path == method.target && method.window.max_bytes > method.max_message_bytes {
             // A sidecar's batch is one message here.
             let bytes = Value::Whole(method.window.max_bytes as i128);
