@@ -2,6 +2,7 @@
 //! compiler has to be installed. Imports of Google's common protos need no file.
 
 use std::{
+    cmp::Reverse,
     collections::HashSet,
     fs,
     io::Read as _,
@@ -21,6 +22,7 @@ use protox::file::{
 };
 
 use super::{
+    absent_imports::{Survey, WithoutAbsent},
     editions, footprint,
     nesting::{ShallowFiles, ShallowImports},
 };
@@ -56,7 +58,7 @@ pub(super) fn pool(
     let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"))?;
     if !bytes.starts_with(&GZIP) {
         footprint::check(&bytes)?;
-        return decode(bytes, false);
+        return decode_file(bytes);
     }
     let mut inflated = Vec::new();
     let mut bounded = MultiGzDecoder::new(&bytes[..]).take(MAX_BYTES + 1);
@@ -64,9 +66,14 @@ pub(super) fn pool(
         Ok(size) if size as u64 > MAX_BYTES => Err(format!(
             "must be at most {MAX_BYTES} bytes when decompressed; leave unused files out of it"
         )),
-        Ok(_) => footprint::check(&inflated).and_then(|()| decode(inflated, false)),
+        Ok(_) => footprint::check(&inflated).and_then(|()| decode_file(inflated)),
         Err(error) => Err(format!("cannot be decompressed: {error}")),
     }
+}
+
+/// The pool of a descriptor set from a file. If it lacks a type, the error names the missing import.
+fn decode_file(bytes: Vec<u8>) -> Result<DescriptorPool, String> {
+    decode(bytes.clone(), true).or_else(|_| decode(bytes, false))
 }
 
 /// The pool of the files that a server has given. Servers often lack imports that only define
@@ -203,22 +210,20 @@ fn compile(
     let above = path.ancestors().skip(1).take(MAX_ROOTS);
     // The error of the root under which most files were found.
     let mut best: Option<(usize, protox::Error)> = None;
-    for root in named.map(PathBuf::as_path).chain(above) {
+    let roots = named.map(PathBuf::as_path).chain(above);
+    let mut open = |compiler: &mut protox::Compiler, root: &Path| {
+        compiler.include_imports(true).open_file(&path)?;
+        let imports = compiler.files().filter(|file| file.is_import());
+        let imports = imports.filter(|file| !file.name().starts_with("google/protobuf/"));
+        let folders = || std::iter::once(root).chain(folders.iter().map(PathBuf::as_path));
+        let place = |name: &str| folders().map(|it| it.join(name)).find(|it| it.is_file());
+        imported.extend(imports.filter_map(|file| place(file.name())));
+        Ok::<_, protox::Error>(compiler.descriptor_pool())
+    };
+    for root in roots.clone() {
         let mut compiler = protox::Compiler::with_file_resolver(files(root, folders));
-        let compiled = compiler.include_imports(true).open_file(&path);
-        let compiled = compiled.map(|compiler| {
-            let imports = compiler.files().filter(|file| file.is_import());
-            let imports = imports.filter(|file| !file.name().starts_with("google/protobuf/"));
-            let folders = || std::iter::once(root).chain(folders.iter().map(PathBuf::as_path));
-            let place = |name: &str| folders().map(|it| it.join(name)).find(|it| it.is_file());
-            let imports = imports.filter_map(|file| place(file.name()));
-            (compiler.descriptor_pool(), imports.collect::<Vec<_>>())
-        });
-        match compiled {
-            Ok((pool, imports)) => {
-                imported.extend(imports);
-                return Ok(pool);
-            }
+        match open(&mut compiler, root) {
+            Ok(pool) => return Ok(pool),
             // Another root may have the import. Any other error would stay the same.
             Err(error) if error.is_file_not_found() => {
                 let found = compiler.files().len();
@@ -229,10 +234,18 @@ fn compile(
     }
     let nowhere = "; imports are searched for in the file's folder, in the folders above it, and in \
                    folders that are listed under descriptors: list the one that has it";
-    Err(best.map_or_else(
-        || "has no folder".into(),
-        |(_, error)| at_its_place(&error) + nowhere,
-    ))
+    let surveys = roots.map(|root| (root, Survey::of(&path, &files(root, folders))));
+    let fullest = surveys.min_by_key(|(_, survey)| Reverse(survey.present));
+    let ((root, survey), (_, absent)) = fullest.zip(best).ok_or("has no folder")?;
+    let files = files(root, folders);
+    let mut compiler = protox::Compiler::with_file_resolver(WithoutAbsent { files, survey });
+    open(&mut compiler, root).map_err(|needed| {
+        format!(
+            "{}{nowhere}. Without the missing imports: {}",
+            at_its_place(&absent),
+            at_its_place(&needed)
+        )
+    })
 }
 
 /// Where a compiler finds files: in `root`, then in the listed `folders`, then among the built-in

@@ -4,6 +4,7 @@
 //! Each source is a pool of its own. The policy's pools come before the built-in one, so that a
 //! policy can bring its own version of a service that ferry knows.
 
+mod absent_imports;
 mod editions;
 pub(super) mod fields;
 mod files;
