@@ -6,6 +6,7 @@ use super::{
     draft::Draft,
     fields::{
         by_name, can_hold_entries, fits, holds_keys, is_call_id, name, names, selector, singles,
+        wrapped_list,
     },
     names::{Likeness, Name},
 };
@@ -179,7 +180,10 @@ impl Entries {
         };
         let is_subject = |list: &FieldDescriptor| {
             let qualifies = list.kind().as_enum().is_some() || name(list).is_qualifier();
-            list.is_list() && (is_named(list) || !qualifies)
+            let is_all = own.has_batch_word()
+                && list.kind().as_message().is_some()
+                && request.fields().filter(FieldDescriptor::is_list).count() == 1;
+            list.is_list() && (is_named(list) || is_all || !qualifies)
         };
         let (mut lists, mut numbers): (Vec<_>, Vec<_>) =
             (request.fields().filter(is_subject)).partition(can_hold_entries);
@@ -198,6 +202,12 @@ impl Entries {
                 lists.extend(inner.map(|list| (format!("{}.", outer.name()), list)));
             }
         }
+        let wrapped =
+            wrapped_list(request.clone()).filter(|_| lists.is_empty() && numbers.is_empty());
+        let is_wrapped = wrapped.is_some();
+        lists.extend(
+            wrapped.map(|(path, list)| (path[..path.len() - list.name().len()].to_owned(), list)),
+        );
         let (around, list) = match &lists[..] {
             [] if numbers.is_empty() => return Ok(None),
             [] => return Err(NUMBERS.into()),
@@ -230,7 +240,7 @@ impl Entries {
             .chain(options)
             .chain(request.fields().filter(is_call_id));
         entries.conditions = unshared.map(|it| (it.name().into(), "present")).collect();
-        if !own.is_itemwise() {
+        if !own.is_itemwise() || is_wrapped {
             let doubt = format!("the items of {path} must not affect each other's results");
             entries.draft = entries.draft.doubt(doubt);
         }

@@ -5,24 +5,11 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
     draft::Draft,
-    fields::{is_call_id, singles},
+    fields::{inner_fields, is_call_id, singles},
 };
 
 /// The most messages between the envelope and its list.
 const MAX_DEPTH: usize = 2;
-
-/// The fields of the messages within a value of this `kind`, by their dotted paths.
-fn inner_fields(kind: &Kind, depth: usize) -> Vec<(String, FieldDescriptor)> {
-    let mut found = Vec::new();
-    for outer in singles(kind).into_iter().filter(|_| depth > 0) {
-        let within = outer.kind();
-        let own = within.as_message().into_iter().flat_map(|it| it.fields());
-        let own = own.map(|field| (field.name().to_owned(), field));
-        let all = own.chain(inner_fields(&within, depth - 1));
-        found.extend(all.map(|(path, field)| (format!("{}.{path}", outer.name()), field)));
-    }
-    found
-}
 
 /// The drafts for `method`, the better first; none unless it has one inner list of records with ids.
 pub(super) fn drafts(method: &MethodDescriptor) -> Vec<Draft> {

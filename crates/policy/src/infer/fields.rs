@@ -27,6 +27,40 @@ pub(super) fn singles(kind: &Kind) -> Vec<FieldDescriptor> {
     fields.filter(is_single).collect()
 }
 
+/// The fields of a value of this `kind`, and those of its single messages.
+pub(super) fn two_levels(kind: &Kind) -> Vec<FieldDescriptor> {
+    let own = kind.as_message().into_iter().flat_map(|it| it.fields());
+    own.chain(singles(kind).iter().flat_map(|it| singles(&it.kind())))
+        .collect()
+}
+
+/// The fields of the messages within a value of this `kind`, by their dotted paths.
+pub(super) fn inner_fields(kind: &Kind, depth: usize) -> Vec<(String, FieldDescriptor)> {
+    let mut found = Vec::new();
+    for outer in singles(kind).into_iter().filter(|_| depth > 0) {
+        let within = outer.kind();
+        let own = within.as_message().into_iter().flat_map(|it| it.fields());
+        let own = own.map(|field| (field.name().to_owned(), field));
+        let all = own.chain(inner_fields(&within, depth - 1));
+        found.extend(all.map(|(path, field)| (format!("{}.{path}", outer.name()), field)));
+    }
+    found
+}
+
+/// The list within `message` that is the only field of its own message, if there is just one.
+pub(super) fn wrapped_list(message: MessageDescriptor) -> Option<(String, FieldDescriptor)> {
+    let mut lists = inner_fields(&Kind::Message(message), 2)
+        .into_iter()
+        .filter(|(path, list)| {
+            let wrapper = list.parent_message();
+            can_hold_entries(list)
+                && wrapper.fields().len() == 1
+                && wrapper.package_name() != "google.protobuf"
+                && !Name::of(path).is_qualifier()
+        });
+    lists.next().filter(|_| lists.next().is_none())
+}
+
 /// Whether it is a list of numbers that may be keys. Floats and flags are values of one whole.
 pub(super) fn holds_keys(field: &FieldDescriptor) -> bool {
     !matches!(field.kind(), Kind::Float | Kind::Double | Kind::Bool)

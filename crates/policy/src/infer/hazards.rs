@@ -4,7 +4,7 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
     entries::Entries,
-    fields::{has_no_side_effects, maps_to, name, singles},
+    fields::{has_no_side_effects, maps_to, name, two_levels},
     names::Name,
 };
 
@@ -36,13 +36,8 @@ const RELATES: [&str; 13] = [
     "dedupe",
 ];
 const ORDERS: [&str; 2] = ["etag", "ordering"];
-
-/// The fields of a value of this `kind`, and those of its single messages.
-fn two_levels(kind: &Kind) -> Vec<FieldDescriptor> {
-    let own = kind.as_message().into_iter().flat_map(|it| it.fields());
-    own.chain(singles(kind).iter().flat_map(|it| singles(&it.kind())))
-        .collect()
-}
+/// Brokers often allow only one of these in a request.
+const DESTINATIONS: [&str; 2] = ["topic", "queue"];
 
 fn relates_entries(option: &FieldDescriptor) -> bool {
     let kind = option.kind();
@@ -106,6 +101,23 @@ pub(super) fn hazards(
         found.push(format!(
             "by its name, {} may start one job for all {items}",
             batch.name()
+        ));
+    }
+    if own.has(&["and", "then"]) {
+        found.push(format!(
+            "by its name, {} does more than one thing",
+            batch.name()
+        ));
+    }
+    let is_own_destination = |field: &&FieldDescriptor| {
+        name(field).has(&DESTINATIONS)
+            && !own.has(&DESTINATIONS)
+            && batch.input().get_field_by_name(field.name()).is_none()
+    };
+    if let Some(field) = two_levels(&element).iter().find(is_own_destination) {
+        found.push(format!(
+            "each entry names its {}, and a request may allow only one",
+            field.name()
         ));
     }
     let writes = !own.only_gets() && !has_no_side_effects(batch);

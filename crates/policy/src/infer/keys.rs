@@ -4,13 +4,24 @@ use prost_reflect::{FieldDescriptor, Kind};
 
 use super::{
     entries::Entries,
-    fields::{name, singles},
+    fields::{name, singles, two_levels},
     names::Name,
+    sorting::SEQUENCES,
 };
 use crate::method::is_key_name;
 
 /// Keys that need no other beside them, the most reliable first.
 pub(super) const SUFFICIENT: [&str; 5] = ["id", "key", "digest", "uuid", "name"];
+/// Words for records of which many have the same name, beside those that form a sequence.
+const OCCURRENCES: [&str; 7] = [
+    "run",
+    "execution",
+    "notification",
+    "signal",
+    "activity",
+    "alert",
+    "action",
+];
 const INDEXES: [&str; 5] = ["index", "idx", "position", "entry_index", "request_index"];
 
 /// A value for `reply.match`.
@@ -71,6 +82,26 @@ fn is_foreign((path, one): &Located, own: &[FieldDescriptor], other: &FieldDescr
             .fields()
             .any(|it| it.kind() == record);
     path.contains('.') && (is_apart || own.iter().any(|it| it.name() == one.name()))
+}
+
+/// Whether the field of this `part` names only its kind, as an event's name does. Many entries then have
+/// the same value, and the service gives each an id of its own.
+fn names_kind(part: &FieldDescriptor, entries: &Entries) -> bool {
+    let record = part.parent_message();
+    let owner = Name::of(record.name());
+    let is_occurrence = |name: &Name| name.has(SEQUENCES) || name.has(&OCCURRENCES);
+    let is_new_id = |field: &FieldDescriptor| {
+        name(field).has(&["id", "uuid"])
+            && entries
+                .fields
+                .iter()
+                .all(|own| !is_same_key(&name(own), field))
+    };
+    !name(part).has(&["id", "uuid", "digest", "idempotency"])
+        && entries.names.iter().chain([&owner]).any(is_occurrence)
+        && two_levels(&Kind::Message(record.clone()))
+            .iter()
+            .any(is_new_id)
 }
 
 /// How a map with keys of this `kind` is matched with `entries`.
@@ -145,7 +176,10 @@ pub(super) fn of_list(
                     return false;
                 }
                 let is_echo = creates && field.parent_message() == part.parent_message();
-                field.kind() == part.kind() && is_same_key(&name(field), part) && !is_echo
+                field.kind() == part.kind()
+                    && is_same_key(&name(field), part)
+                    && !is_echo
+                    && !(creates && names_kind(part, entries))
             };
             let part = near.iter().chain(&far).find(is_its);
             pairs.extend(part.map(|(other, _)| (&**path, &**other)));

@@ -10,7 +10,9 @@ mod envelope;
 mod fields;
 mod hazards;
 mod keys;
+mod limits;
 mod names;
+mod reads;
 mod replies;
 mod sorting;
 
@@ -203,7 +205,10 @@ fn first_accepted(
             Ok(loaded) => {
                 let sorted = sorting::sorted(&draft, loaded.plan.rules(), single, entries);
                 let sorted = sorted.filter(|sorted| checked(sorted).is_ok());
-                accepted.push(reviewed(sorted.unwrap_or(draft), &loaded, single, batch));
+                let draft = sorted.unwrap_or(draft);
+                let bounded = limits::bounded(&draft, &entries.list)
+                    .filter(|bounded| checked(bounded).is_ok());
+                accepted.push(reviewed(bounded.unwrap_or(draft), &loaded, single, batch));
             }
             // A key that does not fit is no reason yet: a later draft has none.
             Err(why) if why.starts_with("reply.match") => {}

@@ -57,6 +57,16 @@ const WHOLE: [&str; 9] = [
 const EFFECTS: [&str; 8] = [
     "or", "and", "next", "new", "random", "token", "lock", "lease",
 ];
+/// Verbs that compute an answer.
+const COMPUTES: [&str; 7] = [
+    "check",
+    "embed",
+    "search",
+    "predict",
+    "translate",
+    "classify",
+    "tokenize",
+];
 /// Lists that qualify a request or a reply.
 const QUALIFIERS: [&str; 20] = [
     "extra",
@@ -179,6 +189,31 @@ impl Name {
     pub(super) fn only_gets(&self) -> bool {
         let checks = self.subject().next() == Some("check") && !self.has(&["in", "out"]);
         (checks || self.verb() == Some(Verb::Get)) && !self.has(&EFFECTS)
+    }
+
+    /// Whether it fetches or computes an answer, and names nothing else that it does.
+    pub(super) fn only_answers(&self) -> bool {
+        let first = self.subject().next().unwrap_or_default();
+        let answers =
+            COMPUTES.contains(&first) || verb(first) == Some(Verb::Get) || self.has(&["get"]);
+        let changes = self.words().filter_map(verb).any(|verb| verb != Verb::Get);
+        answers
+            && !changes
+            && !self.has(&EFFECTS)
+            && !self.has(&["in", "into", "out", "then", "set", "replace"])
+    }
+
+    pub(super) fn has_only(&self, words: &[&str]) -> bool {
+        self.words().all(|word| is_among(word, words))
+    }
+
+    pub(super) fn shares_word_with(&self, other: &Self) -> bool {
+        self.words().any(|word| other.has(&[word]))
+    }
+
+    /// Whether it has the last word of `other`.
+    pub(super) fn has_end_of(&self, other: &Self) -> bool {
+        self.has(other.words().next_back().as_slice())
     }
 
     pub(super) fn is_one_word(&self) -> bool {

@@ -6,14 +6,19 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use super::{
     draft::Draft,
     entries::Entries,
-    fields::{by_name, fits, has_no_side_effects, is_call_id, is_single, name, names, singles},
+    fields::{
+        by_name, fits, has_no_side_effects, is_call_id, is_single, name, names, singles,
+        two_levels, wrapped_list,
+    },
     keys::{self, Match},
     names::{Name, Verb},
+    reads,
 };
 
 const FAILURES: [&str; 5] = ["error", "failed", "failure", "unprocessed", "rejected"];
 const ABSENCES: [&str; 3] = ["missing", "absent", "unknown"];
 const IF_MISSING: &str = "What a caller gets if the reply has nothing for its entry.";
+const NOT_EVIDENT: &str = "nothing says that the items of its list are independent calls";
 
 /// A list, a map or a stream that may hold the parts.
 struct Parts {
@@ -55,9 +60,26 @@ impl Pairing<'_> {
             for matched in matches.chain(by_position) {
                 drafts.extend(self.split(parts, matched.as_ref()));
             }
+            if !self.entries.is_evident && is_complete && all.len() == 1 {
+                drafts.extend(self.list_for_list(parts));
+            }
         }
-        if all.is_empty() && self.entries.is_evident {
-            drafts.push(self.replicated());
+        if all.is_empty() {
+            let wrapped = wrapped_list(self.batch.output()).filter(|_| !self.is_twin());
+            if let Some((field, list)) = wrapped.filter(|(path, _)| !Name::of(path).has(&FAILURES))
+            {
+                drafts.extend(self.list_for_list(&Parts {
+                    field,
+                    kind: list.kind(),
+                    key: None,
+                }));
+            }
+            let own = self.own_name();
+            if self.entries.is_evident {
+                drafts.push(self.replicated());
+            } else if own.is_itemwise() && own.has_end_of(&name(&self.entries.list)) {
+                drafts.push(self.replicated().doubt(NOT_EVIDENT));
+            }
         }
         // The loader refuses a reply with lists deeper down, such as those of its statistics.
         if !self.is_twin() && all.len() < 2 {
@@ -66,6 +88,36 @@ impl Pairing<'_> {
             drafts.extend(drafts.iter().map(copied).collect::<Vec<_>>());
         }
         drafts
+    }
+
+    /// The drafts for a method of which only its shape suggests that each entry has one of these `parts`.
+    fn list_for_list(&self, parts: &Parts) -> Vec<Draft> {
+        // Such a method returns the one record that it has stored, with that record's list.
+        let is_echo = parts.kind == self.entries.kind
+            && matches!(self.own_name().verb(), Some(Verb::Create | Verb::Update));
+        let doubt = format!(
+            "{} must have one element for each entry, in their order",
+            parts.field
+        );
+        let drafts = self.split(parts, None).into_iter().filter(|_| !is_echo);
+        drafts.map(|draft| draft.doubt(&doubt)).collect()
+    }
+
+    /// A flag of the request without which the reply may lack these `parts`.
+    fn switch(&self, parts: &Parts) -> Option<FieldDescriptor> {
+        let list = Name::of(&parts.field);
+        two_levels(&Kind::Message(self.batch.input()))
+            .into_iter()
+            .find(|flag| {
+                let words = name(flag);
+                let asks = words.has(&[
+                    "return", "include", "with", "want", "need", "skip", "omit", "prev",
+                ]);
+                let names_list = words.has_end_of(&list)
+                    || words.has(&["result", "response"])
+                    || words.has(&["prev", "previous", "old"]) && words.shares_word_with(&list);
+                flag.kind() == Kind::Bool && (list.ends_in(&words) || asks && names_list)
+            })
     }
 
     fn parts(&self) -> Vec<Parts> {
@@ -122,11 +174,18 @@ impl Pairing<'_> {
     /// The drafts for these `parts`, matched in this way or by position.
     fn split(&self, parts: &Parts, matched: Option<&Match>) -> Vec<Draft> {
         let is_declared = has_no_side_effects(self.single) || has_no_side_effects(self.batch);
-        let is_read = is_declared || matched.is_some() && self.own_name().only_gets();
+        let is_read = is_declared || reads::is_read(self, matched.is_some());
         let mut draft = self.entries.draft.clone();
         let mut conditions = self.entries.conditions.clone();
         if is_read {
             draft = draft.read(is_declared);
+        }
+        if let Some(flag) = self.switch(parts) {
+            draft = draft.doubt(format!(
+                "{} may decide whether the reply has {}",
+                flag.name(),
+                parts.field
+            ));
         }
         // An id that travels in the entry needs nothing.
         let is_outside = |id: &FieldDescriptor| {
@@ -204,7 +263,9 @@ impl Pairing<'_> {
         let list = Name::of(&parts.field);
         let in_part = of_part.iter().find(|field| {
             let is_callers = parts.kind == reply || own.iter().any(|it| it.name() == field.name());
-            is_status(&name(field)) && field.kind().as_message().is_some() && !is_callers
+            let is_text = field.kind() == Kind::String && name(field).has(&FAILURES);
+            (is_text || is_status(&name(field)) && field.kind().as_message().is_some())
+                && !is_callers
         });
         let beside = self.status_list(parts);
         let status = in_part.or(beside.as_ref()).map(FieldDescriptor::name);

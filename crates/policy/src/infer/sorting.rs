@@ -6,7 +6,7 @@ use prost_reflect::MethodDescriptor;
 use super::{draft::Draft, entries::Entries, fields::name, keys::SUFFICIENT, names::Name};
 
 /// Words for entries whose order may matter, and for the methods that take them.
-const SEQUENCES: &[&str] = &[
+pub(super) const SEQUENCES: &[&str] = &[
     "message",
     "msg",
     "event",

@@ -379,3 +379,113 @@ fn keyed_writes_are_sorted_unless_their_order_may_matter() {
         );
     }
 }
+
+#[test]
+fn a_read_needs_no_key_but_any_sign_of_an_effect_rules_it_out() {
+    for (name, request, reply, is_read) in [
+        ("Check", "", "bool ok = 1;", true),
+        ("EmbedText", "", "bytes vector = 1;", true),
+        ("Search", "", "bytes best = 1;", true),
+        ("CheckIn", "", "bool ok = 1;", false),
+        ("PredictAndStore", "", "bool ok = 1;", false),
+        ("MarkRead", "", "bool ok = 1;", false),
+        ("CheckQuota", "", "bool ok = 1;", false),
+        ("Check", "", "", false),
+        ("Check", "uint32 cost = 2;", "bool ok = 1;", false),
+        (
+            "Translate",
+            "string request_id = 2;",
+            "string said = 1;",
+            false,
+        ),
+    ] {
+        let methods = format!("rpc {name}(Q) returns (A); rpc Batch{name}(Qs) returns (As);");
+        let types = format!(
+            "message Q {{ string text = 1; {request} }} message Qs {{ repeated Q items = 1; }}
+            message A {{ {reply} }} message As {{ repeated A results = 1; }}"
+        );
+        let keys = first(&methods, &types).unwrap();
+        assert_eq!(
+            keys.contains("read: true deduplicate: false"),
+            is_read,
+            "{name} {request}: {keys}"
+        );
+    }
+}
+
+#[test]
+fn doubtful_shapes_are_drafted_and_observed() {
+    for (methods, types, keys) in [
+        (
+            "rpc Score(Users) returns (Out);",
+            "message Out { repeated bytes scores = 1; }",
+            "subresponse_field: scores",
+        ),
+        (
+            "rpc Classify(In) returns (Out);",
+            "message In { Users input = 1; } message Out { Ids result = 1; }",
+            "subresponse_field: result.ids",
+        ),
+        (
+            "rpc SaveUser(Users) returns (None);",
+            "",
+            "batched_field: users",
+        ),
+        (
+            "rpc Flush(FlushRequest) returns (None); rpc FlushAndClose(In) returns (None);",
+            "message FlushRequest { string table = 1; } message In { repeated FlushRequest all = 1; }",
+            "call:",
+        ),
+        (
+            "rpc PutUsers(In) returns (Out);",
+            "message In { repeated User users = 1; bool prev_user = 2; } message Out { repeated User prev_users = 1; }",
+            "prev_users",
+        ),
+        (
+            "rpc SendLetters(In) returns (None);",
+            "message Letter { string topic = 1; } message In { repeated Letter letters = 1; }",
+            "letters",
+        ),
+    ] {
+        let found = first(methods, types).unwrap();
+        assert!(
+            found.starts_with("mode: observe") && found.contains(keys),
+            "{found}"
+        );
+    }
+}
+
+#[test]
+fn an_event_is_not_matched_by_its_kind() {
+    let types = "message New { string key = 1; } message News { repeated New events = 1; }
+        message Event { string event_id = 1; string key = 2; } message Events { repeated Event events = 1; }";
+    let keys = first(
+        "rpc Push(New) returns (Event); rpc BulkPush(News) returns (Events);",
+        types,
+    )
+    .unwrap();
+    assert!(
+        keys.starts_with("mode: enforce") && !keys.contains("key"),
+        "{keys}"
+    );
+}
+
+#[test]
+fn a_stated_limit_is_taken_even_if_the_file_of_its_rule_is_missing() {
+    let defined = "import 'google/protobuf/descriptor.proto'; message List { uint64 max_items = 1; }
+        message Rules { List repeated = 1; } extend google.protobuf.FieldOptions { Rules rules = 50001; }";
+    let missing = "import 'absent/rules.proto'; option (absent.file) = true;";
+    for (rules, end) in [
+        ("", "; // At most 20 users.\n"),
+        (defined, "[(rules).repeated.max_items = 20];"),
+        (missing, "[(absent.rules).repeated.max_items = 20];"),
+        (
+            missing,
+            "[(absent.rules).repeated = {min_items: 1, max_items: 20}];",
+        ),
+    ] {
+        let types = format!("{rules} message In {{ repeated User users = 1 {end} }}");
+        let keys = first("rpc PutUsers(In) returns (None);", &types).unwrap();
+        assert!(keys.contains("window: {max_entries: 20}"), "{end}: {keys}");
+    }
+}

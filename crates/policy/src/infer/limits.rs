@@ -1,0 +1,254 @@
+//! Finds the most entries that a list may have, in its validation rule or its comment.
+
+use std::sync::LazyLock;
+
+use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
+use regex::Regex;
+
+use super::{draft::Draft, fields::name, names::Name};
+
+/// What protovalidate, protoc-gen-validate and OpenAPI call the limit.
+const RULE: &str = "max_items";
+/// Words for the entries of any list.
+const ENTRIES: &[&str] = &[
+    "item",
+    "entry",
+    "element",
+    "request",
+    "record",
+    "object",
+    "operation",
+    "row",
+    "input",
+];
+/// Words for the list as a whole.
+const WHOLE: &[&str] = &[
+    "request", "call", "batch", "rpc", "list", "array", "api", "single",
+];
+/// Words by which a number measures something else.
+const UNITS: &[&str] = &[
+    "byte",
+    "kb",
+    "kib",
+    "mb",
+    "mib",
+    "gb",
+    "gib",
+    "bit",
+    "char",
+    "character",
+    "codepoint",
+    "letter",
+    "digit",
+    "word",
+    "token",
+    "second",
+    "minute",
+    "hour",
+    "day",
+    "dimension",
+    "level",
+    "percent",
+    "concurrent",
+    "returned",
+    "default",
+];
+/// Words that end the phrase which says what a number counts.
+const STOPS: &[&str] = &[
+    "per",
+    "in",
+    "can",
+    "may",
+    "are",
+    "is",
+    "at",
+    "for",
+    "and",
+    "or",
+    "of",
+    "to",
+    "with",
+    "allowed",
+    "inclusive",
+];
+
+fn pattern(text: &str) -> Regex {
+    Regex::new(text).expect("the patterns of this file are valid")
+}
+
+static SENTENCE_END: LazyLock<Regex> = LazyLock::new(|| pattern(r"[.;]( |$)"));
+static WRITTEN_RULE: LazyLock<Regex> =
+    LazyLock::new(|| pattern(&format!(r"\b{RULE} ?: ?([0-9]+)")));
+static NUMBER: LazyLock<Regex> = LazyLock::new(|| pattern(r"\b[0-9]+([,.][0-9]+)*\b"));
+/// What stands before an upper bound, or after it.
+static BEFORE: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(concat!(
+        r"\b(at most|up to|(limited|restricted) to|capped at|between [01] and|(less|fewer) than( or equal to)?",
+        r"|(no|not|cannot)( \w+){0,2} (exceed|(more|greater|larger) than)",
+        r"|(max|maximum|limit)\b([^0-9]*(\bis|\bof|:|=))?) ?`?$"
+    ))
+});
+static AFTER: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"^( \w+){0,2} (or fewer|or less|at most|max|maximum)\b"));
+static OF_EACH: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(r"(?:\b(?:each|per|every)\b|^an?\b) ?(?:\S+ (request|call)\b|`?(\w*))")
+});
+
+/// `draft` with the limit that the descriptors state for `list`, if they state one.
+pub(super) fn bounded(draft: &Draft, list: &FieldDescriptor) -> Option<Draft> {
+    let file = list.parent_file();
+    let locations = file
+        .file_descriptor_proto()
+        .source_code_info
+        .iter()
+        .flat_map(|info| &info.location);
+    let comments = locations
+        .filter(|place| place.path == list.path())
+        .flat_map(|place| {
+            [
+                place.leading_comments(),
+                ".",
+                place.trailing_comments(),
+                ".",
+            ]
+        });
+    let text = Vec::from_iter(comments.flat_map(str::split_whitespace))
+        .join(" ")
+        .replace(char::is_control, "");
+
+    let written = || WRITTEN_RULE.captures(&text)?[1].parse().ok();
+    let of_rule = in_options(&list.options())
+        .or_else(written)
+        .map(|most| (most, format!("{RULE}: {most}")));
+    let mut names = vec![name(list)];
+    names.extend(
+        list.kind()
+            .as_message()
+            .map(|element| Name::of(element.name())),
+    );
+    let of_comment = SENTENCE_END
+        .split(&text)
+        .filter_map(|sentence| Some((in_sentence(sentence, &names)?, sentence.trim().to_owned())));
+    let (most, quote) = of_rule
+        .into_iter()
+        .chain(of_comment)
+        .filter(|(most, _)| *most > 0)
+        .min()?;
+    let draft = draft
+        .clone()
+        .comment(format!("The descriptors say: \"{quote}\"."));
+    Some(draft.key("window", format!("{{max_entries: {most}}}")))
+}
+
+fn in_options(options: &DynamicMessage) -> Option<u64> {
+    let own = options
+        .fields()
+        .find(|(field, _)| field.name() == RULE)
+        .and_then(|(_, value)| match value {
+            Value::U64(most) => Some(*most),
+            Value::U32(most) => Some((*most).into()),
+            Value::I64(most) => (*most).try_into().ok(),
+            Value::I32(most) => (*most).try_into().ok(),
+            _ => None,
+        });
+    let inner = options
+        .fields()
+        .map(|(_, value)| value)
+        .chain(options.extensions().map(|(_, value)| value));
+    own.or_else(|| {
+        inner
+            .filter_map(Value::as_message)
+            .filter_map(in_options)
+            .min()
+    })
+}
+
+/// The most entries that a `sentence` allows a list whose entries have these `names`.
+fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
+    let lower = sentence.trim().to_ascii_lowercase();
+    let names_entries =
+        |words: &Name| words.has(ENTRIES) || names.iter().any(|own| own.shares_word_with(words));
+    let is_other = |words: &Name| words.has(UNITS) && !names.iter().any(|own| own.has(UNITS));
+    let bounds = NUMBER.find_iter(&lower).filter_map(|number| {
+        let (before, after) = (&lower[..number.start()], &lower[number.end()..]);
+        let after = after.split([',', '(', ')']).next()?.split(" and ").next()?;
+        let counted = after
+            .split_whitespace()
+            .take(3)
+            .take_while(|word| !STOPS.contains(word));
+        let counted = Vec::from_iter(counted).join(" ");
+        let is_bound = BEFORE.is_match(before) || AFTER.is_match(after);
+        let is_of_list = [before, after]
+            .iter()
+            .flat_map(|part| OF_EACH.captures_iter(part))
+            .all(|each| {
+                let word = each.get(1).or(each.get(2)).map_or("", |word| word.as_str());
+                let scope = Name::of(word);
+                scope.has(WHOLE)
+                    || scope.has(&["maximum", "max", "limit"])
+                    || word.ends_with("request")
+            });
+        let counts_entries = if counted.contains(char::is_alphabetic) {
+            let counted = Name::of(&counted);
+            names_entries(&counted) && !is_other(&counted)
+        } else {
+            let subject = Name::of(before.rsplit([',', '(']).next()?);
+            let is_counted = subject.has(&["number", "count"]) && names_entries(&subject);
+            let is_bare = subject.has_only(&[
+                "the", "a", "max", "maximum", "limit", "limited", "is", "of", "at", "most", "up",
+                "to", "allowed",
+            ]);
+            (is_bare
+                || is_counted
+                || subject.has(&["batch", "list", "array"])
+                || subject.has(&ENTRIES[..3]) && !subject.has(&["size", "length"]))
+                && !is_other(&subject)
+        };
+        let is_exclusive = before.ends_with("less than ") || before.ends_with("fewer than ");
+        let is_lower = is_exclusive && Name::of(before).has(&["no", "not", "if"]);
+        let most: u64 = number.as_str().replace(',', "").parse().ok()?;
+        let is_about_reply = Name::of(after).has(&["returned"]);
+        (is_bound && is_of_list && counts_entries && !is_lower && !is_about_reply)
+            .then(|| most.saturating_sub(is_exclusive.into()))
+    });
+    bounds.min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_bound_on_the_number_of_entries_is_taken() {
+        for (sentence, most) in [
+            (
+                "A maximum of 20 points can be created in one request",
+                Some(20),
+            ),
+            (
+                "The maximum number of `Point` objects per `Create` request is 200",
+                Some(200),
+            ),
+            ("Each request may hold up to 1,000 data points", Some(1000)),
+            ("The points (max 50)", Some(50)),
+            ("The list must not contain more than 25 items", Some(25)),
+            ("Send 30 points or fewer", Some(30)),
+            ("It takes fewer than 10 points", Some(9)),
+            ("At most 10 points, each of at most 5 labels", Some(10)),
+            ("Each point may have at most 10 items", None),
+            ("A project has at most 10 points", None),
+            ("At most 64 characters", None),
+            ("The maximum size is 1.5 MB", None),
+            ("The maximum length of a point is 64", None),
+            ("Up to 10 points per second", None),
+            ("At most 10 points are returned", None),
+            ("At least 2 points, as in RFC 3339", None),
+        ] {
+            assert_eq!(
+                in_sentence(sentence, &[Name::of("points")]),
+                most,
+                "{sentence}"
+            );
+        }
+    }
+}
