@@ -293,7 +293,11 @@ fn ordinary_files_are_read() {
         Descriptors::of(&[file], None)
     };
     open("a.proto", b"// caf\xe9\n").unwrap();
-    let why = open("b.proto", b"import 'api/a.proto'; import 'absent.proto';").unwrap_err();
+    let why = open(
+        "b.proto",
+        b"import 'api/a.proto'; import 'absent.proto'; message B { Absent a = 1; }",
+    )
+    .unwrap_err();
     assert!(why.contains("absent.proto"), "{why}");
 }
 

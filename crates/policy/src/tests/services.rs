@@ -162,6 +162,16 @@ fn a_descriptor_file_that_cannot_be_read_is_told_with_its_place_and_remedy() {
             name: Some("shop.proto".into()),
             syntax: Some(syntax.into()),
             dependency: dependency.iter().map(ToString::to_string).collect(),
+            service: vec![prost_types::ServiceDescriptorProto {
+                name: Some("S".into()),
+                method: vec![prost_types::MethodDescriptorProto {
+                    name: Some("M".into()),
+                    input_type: Some(".Common".into()),
+                    output_type: Some(".Common".into()),
+                    ..Default::default()
+                }],
+                options: None,
+            }],
             ..Default::default()
         };
         let set = prost_types::FileDescriptorSet { file: vec![file] };
@@ -175,7 +185,7 @@ fn a_descriptor_file_that_cannot_be_read_is_told_with_its_place_and_remedy() {
         ("edition.proto", "edition = \"2023\";"),
         (
             "lost.proto",
-            "syntax = \"proto3\";\nimport \"no/where.proto\";",
+            "syntax = \"proto3\";\nimport \"no/where.proto\"; message A { Foo a = 1; }",
         ),
         (
             "type.proto",
