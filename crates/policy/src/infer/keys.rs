@@ -11,7 +11,7 @@ use super::{
 use crate::method::is_key_name;
 
 /// Keys that need no other beside them, the most reliable first.
-pub(super) const SUFFICIENT: [&str; 5] = ["id", "key", "digest", "uuid", "name"];
+const SUFFICIENT: [&str; 5] = ["id", "key", "digest", "uuid", "name"];
 /// Words for records of which many have the same name, beside those that form a sequence.
 const OCCURRENCES: [&str; 7] = [
     "run",

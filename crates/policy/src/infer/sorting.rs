@@ -1,9 +1,14 @@
 //! Whether the batches of a write are sorted, so that they cannot deadlock on row locks.
 
 use ferry_layers::wire::rules::{Matching, Rules};
-use prost_reflect::MethodDescriptor;
+use prost_reflect::{FieldDescriptor, MethodDescriptor};
 
-use super::{draft::Draft, entries::Entries, fields::name, keys::SUFFICIENT, names::Name};
+use super::{
+    draft::Draft,
+    entries::Entries,
+    fields::{is_call_id, name, singles},
+    names::Name,
+};
 
 /// Words for entries whose order may matter, and for the methods that take them.
 pub(super) const SEQUENCES: &[&str] = &[
@@ -35,6 +40,11 @@ pub(super) const SEQUENCES: &[&str] = &[
     "ingest",
     "track",
     "report",
+    "logging",
+    "ledger",
+    "transfer",
+    "audit",
+    "history",
 ];
 
 /// `draft` with `sort`, if it is a write with a key. `rules` are what the loader made of it.
@@ -49,28 +59,50 @@ pub(super) fn sorted(
         .as_message()
         .map(|message| Name::of(message.name()));
     let own = Name::of(single.name());
-    let mut names = entries.names.iter().chain(&element).chain([&own]);
+    let service = Name::of(single.parent_service().name());
+    let mut names = entries.names.iter().chain(&element).chain([&own, &service]);
     if rules.read || own.only_gets() || names.any(|name| name.has(SEQUENCES)) {
         return None;
     }
     let mut draft = draft.clone();
     if !matches!(rules.matching, Matching::Key(_)) || rules.generated_id.is_some() {
-        let named = |key: &&str| {
-            let key = Name::of(key);
-            let of_element = element.as_ref().map(|element| key.of_owner(element));
-            entries.fields.iter().find(|field| {
-                of_element
-                    .iter()
-                    .chain([&key])
-                    .any(|key| name(field).is_like(key))
-            })
-        };
         draft = draft.key(
             "entry_key",
-            format!("[{}]", SUFFICIENT.iter().find_map(named)?.name()),
+            format!(
+                "[{}]",
+                row_key(&entries.fields).or_else(|| inner_key(&entries.fields))?
+            ),
         );
     }
     let why =
         "Sorted batches do not deadlock on row locks. Remove it if the order of entries matters.";
     Some(draft.comment(why).key("sort", "true"))
+}
+
+/// The one of a record's `fields` that identifies it. Sorting by a value that a write changes would reorder
+/// the writes to one row, so a name or another record's id counts only as the first field.
+fn row_key(fields: &[FieldDescriptor]) -> Option<String> {
+    let named = |key: &str| {
+        let key = Name::of(key);
+        fields.iter().find(|field| {
+            let of_record = key.of_owner(&Name::of(field.parent_message().name()));
+            !is_call_id(field) && (name(field).is_like(&key) || name(field).is_like(&of_record))
+        })
+    };
+    let is_key = |field: &&FieldDescriptor| {
+        !is_call_id(field) && (field.name() == "name" || name(field).has(&["id", "key", "sku"]))
+    };
+    let own = ["id", "key", "digest", "uuid"].into_iter().find_map(named);
+    Some(own.or(fields.first().filter(is_key))?.name().to_owned())
+}
+
+/// The same for a record that is the first message among `fields`.
+fn inner_key(fields: &[FieldDescriptor]) -> Option<String> {
+    let record = fields
+        .iter()
+        .find(|field| field.kind().as_message().is_some())?;
+    let key = row_key(&singles(&record.kind()))?;
+    Name::of(record.parent_message().name())
+        .has_end_of(&name(record))
+        .then(|| format!("{}.{key}", record.name()))
 }

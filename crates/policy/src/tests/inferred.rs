@@ -493,3 +493,27 @@ fn a_stated_limit_is_taken_even_if_the_file_of_its_rule_is_missing() {
         assert!(keys.contains("window: {max_entries: 20}"), "{end}: {keys}");
     }
 }
+
+#[test]
+fn writes_are_sorted_by_no_value_that_they_may_change() {
+    for (fields, key) in [
+        ("string sku = 1; string name = 2;", Some("sku")),
+        (
+            "string code = 1; string name = 2; string owner_id = 3;",
+            None,
+        ),
+        ("User user = 1;", Some("user.id")),
+    ] {
+        let types =
+            format!("message PutUser {{ {fields} }} message All {{ repeated PutUser items = 1; }}");
+        let keys = first(
+            "rpc Put(PutUser) returns (None); rpc PutAll(All) returns (None);",
+            &types,
+        )
+        .unwrap();
+        let found = keys
+            .split_once("entry_key: [")
+            .and_then(|(_, rest)| rest.split(']').next());
+        assert_eq!(found, key, "{keys}");
+    }
+}
