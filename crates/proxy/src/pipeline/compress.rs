@@ -21,6 +21,8 @@ use crate::{
 const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
 /// The most bytes that are compressed while the thread's other tasks wait: about half a millisecond.
 const SHORT_BYTES: usize = 16 << 10;
+/// The longest that a batch waits for the compression of an earlier one.
+const ORDER_HOLDS: Duration = Duration::from_millis(5);
 /// How long batches stay plain after a refusal. The server may be upgraded meanwhile.
 const REFUSAL_HOLDS: Duration = Duration::from_secs(600);
 
@@ -60,7 +62,12 @@ impl Compressor {
             let _charge = Charge::of(plain.len());
             DECODERS.run_future(async { codec.compress(plain) }).await
         };
-        join(self.order.lock(), compressed).await.1
+        join(
+            tokio::time::timeout(ORDER_HOLDS, self.order.lock()),
+            compressed,
+        )
+        .await
+        .1
     }
 
     pub(super) fn on_refused(&self, codec: Codec, method: &str) {
