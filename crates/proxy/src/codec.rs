@@ -9,6 +9,9 @@ use flate2::{
     bufread::{GzEncoder, ZlibEncoder},
 };
 
+/// A frame of up to this size is within any server's bound.
+const ALWAYS_BYTES: usize = 1 << 10;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Codec {
     Gzip,
@@ -24,7 +27,7 @@ impl Codec {
         }
     }
 
-    /// The compressed frame for a `plain` one.
+    /// The compressed frame for a `plain` one. A large one stays plain if it would grow, perhaps past the upstream's bound.
     pub(crate) fn compress(self, plain: &[u8]) -> Bytes {
         // The level of gRPC's own libraries, so that a lone call does not grow.
         let (message, level) = (&plain[HEADER..], Compression::default());
@@ -34,7 +37,23 @@ impl Codec {
             Self::Deflate => ZlibEncoder::new(message, level).read_to_end(&mut frame),
         };
         let len = u32::try_from(read.expect("reading from memory cannot fail"));
+        if frame.len() > plain.len().max(ALWAYS_BYTES) {
+            return Bytes::copy_from_slice(plain);
+        }
         frame[1..HEADER].copy_from_slice(&len.expect("a batch is far below 4 GiB").to_be_bytes());
         frame.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_layers::wire::frame::framed;
+
+    use super::*;
+
+    #[test]
+    fn incompressible_data_does_not_grow() {
+        let plain = framed(&Vec::from_iter((0..9_000).map(|_| fastrand::u8(..))));
+        assert_eq!(Codec::Gzip.compress(&plain), plain);
     }
 }
