@@ -76,7 +76,7 @@ pub(super) struct Verify {
     /// Do not compare this field, such as create_time or header.revision; repeat it for several
     #[arg(long, value_name = "FIELD", value_delimiter = ',')]
     ignore: Vec<String>,
-    /// Fail also if only metadata, or the text or details of an error, differ
+    /// Fail also if only metadata, or the text or details of an error, differ, or if no shared batch succeeded
     #[arg(long)]
     strict: bool,
     /// How many orders to try: as written, reversed, and then shuffled
@@ -118,7 +118,8 @@ impl Verify {
             let findings = findings.iter_mut().filter(|it| !it.skipped).collect();
             self.compare(&policy, &called, findings).await?;
         }
-        let ok = !called.is_empty() && !findings.iter().any(Findings::fails);
+        let fails = |found: &Findings| found.fails() || self.strict && found.lacks_shared_answer();
+        let ok = !called.is_empty() && !findings.iter().any(fails);
         match self.format {
             Format::Json => super::print_json(&serde_json::json!({"ok": ok, "methods": findings}))?,
             Format::Text => {
@@ -174,7 +175,7 @@ impl Verify {
         }
         for (group, findings) in groups.iter().zip(findings) {
             if has_merged(&metrics, &group.selector) {
-                findings.on_merged();
+                findings.on_merged(listed(policy, group).plan.has_shared_answer());
                 self.reset()?;
                 let (method, headers) = (listed(policy, group), service::headers(&self.header));
                 let allowed = &self.allowed(method);

@@ -36,6 +36,8 @@ pub(super) struct Findings {
     /// Whether calls have shared a batch. One call may have many entries.
     #[serde(skip)]
     has_merged: bool,
+    /// Whether such a batch has succeeded, so that a batched answer was compared.
+    shared_batch_succeeded: bool,
     #[serde(skip)]
     last_error: String,
     #[serde(skip)]
@@ -108,8 +110,14 @@ impl Findings {
     }
 
     /// Notes that calls have shared a batch.
-    pub(super) const fn on_merged(&mut self) {
+    pub(super) const fn on_merged(&mut self, has_succeeded: bool) {
         self.has_merged = true;
+        self.shared_batch_succeeded = has_succeeded;
+    }
+
+    /// Whether every shared batch failed, so that all answers came from single calls.
+    pub(super) const fn lacks_shared_answer(&self) -> bool {
+        self.has_merged && !self.shared_batch_succeeded
     }
 
     /// Adds a difference of the sample on `line`, unless an earlier order has shown it.
@@ -204,6 +212,7 @@ impl fmt::Display for Findings {
         let verdict = match self.vacuous() {
             _ if self.differs() => "DIFFERENT".into(),
             Some(why) => format!("NOT VERIFIED: {why}"),
+            None if self.lacks_shared_answer() => "NOT VERIFIED: no shared batch succeeded; add valid samples, or check what the batch method requires".into(),
             None if self.fails() => "UNSAFE under load".into(),
             None => "same".into(),
         };

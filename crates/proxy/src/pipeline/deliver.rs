@@ -134,6 +134,11 @@ impl Delivery<'_> {
             if self.batch.requests[0].unbatched().is_none() {
                 self.batch.report_taken(true);
             }
+            if is_shared
+                && !matches!(&reply, BatchReply::Each(parts) if parts.iter().all(Result::is_err))
+            {
+                self.method.plan.on_shared_answer();
+            }
             self.record(metadata, &reply);
             return Ok(reply);
         };

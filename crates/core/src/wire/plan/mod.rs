@@ -15,7 +15,10 @@ pub(super) mod table;
 
 use std::{
     hash::{DefaultHasher, Hasher as _},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 pub(super) use self::rules::*;
@@ -58,6 +61,7 @@ pub struct Plan {
     pub(super) learned: Arc<Learned>,
     /// Whether replies have parts, whose size bounds that of batches.
     pub(super) learns_size: bool,
+    has_shared: AtomicBool,
     fingerprint: u64,
     lift: Option<Lift>,
     key_names: Vec<String>,
@@ -201,6 +205,7 @@ impl Plan {
             learned: Arc::new(Learned::new(&rules.matching)),
             learns_size: has_parts,
             rules,
+            has_shared: AtomicBool::default(),
             fingerprint: fingerprint.finish(),
             lift: shape.lift,
             key_names: marked.key_names,
@@ -300,6 +305,21 @@ impl Plan {
     #[must_use]
     pub fn rules(&self) -> &Rules {
         &self.rules
+    }
+
+    /// Notes that a caller has got its answer from a batch of several calls.
+    #[doc(hidden)]
+    pub fn on_shared_answer(&self) {
+        if !self.has_shared_answer() {
+            self.has_shared.store(true, Relaxed);
+        }
+    }
+
+    /// Whether any has. Until then, equal answers say nothing about the plan.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_shared_answer(&self) -> bool {
+        self.has_shared.load(Relaxed)
     }
 
     /// Whether it was made of the same shape and rules as `other`.
