@@ -9,6 +9,7 @@ mod samples;
 mod trials;
 
 use std::{
+    collections::BTreeSet,
     net::Ipv4Addr,
     path::PathBuf,
     process::{Command, ExitCode},
@@ -155,8 +156,25 @@ impl Verify {
         let (direct, metrics) = (service::client(policy)?, Metrics::default());
         let proxy = Stack::proxy(&waiting(policy), None, metrics.clone()).await?;
         let through = service::client(&service::policy_for(&proxy.local_addr().to_string(), "")?)?;
-        for order in 1..=self.orders {
-            let pass: Pass<'_> = groups.iter().map(|it| (*it, ordered(it, order))).collect();
+        let mut invalid_lines = BTreeSet::new();
+        for order in 1..=self.orders.saturating_add(1) {
+            let mut pass: Pass<'_> = groups.iter().map(|it| (*it, ordered(it, order))).collect();
+            if order > self.orders {
+                // The invalid samples may have spoiled every batch, so a last pass leaves them out.
+                let is_spoiled = |group: &&Group| {
+                    has_merged(&metrics, &group.selector)
+                        && !listed(policy, group).plan.has_shared_answer()
+                };
+                if invalid_lines.is_empty()
+                    || !groups.iter().any(is_spoiled)
+                    || findings.iter().any(|found| found.differs())
+                {
+                    break;
+                }
+                for (_, samples) in &mut pass {
+                    samples.retain(|sample| !invalid_lines.contains(&sample.line));
+                }
+            }
             let single = match self.send(&direct, &pass, 1).await {
                 Ok(answers) => answers,
                 Err(error) => return Err(service::with_cure(error, policy, &direct).await),
@@ -167,6 +185,9 @@ impl Verify {
                 let allowed = self.allowed(listed(policy, group));
                 for (sample, (single, batched)) in samples.iter().zip(&mut answers) {
                     findings.count(single, batched);
+                    if single.status().0 != "OK" {
+                        invalid_lines.insert(sample.line);
+                    }
                     for difference in single.differences(batched, &allowed) {
                         findings.add((sample.line, order), difference, self.strict);
                     }
