@@ -37,8 +37,9 @@ pub(crate) struct Marked {
 }
 
 impl Marked {
-    pub(crate) fn of(shape: &Shape) -> Result<Self, PlanError> {
-        let mut builder = MarkBuilder::of(shape)?;
+    /// Unless it `has_list`, the request as a whole is the entry.
+    pub(crate) fn of(shape: &Shape, has_list: bool) -> Result<Self, PlanError> {
+        let mut builder = MarkBuilder::of(shape, has_list)?;
         let entry = builder.entry;
         let (mut key_parts, mut key_names) = (Vec::new(), Vec::new());
         for path in &shape.entry_key {
@@ -129,7 +130,7 @@ struct Place {
 }
 
 impl MarkBuilder {
-    fn of(shape: &Shape) -> Result<Self, PlanError> {
+    fn of(shape: &Shape, has_list: bool) -> Result<Self, PlanError> {
         let messages = shape.messages.clone();
         let exists = |index| match index < messages.len() {
             true => Ok(index),
@@ -165,8 +166,8 @@ impl MarkBuilder {
         };
         builder.request = builder.copy(shape.request);
         builder.entry = match (&shape.wrap, made) {
-            (None, _) => builder.find_list(shape)?,
-            (Some(_), None) => builder.request,
+            (None, _) if has_list => builder.find_list(shape)?,
+            (None, _) | (_, None) => builder.request,
             (Some(_), Some(made)) => {
                 let lifted = shape.lift.iter().flat_map(|lift| &lift.fields);
                 builder.made_of = lifted.cloned().collect();

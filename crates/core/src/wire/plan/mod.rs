@@ -143,7 +143,7 @@ impl Plan {
                 request: wrap.request.clone(),
             });
         }
-        let marked = Marked::of(&shape)?;
+        let marked = Marked::of(&shape, !rules.merges_equal)?;
         let (request, entry, levels) = (marked.request, marked.entry, marked.levels);
         let remembers = !marked.key_parts.is_empty() || !marked.discriminators.is_empty();
         let messages = std::iter::zip(marked.messages, marked.marks)
@@ -158,6 +158,7 @@ impl Plan {
             }
         };
         let takes = match &shape.wrap {
+            None if rules.merges_equal => Takes::Whole,
             None if levels.len() > 1 => Takes::Nested,
             None => Takes::Entries,
             Some(wrap) if wrap.entry.is_some() => Takes::Fields,

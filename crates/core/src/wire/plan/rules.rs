@@ -12,6 +12,10 @@ use crate::wire::encoding::{Kind, Path, ValueType, WireType, put_len, put_tag};
 pub struct Rules {
     /// The method changes nothing, so equal entries are sent once and a call may be sent again.
     pub read: bool,
+    /// The read has no entries: calls with equal requests share one copy of the request.
+    pub merges_equal: bool,
+    /// No descriptor says that the method is unary.
+    pub may_stream: bool,
     /// Equal entries of a read are all sent, since the upstream may count them.
     pub keeps_equal: bool,
     /// Fields of the reply whose names say that there is more, such as the token of a next page.

@@ -22,6 +22,8 @@ use crate::wire::{
 
 /// The gRPC code for a caller whose part cannot be found.
 const INTERNAL: i32 = 13;
+/// The most memory for copies of one reply that differ only in their callers' ids.
+const MAX_COPIED_BYTES: usize = 64 << 20;
 /// The number of the value in an entry of a map.
 const MAP_VALUE: u32 = 2;
 
@@ -137,6 +139,11 @@ impl Plan {
             return Ok(divided);
         }
         let parts = match divided {
+            Divided::Same(reply)
+                if self.rules.merges_equal && reply.len() * pieces.len() > MAX_COPIED_BYTES =>
+            {
+                vec![Err(Failure::Alone); pieces.len()]
+            }
             Divided::Same(reply) => vec![Ok(reply); pieces.len()],
             Divided::Each(parts) => parts,
             Divided::Rejected(_) => return Ok(divided),

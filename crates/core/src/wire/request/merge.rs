@@ -92,6 +92,15 @@ impl Plan {
             );
             return table.join(pieces);
         }
+        if self.rules.merges_equal {
+            assert!(
+                pieces
+                    .iter()
+                    .all(|piece| same(&piece.partition, &first.partition)),
+                "pieces of one batch are of one partition"
+            );
+            return self.with_batch_id(first.partition.to_vec(), pieces);
+        }
         let entries = self.entries_of(pieces, deduplicates).encoded;
         let mut message = [&self.head(first.shared(), entries.len())[..], &entries].concat();
         if let Some(holder) = &self.rules.entries_holder {

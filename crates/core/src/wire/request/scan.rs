@@ -10,6 +10,7 @@
 //! A [`Piece`] refers to the caller's own bytes. Only its partition may be a copy: if the
 //! other top-level fields are scattered, or the plan has discriminators.
 
+mod equal;
 mod forms;
 
 use bytes::Bytes;
@@ -93,6 +94,9 @@ impl Plan {
         let mut tally = Tally::default();
         if let Some(table) = &self.rules.table {
             return self.rows(table, message, tally);
+        }
+        if self.rules.merges_equal {
+            return self.equal(message, tally);
         }
         let form = match self.takes {
             Takes::Entries | Takes::Fields => self.top(buf, &mut tally),

@@ -1,0 +1,34 @@
+//! Scans a read without a batch form. Its whole request is its partition, and it adds nothing to a batch.
+
+use bytes::Bytes;
+
+use super::{Form, MAX_PARTITION, Piece, Plan, Reason, Scan, ScanError, Tally};
+
+impl Plan {
+    #[inline(never)]
+    pub(super) fn equal(&self, message: &Bytes, mut tally: Tally) -> Result<Scan, ScanError> {
+        // Otherwise the bytes are only compared. If they are invalid, they are so for all of their callers.
+        if self.rules.has_call_id() || !self.alone_if().is_empty() {
+            self.whole(message, &mut tally)
+                .map_err(|refusal| *refusal)?;
+        }
+        if message.len() > MAX_PARTITION {
+            tally.alone(Reason::ManyFields);
+        }
+        if let Some(reason) = tally.alone {
+            return Ok(Scan::Alone(reason, Form::Batch));
+        }
+        Ok(Scan::Merge(Piece {
+            message: message.clone(),
+            partition: message.clone(),
+            shared_at: 0,
+            merged_len: 0,
+            lifted_len: 0,
+            entries: 1,
+            form: Form::Batch,
+            keys: tally.keys,
+            apart: None,
+            learned: None,
+        }))
+    }
+}
