@@ -197,6 +197,9 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
             format!("sent {attempts} times at most, again on {on}{unanswered}")
         }
     };
+    if plan.rules().merges_equal {
+        return format!("{retried}; the status is copied to every caller");
+    }
     let unbatch_on = plan.rules().unbatch_on.iter();
     let unbatched = match unbatch_on.map(|rule| &rule.message).collect::<Vec<_>>() {
         messages if messages.is_empty() => String::new(),
@@ -257,6 +260,10 @@ fn forms(text: &mut Lines, plan: &Plan) {
             text.push(("absent", what));
         }
         return;
+    }
+    if plan.rules().merges_equal {
+        let what = "calls that wait with the same request become one call; none joins a call that has been sent";
+        return text.push(("equal", what.to_owned()));
     }
     if plan.rules().table.is_some() {
         let what = "are joined row by row; all else in them must be equal within a batch, and a \
@@ -386,6 +393,10 @@ fn alone_if(plan: &Plan) -> String {
             FieldState::Empty => format!("{field} is empty"),
         })
         .collect();
+    if plan.rules().merges_equal {
+        rules.push("its request is over 16 KiB".into());
+        return rules.join("; ");
+    }
     if plan.wrap().is_none() {
         let list = format!("{}.", plan.batched_name());
         let within = |field: &&String| field.starts_with(&*list);

@@ -32,7 +32,7 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
         let what = format!("{} reports an error of the whole batch; {then}", error.name);
         lines.push(("errors", what));
     }
-    if rules.read {
+    if rules.read && !rules.merges_equal {
         let once = match rules.table {
             None if rules.deduplicates() => "equal entries are sent once; ",
             _ => "",

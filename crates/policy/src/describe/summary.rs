@@ -62,6 +62,10 @@ fn method(method: &Method) -> String {
         Close::Adaptive => String::new(),
     };
     match method.mode {
+        Mode::Enforce if method.plan.rules().merges_equal => format!(
+            "{name}: up to {} equal calls become one{linger}",
+            window.max_entries
+        ),
         Mode::Enforce => format!(
             "{name}: batches of up to {} entries{linger}",
             window.max_entries

@@ -4,6 +4,7 @@
 
 pub(crate) mod broadcast;
 mod descriptors;
+mod equal;
 pub(crate) mod limited;
 mod reply;
 mod request;
@@ -80,6 +81,12 @@ fn check(
     let mut called = std::iter::once(selector).chain(&file.form.call);
     if called.any(|name| descriptors.may_lack(&name.value)) {
         return None;
+    }
+    if file.merges_equal {
+        return Some((
+            equal::check(file, descriptors, embedded, found)?,
+            Vec::new(),
+        ));
     }
     let method = match descriptors.method(&selector.value) {
         Ok(method) => method,

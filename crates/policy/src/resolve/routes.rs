@@ -38,6 +38,8 @@ pub struct RouteSpec {
     pub oversized: Fallback,
     /// Sending a call singly does all that a batch of one would.
     pub may_skip_window: bool,
+    /// Its calls merge although no descriptor says that they are unary.
+    pub may_stream: bool,
     /// Its batches are compressed as their calls were.
     pub keeps_encoding: bool,
     /// A barrier orders its calls, so they pass the windows even while they do not merge.
@@ -278,6 +280,7 @@ impl RouteSpec {
             false => Fallback::Refuse,
         };
         self.idempotent |= rules.read;
+        self.may_stream = rules.may_stream;
         self.max_message_bytes = max_message_bytes;
         if self.merge != Merge::No {
             self.unreadable = fallback(rules.forwards_unreadable);

@@ -24,6 +24,21 @@ const STATES: [(&str, FieldState); 2] = [
     ("empty", FieldState::Empty),
 ];
 
+/// The keys that a read without `batched_field` may have.
+const WITHOUT_ENTRIES: [&str; 11] = [
+    "selector",
+    "mode",
+    "read",
+    "call_id",
+    "unbatchable_if",
+    "on_error",
+    "cheap_entries",
+    "window",
+    "queue",
+    "priority",
+    "max_message_bytes",
+];
+
 pub(crate) static METHOD: Keys = Keys::new(&[
     key("selector", Text)
         .required("write selector: package.Service/Method")
@@ -50,11 +65,12 @@ pub(crate) static METHOD: Keys = Keys::new(&[
              that method, the call goes to `call`. So do the 32 calls that test a guessed key.",
         ),
     key("batched_field", Text)
-        .required("name the repeated field of entries")
+        .unset("required, unless read is true")
         .example("orders")
         .help(
             "The repeated field that holds the entries in the request that ferry sends: messages, \
-             strings, bytes, numbers or enums. A dotted path if it lies in another message.",
+             strings, bytes, numbers or enums. A dotted path if it lies in another message. \
+             A read without it merges calls whose requests are equal.",
         ),
     key("columns", Map(&columns::COLUMNS))
         .example("{count: [num_rows], values: [{field: columns.data}]}")
@@ -263,7 +279,10 @@ pub(crate) struct MethodFile {
     pub(crate) path: String,
     pub(crate) selector: At<String>,
     pub(crate) mode: Mode,
+    /// Empty if it `merges_equal`.
     pub(crate) batched_field: At<String>,
+    /// It is a read without a batch form.
+    pub(crate) merges_equal: bool,
     pub(crate) lift: Option<LiftFile>,
     pub(crate) form: FormFile,
     pub(crate) entry_key: Vec<At<String>>,
@@ -316,6 +335,10 @@ pub(super) fn read(
     defaults: super::Defaults,
     found: &mut Found,
 ) -> Option<MethodFile> {
+    let merges_equal = merges_equal(method);
+    if !merges_equal {
+        method.require("batched_field", "name the repeated field of entries", found);
+    }
     let mode = method.chosen("mode", &Mode::ALL, found);
     let (on_error, rejections) = on_error::read(method, batch_timeout, found);
     let bounds = bounds::read(method, defaults, found);
@@ -336,8 +359,23 @@ pub(super) fn read(
         on_error,
         rejections,
         selector: method.text("selector", found)?,
-        batched_field: method.text("batched_field", found)?,
+        batched_field: if merges_equal {
+            At::unplaced(String::new())
+        } else {
+            method.text("batched_field", found)?
+        },
+        merges_equal,
     })
+}
+
+/// Whether `method` is a read, and has none of the keys that speak of entries.
+fn merges_equal(method: &Section<'_>) -> bool {
+    let mut written = METHOD
+        .known
+        .iter()
+        .filter(|key| method.node(key.name).is_some());
+    method.flag("read", &mut Found::default())
+        && written.all(|key| WITHOUT_ENTRIES.contains(&key.name))
 }
 
 fn lift(method: &Section<'_>, found: &mut Found) -> Option<LiftFile> {

@@ -85,16 +85,10 @@ fn nested(
     found: &mut Found,
 ) -> Option<NestedCallId> {
     let at = format!("{}.call_id", file.path);
-    let within =
-        |message, found: &mut Found| Place::root(Kind::Message(message)).resolve(name, &at, found);
-    let is_text = |place: &Place| matches!(place.kind, Kind::String | Kind::Bytes);
-    let request = within(method.input(), found)?;
-    if !is_text(&request) {
-        return name.fault(at, "must be a string or bytes", found);
-    }
+    let id = paths(file, name, method, &form.target, found)?;
     let mut lifted = file.lift.iter().flat_map(|it| &it.fields);
     let is_in_entry = form.wrap.is_some() && file.lift.is_none()
-        || lifted.any(|(from, _)| from.value == request.steps[0].name());
+        || lifted.any(|(from, _)| name.value.split('.').next() == Some(&from.value));
     if is_in_entry {
         let what = "is part of each entry, so it keeps no calls apart; leave it out";
         return name.fault(at, what, found);
@@ -103,13 +97,32 @@ fn nested(
         let what = "must be the request's own field, outside any oneof, beside columns or tensors";
         return name.fault(at, what, found);
     }
+    Some(id)
+}
+
+/// Where the id of this `name` is in the messages of `method`, and in the request of its batches' `target`.
+pub(crate) fn paths(
+    file: &MethodFile,
+    name: &At<String>,
+    method: &MethodDescriptor,
+    target: &MethodDescriptor,
+    found: &mut Found,
+) -> Option<NestedCallId> {
+    let at = format!("{}.call_id", file.path);
+    let within =
+        |message, found: &mut Found| Place::root(Kind::Message(message)).resolve(name, &at, found);
+    let is_text = |place: &Place| matches!(place.kind, Kind::String | Kind::Bytes);
+    let request = within(method.input(), found)?;
+    if !is_text(&request) {
+        return name.fault(at, "must be a string or bytes", found);
+    }
     let path_in = |message| {
         let place = within(message, &mut Found::default());
         place.filter(is_text).map(|it| it.path())
     };
     Some(NestedCallId {
         request: request.path(),
-        batch: path_in(form.target.input()),
+        batch: path_in(target.input()),
         reply: path_in(method.output()),
     })
 }

@@ -1,0 +1,102 @@
+//! Checks a read without a batch form, whose equal calls become one.
+
+use std::sync::Arc;
+
+use ferry_layers::wire::{Message, Plan, Shape, rules::Rules};
+use prost_reflect::MethodDescriptor;
+
+use super::{
+    descriptors::{Descriptors, Types},
+    request::{call_id, form},
+};
+use crate::{
+    sections::{Method, MethodFile},
+    yaml::Found,
+};
+
+/// The reply is held in memory, so it needs a bound. This one is far above what clients accept by default.
+const MAX_REPLY_BYTES: usize = 512 << 20;
+
+pub(super) fn check(
+    file: MethodFile,
+    descriptors: &Descriptors,
+    embedded: bool,
+    found: &mut Found,
+) -> Option<Method> {
+    let (selector, key) = (&file.selector, format!("{}.selector", file.path));
+    if embedded {
+        return selector.fault(
+            key,
+            "the embedded group batches only writes; take it off the list",
+            found,
+        );
+    }
+    let described = match described(&file, descriptors) {
+        Ok(described) => described,
+        Err(why) => return selector.fault(key, why, found),
+    };
+    let mut rules = Rules {
+        read: true,
+        merges_equal: true,
+        may_stream: described.is_none(),
+        forwards_unreadable: true,
+        forwards_oversized: !file.bounds.has_max_message_bytes,
+        ..Rules::default()
+    };
+    let mut shape = Shape {
+        messages: vec![Message::default()],
+        ..Shape::default()
+    };
+    if let Some(method) = &described {
+        let mut types = Types::default();
+        shape.request = types.own(&method.input());
+        shape.messages = types.into_messages();
+        shape.alone_if = form::conditions(&file, &method.input(), found)?;
+        if let Some(name) = &file.form.call_id {
+            rules.nested_call_id = Some(call_id::paths(&file, name, method, method, found)?);
+        }
+    }
+    let plan = match Plan::with_rules(shape, rules) {
+        Ok(plan) => plan,
+        Err(why) => return selector.fault(key, why, found),
+    };
+    let path = format!("/{}", selector.value);
+    Some(Method {
+        target: path.clone(),
+        path,
+        mode: file.mode,
+        plan: Arc::new(plan),
+        window: file.bounds.window,
+        queue: file.bounds.queue,
+        max_partitions: file.bounds.max_partitions,
+        barrier: Vec::new(),
+        on_error: file.on_error,
+        max_message_bytes: file.bounds.max_message_bytes,
+        max_reply_bytes: MAX_REPLY_BYTES,
+    })
+}
+
+/// The method's descriptor, unless there is none and the policy needs none.
+fn described(
+    file: &MethodFile,
+    descriptors: &Descriptors,
+) -> Result<Option<MethodDescriptor>, String> {
+    let selector = &file.selector.value;
+    descriptors.may_be_unary(selector)?;
+    let is_name = |letter: u8| letter.is_ascii_alphanumeric() || b"._/".contains(&letter);
+    if !selector.bytes().all(is_name) {
+        return Err("must be package.Service/Method".into());
+    }
+    let service = selector.split('/').next();
+    // The built-in descriptors have only some methods of their services.
+    let is_expected = descriptors
+        .own_services()
+        .iter()
+        .any(|own| Some(own.full_name()) == service);
+    match descriptors.method(selector) {
+        Err(_) if !is_expected && file.form.call_id.is_none() && file.form.alone_if.is_empty() => {
+            Ok(None)
+        }
+        method => method.map(Some),
+    }
+}
