@@ -36,6 +36,9 @@ pub(crate) enum Cause {
     /// An OK reply reports that some entries made the whole batch fail.
     #[error("the reply rejects the batch")]
     RejectedInReply,
+    /// The method, of which no descriptor is known, answers with a stream.
+    #[error("the reply is a stream")]
+    Streams,
     /// The reply exceeds ferry's bound.
     #[error("the reply is too large")]
     ReplyTooLarge,

@@ -45,6 +45,7 @@ mod idle;
 mod incomplete;
 mod memory_use;
 mod read_budget;
+mod shared_answer;
 mod stream_table;
 
 /// An answer smaller than this is not counted: its stream takes as much memory anyway.

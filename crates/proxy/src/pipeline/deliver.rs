@@ -121,6 +121,11 @@ impl Delivery<'_> {
                 };
                 return Err(cause.of(status));
             }
+            Err(Unread::Streams) => {
+                return Err(
+                    Cause::Streams.of(Status::internal("the upstream answers with a stream"))
+                );
+            }
             Err(Unread::TooLarge(bytes)) => return Err(self.too_large(bytes)),
         };
         let is_shared = self.batch.requests.len() > 1;
@@ -161,7 +166,9 @@ impl Delivery<'_> {
         if !message.is_empty() {
             return self.split(&message, Some(&status));
         }
-        self.learn_size(&status);
+        if !self.method.plan.rules().merges_equal {
+            self.learn_size(&status);
+        }
         Err(status)
     }
 

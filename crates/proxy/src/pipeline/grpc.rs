@@ -345,7 +345,7 @@ async fn send_once(
             .stream
             .filter(|_| all.sending.unchanged.is_none()),
     );
-    let reply = received::read(&mut response, bound, stream).await;
+    let reply = received::read(&mut response, bound, stream, method.plan.rules().may_stream).await;
     if let (Some(codec), Ok(reply)) = (codec, &reply) {
         let (origin, head) = (response.body().origin.clone(), || head(path, batch));
         if Box::pin(compress::is_refused(codec, reply, &origin, head, deadline)).await {

@@ -62,7 +62,7 @@ pub(super) async fn refusal_of(
 ) -> Option<Status> {
     let refusal = async {
         let mut response = origin.clone().send(request).await?;
-        match received::read(&mut response, 0, None).await {
+        match received::read(&mut response, 0, None, false).await {
             Ok(received) => received.failure,
             Err(Unread::Refused(status)) => Some(status),
             Err(Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_)) => None,

@@ -1,6 +1,8 @@
 //! Reads the upstream's answer to a batch: its messages, decompressed and within a bound, its
 //! status and its metadata.
 
+use std::time::Duration;
+
 use bytes::{Buf, Bytes, BytesMut};
 use ferry_layers::wire::{
     frame::{self, HEADER, Unary},
@@ -9,6 +11,7 @@ use ferry_layers::wire::{
 use http::{HeaderMap, Response};
 use http_body::Body;
 use http_body_util::BodyExt;
+use tokio::time::timeout;
 use tonic::{Code, Status};
 use tower::BoxError;
 
@@ -24,6 +27,10 @@ use crate::{
 
 /// The most compressed bytes that are decoded while the thread's other tasks wait.
 const SHORT_BYTES: usize = 8 << 10;
+
+/// A reply counts as a stream if its message follows its headers later than this, or its status that message.
+const MESSAGE_WITHIN: Duration = Duration::from_secs(1);
+const STATUS_WITHIN: Duration = Duration::from_millis(100);
 
 /// An answer that the upstream has ended with a status.
 #[derive(Debug)]
@@ -42,6 +49,8 @@ pub(super) enum Unread {
     TooLarge(usize),
     /// A plain HTTP status refuses the path or the credentials.
     Refused(Status),
+    /// It is not one message, of a method that may stream.
+    Streams,
     Broken(Status),
     /// The same, after this metadata had come.
     Cut(Status, Box<ReplyMetadata>),
@@ -55,11 +64,12 @@ impl From<Status> for Unread {
 
 /// Reads an answer whose messages may have `bound` bytes together. The status is in the trailers,
 /// or in the headers of an answer that has nothing else; there it counts more than HTTP's own, if
-/// no proxy lost the batch.
+/// no proxy lost the batch. If the method `may_stream` although one message is expected, that is looked out for.
 pub(super) async fn read<B>(
     response: &mut Response<B>,
     bound: usize,
     stream: Option<Stream>,
+    may_stream: bool,
 ) -> Result<Received, Unread>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
@@ -83,7 +93,7 @@ where
             return Err(not_grpc(response.status()).into());
         }
         None => {
-            let collected = collect(response.body_mut(), bound).await;
+            let collected = collect(response.body_mut(), bound, may_stream).await;
             let headers = std::mem::take(response.headers_mut());
             let (body, trailers) = match collected {
                 Err(Unread::Broken(status)) => {
@@ -110,6 +120,9 @@ where
         }
     };
     let failure = (status.code() != Code::Ok).then_some(status);
+    if may_stream && body.is_empty() == failure.is_none() {
+        return Err(Unread::Streams);
+    }
     let message = match (stream, &failure) {
         (None, Some(_)) => Bytes::new(),
         (None, None) => message(&body, encoding, bound).await?,
@@ -122,13 +135,24 @@ where
     })
 }
 
-async fn collect<B>(body: &mut B, bound: usize) -> Result<(Bytes, HeaderMap), Unread>
+async fn collect<B>(
+    body: &mut B,
+    bound: usize,
+    may_stream: bool,
+) -> Result<(Bytes, HeaderMap), Unread>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
 {
     let (mut first, mut all) = (Bytes::new(), BytesMut::new());
     let (mut trailers, mut reading) = (HeaderMap::new(), Reading::default());
-    while let Some(frame) = body.frame().await {
+    let mut patience = may_stream.then_some(MESSAGE_WITHIN);
+    while let Some(frame) = match patience {
+        // Boxed: every batch pays for the size of its future.
+        Some(time) => Box::pin(timeout(time, body.frame()))
+            .await
+            .map_err(|_| Unread::Streams)?,
+        None => body.frame().await,
+    } {
         let frame = frame.map_err(|error| match error.into().downcast() {
             Ok(lost) if is_connection_lost(&lost) => *lost,
             Ok(status) => broken_off(&status),
@@ -146,6 +170,12 @@ where
         let bytes = framed_len(here).unwrap_or(0).max(here.len());
         if bytes > bound.saturating_add(HEADER) {
             return Err(Unread::TooLarge(bytes - HEADER));
+        }
+        if may_stream && let Some(len) = framed_len(here) {
+            if here.len() > len {
+                return Err(Unread::Streams);
+            }
+            patience = (here.len() == len).then_some(STATUS_WITHIN);
         }
         reading.proceed(here.len(), bytes).await;
     }
@@ -225,7 +255,7 @@ mod tests {
             let body = Empty::<Bytes>::new().with_trailers(std::future::ready(Some(Ok(trailers))));
             let mut response = Response::new(body);
             *response.headers_mut() = headers;
-            let Err(Unread::Cut(lost, _)) = read(&mut response, 0, None).await else {
+            let Err(Unread::Cut(lost, _)) = read(&mut response, 0, None, false).await else {
                 panic!("status in block {status}, marker in block {marker}");
             };
             assert!(matches!(cause(&lost), Some(Cause::LostBeyond(_))));

@@ -82,7 +82,12 @@ pub(super) fn recover(
     let is_shared = attempts.calls > 1;
     let is_of_upstream = failure.asked().is_some();
     let is_own = attempts.is_unbatched || failure.asked() == Some(Asked::Unchanged);
-    if !is_own && let Some(why) = method.sends_singly(failure, is_shared) {
+    // Equal calls would each have got what their one copy did.
+    let is_copy = method.merges_equal() && !failure.lacks_part();
+    if !is_own
+        && !is_copy
+        && let Some(why) = method.sends_singly(failure, is_shared)
+    {
         Recovery::Singly(why)
     } else if failure.lacks_part() {
         Recovery::Answer
@@ -93,7 +98,7 @@ pub(super) fn recover(
         Recovery::Convert
     } else if let Some(pause) = method.pause_before_retry(failure, attempts) {
         Recovery::Retry(pause)
-    } else if !is_shared {
+    } else if !is_shared || is_copy {
         Recovery::Answer
     } else if method.effect(failure) == Effect::Rejected {
         Recovery::Bisect
@@ -115,6 +120,10 @@ impl MethodErrors {
 
     pub(super) fn is_read(&self) -> bool {
         self.rules().is_some_and(|rules| rules.read)
+    }
+
+    pub(super) fn merges_equal(&self) -> bool {
+        self.rules().is_some_and(|rules| rules.merges_equal)
     }
 
     /// Whether its batches may be retried or bisected, which takes a budget.

@@ -359,7 +359,8 @@ impl<S: Below> Recovering<S> {
     fn answer(&self, share: Share, calls: usize, status: Status) -> Result<BatchReply, Status> {
         let failure = Failure::of(&status);
         let is_unchanged = failure.asked() == Some(Asked::Unchanged);
-        if !is_unchanged {
+        let is_copy = self.errors().merges_equal();
+        if !is_unchanged && !is_copy {
             self.book_failure(failure, calls);
         }
         let is_final = match share.unknown {
@@ -373,7 +374,7 @@ impl<S: Below> Recovering<S> {
                             .is_some()
             }
         };
-        if calls == 1 && is_final {
+        if (calls == 1 || is_copy) && is_final {
             // The call has been answered, and has not failed.
             let own = Err(BatchError::Own(status));
             return Ok(BatchReply::Each(vec![own; share.places.len()]));

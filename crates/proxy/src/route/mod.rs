@@ -8,6 +8,7 @@ pub(crate) mod inspect;
 pub(crate) mod missed;
 pub mod router;
 pub(crate) mod single;
+mod streaming;
 pub(crate) mod table;
 mod turn;
 

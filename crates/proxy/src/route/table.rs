@@ -6,7 +6,7 @@ use ferry_layers::wire::Plan;
 use ferry_policy::{Merge, MetadataRules, RouteSpec, Target};
 use prometheus::IntCounter;
 
-use super::{Admission, inspect, missed::MissedBatches, router::Router};
+use super::{Admission, inspect, missed::MissedBatches, router::Router, streaming::Streaming};
 use crate::{
     breaker::Breakers,
     call::{status::ShedAnswer, usual_time::UsualTime},
@@ -29,6 +29,7 @@ pub(crate) struct MethodRoute {
     pub(crate) breakers: Option<Arc<Breakers>>,
     pub(crate) sampler: Option<Arc<Sampler>>,
     pub(crate) missed: MissedBatches,
+    pub(crate) streaming: Streaming,
     /// Counts the calls that fail its check.
     pub(super) failures: Option<IntCounter>,
 }
@@ -91,6 +92,7 @@ impl Table {
                 admission: router.admission.clone(),
                 limited: router.admission.as_ref().and_then(|it| it.place_of(key)),
                 missed: MissedBatches::default(),
+                streaming: Streaming::default(),
                 usual_time: Arc::default(),
                 failures: validator.map(|it| it.failures.clone()),
             };

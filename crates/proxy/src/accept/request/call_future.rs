@@ -24,7 +24,7 @@ use super::{
     response::{self, ResponseBody},
 };
 use crate::{
-    call::Submit,
+    call::{Cause, Failure, Submit},
     clients::ClientConnection,
     memory::Charge,
     route::{
@@ -73,6 +73,8 @@ pin_project! {
             entries: u32,
             record: Option<Arc<CallRecord>>,
             charge: Charge,
+            // The call as it came, if its method may turn out to stream.
+            kept: Option<Box<Kept>>,
             #[pin]
             answer: A,
         },
@@ -131,11 +133,20 @@ impl<S: Submit> Future for CallFuture<S> {
                     method,
                     entries,
                     record,
+                    kept,
                     answer,
                     ..
                 } => {
                     let outcome = ready!(answer.poll(cx));
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
+                    let failure = outcome.as_ref().err().and_then(Failure::of_part);
+                    if let Some(Cause::Streams) = failure.and_then(|failure| failure.cause)
+                        && let Some(kept) = kept.take()
+                    {
+                        let step = dispatcher.forward_stream(*kept);
+                        this.step.set(step);
+                        continue;
+                    }
                     dispatcher.reply(*method, *entries, record.as_deref(), outcome, this.from)
                 }
                 StepProjection::Reading {

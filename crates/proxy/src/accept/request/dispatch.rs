@@ -55,6 +55,8 @@ use crate::{
 
 /// A larger call of a limited method takes no permit: it is more than gRPC servers accept by default.
 const LIMITED_BYTES: usize = 4 << 20;
+/// From this size on, the callers of an equal read share its reply's memory.
+const SHARED_BYTES: usize = 16 << 10;
 
 /// What has to be known of a method whose calls are batched, or observed.
 #[derive(Debug)]
@@ -173,6 +175,9 @@ impl<S: Submit> Dispatcher<S> {
             route.missed.count(head.uri.path(), Missed::Unlisted);
         }
         let finding = match spec.merge {
+            Merge::Batch(_) if spec.may_stream && route.streaming.was_seen() => {
+                Some(Finding::Unscanned)
+            }
             Merge::Batch(_) => inspect::of_head(&head),
             Merge::No | Merge::Observe(_) => Some(Finding::Unscanned),
         };
@@ -192,7 +197,7 @@ impl<S: Submit> Dispatcher<S> {
             finding,
         };
         match needs_message || spec.admit.is_some() {
-            true => Step::reading(Box::new(call), needs_message),
+            true => Step::reading(Box::new(call), needs_message && !spec.may_stream),
             // Most calls of a proxy have nothing to inspect.
             false
                 if finding.is_some_and(|it| {
@@ -275,7 +280,17 @@ impl<S: Submit> Dispatcher<S> {
         );
         let lifted = || inspected.lifted(&method?.1.plan);
         match (decision, method) {
-            (Decision::Batch, Some((method, _))) => self.submit(method, &call, inspected, access),
+            (Decision::Batch, Some((method, _))) => {
+                let mut step = self.submit(method, &call, inspected, access);
+                if route.spec.may_stream
+                    && let (Step::Waiting { kept, .. }, Some(whole)) = (&mut step, whole)
+                {
+                    let identity =
+                        caller::identity(&self.metadata, &call.head).map(Identity::shared);
+                    *kept = Some(Box::new(Kept::of(*call, whole, identity)));
+                }
+                step
+            }
             (Decision::Single(reason), _) => {
                 if let Some((reason, (_, rules))) = reason.zip(method) {
                     rules.metrics.on_alone(reason.label(), inspected.entries);
@@ -358,6 +373,7 @@ impl<S: Submit> Dispatcher<S> {
             entries: inspected.entries,
             record,
             charge,
+            kept: None,
             answer,
         }
     }
@@ -428,6 +444,13 @@ impl<S: Submit> Dispatcher<S> {
                 .append(EXPLAIN, explained(outcome, reason));
         }
         Step::refused(response)
+    }
+
+    /// Forwards a call whose batch was answered with a stream. It is a read, and its caller has seen nothing yet.
+    pub(super) fn forward_stream(&self, kept: Kept) -> Step<S::Answer> {
+        let (call, whole) = kept.restore(self.table());
+        call.route.streaming.on_seen(call.head.uri.path());
+        self.send(call, whole, None, Admit::Free, false)
     }
 
     fn observer_of(&self, route: &MethodRoute) -> Option<(Arc<Observer>, usize)> {
@@ -577,6 +600,12 @@ impl<S: Submit> Dispatcher<S> {
     ) -> Response<ResponseBody> {
         let metadata = record.and_then(CallRecord::metadata);
         let (mut response, outcome, reason) = match outcome {
+            Ok(reply)
+                if reply.len() >= SHARED_BYTES
+                    && self.methods[method].plan.rules().merges_equal =>
+            {
+                (relayed::shared(reply, metadata, to), "committed", None)
+            }
             Ok(reply) => (relayed::success(&reply, metadata, to), "committed", None),
             Err(error) => {
                 let refused =

@@ -45,7 +45,24 @@ pub(super) fn success(
     let mut metadata = metadata.clone();
     metadata.trailers.insert(Status::GRPC_STATUS, OK);
     let message = to.hold_unread(frame::framed(message));
-    answer(metadata, Some(message), to)
+    answer(metadata, [Some(message), None], to)
+}
+
+/// The same without a copy of the `message`, which other callers get too.
+pub(super) fn shared(
+    message: Bytes,
+    metadata: Option<&ReplyMetadata>,
+    to: &Arc<ClientConnection>,
+) -> Response<ResponseBody> {
+    let mut metadata = metadata.cloned().unwrap_or_default();
+    metadata.trailers.insert(Status::GRPC_STATUS, OK);
+    let len = u32::try_from(message.len()).expect("a reply is bounded far below 4 GiB");
+    let header = [&[0][..], &len.to_be_bytes()].concat();
+    answer(
+        metadata,
+        [Some(header.into()), Some(to.hold_shared(message))],
+        to,
+    )
 }
 
 /// The answer for an entry that got no message. A shed caller is told to come again after a random
@@ -88,7 +105,7 @@ pub(super) fn failure(
         }
         _ => return response::status(as_shed(status, rules)),
     };
-    answer(metadata, None, to)
+    answer(metadata, [None, None], to)
 }
 
 /// Gives a refusal for memory the policy's status for shed calls. Any other `status` stays.
@@ -111,14 +128,14 @@ fn answer(
         headers,
         mut trailers,
     }: ReplyMetadata,
-    message: Option<Bytes>,
+    message: [Option<Bytes>; 2],
     to: &Arc<ClientConnection>,
 ) -> Response<ResponseBody> {
     let (headers, body) = match (headers, message) {
-        (None, None) => (trailers, ResponseBody::Nothing),
+        (None, [None, _]) => (trailers, ResponseBody::Nothing),
         (headers, message) => {
             hold_large(&mut trailers, to);
-            let frames = message.map(Frame::data).into_iter();
+            let frames = message.into_iter().flatten().map(Frame::data);
             let frames = frames.chain([Frame::trailers(trailers)]);
             let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>)));
             let body = ResponseBody::Local(Body::new(body).into());

@@ -40,7 +40,7 @@ where
         batch: &batch(&["client".into()]),
         dropped: &DroppedKeys::default(),
     };
-    match delivery.of(received::read(response, bound, None).await)? {
+    match delivery.of(received::read(response, bound, None, false).await)? {
         BatchReply::Same(reply) => Ok(reply),
         parts => panic!("{parts:?}"),
     }
