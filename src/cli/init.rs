@@ -29,6 +29,9 @@ const PLACEHOLDER: &str = "http://127.0.0.1:50051";
 const WITHOUT_REFLECTION: &str = "Without server reflection, pass the .proto files with --descriptors, or name a \
     known service with --preset, such as --preset etcd";
 
+const EQUAL_READS: &str = "  # These declare that they change nothing, so equal calls can become one. Enforce those for which\n  \
+    # the live page forecasts a saving, and remove the others.\n";
+
 /// The flags that say what a policy which exists says itself.
 const FOR_A_FIRST_POLICY: [&str; 9] = [
     "descriptors",
@@ -292,9 +295,13 @@ impl Init {
              upstream:\n{address}  endpoints: [{}]\n{upstream}",
             quoted(endpoint)
         );
-        let methods = match inferred.methods.is_empty() {
+        let mut items = inferred.methods.clone();
+        if !inferred.equal_reads.is_empty() {
+            items.push(EQUAL_READS.to_owned() + &inferred.equal_reads.concat());
+        }
+        let methods = match items.is_empty() {
             true => " []\n".to_owned(),
-            false => format!("\n{}", inferred.methods.join("\n")),
+            false => format!("\n{}", items.join("\n")),
         };
         text + &presets::own_authority()
             + &format!("descriptors: {descriptors}\n\nmethods:{methods}")
@@ -315,6 +322,11 @@ impl Init {
         for (selector, why) in &inferred.doubtful {
             say(format_args!(
                 "check {selector} before you enforce it: {why}"
+            ));
+        }
+        if let reads @ 1.. = inferred.equal_reads.len() {
+            say(format_args!(
+                "{reads} of the skipped methods are reads whose equal calls can merge. The policy observes them."
             ));
         }
         let (found, skipped) = (inferred.methods.len(), inferred.skipped.len());

@@ -30,6 +30,9 @@ pub(super) struct Findings {
     pub(super) advice: Vec<Advice>,
     /// What an entry costs, if that could be measured.
     pub(super) cost: Option<Cost>,
+    /// Whether its batches have no entries, whose cost could be measured.
+    #[serde(skip)]
+    pub(super) lacks_entries: bool,
     /// The statuses of the single calls for which a batch had no part.
     #[serde(skip)]
     of_unanswered: BTreeSet<String>,
@@ -236,7 +239,7 @@ impl fmt::Display for Findings {
         }
         match &self.cost {
             Some(cost) => writeln!(to, "  cost: {cost}")?,
-            None if self.has_merged => writeln!(
+            None if self.has_merged && !self.lacks_entries => writeln!(
                 to,
                 "  cost: not measured: that needs several valid samples, or one with {{{{run}}}} in its key"
             )?,

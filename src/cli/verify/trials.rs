@@ -56,6 +56,10 @@ impl Trials<'_> {
             if let Some(piece) = self.piece(sample)
                 && let Ok(first) = self.single(&piece).await
             {
+                if self.method.plan.rules().merges_equal {
+                    findings.lacks_entries = true;
+                    return findings.advice.extend(self.twice(&piece, &first).await);
+                }
                 let all = [
                     self.twice(&piece, &first).await,
                     self.full_window(sample).await,

@@ -18,7 +18,7 @@ mod sorting;
 
 use std::{cmp::Reverse, path::Path};
 
-use prost_reflect::{FieldDescriptor, MethodDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 pub use self::fields::has_no_side_effects;
 use self::{
@@ -50,6 +50,8 @@ const INFRASTRUCTURE: [&str; 4] = [
 pub struct Inferred {
     /// The items of `methods`, as commented YAML.
     pub methods: Vec<String>,
+    /// Further items, in observe mode, for the reads among the methods that cannot batch.
+    pub equal_reads: Vec<String>,
     /// The methods that are left out, each with the reason.
     pub skipped: Vec<(String, String)>,
     /// The methods that stay in observe mode until a person has looked, each with the reason.
@@ -87,6 +89,9 @@ pub fn infer_some(
         let Accepted { draft, mut notes } = match best(&method, descriptors) {
             Ok(accepted) => accepted,
             Err(why) => {
+                inferred
+                    .equal_reads
+                    .extend(equal_read(&method, descriptors));
                 inferred.skipped.push((selector, why));
                 continue;
             }
@@ -101,6 +106,21 @@ pub fn infer_some(
         inferred.methods.push(draft.yaml(&selector, mode, &notes));
     }
     inferred
+}
+
+/// The item that merges equal calls of `method`, if it declares itself free of side effects.
+fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<String> {
+    has_no_side_effects(method).then_some(())?;
+    let mut draft = Draft::default().key("read", "true");
+    if let Some(id) = method
+        .input()
+        .fields()
+        .find(|field| is_call_id(field) && field.kind() == Kind::String)
+    {
+        draft = draft.key("call_id", id.name());
+    }
+    let item = draft.yaml(&selector(method), "observe", &[]);
+    load(&item, descriptors).is_ok().then_some(item)
 }
 
 /// The best way to batch `method`: through a twin, or by joining its own lists.
