@@ -194,13 +194,12 @@ impl Name {
     /// Whether it fetches or computes an answer, and names nothing else that it does.
     pub(super) fn only_answers(&self) -> bool {
         let first = self.subject().next().unwrap_or_default();
-        let answers =
-            COMPUTES.contains(&first) || verb(first) == Some(Verb::Get) || self.has(&["get"]);
+        let answers = is_among(first, &COMPUTES) || verb(first) == Some(Verb::Get);
         let changes = self.words().filter_map(verb).any(|verb| verb != Verb::Get);
         answers
             && !changes
             && !self.has(&EFFECTS)
-            && !self.has(&["in", "into", "out", "then", "set", "replace"])
+            && !self.has(&["in", "into", "out", "off", "then", "set", "replace"])
     }
 
     pub(super) fn has_only(&self, words: &[&str]) -> bool {

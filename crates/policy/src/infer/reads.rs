@@ -15,9 +15,13 @@ const COUNTERS: &[&str] = &[
     "ratelimit",
     "quota",
     "throttle",
+    "rate",
     "sequence",
     "nonce",
     "ticket",
+    "otp",
+    "password",
+    "captcha",
 ];
 const STEPS: &[&str] = &[
     "hit",
@@ -28,7 +32,9 @@ const STEPS: &[&str] = &[
     "delta",
 ];
 /// Fields that may be such a step if nothing else identifies the method as a read.
-const AMOUNTS: &[&str] = &["cost", "amount", "count", "quantity", "permit", "quota"];
+const AMOUNTS: &[&str] = &[
+    "cost", "amount", "count", "quantity", "permit", "quota", "ack", "lease", "lock",
+];
 
 /// `is_keyed` says whether the results repeat their requests' keys.
 pub(super) fn is_read(pairing: &Pairing<'_>, is_keyed: bool) -> bool {
@@ -45,16 +51,16 @@ pub(super) fn is_read(pairing: &Pairing<'_>, is_keyed: bool) -> bool {
     ];
     let fields: Vec<_> = kinds.iter().flat_map(two_levels).collect();
     let has_field = |words: &[&str]| fields.iter().any(|field| name(field).has(words));
-    if own.has(COUNTERS)
-        || Name::of(single.parent_service().name()).has(COUNTERS)
-        || has_field(STEPS)
-    {
+    if has_field(STEPS) {
         return false;
     }
-    if is_keyed && own.only_gets() {
+    if is_keyed && own.only_gets() && !(own.has(&["check"]) && own.has(COUNTERS)) {
         return true;
     }
-    let may_count = own.only_gets() && has_field(AMOUNTS);
+    let takes_amount = has_field(AMOUNTS) || fields.iter().any(|field| field.name() == "tokens");
+    let may_count = own.has(COUNTERS)
+        || Name::of(single.parent_service().name()).has(COUNTERS)
+        || own.only_gets() && takes_amount;
     only_answers(single) && only_answers(batch) && !may_count && !fields.iter().any(is_call_id)
 }
 
