@@ -263,8 +263,10 @@ impl Pairing<'_> {
         let list = Name::of(&parts.field);
         let in_part = of_part.iter().find(|field| {
             let is_callers = parts.kind == reply || own.iter().any(|it| it.name() == field.name());
-            let is_text =
-                field.kind() == Kind::String && name(field).has(&FAILURES) && !is_status(&list);
+            let is_text = field.kind() == Kind::String
+                && name(field).has(&FAILURES)
+                && !is_status(&list)
+                && own.iter().all(|it| it.kind() != parts.kind);
             (is_text || is_status(&name(field)) && field.kind().as_message().is_some())
                 && !is_callers
         });

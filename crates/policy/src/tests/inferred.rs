@@ -525,3 +525,18 @@ fn writes_are_sorted_by_no_value_that_they_may_change() {
         assert_eq!(found, key, "{keys}");
     }
 }
+
+#[test]
+fn a_records_own_error_text_is_no_status() {
+    let types = "message Ticket { string id = 1; string last_error = 2; } message One { Ticket ticket = 1; }
+        message All { repeated Ticket tickets = 1; }";
+    let keys = first(
+        "rpc GetTicket(Id) returns (One); rpc BatchGetTickets(Ids) returns (All);",
+        types,
+    )
+    .unwrap();
+    assert!(
+        keys.contains("read: true") && !keys.contains("status_field"),
+        "{keys}"
+    );
+}
