@@ -148,6 +148,10 @@ pub(super) fn of_list(
             .any(|it| it.name() == id.name() && it.name() != "id");
         found.extend(is_repeated.then(|| by("id", &[(id.name(), id.name())])));
     }
+    // A text comes back translated or transformed.
+    if entries.kind == Kind::String && name(&entries.list).has(&["text"]) {
+        return found;
+    }
     let is_message = entries.kind.as_message().is_some();
     // The part is the entry, or holds it. Records that have a key of their own come back changed.
     let is_whole_key = entries.fields.is_empty() || entries.names.iter().any(is_key_list);
