@@ -29,7 +29,6 @@ pub(super) fn inherit(rule: &mut Node, batch: &Method, item: &Node, single: &Met
             unite(own, reply, "errors");
         }
     }
-    unite(rule, item, "max_field_bytes");
     let bounds = |method: &Method| {
         [
             method.window.max_entries.get() as usize,
