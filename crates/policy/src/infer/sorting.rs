@@ -47,6 +47,16 @@ pub(super) const SEQUENCES: &[&str] = &[
     "history",
 ];
 
+/// Words for what many records lie in.
+const SCOPES: [&str; 6] = [
+    "tenant",
+    "parent",
+    "project",
+    "namespace",
+    "org",
+    "organization",
+];
+
 /// `draft` with `sort`, if it is a write with a key. `rules` are what the loader made of it.
 pub(super) fn sorted(
     draft: &Draft,
@@ -70,7 +80,9 @@ pub(super) fn sorted(
             "entry_key",
             format!(
                 "[{}]",
-                row_key(&entries.fields).or_else(|| inner_key(&entries.fields))?
+                row_key(&entries.fields)
+                    .or_else(|| inner_key(&entries.fields))?
+                    .join(", ")
             ),
         );
     }
@@ -79,9 +91,9 @@ pub(super) fn sorted(
     Some(draft.comment(why).key("sort", "true"))
 }
 
-/// The one of a record's `fields` that identifies it. Sorting by a value that a write changes would reorder
-/// the writes to one row, so a name or another record's id counts only as the first field.
-fn row_key(fields: &[FieldDescriptor]) -> Option<String> {
+/// Those of a record's `fields` that identify it. Sorting by a value that a write changes would reorder
+/// the writes to one row, so a name or another record's id counts only as the first field after the scope.
+fn row_key(fields: &[FieldDescriptor]) -> Option<Vec<String>> {
     let named = |key: &str| {
         let key = Name::of(key);
         fields.iter().find(|field| {
@@ -93,16 +105,33 @@ fn row_key(fields: &[FieldDescriptor]) -> Option<String> {
         !is_call_id(field) && (field.name() == "name" || name(field).has(&["id", "key", "sku"]))
     };
     let own = ["id", "key", "digest", "uuid"].into_iter().find_map(named);
-    Some(own.or(fields.first().filter(is_key))?.name().to_owned())
+    if let Some(own) = own {
+        return Some(vec![own.name().to_owned()]);
+    }
+    let scopes = fields
+        .iter()
+        .take_while(|field| name(field).has(&SCOPES))
+        .count();
+    fields.get(scopes).filter(is_key)?;
+    Some(
+        fields[..=scopes]
+            .iter()
+            .map(|field| field.name().to_owned())
+            .collect(),
+    )
 }
 
 /// The same for a record that is the first message among `fields`.
-fn inner_key(fields: &[FieldDescriptor]) -> Option<String> {
+fn inner_key(fields: &[FieldDescriptor]) -> Option<Vec<String>> {
     let record = fields
         .iter()
         .find(|field| field.kind().as_message().is_some())?;
     let key = row_key(&singles(&record.kind()))?;
     Name::of(record.parent_message().name())
         .has_end_of(&name(record))
-        .then(|| format!("{}.{key}", record.name()))
+        .then(|| {
+            key.iter()
+                .map(|key| format!("{}.{key}", record.name()))
+                .collect()
+        })
 }

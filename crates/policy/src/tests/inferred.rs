@@ -510,6 +510,10 @@ fn writes_are_sorted_by_no_value_that_they_may_change() {
             "string code = 1; string name = 2; string owner_id = 3;",
             None,
         ),
+        (
+            "string tenant_id = 1; string name = 2;",
+            Some("tenant_id, name"),
+        ),
         ("User user = 1;", Some("user.id")),
     ] {
         let types =
