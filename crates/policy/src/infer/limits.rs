@@ -78,12 +78,12 @@ fn pattern(text: &str) -> Regex {
 
 static SENTENCE_END: LazyLock<Regex> = LazyLock::new(|| pattern(r"[.;]( |$)"));
 static WRITTEN_RULE: LazyLock<Regex> =
-    LazyLock::new(|| pattern(&format!(r"\b{RULE} ?: ?([0-9]+)")));
-static NUMBER: LazyLock<Regex> = LazyLock::new(|| pattern(r"\b[0-9]+([,.][0-9]+)*\b"));
+    LazyLock::new(|| pattern(&format!(r"\b(?:{RULE} ?: ?|size: (?:[01]-|<=))([0-9]+)")));
+static NUMBER: LazyLock<Regex> = LazyLock::new(|| pattern(r"\b[0-9]+([,.][0-9]+| [0-9]{3})*\b"));
 /// What stands before an upper bound, or after it.
 static BEFORE: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
-        r"\b(at most|up to|(limited|restricted) to|capped at|between [01] and|(less|fewer) than( or equal to)?",
+        r"\b(at most( \w+)?|up to|[01] ?(-|to)|(limited|restricted) to|capped at|between [01] and|(less|fewer) than( or equal to)?",
         r"|(no|not|cannot)( \w+){0,2} (exceed|(more|greater|larger) than)",
         r"|(max|maximum|limit)\b([^0-9]*(\bis|\bof|:|=))?) ?`?$"
     ))
@@ -116,7 +116,7 @@ pub(super) fn bounded(draft: &Draft, list: &FieldDescriptor) -> Option<Draft> {
         .join(" ")
         .replace(char::is_control, "");
 
-    let written = || WRITTEN_RULE.captures(&text)?[1].parse().ok();
+    let written = || written_rule(&text);
     let of_rule = in_options(&list.options())
         .or_else(written)
         .map(|most| (most, format!("{RULE}: {most}")));
@@ -140,6 +140,10 @@ pub(super) fn bounded(draft: &Draft, list: &FieldDescriptor) -> Option<Draft> {
     Some(draft.key("window", format!("{{max_entries: {most}}}")))
 }
 
+fn written_rule(text: &str) -> Option<u64> {
+    WRITTEN_RULE.captures(text)?[1].parse().ok()
+}
+
 fn in_options(options: &DynamicMessage) -> Option<u64> {
     let own = options
         .fields()
@@ -155,7 +159,11 @@ fn in_options(options: &DynamicMessage) -> Option<u64> {
         .fields()
         .map(|(_, value)| value)
         .chain(options.extensions().map(|(_, value)| value));
-    own.or_else(|| {
+    // Yandex's rule is a range in a string.
+    let of_range = options.extensions().find_map(|(option, value)| {
+        written_rule(&format!("{}: {}", option.name(), value.as_str()?))
+    });
+    own.or(of_range).or_else(|| {
         inner
             .filter_map(Value::as_message)
             .filter_map(in_options)
@@ -177,7 +185,11 @@ fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
             .take(3)
             .take_while(|word| !STOPS.contains(word));
         let counted = Vec::from_iter(counted).join(" ");
-        let is_bound = BEFORE.is_match(before) || AFTER.is_match(after);
+        let is_bound = BEFORE.is_match(before)
+            || AFTER.is_match(after)
+            || before.ends_with("only ") && after.contains("allowed")
+            || before.ends_with("more than ")
+                && Name::of(after).has(&["rejected", "fail", "error"]);
         let is_of_list = [before, after]
             .iter()
             .flat_map(|part| OF_EACH.captures_iter(part))
@@ -189,8 +201,15 @@ fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
                     || word.ends_with("request")
             });
         let counts_entries = if counted.contains(char::is_alphabetic) {
-            let counted = Name::of(&counted);
-            names_entries(&counted) && !is_other(&counted)
+            // The phrase ends with its first plural.
+            let mut words = counted.split(' ');
+            let noun = words
+                .clone()
+                .find(|word| word.ends_with('s'))
+                .or(words.next_back())?;
+            names_entries(&Name::of(noun))
+                && !is_other(&Name::of(&counted))
+                && !counted.contains('/')
         } else {
             let subject = Name::of(before.rsplit([',', '(']).next()?);
             let is_counted = subject.has(&["number", "count"]) && names_entries(&subject);
@@ -206,12 +225,13 @@ fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
         };
         let is_exclusive = before.ends_with("less than ") || before.ends_with("fewer than ");
         let is_lower = is_exclusive && Name::of(before).has(&["no", "not", "if"]);
-        let most: u64 = number.as_str().replace(',', "").parse().ok()?;
+        let most: u64 = number.as_str().replace([',', ' '], "").parse().ok()?;
         let is_about_reply = Name::of(after).has(&["returned"]);
         (is_bound && is_of_list && counts_entries && !is_lower && !is_about_reply)
             .then(|| most.saturating_sub(is_exclusive.into()))
     });
-    bounds.min()
+    // A list of one would be no list, so such a number is about some of its entries.
+    bounds.filter(|most| *most > 1).min()
 }
 
 #[cfg(test)]
@@ -237,6 +257,16 @@ mod tests {
             ("At most 10 points, each of at most 5 labels", Some(10)),
             ("Each point may have at most 10 items", None),
             ("A project has at most 10 points", None),
+            (
+                "You can at most embed 128 inputs in a single request",
+                Some(128),
+            ),
+            ("Must contain 1-20 points", Some(20)),
+            ("Requests with more than 20 points are rejected", Some(20)),
+            ("Up to 10 000 points", Some(10_000)),
+            ("At most 1 point may be marked primary", None),
+            ("Rate limited to 5 requests/s", None),
+            ("Points can have up to 5 point labels", None),
             ("At most 64 characters", None),
             ("The maximum size is 1.5 MB", None),
             ("The maximum length of a point is 64", None),

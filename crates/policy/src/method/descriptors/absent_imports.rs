@@ -162,6 +162,9 @@ fn as_text(option: &UninterpretedOption) -> String {
     let name = option.name.last().map_or("", |part| &part.name_part);
     match option.positive_int_value {
         Some(number) => format!("{name}: {number}"),
+        None if option.string_value.is_some() => {
+            format!("{name}: {}", option.string_value().escape_ascii())
+        }
         None => option.aggregate_value().to_owned(),
     }
 }
