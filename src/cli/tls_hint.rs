@@ -10,6 +10,7 @@ use super::service;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// What rustls says of a certificate that it does not accept.
 const UNTRUSTED: &str = "invalid peer certificate";
+const CLIENT_CERTIFICATE: &str = "If it wants a TLS client certificate, give --cert and --key (in a policy, upstream.tls.cert and key)";
 
 /// The cure for a call to `endpoint` that failed with this `error`, if TLS is the cause. `upstream` has the
 /// further keys by which the endpoint is reached.
@@ -25,27 +26,25 @@ pub(super) async fn cure(endpoint: &str, upstream: &str, error: &str) -> Option<
     let speaks_tls = client
         .unreachable()
         .is_none_or(|why| why.contains(UNTRUSTED) || why.contains("fatal alert"));
-    speaks_tls.then_some("The server speaks TLS: write https://, and name its CA with --ca (upstream.tls.ca) unless the system trusts it")
+    speaks_tls.then_some("The server speaks TLS: write https://, and name its CA with --ca (in a policy, upstream.tls.ca) unless the system trusts it")
 }
 
 fn of_handshake(error: &str) -> Option<&'static str> {
     let cures = [
         (
             "not valid for name",
-            "Give the name in its TLS certificate with --server-name (upstream.tls.server_name)",
+            "Give the name in its TLS certificate with --server-name (in a policy, upstream.tls.server_name)",
         ),
         (
             UNTRUSTED,
-            "Name the CA of its TLS certificate with --ca (upstream.tls.ca)",
+            "Name the CA of its TLS certificate with --ca (in a policy, upstream.tls.ca)",
         ),
-        (
-            "fatal alert",
-            "If it wants a TLS client certificate, give --cert and --key (upstream.tls.cert and key)",
-        ),
+        ("fatal alert", CLIENT_CERTIFICATE),
         (
             "TLS handshake failed",
             "If the server has no TLS, write http://",
         ),
+        ("close_notify", CLIENT_CERTIFICATE),
     ];
     cures
         .into_iter()
