@@ -65,7 +65,9 @@ pub(super) async fn refusal_of(
         match received::read(&mut response, 0, None, false).await {
             Ok(received) => received.failure,
             Err(Unread::Refused(status)) => Some(status),
-            Err(Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_)) => None,
+            Err(Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_) | Unread::Streams) => {
+                None
+            }
         }
     };
     let latest = Instant::now() + PROBE_TIMEOUT;
