@@ -161,6 +161,13 @@ bench-working: setup-working $(REAL)-working/.done
 	FERRY="$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" \
 	  "$(REAL)-working/bin/python" -B tests/real/bench_working.py $(BENCH_ARGS)
 
+##: bench-equal  equal and distinct reads of etcd: direct, limited and merged; one minute (FERRY=binary skips the build)
+.PHONY: bench-equal
+bench-equal: setup-test $(REAL)-etcd/.done
+	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
+	FERRY="$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" \
+	  "$(REAL)-etcd/bin/python" -B tests/real/bench_equal.py $(BENCH_ARGS)
+
 SUITE := scripts/dev bench --locked --bench suite --
 
 ##: bench        what scanning and merging a message cost (BENCH_ARGS='…' goes to each benchmark)
@@ -323,7 +330,7 @@ test-full: setup-test $(VENV)/.test $(NODE)/.done
 .PHONY: test-real-quick
 test-real-quick: debug-binary setup-working $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
 	$(call real-test,buildgrid) tests/real/test_buildgrid.py & failed=0; \
-	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_helm.py || failed=1; \
+	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_equal_reads.py tests/real/test_helm.py || failed=1; \
 	  wait $$! && exit $$failed
 	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py
 

@@ -544,3 +544,15 @@ fn a_records_own_error_text_is_no_status() {
         "{keys}"
     );
 }
+
+#[test]
+fn a_declared_read_without_a_batch_form_is_observed_for_equal_calls() {
+    let declared = "{ option idempotency_level = NO_SIDE_EFFECTS; }";
+    let methods = format!(
+        "rpc List(Id) returns (Users) {declared} rpc Watch(Id) returns (stream User) {declared} rpc Get(Id) returns (User);"
+    );
+    assert_eq!(
+        inferred(&methods, "", true).equal_reads,
+        ["  - selector: s.S/List\n    mode: observe\n    read: true\n"]
+    );
+}

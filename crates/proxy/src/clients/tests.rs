@@ -104,3 +104,16 @@ fn half_a_message_counts_as_much_as_has_come_of_it() {
     assert!(!large.grow_to(91));
     assert!(small.grow_to(40));
 }
+
+#[test]
+fn an_answer_that_callers_share_counts_once_until_the_last_has_read_it() {
+    let (_clients, accepted) = clients(&Arc::default(), 1);
+    let answer = Bytes::from(vec![0; SMALL]);
+    let [first, last] = [(); 2].map(|()| accepted[0].hold_shared(answer.clone()));
+    assert_eq!(last.as_ptr(), answer.as_ptr());
+    for held in [first, last] {
+        assert_eq!(accepted[0].unread.load(Relaxed), SMALL);
+        drop(held);
+    }
+    assert_eq!(accepted[0].unread.load(Relaxed), 0);
+}
