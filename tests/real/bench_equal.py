@@ -32,7 +32,7 @@ def rate(target: harness.Process, callers: int, request: dict[str, str], seconds
     command += ["--descriptors", target.home / "etcd.binpb", "--data", json.dumps(request)]
     command += [f"--concurrency={callers}", f"--duration={seconds}s", "--output=json"]
     report = json.loads(subprocess.check_output(command))
-    return float(report["RATE"])
+    return float(report["avg_ops_per_sec"])
 
 
 def main() -> None:
@@ -43,7 +43,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         home = Path(folder)
         files = harness.descriptor_set([rpc.RangeRequest.DESCRIPTOR.file])
-        (home / "etcd.binpb").write_bytes(files)
+        (home / "etcd.binpb").write_bytes(files.SerializeToString())
         etcd = stack.enter_context(harness.etcd(home))
         with grpc.insecure_channel(etcd.address) as channel:
             puts = [rpc.PutRequest(key=b"a/%04d" % n, value=b"x" * 100) for n in range(KEYS)]
