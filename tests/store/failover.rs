@@ -6,6 +6,7 @@ use ferry::proto::meta::GetRequest;
 use futures_util::future::join_all;
 
 use crate::support::{
+    faults::Rule,
     hot::{common, offset, set},
     nodes::Nodes,
     process::Sidecar,
@@ -40,6 +41,66 @@ async fn reads_wait_out_an_election() {
     let (mut nodes, sidecar) = cluster().await;
     nodes.kill(nodes.leader(1).await).await;
     all_reads_succeed(&sidecar).await;
+}
+
+const PORT_CLOSED: &str = "its port is closed";
+
+/// Three nodes with long election timeouts, and their leader.
+async fn with_slow_timers() -> (Nodes, u64) {
+    let nodes = Nodes::three().await;
+    nodes.until_level(&NODES).await;
+    let leader = nodes.leader(1).await;
+    (nodes, leader)
+}
+
+#[tokio::test]
+async fn each_follower_finds_a_crashed_leader_and_they_replace_it() {
+    let (mut nodes, leader) = with_slow_timers().await;
+    nodes.kill(leader).await;
+    for node in Nodes::other_than(leader) {
+        nodes.until_said(node, PORT_CLOSED).await;
+        nodes
+            .line(node)
+            .await
+            .create_soon("after", b"session")
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn one_follower_whose_connections_are_refused_deposes_nobody() {
+    let (nodes, leader) = with_slow_timers().await;
+    let term = nodes.reported(leader, leader).await["term"].clone();
+    assert!(term.is_number());
+    // The first must uphold the lease again when the second asks for votes.
+    for follower in Nodes::other_than(leader) {
+        nodes.faults().around(leader, &[follower], Rule::Reset);
+        nodes.until_said(follower, PORT_CLOSED).await;
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        nodes.faults().around(leader, &[follower], Rule::Pass);
+        nodes
+            .line(leader)
+            .await
+            .create_soon("healed", b"session")
+            .await;
+        nodes.until_level(&NODES).await;
+        assert_eq!(nodes.reported(leader, leader).await["term"], term);
+    }
+}
+
+#[tokio::test]
+async fn a_leader_that_restarts_at_once_loses_no_write() {
+    let (mut nodes, sidecar) = cluster().await;
+    for n in 10..13 {
+        let leader = nodes.leader(1).await;
+        nodes.kill(leader).await;
+        nodes.start(leader);
+        common(sidecar.address).await.set(set(n)).await.unwrap();
+        nodes.until_ready(leader).await;
+        nodes.until_level(&NODES).await;
+    }
+    all_reads_succeed(&sidecar).await;
+    Nodes::done(&nodes.cluster(1, &["check"]).await);
 }
 
 #[tokio::test]

@@ -238,9 +238,11 @@ impl raft_server::Raft for RaftServer {
     }
 
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
+        let is_led = self.group(request.get_ref().group)?.upholds_waived_lease();
         let (raft, request) = self.ballot(request.into_inner())?;
-        let reply = raft.pre_vote(request).await;
-        Ok(Response::new(wire::vote_reply(&reply.map_err(stopped)?)))
+        let mut reply = raft.pre_vote(request).await.map_err(stopped)?;
+        reply.vote_granted &= !is_led;
+        Ok(Response::new(wire::vote_reply(&reply)))
     }
 
     async fn append_stream(

@@ -188,6 +188,14 @@ impl Group {
         Either::Right(Either::Right(wait_for(answered)))
     }
 
+    /// Whether it must refuse pre-votes that openraft would grant.
+    pub(crate) fn upholds_waived_lease(&self) -> bool {
+        self.0
+            .route
+            .as_ref()
+            .is_some_and(|route| route.leader_watch().upholds_waived_lease())
+    }
+
     /// The id that a call with these `headers` gives its write, if this group can use it.
     pub fn write_id(&self, headers: &HeaderMap) -> Option<WriteId> {
         let told = headers.get(WRITE_ID).filter(|_| self.takes_write_ids())?;
@@ -477,7 +485,7 @@ async fn start(
     let fence = Fence::start(raft.clone(), state.home.clone(), fence);
     let watch = settings.peers.clone().map(|peers| {
         let (raft, metrics) = (raft.clone(), Arc::clone(&metrics));
-        LeaderWatch::start(raft, peers, settings.timing, number, metrics)
+        LeaderWatch::start(raft, peers, settings.timing, number, fence.clone(), metrics)
     });
     if settings.peers.is_none() {
         // A node of a cluster does not wait here: it may take long until a

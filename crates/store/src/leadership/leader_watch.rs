@@ -11,10 +11,12 @@
 //! Asking is cheap and never waits. What only the core can tell is looked up a few
 //! times within that timeout, and kept for callers that ask in between.
 
+mod crash;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -27,6 +29,7 @@ use tokio::{
 };
 
 use super::{
+    fence::Fence,
     leader_loss::{self, LeaderLoss},
     membership_state::{InterruptedChange, end_term, is_responsive, leads},
     silent_members::{MemberEvent, Seen, SilentMembers},
@@ -93,6 +96,7 @@ struct Shared {
     /// The leader that a call from here did not reach, and since when.
     uncalled: Mutex<Option<(u64, Instant)>>,
     loss: watch::Sender<LeaderLoss>,
+    upholds_waived_lease: AtomicBool,
     /// Whether the group is about to stop. Held while its core is asked.
     has_ended: tokio::sync::Mutex<bool>,
 }
@@ -104,6 +108,7 @@ impl LeaderWatch {
         peers: Peers,
         timing: Timing,
         group: u32,
+        fence: Fence,
         metrics: Arc<RaftMetrics>,
     ) -> Self {
         let leader_watch = Self(Arc::new(Shared {
@@ -116,9 +121,11 @@ impl LeaderWatch {
             uncommitted: Mutex::default(),
             uncalled: Mutex::default(),
             loss: watch::Sender::default(),
+            upholds_waived_lease: AtomicBool::default(),
             has_ended: tokio::sync::Mutex::default(),
         }));
         tokio::spawn(leader_watch.clone().run(group, metrics));
+        tokio::spawn(leader_watch.clone().replace_crashed(group, fence));
         leader_watch
     }
 

@@ -80,6 +80,17 @@ impl Dial {
         Ok(socket)
     }
 
+    /// Whether the port at `to` refuses a connection, or closes it without a word, as a proxy before a closed
+    /// port does. A server that waits for its client to speak keeps this pending.
+    pub(super) async fn is_closed(&self, to: Uri) -> bool {
+        match self.connect(to).await {
+            Ok(socket) => !matches!(socket.peek(&mut [0]).await, Ok(1..)),
+            Err(error) => std::iter::successors(error.source(), |cause| cause.source())
+                .filter_map(|cause| cause.downcast_ref::<io::Error>())
+                .any(|cause| cause.kind() == io::ErrorKind::ConnectionRefused),
+        }
+    }
+
     /// Connects to the node at `to`, which is a URL of its address.
     pub(super) async fn dial(self, to: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
         let Some(tls) = &self.tls else {

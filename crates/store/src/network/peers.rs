@@ -176,6 +176,18 @@ impl Peers {
         Ok(endpoint.connect_with_connector_lazy(service_fn(connect)))
     }
 
+    /// Whether a new connection shows at once that nothing listens at `address`.
+    pub(crate) async fn is_closed(&self, address: &str) -> bool {
+        let Ok(to) = format!("http://{address}").parse() else {
+            return false;
+        };
+        let round_trip = self.0.timing.heartbeat;
+        let dial = Dial::new(self.0.own, None, round_trip);
+        tokio::time::timeout(2 * round_trip, dial.is_closed(to))
+            .await
+            .unwrap_or(false)
+    }
+
     /// Why the last connection to the node at `address` did not come about; `None` if one did.
     pub(crate) fn connect_failure(&self, address: &str) -> Option<String> {
         let failures = lock(&self.0.failures);

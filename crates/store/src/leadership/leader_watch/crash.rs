@@ -1,0 +1,126 @@
+//! Replaces a leader whose process has died, without waiting for the election timeout.
+//!
+//! A follower that misses two heartbeats connects to the leader's port. If that is closed, it waives the
+//! leader's lease and asks for pre-votes. Only voters that have found the same grant them, so no node acts on
+//! another's word. No read relies on the lease: each waits for a majority's answer to a new heartbeat.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use openraft::{
+    Instant as _, async_runtime::watch::WatchReceiver as _, raft::TransferLeaderRequest,
+};
+use tokio::time::{sleep, timeout};
+
+use super::{Heard, LeaderWatch};
+use crate::{leadership::Fence, types::Vote};
+
+/// The silence after which the leader's port is probed.
+const MISSED_HEARTBEATS: u32 = 2;
+
+/// This node's vote, and when it was last confirmed.
+#[derive(Clone, Copy, PartialEq)]
+struct Contact {
+    vote: Vote,
+    heard: Option<Heard>,
+}
+
+impl LeaderWatch {
+    /// Whether this node hears a leader again whose lease it has waived. openraft does not renew such a lease, so
+    /// pre-votes have to be refused for it.
+    pub(crate) fn upholds_waived_lease(&self) -> bool {
+        self.0.upholds_waived_lease.load(Relaxed)
+    }
+
+    /// Runs until the group stops.
+    pub(super) async fn replace_crashed(self, group: u32, fence: Fence) -> Option<()> {
+        let timing = self.0.timing;
+        let suspicious = MISSED_HEARTBEATS * timing.heartbeat;
+        let mut waived: Option<Contact> = None;
+        loop {
+            let contact = self.contact().await?;
+            let silence = contact.heard.map_or(timing.election_max, |at| at.elapsed());
+            let is_back = waived.is_some_and(|then| then.vote == contact.vote && then != contact);
+            self.0
+                .upholds_waived_lease
+                .store(is_back && silence < timing.election_max / 2, Relaxed);
+            // Later, the election timer takes over.
+            if !(suspicious..timing.election_max).contains(&silence) {
+                sleep(suspicious.checked_sub(silence).unwrap_or(suspicious)).await;
+                continue;
+            }
+            if waived != Some(contact)
+                && self.is_port_closed(contact.vote).await
+                && self.contact().await? == contact
+            {
+                tracing::info!(
+                    group,
+                    leader = contact.vote.leader_id.node_id,
+                    "the leader is silent and its port is closed, so this node asks for an election"
+                );
+                waived = Some(contact);
+                self.0.upholds_waived_lease.store(false, Relaxed);
+                // A transfer to the leader itself ends its lease here, and starts no election.
+                let transfer =
+                    TransferLeaderRequest::new(contact.vote, contact.vote.leader_id.node_id, None);
+                _ = self
+                    .unless_ended(self.0.raft.handle_transfer_leader(transfer))
+                    .await?;
+            } else {
+                // A pre-vote may take a round trip, which is less than a heartbeat.
+                sleep(timing.heartbeat).await;
+            }
+            // The other voters find out at about the same time, and should not all stand at once.
+            sleep(timing.heartbeat.mul_f64(fastrand::f64() / 2.0)).await;
+            if waived == Some(self.contact().await?) && fence.is_passed() {
+                _ = self.unless_ended(self.0.raft.trigger().elect(true)).await?;
+            }
+        }
+    }
+
+    /// `None` once the group has stopped.
+    async fn contact(&self) -> Option<Contact> {
+        loop {
+            let asked = self.0.raft.with_raft_state(|state| Contact {
+                vote: *state.vote_ref(),
+                heard: state.vote_last_modified(),
+            });
+            if let Some(answer) = self.unless_ended(asked).await? {
+                return answer.ok();
+            }
+        }
+    }
+
+    /// What the core answers in time, unless the group has stopped.
+    async fn unless_ended<T>(&self, asked: impl Future<Output = T>) -> Option<Option<T>> {
+        let has_ended = self.0.has_ended.lock().await;
+        if *has_ended
+            || self
+                .0
+                .raft
+                .metrics()
+                .borrow_watched()
+                .running_state
+                .is_err()
+        {
+            return None;
+        }
+        Some(timeout(self.0.timing.heartbeat, asked).await.ok())
+    }
+
+    /// Whether `vote` is for another node as the leader, and nothing listens at that node's address.
+    async fn is_port_closed(&self, vote: Vote) -> bool {
+        let address = {
+            let metrics = self.0.raft.metrics();
+            let now = metrics.borrow_watched();
+            let leader = vote.leader_id.node_id;
+            let node = now.membership_config.membership().get_node(&leader);
+            // A node that knows its leader from its log alone has missed no heartbeat.
+            node.filter(|_| vote.committed && leader != now.id && now.cluster_committed.is_some())
+                .map(|node| node.addr.clone())
+        };
+        match address {
+            Some(address) => self.0.peers.is_closed(&address).await,
+            None => false,
+        }
+    }
+}
