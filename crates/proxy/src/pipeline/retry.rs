@@ -8,6 +8,7 @@
 
 mod apart;
 mod attempt;
+mod election;
 mod isolate;
 mod verdict;
 
@@ -31,6 +32,7 @@ use tower::{Layer, Service};
 
 use self::{
     attempt::{Attempt, Share, in_time},
+    election::Backoff,
     isolate::Allowance,
 };
 use super::{
@@ -299,7 +301,7 @@ impl<S: Below> Recovering<S> {
         mut last: Attempt,
     ) -> BoxFuture<'_, Result<BatchReply, Status>> {
         Box::pin(async move {
-            let mut made = 1;
+            let (mut made, mut backoff) = (1, Backoff::default());
             loop {
                 let status = match last.answer {
                     Ok(reply) => return Ok(self.complete(&share, last.calls, reply).await),
@@ -310,7 +312,7 @@ impl<S: Below> Recovering<S> {
                     Recovery::Answer => return self.answer(share, last.calls, status),
                     Recovery::Conflict => return Err(self.book_conflict(&share, status)),
                     Recovery::Retry(pause) => {
-                        tokio::time::sleep(pause).await;
+                        let counts = backoff.wait(pause, &status).await;
                         let Some(next) = self.send_when_allowed("retry", &share).await else {
                             made = u32::MAX;
                             continue;
@@ -319,7 +321,7 @@ impl<S: Below> Recovering<S> {
                             share.unknown.get_or_insert(status);
                         }
                         last = next;
-                        made += 1;
+                        made += u32::from(counts);
                         continue;
                     }
                     Recovery::Convert => {

@@ -669,3 +669,30 @@ async fn however_many_methods_send_again_what_waits_has_one_bound() {
     bytes *= waiting.len();
     assert!((32 << 20..=64 << 20).contains(&bytes), "{bytes} bytes wait");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_election_shortens_the_pauses_but_not_the_trying() {
+    let rules = || on_error(&[], Some((12, &[Code::Unavailable])));
+    let leaderless = || Status::unavailable("the Raft group has no leader");
+    let (start, elected) = (Instant::now(), Duration::from_secs(2));
+    let (served, ..) = front(rules(), move |_, _| {
+        (start.elapsed() < elected).then(leaderless)
+    });
+    served
+        .oneshot(batch(&names(1)))
+        .await
+        .expect("its attempts outlast the election");
+    assert!(start.elapsed() < elected + Duration::from_millis(100));
+
+    let (never, sent, _) = front(rules(), move |_, _| Some(leaderless()));
+    let batches = (0..50).map(|_| never.clone().oneshot(batch(&names(1))));
+    assert!(
+        futures_util::future::join_all(batches)
+            .await
+            .iter()
+            .all(Result::is_err)
+    );
+    // The first tries, a hundred by the budget, and ten a second in turn.
+    let sent = sent.lock().expect("no holder panics").len();
+    assert!(sent < 400, "{sent}");
+}
