@@ -18,7 +18,7 @@ upstream:
     - meta.service.common.MetaServiceService/Exists
     - meta.service.common.MetaServiceService/GetPrefix
   # With this key, a node that is gone is given up after 8 s, within a batch's time.
-  connections: {keep_alive: 10s}
+  connections: {keep_alive: 3s}
 metadata: {ignore: [baggage]}
 # Unfinished messages and unread answers must fit into the container's memory.
 guards: {max_unfinished_bytes: 128MiB}
