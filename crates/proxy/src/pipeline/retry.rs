@@ -43,7 +43,7 @@ use super::{
     timeout::BatchTimeout,
     write_session::WriteSession,
 };
-use crate::call::{Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure};
+use crate::call::{Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure, codes::Topic};
 
 /// Adds [`RetryService`] to a service: it sends failed batches again where the policy allows that.
 #[derive(Clone, Debug)]
@@ -370,6 +370,11 @@ impl<S: Below> Recovering<S> {
             Some(_) => false,
             None => {
                 self.errors().effect(failure) == Effect::Rejected
+                    || (is_unchanged || is_copy)
+                        && matches!(
+                            failure.topic(),
+                            Topic::Record | Topic::Request | Topic::Credentials
+                        )
                     || is_unchanged
                         && self.batch.requests[share.places.start]
                             .unbatched()
