@@ -7,6 +7,7 @@ mod clients;
 mod controls;
 mod host;
 mod last_batch;
+mod not_merging;
 mod page;
 mod plan;
 mod scrape;

@@ -29,6 +29,8 @@ pub(crate) struct MethodCounts {
     pub(crate) breakers: Option<Arc<Breakers>>,
     #[serde(skip)]
     pub(crate) last_batch: Option<Reasons>,
+    #[serde(skip)]
+    pub(crate) is_over_quota: bool,
     /// Entries that went alone, by reason.
     pub(crate) alone: BTreeMap<String, u64>,
     /// The metadata key because of which the last one went alone.
@@ -155,35 +157,15 @@ impl Plans {
     }
 }
 
-fn why_not_merging(mode: Mode, counts: &MethodCounts) -> Option<&'static str> {
-    if mode != Mode::Enforce {
-        return Some(
-            "its mode is not enforce, so its calls are forwarded; set mode: enforce to batch them",
-        );
-    }
-    Some(match counts.not_merging? {
-        NotMerging::NoCalls if counts.alone.is_empty() => "it has had no call yet",
-        NotMerging::NoCalls => "all of its calls were unbatched",
-        NotMerging::NoQueue => {
-            "entries are costly and the upstream shows no queue, so calls are sent at once; to batch \
-             always, set window: {close: fixed, linger: 20ms}"
-        }
-        NotMerging::Bounded => "a larger batch would exceed a bound or miss its deadline",
-        NotMerging::NoCompany => {
-            "no calls that may share a batch wait at the same time, so each is sent at once; to batch \
-             always, set window: {close: fixed, linger: 20ms}"
-        }
-    })
-}
-
 fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let policy = controls.live.policy();
     // An upstream's error text may hold a caller's data.
     let secret = policy.admin_token.as_ref();
     let may_see_data = secret.is_none_or(|secret| token.is_some_and(|token| secret.is(token)));
+    let separating_keys = (controls.separating)();
     let methods = policy.methods.iter().map(|method| {
         let counts = (controls.counts)(&method.path);
-        let why_not_merging = why_not_merging(method.mode, &counts);
+        let why_not_merging = super::not_merging::why(method, &counts, &separating_keys);
         let breakers = counts.breakers.as_ref();
         let held = breakers.and_then(|it| it.why_not_merging(may_see_data));
         let may_merge = held.is_none() || breakers.is_some_and(|it| it.may_merge());
@@ -191,8 +173,8 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
             method: method.path[1..].to_owned(),
             mode: method.mode.name(),
             plan: policy::plan(&policy, method),
-            merging: may_merge && why_not_merging.is_none(),
-            why_not_merging: held.or(why_not_merging.map(Into::into)),
+            merging: may_merge && method.mode == Mode::Enforce && counts.not_merging.is_none(),
+            why_not_merging: held.or(why_not_merging),
             last_batch: counts.last_batch.map(super::last_batch::describe),
             audits: breakers.and_then(|it| it.audits()),
             counts,
@@ -205,7 +187,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
             .map(|(methods, route)| Route { methods, route })
             .collect(),
         pending: policy.reflection().pending.clone(),
-        separating_keys: (controls.separating)(),
+        separating_keys,
     }
 }
 

@@ -426,6 +426,9 @@ impl MethodCounters {
             not_merging,
             breakers: None,
             last_batch: None,
+            is_over_quota: counters
+                .as_ref()
+                .is_some_and(|counters| counters.is_over_quota()),
             last_key: counters.as_ref().and_then(|counters| counters.last_key()),
             alone: counters
                 .map(|counters| counters.alone())

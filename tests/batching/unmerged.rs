@@ -47,3 +47,41 @@ async fn calls_of_a_method_with_retries_stay_batches_of_one() {
         assert_eq!(skipped_after_a_burst(&served, &line).await, 0.0);
     }
 }
+
+#[tokio::test]
+async fn the_plan_advises_a_linger_for_a_quota_but_not_for_metadata_that_differs() {
+    use crate::support::{
+        admin,
+        client::{CREATE, old_form, with},
+        served::Served,
+        upstream::Upstream,
+    };
+
+    for (is_refused, cause) in [(true, "quota"), (false, "authorization")] {
+        let upstream = Upstream::answering().await;
+        let served = Served::before(upstream.address).await;
+        let line = served.line().await;
+        for n in 0..40 {
+            let token = if is_refused {
+                upstream.refuse(tonic::Status::resource_exhausted("too many requests"));
+                "one".to_owned()
+            } else {
+                n.to_string()
+            };
+            line.ask(
+                with(CREATE, &[("authorization", &token)]),
+                old_form("client", b"s"),
+            )
+            .await;
+        }
+        let (_, plan) = admin::fetch(served.admin(), "/plan?format=text")
+            .await
+            .unwrap();
+        let why = plan
+            .lines()
+            .find(|line| line.starts_with("  merging"))
+            .unwrap();
+        assert!(why.contains(cause), "{why}");
+        assert_eq!(why.contains("linger"), is_refused, "{why}");
+    }
+}

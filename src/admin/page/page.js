@@ -209,8 +209,8 @@
     const method = "/" + busiest.method;
     const [[reason, unbatched] = ["", 0]] = values(after.series, "ferry_entries_alone_total", "reason")
       .map((reason) => [reason, of("ferry_entries_alone_total", { method, reason })]).sort((a, b) => b[1] - a[1]);
-    if (2 * unbatched > callsOf(busiest)) return ` Most calls of ${short(method)} are unbatched, because ${REASONS[reason] || "of their encoding or content"}.`;
-    return busiest.why_not_merging ? ` ${short(method)} is not merging: ${busiest.why_not_merging}.` : "";
+    if (2 * unbatched > callsOf(busiest) && !(reason === "unmerged" && busiest.why_not_merging)) return ` Most calls of ${short(method)} are unbatched, because ${REASONS[reason] || "of their encoding or content"}.`;
+    return busiest.why_not_merging ? ` ${short(method)} is ${busiest.merging ? "merging in part" : "not merging"}: ${busiest.why_not_merging}.` : "";
   }
 
   function show(before, after) {

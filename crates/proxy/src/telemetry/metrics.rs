@@ -11,7 +11,10 @@ use prometheus::{
 };
 
 use ferry_base::telemetry::{Refusals, names, opts};
-use ferry_layers::batch::{Answering, BatchError, Sealing, ShedReason};
+use ferry_layers::{
+    batch::{Answering, BatchError, Sealing, ShedReason},
+    clock::now,
+};
 use tonic::{Code, Status};
 
 use super::{
@@ -19,9 +22,13 @@ use super::{
     last_event::LastEvent,
     observed::by_label,
     on_scrape::{self, OnceUsed},
+    quota::QuotaErrors,
     recent::Recent,
 };
-use crate::breaker::BreakerMetrics;
+use crate::{
+    breaker::BreakerMetrics,
+    call::{Asked, Failure, codes::is_too_large},
+};
 
 /// The most bytes of the upstream's words that it repeats.
 const REPEATED: usize = 200;
@@ -46,6 +53,7 @@ pub struct MethodMetrics {
     batch_seconds: Histogram,
     committed: IntCounter,
     failures: FailureLog,
+    quota: QuotaErrors,
     path: String,
     recent: Arc<Recent>,
     recorded: bool,
@@ -134,6 +142,7 @@ impl Metrics {
             alone: vec(names::ENTRIES_ALONE, "reason")?,
             alone_key: LastEvent::default(),
             failures: FailureLog::of(path),
+            quota: QuotaErrors::default(),
             cancelled: cancelled.with_label_values(&["left"]),
             expired: cancelled.with_label_values(&["expired"]),
             ghosts: counter(names::GHOSTS)?,
@@ -371,6 +380,20 @@ impl MethodMetrics {
             // The counters do not say what is wrong, and otherwise only the callers would know.
             self.failures.on_failed(entries, || told(error));
         }
+        if let Some(failure) = Failure::of_part(error)
+            && failure.status.code() == Code::ResourceExhausted
+            && matches!(failure.asked(), Some(Asked::Unchanged | Asked::Converted))
+            && !is_too_large(failure.status)
+        {
+            self.quota.add(now());
+        }
+    }
+
+    /// Whether the upstream has lately kept refusing batches of one call with RESOURCE_EXHAUSTED.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_over_quota(&self) -> bool {
+        self.quota.are_repeated(now())
     }
 
     /// Counts a call that the dispatcher answered with `code`, because its message cannot be

@@ -12,6 +12,7 @@ mod limits;
 mod metrics;
 mod observed;
 mod on_scrape;
+mod quota;
 mod recent;
 mod separating_keys;
 mod traces;

@@ -24,6 +24,7 @@ const MAX_KEYS: usize = 64;
 const MAX_NAME_BYTES: usize = 128;
 /// A key is per call if this many calls in a row had different values.
 const PER_CALL_RUN: usize = 32;
+const PER_CALL: &str = "nearly every call has its own value, so none share a batch";
 /// Words in the names of keys that a service needs in order to answer correctly.
 const NEEDED: [&str; 10] = [
     "auth", "token", "key", "secret", "cookie", "session", "password", "tenant", "cert", "user",
@@ -58,6 +59,14 @@ pub struct SeparatingKey {
     pub advice: &'static str,
     /// What to add to the policy, if anything helps.
     pub yaml: Option<String>,
+}
+
+impl SeparatingKey {
+    /// Whether it keeps all calls apart, however long they wait.
+    #[doc(hidden)]
+    pub fn is_per_call(&self) -> bool {
+        self.effect == PER_CALL
+    }
 }
 
 impl std::fmt::Display for SeparatingKey {
@@ -131,7 +140,7 @@ impl SeparatingKeys {
         let is_alone = self.rules.classify(name) == Classify::Alone;
         let effect = match () {
             () if is_alone => "a call with this key is forwarded unbatched",
-            () if seen.is_per_call => "nearly every call has its own value, so none share a batch",
+            () if seen.is_per_call => PER_CALL,
             // The policy's author has said that these differ.
             () if seen.varies && !self.rules.lists(name) => {
                 "calls with different values never share a batch"

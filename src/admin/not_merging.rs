@@ -1,0 +1,41 @@
+//! Why a method's calls do not merge, and what would help. The live page has it in its headline.
+
+use ferry_layers::batch::{Close, NotMerging};
+use ferry_policy::{Method, Mode};
+use ferry_proxy::telemetry::SeparatingKey;
+
+use super::plan::MethodCounts;
+
+const LINGER: &str = "set window: {close: fixed, linger: 20ms}";
+
+/// `keys` are the metadata keys that have kept calls apart.
+pub(super) fn why(
+    method: &Method,
+    counts: &MethodCounts,
+    keys: &[SeparatingKey],
+) -> Option<String> {
+    if method.mode != Mode::Enforce {
+        return Some(
+            "its mode is not enforce, so its calls are forwarded; set mode: enforce to batch them"
+                .into(),
+        );
+    }
+    let per_call = keys.iter().find(|key| key.is_per_call());
+    let cure = match method.window.close {
+        Close::Adaptive => LINGER,
+        Close::Fixed => "raise window.linger",
+    };
+    Some(match (counts.not_merging, per_call) {
+        (Some(NotMerging::NoCalls), _) if counts.alone.is_empty() => "it has had no call yet".into(),
+        (Some(NotMerging::NoCalls), _) => "all of its calls were unbatched".into(),
+        (Some(_), Some(key)) => format!("its calls differ in the metadata {key}").trim_end_matches('.').into(),
+        (Some(NotMerging::NoCompany), _) if counts.alone.contains_key("unmerged") => {
+            "calls that waited together could not share a batch: they differed in their metadata or in fields outside the entries, or had the same key".into()
+        }
+        _ if counts.is_over_quota => format!("the upstream keeps refusing single calls with RESOURCE_EXHAUSTED; if it has a quota on requests, {cure}"),
+        (None, _) => return None,
+        (Some(NotMerging::Bounded), _) => "a larger batch would exceed a bound or miss its deadline".into(),
+        (Some(NotMerging::NoQueue), _) => format!("entries are costly and the upstream shows no queue, so calls are sent at once; to batch always, {cure}"),
+        (Some(NotMerging::NoCompany), _) => format!("no calls that may share a batch wait at the same time, so each is sent at once; to batch always, {cure}"),
+    })
+}
