@@ -167,6 +167,7 @@
   function figures(before, after, want = {}) {
     const seconds = (after.at - before.at) / 1000;
     const entries = (outcome) => rate(before, after, "ferry_entries_total", { ...want, outcome });
+    const limited = (outcome) => rate(before, after, "ferry_limited_calls_total", { ...want, outcome });
     const mean = (name) => {
       const count = sum(after.series, name + "_count", want) - sum(before.series, name + "_count", want);
       return count > 0 ? (sum(after.series, name + "_sum", want) - sum(before.series, name + "_sum", want)) / count : NaN;
@@ -183,12 +184,14 @@
       wait50: quantile(0.5, before, after, "ferry_queue_seconds", want),
       alone50: quantile(0.5, before, after, "ferry_batch_seconds", want),
       alone99: quantile(0.99, before, after, "ferry_batch_seconds", want),
-      shed: rate(before, after, "ferry_entries_shed_total", want) + rate(before, after, "ferry_memory_shed_calls_total", want),
+      shed: rate(before, after, "ferry_entries_shed_total", want) + rate(before, after, "ferry_memory_shed_calls_total", want) + limited("shed"),
       committed: entries("committed"), forwarded: rate(before, after, "ferry_forwarded_total"),
       again: ["retry", "bisect", "isolate"].reduce((all, reason) => all + rate(before, after, "ferry_batches_again_total", { reason }), 0),
       errors: total(errors(before, after, want)),
       failed: total(errors(before, after, want).filter(([kind]) => !OWN_ERRORS.includes(kind))),
-      cancelled: rate(before, after, "ferry_entries_cancelled_total", want),
+      cancelled: rate(before, after, "ferry_entries_cancelled_total", want) + limited("left") + limited("expired"),
+      abandoned: rate(before, after, "ferry_entries_abandoned_total", want) + rate(before, after, "ferry_forwarded_total", { ...want, code: "cancelled" }),
+      invalid: entries("invalid"),
     };
   }
 
@@ -220,14 +223,15 @@
     const little = now.out * now.upstream;
     const at = Date.now();
     // Forwarded calls reach the upstream one by one, and so do batches that are sent again.
-    const calls = now.carried + now.forwarded, out = now.out + now.again + now.forwarded;
+    const sent = now.carried + now.forwarded, out = now.out + now.again + now.forwarded;
+    const calls = sent + now.shed + now.cancelled + now.invalid, gone = now.cancelled + now.abandoned;
     history.push({ at, calls, requests: out, limit, flight, little: now.out ? little : 0, ...now });
     while (at - history[0].at > KEEP * 1000) history.shift();
     stored((storage) => storage.setItem("ferry-history", JSON.stringify(history)));
 
     const sentence = byId("sentence");
     sentence.replaceChildren();
-    const saved = 100 * (1 - out / calls);
+    const saved = 100 * (1 - out / sent);
     if (now.carried > 0) {
       const forwarded = now.forwarded > 0 ? `, and ${rateText(now.forwarded)} more are forwarded one by one` : "";
       sentence.append(element("b", number(now.carried)), " calls a second leave as ", element("b", rateText(now.out)),
@@ -242,6 +246,7 @@
     if (saved < LITTLE_SAVED) sentence.append(whyNot(before, after));
     if (now.failed > 0) sentence.append(element("em", ` ✕ ${rateText(now.failed)} calls a second fail.`));
     if (now.shed > 0) sentence.append(element("em", ` ✕ ${rateText(now.shed)} calls a second are refused for load.`));
+    if (gone > 0) sentence.append(element("em", ` ✕ ${rateText(gone)} callers a second leave or time out unanswered.`));
     // Without batches, as in observe mode, the forwarded calls are all there is to show.
     const forwards = !(now.carried > 0) && now.forwarded > 0;
     const most = Math.max(calls, out, 1e-9);
@@ -260,16 +265,15 @@
     say("queued-note", size(sum(series, "ferry_queued_bytes")) + memory);
     const perReason = values(series, "ferry_entries_shed_total", "reason")
       .map((reason) => [reason, rate(before, after, "ferry_entries_shed_total", { reason })])
-      .concat([["memory", rate(before, after, "ferry_memory_shed_calls_total")]]).filter(([, value]) => value > 0);
+      .concat([["memory", rate(before, after, "ferry_memory_shed_calls_total")], ["limited", rate(before, after, "ferry_limited_calls_total", { outcome: "shed" })]]).filter(([, value]) => value > 0);
     say("shed", thousands(now.shed) + "/s");
     say("shed-note", perReason.map(([reason, value]) => `${reason} ${thousands(value)}/s`).join(", ") || "none refused for load");
     byId("tile-shed").dataset.state = now.shed > 0 ? "bad" : "";
     say("failed", thousands(now.errors) + "/s");
     say("failed-note", errors(before, after, {}).map(([kind, value]) => `${kind === "answered" ? "own error" : kind} ${thousands(value)}/s`).join(", ") || "none");
     byId("tile-failed").dataset.state = now.failed > 0 ? "bad" : "";
-    say("cancelled", rateText(now.cancelled) + "/s");
-    say("cancelled-note", values(series, "ferry_entries_cancelled_total", "stage")
-      .map((stage) => `${stage} ${number(sum(series, "ferry_entries_cancelled_total", { stage }))}`).join(", ") + " since start, none of them sent");
+    say("cancelled", rateText(gone) + "/s");
+    say("cancelled-note", `${rateText(now.cancelled)}/s before they were sent, ${rateText(now.abandoned)}/s after`);
     const ghosts = sum(series, "ferry_ghosts_total");
     say("ghosts", number(ghosts));
     byId("tile-ghosts").dataset.state = ghosts > 0 ? "bad" : "";
