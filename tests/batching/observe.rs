@@ -27,10 +27,7 @@ async fn observing(upstream: &Upstream, window: &str) -> Served {
         ("127.0.0.1:9901}", "127.0.0.1:0}".to_owned()),
         ("validate: robustmq-v0.3.4", "validate: off".to_owned()),
         ("127.0.0.1:1228", upstream.address.to_string()),
-        (
-            "max_entries: 500, max_bytes: 1MiB, linger: 2ms, close: adaptive",
-            window.to_owned(),
-        ),
+        ("max_entries: 500, max_bytes: 1MiB", window.to_owned()),
         (
             "    queue: {max_wait: 1s, max_bytes: 64MiB}\n",
             String::new(),

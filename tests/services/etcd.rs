@@ -42,7 +42,10 @@ async fn put_all(address: SocketAddr, puts: &[Put]) -> Vec<i64> {
 }
 
 /// The default limit merges only if etcd shows a queue, which depends on the machine.
-const MERGES: (&str, &str) = ("linger: 2ms, close: adaptive", "linger: 20ms, close: fixed");
+const MERGES: (&str, &str) = (
+    "max_bytes: 1MiB}",
+    "max_bytes: 1MiB, linger: 20ms, close: fixed}",
+);
 
 #[tokio::test]
 async fn puts_leave_as_transactions_and_each_is_answered_as_etcd_answers() {
