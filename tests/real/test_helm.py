@@ -149,6 +149,13 @@ def test_threads_do_not_follow_the_machine(render, value, threads):
     assert [one["value"] for one in env if one["name"] == "TOKIO_WORKER_THREADS"] == threads
 
 
+@pytest.mark.parametrize("reloads", ["true", "false"])
+def test_a_changed_policy_rolls_the_gateway_unless_it_reloads(render, reloads):
+    flag = f"--set=gateway.hotReload={reloads}"
+    changed = render(flag, "--set-literal=policy=upstream: b:1")[GATEWAY]
+    assert (changed == render(flag)[GATEWAY]) == (reloads == "true")
+
+
 def test_descriptors_and_secrets_are_where_the_policy_looks(render, tmp_path):
     shown = settings(render(f"--values={VALUES}/gateway.yaml"), GATEWAY, tmp_path)
     assert all(text in shown for text in ("shop.Orders/Place", "log.Log/Append", "0.0.0.0:8443"))

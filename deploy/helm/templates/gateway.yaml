@@ -29,12 +29,20 @@ kind: Deployment
 metadata: {{- $metadata }}
 spec:
   replicas: {{ $gateway.replicas }}
+  {{- if $gateway.headless }}
+  # Clients look a name up at most every 30 s, and DNS may cache it for another 30 s.
+  minReadySeconds: 60
+  {{- end }}
   selector:
     matchLabels: {{ $pods }}
   template:
     metadata:
       labels: {{ merge (fromYaml $pods) ($gateway.podLabels | default dict) | toJson }}
-      annotations: {{ toJson $gateway.podAnnotations }}
+      {{- $annotations := dict }}
+      {{- if not $gateway.hotReload }}
+      {{- $_ := set $annotations "checksum/policy" (list .Values.policy .Values.descriptors | toJson | sha256sum) }}
+      {{- end }}
+      annotations: {{ merge $annotations ($gateway.podAnnotations | default dict) | toJson }}
     spec: {{- include "ferry.podSpec" (list (include "ferry.gatewayPod" .) $gateway.podSpec) | nindent 6 }}
 ---
 apiVersion: v1
