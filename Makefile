@@ -121,6 +121,12 @@ test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-s
 	for tool in cerbos temporal weed; do scripts/tool $$tool >/dev/null; done
 	$(ISOLATED) $(call real-test,init) tests/real/test_init_*.py
 
+##: test-kubernetes  the chart and the manual's pod under load; needs kubectl, helm, KUBE_CONTEXT=name and IMAGE_REPOSITORY=name
+.PHONY: test-kubernetes
+test-kubernetes: $(REAL)-etcd/.done
+	$(if $(KUBE_CONTEXT),,$(error name a cluster with KUBE_CONTEXT=name; the test creates and deletes a namespace there))
+	$(call real-test,etcd) -p no:cacheprovider tests/real/test_kubernetes.py
+
 ##: bench-real   those servers directly, through ferry and batched by hand (BENCH_ARGS='--rounds 5')
 .PHONY: bench-real
 bench-real: setup-test $(REAL_SERVERS:%=$(REAL)-%/.done)
