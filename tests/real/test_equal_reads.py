@@ -93,8 +93,12 @@ def test_a_reply_may_be_large(tmp_path):
 def test_each_caller_gets_its_own_id_and_a_condition_keeps_calls_apart(tmp_path):
     (tmp_path / "t.proto").write_text(PROTO)
     keys = f"{HALVES}, call_id: request_id, unbatchable_if: [{{field: fresh, is: present}}]"
-    calls = [(b"\x12\x01k" + b"\x18\x01" * (n % 2) + b"\x0a\x02%02d" % n, "a") for n in range(CALLS)]
-    outcomes, seen = ask(tmp_path, lambda request, _: request, calls, keys=keys, descriptors="descriptors: t.proto")
+    calls = [
+        (b"\x12\x01k" + b"\x18\x01" * (n % 2) + b"\x0a\x02%02d" % n, "a") for n in range(CALLS)
+    ]
+    outcomes, seen = ask(
+        tmp_path, lambda request, _: request, calls, keys=keys, descriptors="descriptors: t.proto"
+    )
     assert outcomes == [("OK", request) for request, _ in calls]
     assert len(seen) == 1 + CALLS // 2
 
@@ -127,7 +131,11 @@ def test_no_read_is_older_than_a_write_that_was_acknowledged_before_it(tmp_path)
     with (
         harness.etcd(tmp_path) as etcd,
         grpc.insecure_channel(etcd.address) as direct,
-        front(tmp_path, etcd.address, "selector: etcdserverpb.KV/Range, window: {close: fixed, linger: 5ms}") as (ferry, channel),
+        front(
+            tmp_path,
+            etcd.address,
+            "selector: etcdserverpb.KV/Range, window: {close: fixed, linger: 5ms}",
+        ) as (ferry, channel),
     ):
         values = itertools.count()
 
