@@ -25,6 +25,8 @@ pub(super) fn why(
         Close::Adaptive => LINGER,
         Close::Fixed => "raise window.linger",
     };
+    // A linger is no cure for a quota if the calls already merge behind one.
+    let merges_by_linger = method.window.close == Close::Fixed && counts.not_merging.is_none();
     Some(match (counts.not_merging, per_call) {
         (Some(NotMerging::NoCalls), _) if counts.alone.is_empty() => "it has had no call yet".into(),
         (Some(NotMerging::NoCalls), _) => "all of its calls were unbatched".into(),
@@ -32,7 +34,7 @@ pub(super) fn why(
         (Some(NotMerging::NoCompany), _) if counts.alone.contains_key("unmerged") => {
             "calls that waited together could not share a batch: they differed in their metadata or in fields outside the entries, or had the same key".into()
         }
-        _ if counts.is_over_quota => format!("the upstream keeps refusing single calls with RESOURCE_EXHAUSTED; if it has a quota on requests, {cure}"),
+        _ if counts.is_over_quota && !merges_by_linger => format!("the upstream keeps refusing single calls with RESOURCE_EXHAUSTED; if it has a quota on requests, {cure}"),
         (None, _) => return None,
         (Some(NotMerging::Bounded), _) => "a larger batch would exceed a bound or miss its deadline".into(),
         (Some(NotMerging::NoQueue), _) => format!("entries are costly and the upstream shows no queue, so calls are sent at once; to batch always, {cure}"),
