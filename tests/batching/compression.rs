@@ -30,7 +30,7 @@ use crate::support::{
 
 const PLAIN: &str = "identity";
 /// Large enough to be compressed on another thread.
-const SESSION: [u8; 20_000] = [7; 20_000];
+static SESSION: [u8; 20_000] = [7; 20_000];
 
 #[derive(Clone, Copy, PartialEq)]
 enum Server {
