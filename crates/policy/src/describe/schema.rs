@@ -206,7 +206,11 @@ mod tests {
                     let faults = read(&less);
                     let demanded = keys.key(name).required.is_some();
                     // One of the two must be there; a certificate and its key go together.
-                    if keys.one_of.contains(&&**name) || at == "/upstream/tls" {
+                    // A rule for equal reads is the only one without `batched_field`.
+                    if keys.one_of.contains(&&**name)
+                        || at == "/upstream/tls"
+                        || name == "batched_field"
+                    {
                         assert!(!demanded);
                         continue;
                     }
