@@ -6,9 +6,9 @@
 use std::{error::Error as _, sync::Arc};
 
 use ferry_layers::batch::BatchError;
-use tonic::{Status, metadata::MetadataValue};
+use tonic::{Code, Status, metadata::MetadataValue};
 
-use super::codes::Topic;
+use super::codes::{Topic, is_too_large};
 use crate::telemetry::ReplyMetadata;
 
 /// What is behind a status. One without a cause describes what ferry saw of the upstream, and
@@ -112,6 +112,13 @@ impl<'a> Failure<'a> {
             Some(Cause::Upstream { form, .. }) => Some(*form),
             _ => None,
         }
+    }
+
+    /// Whether the upstream refused a single call as a quota on requests would.
+    pub(crate) fn suggests_quota(self) -> bool {
+        self.status.code() == Code::ResourceExhausted
+            && matches!(self.asked(), Some(Asked::Unchanged | Asked::Converted))
+            && !is_too_large(self.status)
     }
 
     /// Whether it stands in an OK reply in the place of a caller's part.

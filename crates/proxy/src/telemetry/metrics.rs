@@ -25,10 +25,7 @@ use super::{
     quota::QuotaErrors,
     recent::Recent,
 };
-use crate::{
-    breaker::BreakerMetrics,
-    call::{Asked, Failure, codes::is_too_large},
-};
+use crate::breaker::BreakerMetrics;
 
 /// The most bytes of the upstream's words that it repeats.
 const REPEATED: usize = 200;
@@ -380,13 +377,11 @@ impl MethodMetrics {
             // The counters do not say what is wrong, and otherwise only the callers would know.
             self.failures.on_failed(entries, || told(error));
         }
-        if let Some(failure) = Failure::of_part(error)
-            && failure.status.code() == Code::ResourceExhausted
-            && matches!(failure.asked(), Some(Asked::Unchanged | Asked::Converted))
-            && !is_too_large(failure.status)
-        {
-            self.quota.add(now());
-        }
+    }
+
+    /// Counts a single call that the upstream refused as a quota would.
+    pub(crate) fn on_quota_error(&self) {
+        self.quota.add(now());
     }
 
     /// Whether the upstream has lately kept refusing batches of one call with RESOURCE_EXHAUSTED.

@@ -612,6 +612,9 @@ impl<S: Submit> Dispatcher<S> {
                     matches!(&error, BatchError::Upstream(status) if status::is_refusal(status));
                 let metrics = &self.methods[method].metrics;
                 metrics.on_error(&error, refused, entries);
+                if Failure::of_part(&error).is_some_and(Failure::suggests_quota) {
+                    metrics.on_quota_error();
+                }
                 let cause = Failure::of_part(&error).and_then(|failure| failure.cause);
                 if let Some(Cause::Unmatched { .. }) = cause {
                     metrics.on_unmatched(entries);
