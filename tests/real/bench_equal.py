@@ -24,6 +24,7 @@ LOADS = {
     "200 callers list one prefix": (200, LISTING),
     "1 caller lists it": (1, LISTING),
     "200 callers read distinct keys": (200, {"key": "{{n}}"}),
+    "1,000 callers do": (1000, {"key": "{{n}}"}),
 }
 
 

@@ -35,6 +35,8 @@ use crate::limit::{BatchSize, LimitState, PartitionId, Want};
 
 mod poll;
 mod prune;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use poll::Next;
 
@@ -442,10 +444,11 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
     /// Takes every entry out of the windows.
     pub(crate) fn clear(&mut self, rules: &impl Windowing<K, T>, mut each: impl FnMut(T)) {
-        for (partition, window) in self.windows.iter_mut() {
+        self.windows.unpark_ends(usize::MAX);
+        self.windows.visit(|_, partition, window| {
             self.queue.dequeued(rules.kind(partition), window.waits());
             window.clear().for_each(&mut each);
-        }
+        });
         self.windows.taken();
         self.candidates.clear();
     }

@@ -1,13 +1,16 @@
 //! The windows of all partitions, bounded in number. PURE.
 //!
 //! What a caller sends, its credentials for example, decides its partition. So callers can
-//! create any number of partitions, and each costs memory and a look whenever the worker
-//! runs. Beyond the bound, an entry of a new partition joins a line from which every entry
+//! create any number of partitions, and each costs memory.
+//! Beyond the bound, an entry of a new partition joins a line from which every entry
 //! leaves alone. It is served in its turn, in a batch of its own, and nobody who already has
 //! a window loses it.
 
 use std::{collections::HashMap, hash::Hash};
 
+use slab::Slab;
+
+use super::parked::{Parked, Ticket};
 use crate::batch::Window;
 
 /// How many windows may be kept while some are empty: their partitions may come back. From
@@ -33,14 +36,17 @@ struct Owned<K, T> {
     window: Window<T>,
     /// The kind under which the partition is counted.
     counted: Option<usize>,
+    ticket: Option<Ticket>,
 }
 
 /// Windows by partition.
 #[derive(Debug)]
 pub(crate) struct Partitions<K, T> {
-    /// A list, since the worker looks at all of them each time it runs.
-    windows: Vec<Owned<K, T>>,
-    /// The index of each window in the list.
+    windows: Slab<Owned<K, T>>,
+    /// The indices of those that a poll visits. The others are parked.
+    active: Vec<usize>,
+    parked: Parked,
+    /// The index of each window.
     places: HashMap<K, usize>,
     /// The index of the window that was last asked for.
     recent: usize,
@@ -54,7 +60,9 @@ pub(crate) struct Partitions<K, T> {
 impl<K, T> Default for Partitions<K, T> {
     fn default() -> Self {
         Self {
-            windows: Vec::new(),
+            windows: Slab::new(),
+            active: Vec::new(),
+            parked: Parked::default(),
             places: HashMap::new(),
             recent: 0,
             kinds: HashMap::new(),
@@ -64,7 +72,7 @@ impl<K, T> Default for Partitions<K, T> {
 }
 
 impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
-    /// The window of `partition`, if it has one.
+    /// The window of `partition`, if it has one. That unparks it.
     pub(crate) fn window_mut(&mut self, partition: &K) -> Option<&mut Window<T>> {
         // Mostly it is the window of the entry before, and comparing is cheaper than hashing
         // with a hash that no caller can predict.
@@ -72,14 +80,46 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         if recent.is_none_or(|recent| recent.owner != *partition) {
             self.recent = *self.places.get(partition)?;
         }
-        let window = self.windows.get_mut(self.recent);
-        window.map(|owned| &mut owned.window)
+        self.unpark(self.recent);
+        Some(&mut self.windows[self.recent].window)
     }
 
-    /// All of them, to be looked at and taken from.
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut Window<T>)> {
-        let windows = self.windows.iter_mut();
-        windows.map(|owned| (&owned.owner, &mut owned.window))
+    /// Calls `each` with the index, the partition and the window of all that are not parked.
+    pub(crate) fn visit(&mut self, mut each: impl FnMut(usize, &K, &mut Window<T>)) {
+        for &place in &self.active {
+            let owned = &mut self.windows[place];
+            each(place, &owned.owner, &mut owned.window);
+        }
+    }
+
+    pub(crate) const fn parked(&self) -> &Parked {
+        &self.parked
+    }
+
+    pub(crate) fn park(&mut self, tickets: &[Ticket]) {
+        if tickets.is_empty() {
+            return;
+        }
+        for &ticket in tickets {
+            self.windows[ticket.place].ticket = Some(ticket);
+            self.parked.insert(ticket);
+        }
+        self.active
+            .retain(|place| self.windows[*place].ticket.is_none());
+    }
+
+    /// Unparks this number of each lane's `oldest` windows, and its newest.
+    pub(crate) fn unpark_ends(&mut self, oldest: usize) {
+        for place in Vec::from_iter(self.parked.ends(oldest)) {
+            self.unpark(place);
+        }
+    }
+
+    fn unpark(&mut self, place: usize) {
+        if let Some(ticket) = self.windows[place].ticket.take() {
+            self.parked.remove(ticket);
+            self.active.push(place);
+        }
     }
 
     /// Notes that something was taken from a window.
@@ -115,12 +155,14 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
             None => (partition, None),
         };
         if !self.places.contains_key(&owner) {
-            self.places.insert(owner.clone(), self.windows.len());
-            self.windows.push(Owned {
+            let place = self.windows.insert(Owned {
                 window: window(&owner),
                 owner: owner.clone(),
                 counted,
+                ticket: None,
             });
+            self.places.insert(owner.clone(), place);
+            self.active.push(place);
         }
         (owner, is_overflow)
     }
@@ -129,17 +171,15 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
     /// window that stays costs one look and no more.
     fn remove_empty(&mut self) {
         self.emptied = false;
-        let mut place = 0;
-        while let Some(owned) = self.windows.get(place) {
-            if !owned.window.is_empty() {
-                place += 1;
+        let mut index = 0;
+        while let Some(&place) = self.active.get(index) {
+            if !self.windows[place].window.is_empty() {
+                index += 1;
                 continue;
             }
-            let Owned { owner, counted, .. } = self.windows.swap_remove(place);
+            self.active.swap_remove(index);
+            let Owned { owner, counted, .. } = self.windows.remove(place);
             self.places.remove(&owner);
-            if let Some(moved) = self.windows.get(place) {
-                *self.places.get_mut(&moved.owner).expect("each has one") = place;
-            }
             if let Some(kind) = counted {
                 *self.kinds.get_mut(&kind).expect("it was counted") -= 1;
             }

@@ -7,13 +7,18 @@ use super::{Candidate, Scheduler, Windowing};
 use crate::{
     batch::{
         Close, Held,
+        admit::flows::FLOWS,
         schedule::discipline::{Discipline, Moment},
         schedule::turns::{Turn, Turns},
         settings::earlier,
         window::Due,
+        window::parked::{Contents, LaneId, Ticket},
     },
     limit::Want,
 };
+
+/// Windows are parked once more than this number of one flow wait for their first batch.
+const PARK_ABOVE: u8 = 8;
 
 /// What the windows need next.
 #[derive(Debug)]
@@ -92,7 +97,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         next
     }
 
-    /// Visits every window that holds entries. Returns those that are due.
+    /// Visits every window that holds entries and is not parked. Returns those that are due.
     fn look(
         &mut self,
         now: Instant,
@@ -100,15 +105,20 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         next: &mut Next<K, T>,
     ) -> Vec<Contest<K>> {
         let mut contests: Vec<Contest<K>> = Vec::new();
-        let (mut lone, mut mergeable) = (0, 0);
+        let mut total = Contents::default();
+        let (mut crowds, mut tickets) = ([0_u8; FLOWS], Vec::new());
+        for (lane, contents) in self.windows.parked().lanes() {
+            total.add(contents);
+            self.classes.entry(lane.class).or_default().waiting += contents.entries;
+            crowds[usize::from(lane.flow)] = PARK_ABOVE;
+        }
         let is_futile = self.merging.is_futile();
-        for (partition, window) in self.windows.iter_mut() {
+        self.windows.visit(|place, partition, window| {
             let Some(oldest) = window.oldest() else {
-                continue;
+                return;
             };
             let number = self.limit.class_of(window.id);
             let class = self.classes.entry(number).or_default();
-            next.open += 1;
             let full = class.discipline.full_entries();
             let room = window.room().min(full.saturating_sub(window.count()));
             next.room = next.room.into_iter().chain([room]).min();
@@ -124,18 +134,14 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 batch_timeout: rules.timeout(partition),
             };
             let due = class.discipline.due(window, &moment, &mut next.timer);
-            if let Some(is_lone) = window.is_lone() {
-                // A call that waits for its pace may still get company.
-                mergeable += window.calls();
-                lone += window.calls() * u64::from(is_lone && !window.cadence.is_waiting);
-            }
+            total.add(window.contents());
             let closed_by = match due {
                 Due::Now(closed_by) => closed_by,
                 Due::At(at) => {
                     next.timer = earlier(next.timer, Some(at));
-                    continue;
+                    return;
                 }
-                Due::Never => continue,
+                Due::Never => return,
             };
 
             // Not the oldest entry: it may have to wait for its key, however many batches leave.
@@ -172,8 +178,28 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 .add(share.priority, turn, window.cut_short(), || {
                     (turn, candidate())
                 });
-        }
-        self.merging.look(now, lone, mergeable);
+
+            if window.served.is_none() {
+                let crowd = &mut crowds[usize::from(share.flow)];
+                *crowd = crowd.saturating_add(1);
+                if *crowd > PARK_ABOVE {
+                    tickets.push(Ticket {
+                        place,
+                        lane: LaneId {
+                            kind: rules.kind(partition),
+                            class: number,
+                            flow: share.flow,
+                        },
+                        oldest,
+                        newest: window.newest().unwrap_or(oldest),
+                        contents: window.contents(),
+                    });
+                }
+            }
+        });
+        self.windows.park(&tickets);
+        next.open = total.windows;
+        self.merging.look(now, total.lone, total.mergeable);
         contests
     }
 

@@ -15,9 +15,23 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         rules: &impl Windowing<K, T>,
         next: &mut Next<K, T>,
     ) {
-        for (partition, window) in self.windows.iter_mut() {
+        // If the oldest parked windows have lost calls, those behind them may have too.
+        let mut oldest = 1;
+        loop {
+            let before = next.overdue.len();
+            self.windows.unpark_ends(oldest);
+            self.prune_active(now, rules, next);
+            if next.overdue.len() == before || self.windows.parked().is_empty() {
+                return;
+            }
+            oldest *= 2;
+        }
+    }
+
+    fn prune_active(&mut self, now: Instant, rules: &impl Windowing<K, T>, next: &mut Next<K, T>) {
+        self.windows.visit(|_, partition, window| {
             let Some(oldest) = window.oldest() else {
-                continue;
+                return;
             };
             let class = self
                 .classes
@@ -66,7 +80,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 self.queue.dequeued(method, waited - window.waits());
                 next.overdue.push((partition.clone(), gone));
             }
-        }
+        });
         if !next.overdue.is_empty() {
             self.windows.taken();
         }
