@@ -317,3 +317,11 @@ async fn a_write_without_company_is_no_test() {
         keys("k", 1)
     );
 }
+
+#[tokio::test]
+async fn the_first_burst_of_writes_merges_after_a_lone_call_has_echoed_its_id() {
+    let server = Server::of_each(echo, <[Value]>::reverse).await;
+    let ferry = server.behind(&[CREATE, NO_MATCH]).await;
+    server.same(&ferry, "Create", &keys("lone", 1)).await;
+    assert_eq!(server.same(&ferry, "Create", &keys("k", 4)).await.len(), 1);
+}

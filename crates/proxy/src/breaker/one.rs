@@ -46,9 +46,10 @@ const MATCH_BY_KEY: &str = "reads that get NOT_FOUND in a shared reply are resen
                             to save these calls, match parts by key with reply.match in the policy";
 
 /// How a batch of one call leaves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Passage {
     /// As the policy says.
+    #[default]
     Usual,
     /// In the batch form, so that its reply tests a guess.
     Test,
@@ -391,7 +392,24 @@ impl Breaker {
             Some(Guess::Rows) => Some(true),
             _ => plan.echoes_keys(reply, piece),
         };
-        let Some(agrees) = agrees else { return };
+        if let Some(agrees) = agrees {
+            self.book_test(scope, agrees);
+        }
+    }
+
+    /// The same for the `reply` of the caller's own method. Fixed batching then merges its first burst
+    /// of writes, which would otherwise all leave as tests.
+    pub(crate) fn test_own(&self, scope: impl FnOnce() -> Scope, piece: &Piece, reply: &[u8]) {
+        if self.subject.is_eager_write()
+            && !self.is_clear()
+            && self.subject.plan.learn_own_reply(reply, piece)
+        {
+            self.book_test(scope(), true);
+        }
+    }
+
+    fn book_test(&self, scope: Scope, agrees: bool) {
+        let plan = &self.subject.plan;
         self.with(|state, now| {
             let Some(proof) = state.proof.as_mut().filter(|proof| !proof.holds()) else {
                 return;

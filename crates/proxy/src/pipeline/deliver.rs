@@ -58,8 +58,7 @@ pub(super) fn reply_bound(method: &BatchMethod, calls: &[Call]) -> usize {
 pub(super) struct Sending<'a> {
     /// The caller's own method, if it is one call that goes there unchanged.
     pub(super) unchanged: Option<&'a str>,
-    /// It is one call whose reply tests a guess.
-    is_test: bool,
+    passage: Passage,
 }
 
 impl<'a> Sending<'a> {
@@ -88,7 +87,7 @@ impl<'a> Sending<'a> {
         let is_lacking = breaker.is_some_and(|it| it.lacks_own_method());
         Self {
             unchanged: unchanged.filter(|_| !is_lacking),
-            is_test: passage == Passage::Test,
+            passage,
         }
     }
 }
@@ -218,13 +217,19 @@ impl Delivery<'_> {
 
     /// Shows the breaker an OK `reply`. Returns `false` if it has rows that must not be split.
     fn agrees(&self, reply: &[u8]) -> bool {
-        let Some(breaker) = self.breaker() else {
+        let first = &self.batch.requests[0];
+        let Some(breaker) = first.breaker() else {
             return true;
         };
-        let first = &self.batch.requests[0];
+        if self.sending.unchanged.is_some() {
+            if self.sending.passage == Passage::Usual {
+                breaker.test_own(|| first.scope(), &first.piece, reply);
+            }
+            return true;
+        }
         breaker.on_batch_success();
         let agrees = breaker.check_rows(&first.piece, self.batch.entries, reply);
-        if self.sending.is_test && agrees {
+        if self.sending.passage == Passage::Test && agrees {
             breaker.test(first.scope(), &first.piece, reply);
         }
         agrees

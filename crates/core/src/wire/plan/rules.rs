@@ -43,6 +43,8 @@ pub struct Rules {
     pub parts_holder: Option<Path>,
     /// A part is of the same type as its entry.
     pub returns_entries: bool,
+    /// The reply of the callers' own method is of the same type as a part.
+    pub own_reply_is_part: bool,
     /// The fields that the descriptors know, where converting a reply would drop any others.
     pub known: KnownFields,
     /// How some reads are compared with single calls, if they are.

@@ -112,17 +112,38 @@ impl Plan {
                 agrees
             }
             Matching::Index(_) => true,
-            Matching::Position(clues) => {
-                for (clue, echoes) in clues.iter().zip(&self.learned.echoes) {
-                    match is_echoed(&clue.key, &entries, &parts) {
-                        Some(true) => echoes.echoed.fetch_add(1, Relaxed),
-                        Some(false) => echoes.changed.fetch_add(1, Relaxed),
-                        None => continue,
-                    };
-                }
+            Matching::Position(_) => {
+                self.count_echoes(&entries, &parts);
                 true
             }
         })
+    }
+
+    /// Learns from the `reply` of the caller's own method to one `piece`, if that is a part. Returns
+    /// whether both have a clue.
+    pub fn learn_own_reply(&self, reply: &[u8], piece: &Piece) -> bool {
+        if !self.rules.own_reply_is_part {
+            return false;
+        }
+        let entries = self.entries(&[piece]);
+        self.count_echoes(&Vec::from_iter(entries.iter()), &[reply])
+    }
+
+    /// Counts which clues the `parts` repeat. Returns whether there was any to compare.
+    fn count_echoes(&self, entries: &[&[u8]], parts: &[&[u8]]) -> bool {
+        let Matching::Position(clues) = &self.rules.matching else {
+            return false;
+        };
+        let mut has_compared = false;
+        for (clue, echoes) in clues.iter().zip(&self.learned.echoes) {
+            match is_echoed(&clue.key, entries, parts) {
+                Some(true) => echoes.echoed.fetch_add(1, Relaxed),
+                Some(false) => echoes.changed.fetch_add(1, Relaxed),
+                None => continue,
+            };
+            has_compared = true;
+        }
+        has_compared
     }
 
     /// A hash of the shapes that one row has in the tensors of `reply`; `None` unless it has so many

@@ -196,6 +196,7 @@ impl Splitting<'_> {
         let (unwrap, part) = self.part(element, found)?;
         let mut unread = Vec::new();
         let reply = method.output();
+        rules.own_reply_is_part = *element == reply && !parts.is_map();
         let own = unwrap.as_ref().and_then(|(own, _)| element.get_field(*own));
         let is_given = |field: &FieldDescriptor| match &own {
             Some(own) => field == own,
