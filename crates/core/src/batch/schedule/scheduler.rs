@@ -108,9 +108,12 @@ struct ClassSchedule {
 
 impl ClassSchedule {
     /// Whether the calls of `window` compete for permits. They do not while one is free, or before the
-    /// upstream has shown a queue.
+    /// upstream has shown a queue. But calls that are held apart cannot wait for a limit to rise that is
+    /// made for batches: each would leave too late, and no reply would raise it.
     fn is_backlogged<T>(&self, window: &Window<T>) -> bool {
-        !self.is_rising && (self.is_held || self.discipline.has_backlog(window))
+        let expects_rise =
+            self.is_rising && !(self.discipline.is_paced() && window.is_held_apart());
+        !expects_rise && (self.is_held || self.discipline.has_backlog(window))
     }
 
     /// The latencies by which a sealing of `window` sheds calls that would be answered too late.
