@@ -325,3 +325,17 @@ async fn the_first_burst_of_writes_merges_after_a_lone_call_has_echoed_its_id() 
     server.same(&ferry, "Create", &keys("lone", 1)).await;
     assert_eq!(server.same(&ferry, "Create", &keys("k", 4)).await.len(), 1);
 }
+
+#[tokio::test]
+async fn lone_calls_that_get_another_id_do_not_discredit_the_key() {
+    let canonical = |id: &str, _| Ok(json!({"id": id.replace("alias", "canonical")}));
+    let server = Server::of_each(canonical, <[Value]>::reverse).await;
+    let ferry = server.behind(&[CREATE, NO_MATCH]).await;
+    for key in keys("alias", 33) {
+        server.same(&ferry, "Create", &[key]).await;
+    }
+    until("writes merge", async || {
+        has_merged(&server.same(&ferry, "Create", &keys("k", 12)).await)
+    })
+    .await;
+}

@@ -402,6 +402,7 @@ impl Breaker {
     pub(crate) fn test_own(&self, scope: impl FnOnce() -> Scope, piece: &Piece, reply: &[u8]) {
         if self.subject.is_eager_write()
             && !self.is_clear()
+            && !lock(&self.state).has_enough_tests
             && self.subject.plan.learn_own_reply(reply, piece)
         {
             self.book_test(scope(), true);

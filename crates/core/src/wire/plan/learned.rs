@@ -27,6 +27,8 @@ pub(crate) struct Learned {
     pub(crate) echoes: Vec<Echoes>,
     /// Whether clues that identify are trusted before the proof.
     pub(crate) trusts_ids: AtomicBool,
+    /// Whether a reply of the callers' own method has had another value in a clue.
+    pub(crate) has_own_change: AtomicBool,
     /// Whether a single call has contradicted an inferred key.
     pub(crate) is_contradicted: AtomicBool,
     /// For how many more replies an entry without a part may have been answered under another key.

@@ -120,13 +120,25 @@ impl Plan {
     }
 
     /// Learns from the `reply` of the caller's own method to one `piece`, if that is a part. Returns
-    /// whether both have a clue.
+    /// whether it counts as a test. None does once a clue has differed: only the batch method may show
+    /// that a field is no key.
     pub fn learn_own_reply(&self, reply: &[u8], piece: &Piece) -> bool {
-        if !self.rules.own_reply_is_part {
+        let Matching::Position(clues) = &self.rules.matching else {
+            return false;
+        };
+        if !self.rules.own_reply_is_part || self.learned.has_own_change.load(Relaxed) {
             return false;
         }
         let entries = self.entries(&[piece]);
-        self.count_echoes(&Vec::from_iter(entries.iter()), &[reply])
+        let (entries, parts) = (Vec::from_iter(entries.iter()), [reply]);
+        if clues
+            .iter()
+            .any(|clue| is_echoed(&clue.key, &entries, &parts) == Some(false))
+        {
+            self.learned.has_own_change.store(true, Relaxed);
+            return false;
+        }
+        self.count_echoes(&entries, &parts)
     }
 
     /// Counts which clues the `parts` repeat. Returns whether there was any to compare.
