@@ -152,12 +152,24 @@
   const rate = (before, after, name, want) =>
     Math.max(0, sum(after.series, name, want) - sum(before.series, name, want)) / ((after.at - before.at) / 1000);
 
+  // The rate of a counter of entries in calls, by the mean entries of each method's calls.
+  function callRate(before, after, name, want) {
+    const methods = want.method ? [want.method] : values(after.series, name, "method");
+    return methods.reduce((all, method) => {
+      const mean = (count) => count("ferry_batch_entries_sum") / count("ferry_queue_seconds_count");
+      const lately = mean((series) => rate(before, after, series, { method }));
+      const ever = mean((series) => sum(after.series, series, { method }));
+      const entries = [lately, ever].find((value) => Number.isFinite(value) && value >= 1) ?? 1;
+      return all + rate(before, after, name, { ...want, method }) / entries;
+    }, 0);
+  }
+
   // Errors that concern one caller's own request. They count as failed, but are no sign of trouble.
   const OWN_ERRORS = ["answered", "invalid_argument", "not_found", "already_exists", "permission_denied", "failed_precondition", "aborted", "out_of_range"];
 
   // [[outcome or status, calls a second]] of the calls that ended with an error, batched or forwarded.
   function errors(before, after, want) {
-    const batched = ["refused", "unknown", "invalid", "answered"].map((outcome) => [outcome, rate(before, after, "ferry_entries_total", { ...want, outcome })]);
+    const batched = ["refused", "unknown", "invalid", "answered"].map((outcome) => [outcome, callRate(before, after, "ferry_entries_total", { ...want, outcome })]);
     const forwarded = values(after.series, "ferry_forwarded_total", "code").filter((code) => !["ok", "cancelled", "none"].includes(code))
       .map((code) => [code, rate(before, after, "ferry_forwarded_total", { ...want, code })]);
     return [...batched, ...forwarded].filter(([, value]) => value > 0);
@@ -184,14 +196,14 @@
       wait50: quantile(0.5, before, after, "ferry_queue_seconds", want),
       alone50: quantile(0.5, before, after, "ferry_batch_seconds", want),
       alone99: quantile(0.99, before, after, "ferry_batch_seconds", want),
-      shed: rate(before, after, "ferry_entries_shed_total", want) + rate(before, after, "ferry_memory_shed_calls_total", want) + limited("shed"),
+      shed: callRate(before, after, "ferry_entries_shed_total", want) + rate(before, after, "ferry_memory_shed_calls_total", want) + limited("shed"),
       committed: entries("committed"), forwarded: rate(before, after, "ferry_forwarded_total"),
       again: ["retry", "bisect", "isolate"].reduce((all, reason) => all + rate(before, after, "ferry_batches_again_total", { reason }), 0),
       errors: total(errors(before, after, want)),
       failed: total(errors(before, after, want).filter(([kind]) => !OWN_ERRORS.includes(kind))),
       cancelled: rate(before, after, "ferry_entries_cancelled_total", want) + limited("left") + limited("expired"),
       abandoned: rate(before, after, "ferry_entries_abandoned_total", want) + rate(before, after, "ferry_forwarded_total", { ...want, code: "cancelled" }),
-      invalid: entries("invalid"),
+      invalid: callRate(before, after, "ferry_entries_total", { ...want, outcome: "invalid" }),
     };
   }
 
@@ -264,7 +276,7 @@
     const memory = budget > 0 ? `; memory ${size(sum(series, "ferry_memory_used_bytes"))} of ${size(budget)}` : "";
     say("queued-note", size(sum(series, "ferry_queued_bytes")) + memory);
     const perReason = values(series, "ferry_entries_shed_total", "reason")
-      .map((reason) => [reason, rate(before, after, "ferry_entries_shed_total", { reason })])
+      .map((reason) => [reason, callRate(before, after, "ferry_entries_shed_total", { reason })])
       .concat([["memory", rate(before, after, "ferry_memory_shed_calls_total")], ["limited", rate(before, after, "ferry_limited_calls_total", { outcome: "shed" })]]).filter(([, value]) => value > 0);
     say("shed", thousands(now.shed) + "/s");
     say("shed-note", perReason.map(([reason, value]) => `${reason} ${thousands(value)}/s`).join(", ") || "none refused for load");
