@@ -177,3 +177,14 @@ fn a_call_with_an_even_chance_joins_a_batch_that_leaves_anyway() {
     );
     assert!(seen[0].goodput > 30.0, "{seen:?}");
 }
+
+#[test]
+fn a_backlog_before_a_slow_parallel_server_does_not_keep_the_limit_from_rising() {
+    for max_entries in [10, 500] {
+        let seen = seen(&format!(
+            "{{seconds: 20, max_entries: {max_entries}, \
+             loads: [{{rate: 80, fixed_ms: 1000, deadline_s: 1.8, untold: true}}]}}"
+        ));
+        assert!(seen[0].failed < 0.3, "{max_entries}: {seen:?}");
+    }
+}

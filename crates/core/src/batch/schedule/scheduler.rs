@@ -107,18 +107,21 @@ struct ClassSchedule {
 }
 
 impl ClassSchedule {
-    /// Whether the calls of `window` compete for permits. They do not while one is free, or before the
-    /// upstream has shown a queue. But calls that are held apart cannot wait for a limit to rise that is
-    /// made for batches: each would leave too late, and no reply would raise it.
+    /// Whether the calls of `window` compete for permits. They do not while one is free. Before the upstream
+    /// has shown a queue, only those do that overfill their batch: if each left too late, no reply would
+    /// ever raise the limit.
     fn is_backlogged<T>(&self, window: &Window<T>) -> bool {
-        let expects_rise =
-            self.is_rising && !(self.discipline.is_paced() && window.is_held_apart());
-        !expects_rise && (self.is_held || self.discipline.has_backlog(window))
+        let has_backlog = self.discipline.has_backlog(window);
+        if self.is_rising {
+            let is_full = self.is_held && self.discipline.is_paced() && window.is_full();
+            return window.is_lone().is_some() && (has_backlog || is_full);
+        }
+        self.is_held || has_backlog
     }
 
     /// The latencies by which a sealing of `window` sheds calls that would be answered too late.
     fn estimate<T>(&self, now: Instant, window: &Window<T>) -> LatencyEstimate {
-        if !self.is_backlogged(window) {
+        if self.is_rising || !self.is_backlogged(window) {
             return LatencyEstimate::default();
         }
         match &self.discipline {

@@ -67,10 +67,9 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             class.waiting = 0;
             if class.is_rising {
                 class.throughput.waits_for_rise(now);
-            } else {
-                for (method, lateness) in &mut class.lateness {
-                    lateness.leavers = *self.queue.leavers(*method);
-                }
+            }
+            for (method, lateness) in &mut class.lateness {
+                lateness.leavers = *self.queue.leavers(*method);
             }
         }
         let mut next = Next {

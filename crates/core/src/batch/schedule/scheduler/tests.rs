@@ -1,16 +1,21 @@
-//! The scheduler with a backlog of calls that each have a partition of their own.
+//! The scheduler with a backlog of calls that do not merge.
 
-use std::cell::Cell;
+use std::{cell::Cell, collections::VecDeque};
 
 use super::*;
 use crate::{
     batch::{
         KindSettings,
-        model::standalone::{Flight, Standalone, Step},
+        model::standalone::{Cut, Flight, Standalone, Step},
     },
     limit::{Algorithm, LimitSettings, Limiter, Outcome},
 };
 
+const WEIGHT: Weight = Weight {
+    entries: 1,
+    overhead: 0,
+    bytes: 1,
+};
 const CALLS: u32 = 1_000;
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
@@ -30,7 +35,7 @@ impl Windowing<u32, u32> for Rules {
     }
 }
 
-/// Call 0 has the only permit, and the others are due.
+/// Each call has a partition of its own. Call 0 has the only permit, and the others are due.
 struct Backlog {
     model: Standalone<u32, u32>,
     rules: Rules,
@@ -61,11 +66,7 @@ impl Backlog {
         self.now += Duration::from_micros(1);
         let held = Held {
             entry,
-            weight: Weight {
-                entries: 1,
-                overhead: 0,
-                bytes: 1,
-            },
+            weight: WEIGHT,
             arrived: self.now,
             deadline: None,
         };
@@ -115,4 +116,62 @@ fn one_poll_sheds_all_that_are_overdue() {
         panic!("nothing is shed");
     };
     assert_eq!(shed.len(), CALLS as usize - 1);
+}
+
+/// Allows one call in a batch, as the proxy does until a reply has confirmed a guessed key.
+struct HeldApart;
+
+impl Windowing<(), ()> for HeldApart {
+    fn window(&self, (): &()) -> WindowSettings {
+        WindowSettings::default()
+    }
+
+    fn max_wait(&self, (): &()) -> Duration {
+        10 * MAX_WAIT
+    }
+
+    fn bounds(&self, (): &(), _: Duration) -> (u32, usize) {
+        (1, usize::MAX)
+    }
+}
+
+#[test]
+fn calls_that_are_held_apart_reach_a_slow_server_in_time() {
+    let (latency, timeout) = (Duration::from_secs(2), Duration::from_secs(3));
+    let limiter = Limiter::new(LimitSettings::default());
+    let mut model = Standalone::new(limiter, vec![KindSettings::default()]);
+    let (start, mut flights, mut answered) = (Instant::now(), VecDeque::new(), 0);
+    for tick in 0..100 {
+        let now = start + tick * Duration::from_millis(100);
+        while let Some((_, flight, outcome)) = flights.pop_front_if(|(end, _, _)| *end <= now) {
+            answered += u32::from(outcome == Outcome::Success);
+            model.finish(now, &HeldApart, flight, outcome);
+        }
+        let held = Held {
+            entry: (),
+            weight: WEIGHT,
+            arrived: now,
+            deadline: Some(now + timeout),
+        };
+        model.push(&HeldApart, &(), held);
+        loop {
+            match model.step(now, &HeldApart) {
+                Step::Seal(Cut {
+                    flight: Some(flight),
+                    sealed,
+                    ..
+                }) => {
+                    let deadline = sealed.entries[0].arrived + timeout;
+                    flights.push_back(if now + latency < deadline {
+                        (now + latency, flight, Outcome::Success)
+                    } else {
+                        (deadline, flight, Outcome::TimedOut)
+                    });
+                }
+                Step::Sleep(_) => break,
+                Step::Seal(_) | Step::Shed(_) => {}
+            }
+        }
+    }
+    assert!(answered > 3, "{answered}");
 }
