@@ -188,3 +188,11 @@ fn a_backlog_before_a_slow_parallel_server_does_not_keep_the_limit_from_rising()
         assert!(seen[0].failed < 0.3, "{max_entries}: {seen:?}");
     }
 }
+
+#[test]
+fn scatter_far_from_the_deadline_holds_no_cheap_entries_back() {
+    let seen = seen(
+        "{cheap_entries: true, loads: [{callers: 20, fixed_ms: 20, jitter: 0.6, deadline_s: 1}]}",
+    );
+    assert!(seen[0].p50_ms < 21.0, "{seen:?}");
+}
