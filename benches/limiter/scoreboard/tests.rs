@@ -196,3 +196,11 @@ fn scatter_far_from_the_deadline_holds_no_cheap_entries_back() {
     );
     assert!(seen[0].p50_ms < 21.0, "{seen:?}");
 }
+
+#[test]
+fn full_batches_reach_a_slow_parallel_server_in_time_from_a_cold_start() {
+    let seen = seen(
+        "{seconds: 20, max_entries: 10, loads: [{rate: 80, fixed_ms: 1000, deadline_s: 1.8}]}",
+    );
+    assert!(seen[0].failed < 0.01, "{seen:?}");
+}

@@ -52,9 +52,11 @@ impl Paced {
 
     /// When the call that leads `window` must leave to be answered in time.
     fn last_chance<T>(&self, window: &Window<T>) -> Option<Instant> {
+        // The upstream may depend on batches of calls that are held apart, until flat replies show otherwise.
+        let is_full = window.is_full() && (self.0.lead.is_some() || !window.is_held_apart());
         window
             .cadence
-            .last_chance(&self.0, window.leader()?, window.timeout()?)
+            .last_chance(&self.0, window.leader()?, window.timeout()?, is_full)
     }
 
     /// Whether the next batch need not keep a distance from the last: none is unanswered, waiting cannot
@@ -62,6 +64,7 @@ impl Paced {
     fn needs_no_gap<T>(&self, window: &Window<T>) -> bool {
         window.cadence.is_below_floor(&self.0)
             || window.bounds.max_entries == 1
+            || window.is_filled_by_one()
             || window.has_hot_key()
             || window.closes() == Close::Fixed
     }

@@ -79,13 +79,17 @@ impl Cadence {
         pacing: &Pacing,
         arrived: Instant,
         timeout: Duration,
+        is_full: bool,
     ) -> Option<Instant> {
         let spare = match pacing.lead {
             Some(lead) => timeout.saturating_sub(lead).max(lead / URGENT_BATCHES),
-            None if pacing.is_cold => timeout.mul_f64(COLD_OF_TIMEOUT),
+            None if pacing.is_cold || is_full && pacing.is_flat => timeout.mul_f64(COLD_OF_TIMEOUT),
             None => return None,
         };
-        Some(after(arrived.max(*self.unanswered.back()?), spare))
+        let last = *self.unanswered.back()?;
+        // Partial batches keep their distance, so that calls gather. A full one gains nothing by that.
+        let since = if is_full { arrived } else { arrived.max(last) };
+        Some(after(since, spare))
     }
 
     /// When a partial batch may follow, unless a batch ends before.
