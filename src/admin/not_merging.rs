@@ -2,32 +2,25 @@
 
 use ferry_layers::batch::{Close, NotMerging};
 use ferry_policy::{Method, Mode};
-use ferry_proxy::telemetry::SeparatingKey;
 
 use super::plan::MethodCounts;
 
 const LINGER: &str = "set window: {close: fixed, linger: 20ms}";
 
-/// `keys` are the metadata keys that have kept calls apart.
-pub(super) fn why(
-    method: &Method,
-    counts: &MethodCounts,
-    keys: &[SeparatingKey],
-) -> Option<String> {
+pub(super) fn why(method: &Method, counts: &MethodCounts) -> Option<String> {
     if method.mode != Mode::Enforce {
         return Some(
             "its mode is not enforce, so its calls are forwarded; set mode: enforce to batch them"
                 .into(),
         );
     }
-    let per_call = keys.iter().find(|key| key.is_per_call());
     let cure = match method.window.close {
         Close::Adaptive => LINGER,
         Close::Fixed => "raise window.linger",
     };
     // A linger is no cure for a quota if the calls already merge behind one.
     let merges_by_linger = method.window.close == Close::Fixed && counts.not_merging.is_none();
-    Some(match (counts.not_merging, per_call) {
+    Some(match (counts.not_merging, &counts.per_call_key) {
         (Some(NotMerging::NoCalls), _) if counts.alone.is_empty() => "it has had no call yet".into(),
         (Some(NotMerging::NoCalls), _) => "all of its calls were unbatched".into(),
         (Some(_), Some(key)) => format!("its calls differ in the metadata {key}").trim_end_matches('.').into(),

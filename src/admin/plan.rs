@@ -31,6 +31,8 @@ pub(crate) struct MethodCounts {
     pub(crate) last_batch: Option<Reasons>,
     #[serde(skip)]
     pub(crate) is_over_quota: bool,
+    #[serde(skip)]
+    pub(crate) per_call_key: Option<SeparatingKey>,
     /// Entries that went alone, by reason.
     pub(crate) alone: BTreeMap<String, u64>,
     /// The metadata key because of which the last one went alone.
@@ -165,7 +167,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let separating_keys = (controls.separating)();
     let methods = policy.methods.iter().map(|method| {
         let counts = (controls.counts)(&method.path);
-        let why_not_merging = super::not_merging::why(method, &counts, &separating_keys);
+        let why_not_merging = super::not_merging::why(method, &counts);
         let breakers = counts.breakers.as_ref();
         let held = breakers.and_then(|it| it.why_not_merging(may_see_data));
         let may_merge = held.is_none() || breakers.is_some_and(|it| it.may_merge());

@@ -318,6 +318,7 @@ impl Assembly {
         MethodCounts {
             breakers: self.evidence.of(path),
             last_batch,
+            per_call_key: lock(&self.separating).per_call_key(path),
             ..self.counters.counts(path, reason.flatten())
         }
     }
@@ -426,6 +427,7 @@ impl MethodCounters {
             not_merging,
             breakers: None,
             last_batch: None,
+            per_call_key: None,
             is_over_quota: counters
                 .as_ref()
                 .is_some_and(|counters| counters.is_over_quota()),

@@ -37,6 +37,8 @@ pub struct SeparatingKeys {
     calls: AtomicU32,
     hasher: RandomState,
     keys: Mutex<BTreeMap<String, Seen>>,
+    /// By path: a key of the method's latest sampled call that has a new value in each call.
+    per_call: Mutex<BTreeMap<String, Option<String>>>,
 }
 
 #[derive(Debug, Default)]
@@ -61,14 +63,6 @@ pub struct SeparatingKey {
     pub yaml: Option<String>,
 }
 
-impl SeparatingKey {
-    /// Whether it keeps all calls apart, however long they wait.
-    #[doc(hidden)]
-    pub fn is_per_call(&self) -> bool {
-        self.effect == PER_CALL
-    }
-}
-
 impl std::fmt::Display for SeparatingKey {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(to, "{}: {}. {}", self.key, self.effect, self.advice)?;
@@ -84,6 +78,7 @@ impl SeparatingKeys {
             calls: AtomicU32::new(0),
             hasher: RandomState::new(),
             keys: Mutex::default(),
+            per_call: Mutex::default(),
         }
     }
 
@@ -92,19 +87,22 @@ impl SeparatingKeys {
         self.rules == *rules
     }
 
-    /// Takes note of a call with these `headers`, if it is in the sample.
+    /// Takes note of a call of this `path` with these `headers`, if it is in the sample.
     #[inline]
-    pub(crate) fn on_call(&self, headers: &HeaderMap) {
+    pub(crate) fn on_call(&self, path: &str, headers: &HeaderMap) {
         if self.calls.load(Relaxed) < FIRST_CALLS {
             self.calls.fetch_add(1, Relaxed);
         } else if fastrand::u32(..SAMPLED_ONE_IN) > 0 {
             return;
         }
-        self.look_at(headers);
+        let per_call = self.look_at(headers);
+        lock(&self.per_call).insert(path.to_owned(), per_call);
     }
 
+    /// Returns one of the keys that are per call.
     #[cold]
-    fn look_at(&self, headers: &HeaderMap) {
+    fn look_at(&self, headers: &HeaderMap) -> Option<String> {
+        let mut per_call = None;
         for name in headers.keys().map(|name| name.as_str()) {
             let is_ignored = self.rules.classify(name) == Classify::Ignore;
             if is_ignored || name == WRITE_ID || name.len() > MAX_NAME_BYTES {
@@ -124,7 +122,19 @@ impl SeparatingKeys {
                 seen.is_logged = true;
                 tracing::warn!("metadata keeps calls apart: {finding}");
             }
+            if seen.is_per_call {
+                per_call.get_or_insert_with(|| name.to_owned());
+            }
         }
+        per_call
+    }
+
+    /// A key that keeps the latest calls of `path` apart, however long they wait.
+    #[doc(hidden)]
+    pub fn per_call_key(&self, path: &str) -> Option<SeparatingKey> {
+        let name = lock(&self.per_call).get(path)?.clone()?;
+        let finding = self.finding(&name, lock(&self.keys).get(&name)?)?;
+        (finding.effect == PER_CALL).then_some(finding)
     }
 
     /// All keys that have kept calls apart.
@@ -213,7 +223,7 @@ mod tests {
             ];
             let header =
                 |(name, value): (&str, String)| (name.parse().unwrap(), value.parse().unwrap());
-            keys.on_call(&headers.into_iter().map(header).collect());
+            keys.on_call("/t.S/One", &headers.into_iter().map(header).collect());
         }
         let found: Vec<_> = keys.found().iter().map(ToString::to_string).collect();
         assert!(!found.concat().contains("secret"), "{found:?}");
@@ -229,6 +239,25 @@ mod tests {
         assert!(!credential.contains("ignore"));
         assert!(span.ends_with("metadata: {ignore: [x-span]}"), "{span}");
         assert!(tenant.ends_with("{identity: [authorization, x-org, x-tenant]}"));
+    }
+
+    #[test]
+    fn a_key_is_blamed_only_for_the_method_that_sends_it_and_while_it_does() {
+        let keys = SeparatingKeys::new(MetadataRules::new(
+            &["authorization"],
+            &[],
+            OtherMetadata::Identity,
+        ));
+        for n in 0..PER_CALL_RUN {
+            let mut headers = HeaderMap::new();
+            keys.on_call("/t.S/Other", &headers);
+            headers.insert("x-sent-at", n.into());
+            keys.on_call("/t.S/One", &headers);
+        }
+        assert_eq!(keys.per_call_key("/t.S/One").unwrap().key, "x-sent-at");
+        assert!(keys.per_call_key("/t.S/Other").is_none());
+        keys.on_call("/t.S/One", &HeaderMap::new());
+        assert!(keys.per_call_key("/t.S/One").is_none());
     }
 
     #[test]

@@ -169,7 +169,7 @@ impl<S: Submit> Dispatcher<S> {
             .as_ref()
             .filter(|_| spec.merge != Merge::No)
         {
-            separating.on_call(&head.headers);
+            separating.on_call(head.uri.path(), &head.headers);
         }
         if spec.takes_batches {
             route.missed.count(head.uri.path(), Missed::Unlisted);
