@@ -52,8 +52,12 @@ impl Paced {
 
     /// When the call that leads `window` must leave to be answered in time.
     fn last_chance<T>(&self, window: &Window<T>) -> Option<Instant> {
-        // The upstream may depend on batches of calls that are held apart, until flat replies show otherwise.
-        let is_full = window.is_full() && (self.0.lead.is_some() || !window.is_held_apart());
+        let is_full = if self.0.lead.is_some() {
+            window.is_full() || window.count() > u64::from(window.full_entries())
+        } else {
+            // The upstream may depend on batches of the calls that are held apart.
+            window.is_full() && !window.is_held_apart()
+        };
         window
             .cadence
             .last_chance(&self.0, window.leader()?, window.timeout()?, is_full)
