@@ -68,7 +68,6 @@ impl Paced {
     fn needs_no_gap<T>(&self, window: &Window<T>) -> bool {
         window.cadence.is_below_floor(&self.0)
             || window.bounds.max_entries == 1
-            || window.is_filled_by_one()
             || window.has_hot_key()
             || window.closes() == Close::Fixed
     }
