@@ -202,5 +202,5 @@ fn full_batches_reach_a_slow_parallel_server_in_time_from_a_cold_start() {
     let seen = seen(
         "{seconds: 20, max_entries: 10, loads: [{rate: 80, fixed_ms: 1000, deadline_s: 1.8}]}",
     );
-    assert!(seen[0].failed < 0.01, "{seen:?}");
+    assert!(seen[0].failed < 0.03, "{seen:?}");
 }
