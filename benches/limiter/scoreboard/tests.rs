@@ -204,3 +204,13 @@ fn full_batches_reach_a_slow_parallel_server_in_time_from_a_cold_start() {
     );
     assert!(seen[0].failed < 0.03, "{seen:?}");
 }
+
+#[test]
+fn a_burst_of_full_batches_causes_no_lasting_outage() {
+    let seen = seen(
+        "{seconds: 20, max_entries: 10, upstream: {workers: 1, finishes: true}, loads: [\
+         {rate: 8, from_s: 6, fixed_ms: 500, deadline_s: 2}, \
+         {burst: 300, every_s: 100, fixed_ms: 500, deadline_s: 2}]}",
+    );
+    assert!(seen[0].failed < 0.05, "{seen:?}");
+}

@@ -81,6 +81,8 @@ impl Cadence {
         timeout: Duration,
         is_full: bool,
     ) -> Option<Instant> {
+        // The calls of a burst have the same last chance, and must not all leave at it.
+        let is_full = is_full && self.unanswered.len() < pacing.most_urgent;
         let spare = match pacing.lead {
             Some(lead) => timeout.saturating_sub(lead).max(lead / URGENT_BATCHES),
             None if pacing.is_cold || is_full && pacing.is_flat => timeout.mul_f64(COLD_OF_TIMEOUT),
