@@ -130,9 +130,9 @@ test-kubernetes: $(REAL)-etcd/.done
 ##: bench-real   those servers directly, through ferry and batched by hand (BENCH_ARGS='--rounds 5')
 .PHONY: bench-real
 bench-real: setup-test $(REAL_SERVERS:%=$(REAL)-%/.done)
-	scripts/dev build $(CARGO_FLAGS) --bin ferry
+	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
 	for server in $(REAL_SERVERS); do \
-	  FERRY="$(CARGO_TARGET_DIR)/release/ferry" "$(REAL)-$$server/bin/python" -B \
+	  FERRY="$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" "$(REAL)-$$server/bin/python" -B \
 	    tests/real/bench.py $$server $(BENCH_ARGS); \
 	done
 
@@ -245,18 +245,17 @@ bench-guards: setup-test
 bench-etcd: setup-bench
 	$(SUITE) etcd $(BENCH_ARGS)
 
-##: bench-store  ten million sessions: the packaged build, the first release and RocksDB alone; 20 minutes after the builds
+##: bench-store  ten million sessions: this build, the first release and RocksDB alone; 20 minutes after the builds
 .PHONY: bench-store
 bench-store: setup-build $(CACHE)/ferry-$(RELEASE)-release
-	scripts/profiled full "$(CACHE)/ferry-full"
-	FERRY_BUILD="$(CACHE)/ferry-full" FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-release" \
+	$(if $(FERRY),FERRY_BUILD="$(FERRY)") FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-release" \
 	  FERRY_PLOT="$(CACHE)/store.svg" $(SUITE) store $(BENCH_ARGS)
 
-##: bench-proxies  the packaged sidecar compared with nginx, HAProxy and Envoy; 10 minutes after its build
+##: bench-proxies  the sidecar compared with nginx, HAProxy and Envoy; 10 minutes after its build
 .PHONY: bench-proxies
 bench-proxies: setup-proxies $(VENV)/.bench
-	scripts/dev build $(CARGO_FLAGS) --bin ferry
-	scripts/profiled sidecar "$(CACHE)/ferry-sidecar" "$(CARGO_TARGET_DIR)/release/ferry"
+	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
+	cp "$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" "$(CACHE)/ferry-sidecar"
 	FERRY_SIDECAR="$(CACHE)/ferry-sidecar" FERRY_ENVOY="$(VENV)/bin/envoy" $(SUITE) proxies $(BENCH_ARGS)
 
 # Benchmarks that others have replaced.
