@@ -63,6 +63,14 @@ pub struct SeparatingKey {
     pub yaml: Option<String>,
 }
 
+impl SeparatingKey {
+    /// Whether it keeps all calls apart, however long they wait.
+    #[doc(hidden)]
+    pub fn is_per_call(&self) -> bool {
+        self.effect == PER_CALL
+    }
+}
+
 impl std::fmt::Display for SeparatingKey {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(to, "{}: {}. {}", self.key, self.effect, self.advice)?;
@@ -134,7 +142,7 @@ impl SeparatingKeys {
     pub fn per_call_key(&self, path: &str) -> Option<SeparatingKey> {
         let name = lock(&self.per_call).get(path)?.clone()?;
         let finding = self.finding(&name, lock(&self.keys).get(&name)?)?;
-        (finding.effect == PER_CALL).then_some(finding)
+        finding.is_per_call().then_some(finding)
     }
 
     /// All keys that have kept calls apart.
