@@ -208,7 +208,7 @@ linearizable:
 
 ##: test-upgrade  builds each release from git's history, and upgrades its cluster under load
 RELEASE := 07af60c6
-RELEASES := $(RELEASE) 05fc8066 1a4f3e68 1712c2e0
+RELEASES := $(RELEASE) 05fc8066 1a4f3e68 1712c2e0 760e0fb8
 .PHONY: test-upgrade
 test-upgrade: setup-build $(RELEASES:%=$(CACHE)/ferry-%-debug)
 	for release in $(RELEASES); do $(MAKE) test-upgrade-from FROM=$$release; done
