@@ -255,8 +255,6 @@ impl<'a> Sides<'a> {
                 }
             }
         }
-        // A common field is verified before it is trusted, unless the policy has no better key.
-        let has_written = pairs.iter().any(|(e, _, is)| *is && written.contains(e));
         let mut clues: Vec<Clue> = Vec::new();
         for (place, (entry, part, identifies)) in pairs.iter().enumerate() {
             let is_again = pairs[..place]
@@ -272,7 +270,7 @@ impl<'a> Sides<'a> {
                         entry: key,
                         part: other,
                     },
-                    identifies: *identifies && (!has_written || written.contains(entry)),
+                    identifies: *identifies,
                     is_whole_entry: self.is_scalar()
                         || self.entry.message().is_some_and(|m| m.fields().len() == 1),
                 });
