@@ -6,6 +6,7 @@ mod drawn;
 mod envelopes;
 mod histories;
 mod models;
+mod order;
 mod outcomes;
 mod refusals;
 mod retreats;

@@ -154,10 +154,46 @@ impl<'a> Opened<'a> {
             }
             statuses.keeps_order = keeps_order(&statuses.owned);
         }
+        // A caller of the list's own method gets its placeholder, as it would directly.
+        if plan.rules.read
+            && plan.wrap().is_some()
+            && opened.parts.iter().any(|part| part.is_empty())
+        {
+            opened.drop_placeholders(plan, &all());
+        }
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
         opened.places =
             (rebuilt.into_inner()).and_then(|e| plan.rules.deduplicates().then_some(e.places));
         Ok(opened)
+    }
+
+    /// Counts a wholly empty part as missing, if it should have repeated a key of its entry.
+    fn drop_placeholders(&mut self, plan: &Plan, entries: &[&[u8]]) {
+        let keys: Vec<_> = match self.matching {
+            Matching::Index(_) => return,
+            Matching::Key(key) => key.iter().collect(),
+            Matching::Position(clues) => {
+                let all = clues.iter().zip(&plan.learned.echoes);
+                let keys = all.filter(|(clue, echoes)| clue.identifies || echoes.is_key());
+                keys.map(|(clue, _)| &clue.key).collect()
+            }
+        };
+        let has_key = |entry: &[u8]| {
+            let mut values = keys.iter().flat_map(|key| key.entry.key(entry));
+            values.any(|value| !value.is_empty())
+        };
+        let in_place = || (0..entries.len()).map(Owned::Part).collect();
+        for (owned, entry) in self
+            .owned
+            .get_or_insert_with(in_place)
+            .iter_mut()
+            .zip(entries)
+        {
+            if matches!(owned, Owned::Part(part) if self.parts[*part].is_empty()) && has_key(entry)
+            {
+                *owned = Owned::Nothing;
+            }
+        }
     }
 
     /// Withholds each part that may be another entry's.

@@ -1,0 +1,70 @@
+//! What checks the order of parts, and what stands for an absent one.
+
+use super::*;
+
+#[tokio::test]
+async fn an_entry_key_does_not_weaken_the_check() {
+    let folder = tempfile::tempdir().unwrap();
+    let proto = folder.path().join("folders.proto");
+    let text = "syntax = 'proto3'; package f;
+        service F { rpc Create(Folder) returns (Folder); rpc CreateAll(Folders) returns (Folders); }
+        message Folder { string id = 1; string name = 2; }
+        message Folders { repeated Folder folders = 1; }";
+    std::fs::write(&proto, text).unwrap();
+    let create = |folder: &Value| {
+        let name = folder["name"].as_str().unwrap_or("Untitled");
+        json!({"id": format!("id of {name}"), "name": name})
+    };
+    let server = Server::start(&proto, move |_, asked| {
+        Ok(match asked["folders"].as_array() {
+            Some(all) => json!({"folders": Vec::from_iter(all.iter().rev().map(create))}),
+            None => create(asked),
+        })
+    })
+    .await;
+    let method = "selector: f.F/Create, call: f.F/CreateAll, batched_field: folders, \
+                  entry_key: [id], sort: true, reply: {subresponse_field: folders}";
+    let ferry = server.behind(&[method]).await;
+    let named = |names: &[&str]| Vec::from_iter(names.iter().map(|name| json!({"name": name})));
+    server.same(&ferry, "Create", &named(&["a", "b"])).await;
+    let seen = server
+        .same(&ferry, "Create", &named(&["c", "", "d", "e"]))
+        .await;
+    assert_eq!(seen.len(), 1, "{seen:?}");
+}
+
+#[tokio::test]
+async fn an_empty_part_of_a_read_is_missing() {
+    let record = |id: &str, is_batch| match id {
+        "k1" if is_batch => Ok(json!({})),
+        "k1" => Err(Code::NotFound),
+        _ => echo(id, is_batch),
+    };
+    for (reply, requests) in [
+        (BY_KEY, 1),
+        (
+            "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}",
+            2,
+        ),
+        ("reply: {subresponse_field: records}", 2),
+    ] {
+        let server = Server::of_each(record, |_| {}).await;
+        let ferry = server.behind(&[GET, reply]).await;
+        let seen = server.same(&ferry, "Get", &keys("k", 4)).await;
+        assert!(has_merged(&seen) && seen.len() == requests, "{seen:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_caller_of_the_list_keeps_its_empty_part() {
+    let record = |id: &str, is_batch| match id {
+        "k1" => Ok(json!({})),
+        _ => echo(id, is_batch),
+    };
+    let server = Server::of_each(record, |_| {}).await;
+    let method = "selector: records.Records/GetAll, read: true, batched_field: ids, \
+                  reply: {subresponse_field: records, match: {key: {.: id}}}";
+    let ferry = server.behind(&[method]).await;
+    let asked = [json!({"ids": ["k0", "k1"]}), json!({"ids": ["k2"]})];
+    assert_eq!(server.same(&ferry, "GetAll", &asked).await.len(), 1);
+}
