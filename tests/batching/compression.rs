@@ -22,7 +22,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tonic::{Code, Status};
 
 use crate::support::{
-    client::{CREATE, Line, batch_form, with},
+    client::{CREATE, Line, batch_form, is_cut_short, with},
     policies,
     process::Sidecar,
     upstream::reply,
@@ -42,6 +42,8 @@ enum Server {
     Words,
     /// It applies a request, and then fails with such words.
     FailsAfterWork,
+    /// The same, and it lists no encoding but identity, as a proxy in front of such a server may.
+    ListsAfterWork,
 }
 
 /// The encoding and the number of calls of each request that reached a handler.
@@ -58,10 +60,12 @@ async fn answer(server: Server, request: Request<Incoming>, handled: &Mutex<Hand
     if name != PLAIN && matches!(server, Server::Lists | Server::Words) {
         return lacking;
     }
-    let bytes = match body.first() {
-        None => return Status::internal("no message"),
-        Some(0) => body.len(),
-        Some(_) => Encoding::of(&head.headers)
+    if is_cut_short(&body) {
+        return Status::internal("no message");
+    }
+    let bytes = match body[0] {
+        0 => body.len(),
+        _ => Encoding::of(&head.headers)
             .inflate(&body[HEADER..], 1 << 20)
             .unwrap()
             .unwrap()
@@ -71,7 +75,7 @@ async fn answer(server: Server, request: Request<Incoming>, handled: &Mutex<Hand
     let calls = bytes / SESSION.len();
     handled.lock().unwrap().push((name.into(), calls));
     match server {
-        Server::FailsAfterWork => lacking,
+        Server::FailsAfterWork | Server::ListsAfterWork => lacking,
         Server::RejectsBatches if calls > 1 => Status::aborted(""),
         _ => Status::ok(""),
     }
@@ -90,7 +94,7 @@ async fn run(server: Server, version: u8, setting: &str, encodings: &[&str], cod
         async move {
             let status = answer(server, request, &noted).await;
             let mut response = reply((status.code() == Code::Ok).then_some(&[]), &status);
-            if server == Server::Lists {
+            if matches!(server, Server::Lists | Server::ListsAfterWork) {
                 response
                     .headers_mut()
                     .insert("grpc-accept-encoding", "identity, zstd".parse().unwrap());
@@ -178,15 +182,10 @@ async fn a_server_without_the_encoding_gets_plain_batches() {
 
 #[tokio::test]
 async fn a_handler_that_speaks_of_an_encoding_is_not_called_twice() {
-    assert_eq!(
-        run(
-            Server::FailsAfterWork,
-            2,
-            "",
-            &["gzip"; 3],
-            Code::Unimplemented
-        )
-        .await,
-        "3 gzip"
-    );
+    for server in [Server::FailsAfterWork, Server::ListsAfterWork] {
+        assert_eq!(
+            run(server, 2, "", &["gzip"; 3], Code::Unimplemented).await,
+            "3 gzip"
+        );
+    }
 }

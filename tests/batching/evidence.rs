@@ -11,6 +11,7 @@ mod outcomes;
 mod refusals;
 mod retreats;
 mod sorting;
+mod stubs;
 
 use std::{
     net::SocketAddr,
@@ -54,14 +55,7 @@ fn in_json(message: &DynamicMessage) -> Value {
         .unwrap()
 }
 
-fn is_probe(request: &Value) -> bool {
-    *request == json!({})
-}
-
 fn ids(request: &Value) -> Vec<String> {
-    if is_probe(request) {
-        return Vec::new();
-    }
     serde_json::from_value(
         request
             .get("ids")

@@ -316,3 +316,11 @@ pub(crate) fn messages(mut body: Bytes) -> Vec<Bytes> {
     }
     messages
 }
+
+/// Whether `body` ends inside its first message, as that of ferry's probe does.
+pub(crate) fn is_cut_short(body: &[u8]) -> bool {
+    let Some((header, message)) = body.split_first_chunk::<HEADER>() else {
+        return true;
+    };
+    message.len() < u32::from_be_bytes(header[1..].try_into().expect("four bytes")) as usize
+}

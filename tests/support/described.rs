@@ -12,7 +12,10 @@ use prost_reflect::{DescriptorPool, DynamicMessage};
 use tokio::net::TcpListener;
 use tonic::{Code, Status};
 
-use super::{client::messages, upstream};
+use super::{
+    client::{is_cut_short, messages},
+    upstream,
+};
 
 /// What a .proto file describes.
 pub(crate) fn compiled(proto: &Path) -> DescriptorPool {
@@ -45,7 +48,11 @@ pub(crate) async fn serve(
                     let Some(method) = method else {
                         return Ok(upstream::reply(None, &Status::unimplemented("")));
                     };
-                    let message = messages(body.to_bytes()).remove(0);
+                    let body = body.to_bytes();
+                    if is_cut_short(&body) {
+                        return Ok(upstream::reply(None, &Status::internal("no message")));
+                    }
+                    let message = messages(body).remove(0);
                     let asked = DynamicMessage::decode(method.input(), message);
                     let mut reply = DynamicMessage::new(method.output());
                     let code = answer(&name, &asked.expect("a valid request"), &mut reply);

@@ -29,7 +29,7 @@ use tokio::{
 use tonic::Status;
 
 use super::{
-    client::{CREATE, messages},
+    client::{CREATE, is_cut_short, messages},
     until,
 };
 
@@ -291,7 +291,13 @@ async fn create(shared: Arc<Shared>, head: request::Parts, body: Incoming) -> Re
     let mut leaving = Leaving(Some(Arc::clone(&shared)));
     let body = body.collect().await.expect("ferry sends whole batches");
     let body = body.to_bytes();
-    let [message] = &messages(body.clone())[..] else {
+    // A probe is noted as a batch without entries.
+    let whole = if is_cut_short(&body) {
+        vec![Bytes::new()]
+    } else {
+        messages(body.clone())
+    };
+    let [message] = &whole[..] else {
         panic!("a batch is one message");
     };
     let request = if is_opaque(head.uri.path()) {

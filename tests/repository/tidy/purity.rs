@@ -21,6 +21,7 @@ const PURE: &[&str] = &[
     "crates/proxy/src/breaker/hold.rs",
     "crates/proxy/src/breaker/ledger.rs",
     "crates/proxy/src/breaker/model.rs",
+    "crates/proxy/src/breaker/presence.rs",
     "crates/proxy/src/breaker/proof.rs",
     "crates/proxy/src/clients/cooldown.rs",
     "crates/proxy/src/clients/read_budget.rs",

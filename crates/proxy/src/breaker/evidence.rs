@@ -23,6 +23,8 @@ pub(crate) enum Trigger {
     Failures,
     /// The server lacks the batch method.
     Unimplemented,
+    /// It may have left that method to a stub.
+    Stub,
     Conflict,
     /// Recovery takes more calls than merging saves.
     Cost,
@@ -35,7 +37,7 @@ impl Trigger {
         match self {
             Self::Doubt => "doubt",
             Self::Guess => "guess",
-            Self::Failures | Self::Unimplemented => "failures",
+            Self::Failures | Self::Unimplemented | Self::Stub => "failures",
             Self::Conflict => "conflict",
             Self::Cost => "cost",
             Self::Audit => "audit",

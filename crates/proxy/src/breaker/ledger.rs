@@ -176,15 +176,10 @@ impl Ledger {
             *level != own && !matches!(level, Level::Identity(_)) && !hold.is_settled(now)
         });
         if is_widespread {
-            self.hold_all(now, evidence)
+            self.hold(Level::Method).begin(now, HOLD_IN_DOUBT, evidence)
         } else {
             self.hold(own).strike(now, HOLD_IN_DOUBT, evidence)
         }
-    }
-
-    /// Holds all calls. Returns whether that is news.
-    pub(super) fn hold_all(&mut self, now: Instant, evidence: Evidence) -> bool {
-        self.hold(Level::Method).begin(now, HOLD_IN_DOUBT, evidence)
     }
 
     pub(super) fn on_single_latency(&mut self, took: Duration) {
@@ -221,15 +216,7 @@ impl Ledger {
             .strike(now, HOLD_DENIED, evidence)
     }
 
-    pub(super) fn on_permitted(&mut self, now: Instant, scope: Scope) {
-        // The batch method exists after all.
-        if let Some(hold) = self.holds.get(&Level::Method)
-            && hold
-                .suspension(now)
-                .is_some_and(|held| held.evidence.trigger == Trigger::Failures)
-        {
-            self.holds.remove(&Level::Method);
-        }
+    pub(super) fn on_permitted(&mut self, scope: Scope) {
         self.holds.remove(&Level::Identity(scope.identity));
     }
 
@@ -239,9 +226,10 @@ impl Ledger {
         }
     }
 
-    /// Suspends all calls for a while. Returns whether that is news.
-    pub(super) fn suspend_all(&mut self, now: Instant, evidence: Evidence) -> bool {
-        self.open(now, Level::Method).suspend(now, evidence)
+    /// Suspends the calls of `level` for a while, which overload does not shorten. Returns whether that
+    /// is news.
+    pub(super) fn suspend(&mut self, now: Instant, level: Level, evidence: Evidence) -> bool {
+        self.open(now, level).suspend(now, evidence)
     }
 
     /// Callers of `scope` have had wrong answers, so it merges no more. That is too costly to find out

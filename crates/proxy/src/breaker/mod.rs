@@ -8,6 +8,7 @@ mod ledger;
 mod model;
 mod one;
 mod permitted;
+mod presence;
 mod proof;
 
 use std::{
@@ -25,11 +26,12 @@ use ferry_layers::{
 use ferry_policy::{MethodState, Mode, OnError, Policy, kserve};
 use prometheus::{IntCounter, IntCounterVec};
 use prost_reflect::MessageDescriptor;
+use tonic::Code;
 
 pub(crate) use self::{
     evidence::{Evidence, Scope, Trigger, Verdict},
     model::ConfigAnswer,
-    one::{Breaker, Passage},
+    one::{Breaker, Company, Passage},
 };
 
 /// The most models of a method that have a breaker. Calls of further ones do not merge.
@@ -64,6 +66,8 @@ pub(crate) struct Subject {
     guess: Option<Guess>,
     /// The policy asks for batches from the first call on, and positions say whose part is whose.
     is_eager: bool,
+    /// It writes through another method than its callers' own, which one call tries first.
+    tries_first: bool,
     /// What else the evidence depends on.
     target: String,
     on_error: OnError,
@@ -91,6 +95,7 @@ impl Subject {
             audited: method.audited.clone(),
             guess,
             is_eager: is_fixed && guess == Some(Guess::Clues),
+            tries_first: rules.own_path.is_some() && !rules.read && !is_fixed && !is_observed,
             target: method.target.clone(),
             on_error: method.on_error.clone(),
             is_observed,
@@ -101,6 +106,11 @@ impl Subject {
     /// Whether it merges after one test. A write that turns out to be reordered cannot be resent.
     fn is_eager_write(&self) -> bool {
         self.is_eager && !self.plan.rules().read
+    }
+
+    /// Whether the policy says that an entry may cause UNIMPLEMENTED.
+    fn bisects_unimplemented(&self) -> bool {
+        self.on_error.bisect.contains(&Code::Unimplemented)
     }
 
     fn is_like(&self, other: &Self) -> bool {

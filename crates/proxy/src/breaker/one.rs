@@ -25,6 +25,7 @@ use super::{
     ledger::{Ledger, Level},
     model::{ConfigAnswer, Model, Rows},
     permitted::Permitted,
+    presence::Presence,
     proof::Proof,
 };
 
@@ -53,15 +54,26 @@ pub(crate) enum Passage {
     Usual,
     /// In the batch form, so that its reply tests a guess.
     Test,
+    /// The same, and it also shows whether the batch method is implemented.
+    Trial,
     /// As the caller's own call.
     Unchanged,
     /// The same, because it may not merge.
     Suspended,
 }
 
+/// What other calls of its method there are when a batch of one leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Company {
+    None,
+    InFlight,
+    Waiting,
+}
+
 #[derive(Debug, Default)]
 struct State {
     ledger: Ledger,
+    presence: Presence,
     /// `None` if there is nothing to prove.
     proof: Option<Proof>,
     /// A shared reply has contradicted the guess, so nothing merges before it is proved.
@@ -119,12 +131,16 @@ pub(crate) struct Breaker {
     permitted: Permitted,
     lacks_own_method: AtomicBool,
     own_method_has_worked: AtomicBool,
+    both_have_refused: AtomicBool,
     calls_until_audit: AtomicI64,
 }
 
 impl Breaker {
     pub(super) fn new(subject: Arc<Subject>, model: Option<String>) -> Self {
         let mut state = State::default();
+        if subject.tries_first {
+            state.presence = Presence::untried();
+        }
         if let Some(guess) = subject.guess {
             subject.plan.test_guess();
             state.proof = Some(Proof::default());
@@ -140,6 +156,7 @@ impl Breaker {
             permitted: Permitted::default(),
             lacks_own_method: false.into(),
             own_method_has_worked: false.into(),
+            both_have_refused: false.into(),
             calls_until_audit: 0.into(),
         }
     }
@@ -148,7 +165,10 @@ impl Breaker {
         let (mut state, now) = (lock(&self.state), now());
         state.ledger.sweep(now);
         let result = change(&mut state, now);
-        let is_clear = state.ledger.is_empty() && state.is_proven() && state.model.is_none();
+        let is_clear = state.ledger.is_empty()
+            && state.presence.is_shown()
+            && state.is_proven()
+            && state.model.is_none();
         self.is_clear.store(is_clear, Relaxed);
         self.has_conflicts
             .store(state.ledger.has_conflicts(), Relaxed);
@@ -177,7 +197,7 @@ impl Breaker {
                 Some(_) => false,
             };
             let is_trusted = state.is_proven() || state.may_merge_unproven(now, &self.subject);
-            if !(may_merge && is_trusted) {
+            if !(may_merge && is_trusted) || state.presence.needs_trial(scope) {
                 return 1;
             }
             let max_rows = state.model.as_ref().and_then(|model| model.max_rows);
@@ -185,9 +205,8 @@ impl Breaker {
         })
     }
 
-    /// How a batch of one call of this `scope` leaves now. Other calls of its method are waiting or
-    /// in flight if it `has_company`.
-    pub(crate) fn passage(&self, scope: impl FnOnce() -> Scope, has_company: bool) -> Passage {
+    /// How a batch of one call of this `scope` leaves now. A trial must be [ended](Self::end_trial).
+    pub(crate) fn passage(&self, scope: impl FnOnce() -> Scope, company: Company) -> Passage {
         if self.is_clear() {
             return Passage::Usual;
         }
@@ -199,14 +218,23 @@ impl Breaker {
             }
             let is_probe = state.ledger.wants_probe(scope);
             let is_unchanged = state.ledger.on_lone(scope);
+            let has_lone_path = self.subject.plan.rules().lone_path.is_some();
             // Clues need their proof only for calls that could merge, or once parts seem reordered.
             let keeps_lone_path = self.subject.guess == Some(Guess::Clues)
-                && (!has_company
+                && (company == Company::None
                     || self.subject.is_eager && state.may_merge_unproven(now, &self.subject))
                 && !state.is_contested
-                && self.subject.plan.rules().lone_path.is_some();
+                && has_lone_path;
             let is_test = !state.is_proven() && !keeps_lone_path;
-            if is_test && !is_probe {
+            // Calls that nothing keeps waiting need no batch method, so they take no risk with it.
+            let needs_batches = is_test || company == Company::Waiting || !has_lone_path;
+            if state.presence.needs_trial(scope) && needs_batches && !is_probe {
+                if state.presence.begin_trial(now) {
+                    Passage::Trial
+                } else {
+                    Passage::Unchanged
+                }
+            } else if is_test && !is_probe {
                 if let Some(objection) = state.objection() {
                     self.subject.count_suspended(objection.trigger);
                 }
@@ -245,11 +273,13 @@ impl Breaker {
 
     /// Suspends all calls for a while.
     pub(crate) fn suspend_all(&self, evidence: Evidence) {
-        self.with(|state, now| {
-            if state.ledger.suspend_all(now, evidence) {
-                self.log(state, now);
-            }
-        });
+        self.with(|state, now| self.suspend(state, now, Level::Method, evidence));
+    }
+
+    fn suspend(&self, state: &mut State, now: Instant, level: Level, evidence: Evidence) {
+        if state.ledger.suspend(now, level, evidence) {
+            self.log(state, now);
+        }
     }
 
     /// Callers of this `scope` have had wrong answers.
@@ -273,14 +303,21 @@ impl Breaker {
         self.has_worked.load(Relaxed)
     }
 
-    pub(crate) fn on_batch_success(&self) {
-        self.has_worked.store(true, Relaxed);
+    pub(crate) fn on_batch_success(&self, is_trial: bool) {
+        let is_first = !self.has_worked.swap(true, Relaxed);
+        if !self.is_clear() {
+            self.with(|state, _| state.presence.on_success(is_trial || is_first));
+        }
+    }
+
+    pub(crate) fn end_trial(&self) {
+        self.with(|state, _| state.presence.end_trial());
     }
 
     /// The batch method, which is not the callers' own, has served this `scope`.
     pub(crate) fn on_permitted(&self, scope: Scope) {
         if self.permitted.insert(scope.identity) && !self.is_clear() {
-            self.with(|state, now| state.ledger.on_permitted(now, scope));
+            self.with(|state, _| state.ledger.on_permitted(scope));
         }
     }
 
@@ -298,20 +335,47 @@ impl Breaker {
         });
     }
 
-    /// Writes got UNIMPLEMENTED as this `status`, and the probe another error. A stub behind a
-    /// validator does that, and each further batch would fail its callers.
-    pub(crate) fn on_probe_differs(&self, status: &Status) {
-        if self.has_worked() || self.lacks_own_method() {
+    /// A probe has confirmed this `status`, so the server lacks the batch method.
+    pub(crate) fn on_absent(&self, status: &Status) {
+        self.stop_until_tried(Trigger::Unimplemented, status);
+    }
+
+    /// A trial or a read got this `status` on a connection where the batch method has not succeeded.
+    pub(crate) fn on_stub(&self, status: &Status) {
+        self.stop_until_tried(Trigger::Stub, status);
+    }
+
+    fn stop_until_tried(&self, trigger: Trigger, status: &Status) {
+        self.with(|state, now| {
+            if !self.subject.plan.rules().read {
+                state.presence.doubt_all();
+            }
+            self.suspend(state, now, Level::Method, unimplemented(trigger, status));
+        });
+    }
+
+    /// Other writes got UNIMPLEMENTED on such a connection, and a probe has not confirmed it.
+    pub(crate) fn on_unexplained(&self) {
+        if !self.subject.bisects_unimplemented() {
+            self.with(|state, _| state.presence.doubt_all());
+        }
+    }
+
+    /// Writes of this `scope` got this `status` on a connection where the batch method has succeeded.
+    /// An entry may be the cause, or a proxy may have picked another replica.
+    pub(crate) fn on_unimplemented_where_served(
+        &self,
+        scope: Scope,
+        is_trial: bool,
+        status: &Status,
+    ) {
+        if self.subject.bisects_unimplemented() {
             return;
         }
-        let evidence = Evidence::new(
-            Trigger::Failures,
-            "the batch method has never succeeded, and failed",
-        );
-        let evidence = evidence.with_status(status).see("call");
         self.with(|state, now| {
-            if state.ledger.hold_all(now, evidence) {
-                self.log(state, now);
+            let level = state.presence.doubt(scope);
+            if is_trial {
+                self.suspend(state, now, level, unimplemented(Trigger::Stub, status));
             }
         });
     }
@@ -337,9 +401,20 @@ impl Breaker {
         }
     }
 
-    /// Whether the server has lately said that it lacks the batch method.
+    /// Both methods have answered one call with UNIMPLEMENTED, and may both have applied it. Once may be
+    /// about that call.
+    pub(crate) fn on_both_refused(&self, status: &Status) {
+        if self.both_have_refused.swap(true, Relaxed) {
+            self.on_absent(status);
+        }
+    }
+
+    /// Whether the server has lately said that it lacks the batch method, or that has stopped working.
     pub(crate) fn lacks_batch_method(&self, scope: Scope) -> bool {
-        self.with(|state, now| state.ledger.suspended(now, scope) == Some(Trigger::Unimplemented))
+        self.with(|state, now| {
+            state.ledger.suspended(now, scope) == Some(Trigger::Unimplemented)
+                || self.has_worked() && state.presence.needs_trial(scope)
+        })
     }
 
     /// Whether it has said so of the callers' own method, and not since of the batch method.
@@ -642,4 +717,9 @@ impl Breaker {
             state.logged.push((finding, now));
         }
     }
+}
+
+fn unimplemented(trigger: Trigger, status: &Status) -> Evidence {
+    let evidence = Evidence::new(trigger, "a batch failed");
+    evidence.with_status(status).see("call")
 }

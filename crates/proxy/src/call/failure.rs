@@ -24,7 +24,8 @@ pub(crate) enum Cause {
         sent: Option<ReplyMetadata>,
         form: Asked,
     },
-    /// A request without entries got the same UNIMPLEMENTED, so no entry was applied.
+    /// UNIMPLEMENTED from a method that has not succeeded on this connection. A probe got the same, or
+    /// the batch was a read or a trial.
     #[error("the server lacks the batch method")]
     NoBatchMethod,
     /// An OK reply reports it for one entry, with this number.

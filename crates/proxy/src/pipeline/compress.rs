@@ -6,16 +6,15 @@ use bytes::Bytes;
 use ferry_layers::lock::lock;
 use ferry_policy::Compression;
 use futures_util::future::join;
-use http::{HeaderMap, HeaderValue, Request};
+use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
-use tonic::Code;
+use tonic::{Code, Status};
 
-use super::{probe, received::Received};
+use super::received::Received;
 use crate::{
     call::{Call, DECODERS, inflate::GRPC_ENCODING},
     codec::Codec,
     memory::Charge,
-    upstream::Origin,
 };
 
 const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
@@ -78,7 +77,7 @@ impl Compressor {
             tracing::warn!(
                 method,
                 encoding = codec.name(),
-                "the upstream lacks this encoding, so batches are sent uncompressed"
+                "the upstream seems to lack this encoding, so batches are sent uncompressed"
             );
         }
     }
@@ -98,23 +97,15 @@ pub(super) fn add_headers(codec: Codec, headers: &mut HeaderMap) {
     }
 }
 
-/// Whether `origin` has refused a request for its encoding, and so has applied nothing.
+/// The status of `reply`, if it suggests that the server lacks `codec`.
 ///
 /// <https://github.com/grpc/grpc/blob/master/doc/compression.md> has the server list its encodings, which
-/// grpc-go does not. Its words could also come from a handler, so it is asked again with the same `head` and
-/// no message, which reaches no handler.
-pub(super) async fn is_refused(
-    codec: Codec,
-    reply: &Received,
-    origin: &Origin,
-    head: impl FnOnce() -> Request<()>,
-    deadline: Option<Instant>,
-) -> bool {
-    let Some(status) = &reply.failure else {
-        return false;
-    };
+/// grpc-go does not. Neither sign proves that nothing was applied: a handler may use such words, and a
+/// proxy may pass on the list of a server to which it sent a plain request.
+pub(super) fn refusal_in(reply: &Received, codec: Codec) -> Option<&Status> {
+    let status = reply.failure.as_ref()?;
     if status.code() != Code::Unimplemented || !reply.message.is_empty() {
-        return false;
+        return None;
     }
     let sections = reply
         .metadata
@@ -126,16 +117,12 @@ pub(super) async fn is_refused(
         .flat_map(|list| list.to_str().unwrap_or_default().split(','))
         .map(str::trim)
         .collect();
-    if !accepted.is_empty() {
-        return !accepted
+    let is_suggested = if accepted.is_empty() {
+        status.message().contains(codec.name())
+    } else {
+        !accepted
             .iter()
-            .any(|name| name.eq_ignore_ascii_case(codec.name()));
-    }
-    if !status.message().contains(codec.name()) {
-        return false;
-    }
-    let mut request = head().map(|()| Bytes::new());
-    add_headers(codec, request.headers_mut());
-    let again = probe::refusal_of(origin, request, deadline).await;
-    again.is_some_and(|again| again.code() == status.code() && again.message() == status.message())
+            .any(|name| name.eq_ignore_ascii_case(codec.name()))
+    };
+    is_suggested.then_some(status)
 }

@@ -15,11 +15,12 @@ use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::{
     compress::Compressor,
+    probe::Suspect,
     received::{Received, Unread},
     relay::{self, DroppedKeys},
 };
 use crate::{
-    breaker::{Breaker, Passage},
+    breaker::{Breaker, Company, Passage},
     call::{
         self, Asked, BatchMethod, BatchReply, Call, Cause, codes::is_too_large, of_entry, of_split,
         own_metadata::is_echo, status::PUSHBACK,
@@ -62,7 +63,7 @@ pub(super) struct Sending<'a> {
 }
 
 impl<'a> Sending<'a> {
-    pub(super) fn of(method: &'a BatchMethod, batch: &Batch<Call>, has_company: bool) -> Self {
+    pub(super) fn of(method: &'a BatchMethod, batch: &Batch<Call>, company: Company) -> Self {
         let [call] = &batch.requests[..] else {
             return Self::default();
         };
@@ -70,14 +71,14 @@ impl<'a> Sending<'a> {
         let passage = match breaker {
             _ if call.unbatched().is_some() => Passage::Unchanged,
             Some(breaker) if call.is_retry() => breaker.passage_of_retry(),
-            Some(breaker) => breaker.passage(|| call.scope(), has_company),
+            Some(breaker) => breaker.passage(|| call.scope(), company),
             None => Passage::Usual,
         };
         if let (Passage::Suspended, Some(record)) = (passage, &call.record) {
             record.set_unbatched(Unbatched::Suspended);
         }
         let unchanged = match passage {
-            Passage::Test => None,
+            Passage::Test | Passage::Trial => None,
             Passage::Usual => rules.lone_path.as_deref(),
             // A newer upstream knows only the batch form.
             _ if call.piece.form() == Form::Single => None,
@@ -90,6 +91,11 @@ impl<'a> Sending<'a> {
             passage,
         }
     }
+
+    /// Whether it is the one call that tries a batch method in doubt.
+    pub(super) fn is_trial(&self) -> bool {
+        self.passage == Passage::Trial
+    }
 }
 
 /// The calls that were sent as one batch.
@@ -98,6 +104,7 @@ pub(super) struct Delivery<'a> {
     pub(super) method: &'a BatchMethod,
     pub(super) batch: &'a Batch<Call>,
     pub(super) compressor: &'a Compressor,
+    pub(super) suspect: Option<&'a Suspect>,
     pub(super) dropped: &'a DroppedKeys,
     pub(super) sending: Sending<'a>,
 }
@@ -227,9 +234,9 @@ impl Delivery<'_> {
             }
             return true;
         }
-        breaker.on_batch_success();
+        breaker.on_batch_success(self.sending.is_trial());
         let agrees = breaker.check_rows(&first.piece, self.batch.entries, reply);
-        if self.sending.passage == Passage::Test && agrees {
+        if matches!(self.sending.passage, Passage::Test | Passage::Trial) && agrees {
             breaker.test(first.scope(), &first.piece, reply);
         }
         agrees

@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use ferry_layers::{
     batch::Batch,
     clock::now,
+    lock::lock,
     wire::frame::{HEADER, framed},
 };
 use ferry_policy::Compression;
@@ -22,7 +23,8 @@ use tower::{Layer as _, service_fn};
 use super::{
     compress::{self, Compressor},
     deliver::{Delivery, Sending, reply_bound},
-    model_config, probe,
+    model_config,
+    probe::{self, Probe, Suspect},
     prune::Pruned,
     received,
     record_calls::traceparent,
@@ -31,7 +33,7 @@ use super::{
     timeout::{BatchTimeout, unanswered},
 };
 use crate::{
-    breaker::Verdict,
+    breaker::{Company, Verdict},
     call::{
         BatchMethod, BatchReply, Batches, Call, Failure,
         codes::{Topic, is_denied},
@@ -100,6 +102,7 @@ pub struct RemoteMethod {
     is_idempotent: bool,
     usual: UsualTime,
     compressor: Compressor,
+    suspect: Suspect,
 }
 
 impl RemoteMethod {
@@ -110,6 +113,7 @@ impl RemoteMethod {
             is_idempotent,
             usual: UsualTime::default(),
             compressor: Compressor::new(compression),
+            suspect: Suspect::default(),
         })
     }
 }
@@ -132,8 +136,14 @@ impl RemoteBatches {
     ) -> Result<BatchReply, Status> {
         let method = &own.method;
         // The service holds one reference, and so does each of the method's batches in flight.
-        let has_company = batch.backlog > 0 || Arc::strong_count(&own) > 2;
-        let (first, sending) = (&batch.requests[0], Sending::of(method, &batch, has_company));
+        let company = if batch.backlog > 0 {
+            Company::Waiting
+        } else if Arc::strong_count(&own) > 2 {
+            Company::InFlight
+        } else {
+            Company::None
+        };
+        let (first, sending) = (&batch.requests[0], Sending::of(method, &batch, company));
         let sent = Box::pin(self.send(&batch, sending));
         let answer = if holds_barrier(method, &batch) {
             sent.await
@@ -141,6 +151,11 @@ impl RemoteBatches {
             let timeout = self.timeout.after;
             own.usual.unless_abandoned(&batch, timeout, sent).await
         };
+        if sending.is_trial()
+            && let Some(breaker) = first.breaker()
+        {
+            breaker.end_trial();
+        }
         if batch.requests.len() == 1
             && let Some((breaker, sent)) = first.breaker().zip(batch.handed_over.last())
         {
@@ -168,7 +183,10 @@ impl RemoteBatches {
 
     async fn send(&self, batch: &Batch<Call>, sending: Sending<'_>) -> Result<BatchReply, Status> {
         let RemoteMethod {
-            method, compressor, ..
+            method,
+            compressor,
+            suspect,
+            ..
         } = &*self.methods[batch.requests[0].method];
         // The upstream is told when the last caller stops waiting; whether it can
         // stop working then is its own business.
@@ -183,6 +201,8 @@ impl RemoteBatches {
             method,
             batch,
             compressor,
+            // Every batch goes to the leader, if there is one.
+            suspect: self.tracker.is_none().then_some(suspect),
             dropped: &self.dropped,
             sending,
         };
@@ -265,7 +285,7 @@ fn unless_expired(status: Status, deadline: Instant) -> Status {
     }
 }
 
-/// Sends a batch, and once more uncompressed if the upstream lacks its encoding.
+/// Sends a batch, and once more uncompressed if a probe confirms that the upstream lacks its encoding.
 async fn send(
     client: &RemoteClient,
     all: Delivery<'_>,
@@ -320,7 +340,11 @@ async fn send_once(
         let placeholder = HeaderValue::from_static("0u");
         request.headers_mut().insert(GRPC_TIMEOUT, placeholder);
     }
-    if let [call] = &batch.requests[..]
+    if all.sending.is_trial()
+        && let Some(origin) = all.suspect.and_then(|suspect| lock(suspect).take())
+    {
+        request.extensions_mut().insert(origin);
+    } else if let [call] = &batch.requests[..]
         && !batch.handed_over.is_unsent_scout()
         && let Some(caller) = call
             .record
@@ -329,6 +353,7 @@ async fn send_once(
     {
         request.extensions_mut().insert(caller);
     }
+    let begun = Instant::now();
     let sent = client.send_as(
         request.map(|()| Full::new(body)),
         deadline,
@@ -346,10 +371,18 @@ async fn send_once(
             .filter(|_| all.sending.unchanged.is_none()),
     );
     let reply = received::read(&mut response, bound, stream, method.plan.rules().may_stream).await;
-    if let (Some(codec), Ok(reply)) = (codec, &reply) {
-        let (origin, head) = (response.body().origin.clone(), || head(path, batch));
-        if Box::pin(compress::is_refused(codec, reply, &origin, head, deadline)).await {
-            all.compressor.on_refused(codec, path);
+    if let (Some(codec), Ok(reply)) = (codec, &reply)
+        && let Some(status) = compress::refusal_in(reply, codec)
+    {
+        all.compressor.on_refused(codec, path);
+        let probe = Probe {
+            origin: &response.body().origin.clone(),
+            sent: begun,
+            deadline,
+        };
+        let mut request = head(path, batch);
+        compress::add_headers(codec, request.headers_mut());
+        if Box::pin(probe.confirms(request, status)).await {
             return Ok(None);
         }
     }
@@ -363,10 +396,15 @@ async fn send_once(
                 && all.is_converted() =>
         {
             let origin = response.into_body().origin.clone();
+            let probe = Probe {
+                origin: &origin,
+                sent: begun,
+                deadline,
+            };
             let mut request = head(path, batch);
             *request.headers_mut() = probe_headers.unwrap_or_default();
             // Boxed: few batches are probed, and every batch pays for the size of its future.
-            return Err(Box::pin(probe::examined(all, status, origin, request, deadline)).await);
+            return Err(Box::pin(probe::examined(all, status, probe, request)).await);
         }
         reply => reply,
     };

@@ -1,76 +1,118 @@
-//! Finds out whether a batch's UNIMPLEMENTED is about its method, or about one of its entries.
+//! Finds out whether UNIMPLEMENTED from the method under `call` is about that method, or about an entry.
 //!
 //! A server may apply some entries before it refuses another, and the wording does not show that.
+//! Nor may ferry ask with a message of its own: an empty list can mean "all".
 
-use std::time::Duration;
+use std::{sync::Mutex, time::Duration};
 
 use bytes::Bytes;
-use ferry_layers::wire::frame::framed;
+use ferry_layers::lock::lock;
 use http::Request;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::{
     deliver::Delivery,
     received::{self, Unread},
 };
-use crate::{
-    breaker::{Evidence, Trigger},
-    call::Cause,
-    upstream::Origin,
-};
+use crate::{call::Cause, upstream::Origin};
 
-/// The longest wait for a probe's answer. A stub may share its server's queue with real work.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How much longer than its batch a probe may take. Some servers never answer a call without a message,
+/// and the batch's callers wait meanwhile.
+const GRACE: Duration = Duration::from_millis(500);
+const MAX_WAIT: Duration = Duration::from_secs(10);
+/// A frame that announces two bytes, and breaks off after one that is no protobuf. An empty body would not
+/// do: grpc-js 1.3 takes it for an empty message, and runs the handler.
+const NO_MESSAGE: [u8; 6] = [0, 0, 0, 0, 2, 0xff];
 
-/// The `status` that `request` got from `origin`. Its cause is [`Cause::NoBatchMethod`] if an empty
-/// message gets the same there. Another connection might reach a replica of another version.
-/// Where a write method has succeeded, it exists, and a step after its commit may be what fails.
-///
-/// The message lacks the batch's shared fields too: a server may refuse one of those after its work.
+/// The connection on which a method last got UNIMPLEMENTED, without having succeeded there. The next trial
+/// takes it: one that succeeds on another replica would say nothing of this one.
+pub(super) type Suspect = Mutex<Option<Origin>>;
+
+/// A call without a message, so that no handler runs. It takes the connection of the batch that it is
+/// about, since another might reach a replica of another version.
+pub(super) struct Probe<'a> {
+    pub(super) origin: &'a Origin,
+    /// When that batch was sent.
+    pub(super) sent: Instant,
+    pub(super) deadline: Option<Instant>,
+}
+
+impl Probe<'_> {
+    /// Whether a call with this `head` gets the code and the text of `status`. Silence proves nothing.
+    pub(super) async fn confirms(&self, head: Request<()>, status: &Status) -> bool {
+        let refusal = async {
+            let mut response = self
+                .origin
+                .clone()
+                .send(head.map(|()| Bytes::from_static(&NO_MESSAGE)))
+                .await?;
+            match received::read(&mut response, 0, None, false).await {
+                Ok(received) => received.failure,
+                Err(Unread::Refused(status)) => Some(status),
+                Err(
+                    Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_) | Unread::Streams,
+                ) => None,
+            }
+        };
+        let Ok(Some(refusal)) = timeout(self.patience(), refusal).await else {
+            return false;
+        };
+        refusal.code() == status.code() && refusal.message() == status.message()
+    }
+
+    /// It leaves the callers half of their time, so that they get their batch's status.
+    fn patience(&self) -> Duration {
+        let usual = (self.sent.elapsed() + GRACE).min(MAX_WAIT);
+        let Some(deadline) = self.deadline else {
+            return usual;
+        };
+        usual.min(deadline.saturating_duration_since(Instant::now()) / 2)
+    }
+}
+
+/// The `status` of a batch with this `head`. Its cause is [`Cause::NoBatchMethod`] if the callers' own
+/// calls are to take its place.
 pub(super) async fn examined(
     delivery: Delivery<'_>,
     status: Status,
-    origin: Origin,
-    request: Request<()>,
-    deadline: Option<Instant>,
+    probe: Probe<'_>,
+    head: Request<()>,
 ) -> Status {
-    let Some(refusal) = refusal_of(&origin, request.map(|()| framed(&[])), deadline).await else {
-        return status;
-    };
-    let is_same = refusal.code() == status.code() && refusal.message() == status.message();
-    let is_read = delivery.method.plan.rules().read;
-    if is_same && (is_read || !origin.may_have_served(&delivery.method.path)) {
-        return Cause::NoBatchMethod.of(status);
-    }
-    if !is_read && let Some(breaker) = delivery.batch.requests[0].breaker() {
-        if is_same {
-            let evidence = Evidence::new(Trigger::Unimplemented, "a batch failed");
-            breaker.suspend_all(evidence.with_status(&status).see("call"));
+    let first = &delivery.batch.requests[0];
+    let has_served = probe.origin.has_served(&delivery.method.path);
+    let Some(breaker) = first.breaker() else {
+        let is_absent = has_served == Some(false) && probe.confirms(head, &status).await;
+        return if is_absent {
+            Cause::NoBatchMethod.of(status)
         } else {
-            breaker.on_probe_differs(&status);
-        }
-    }
-    status
-}
-
-/// The error with which `origin` answers `request`, if it does so in time.
-pub(super) async fn refusal_of(
-    origin: &Origin,
-    request: Request<Bytes>,
-    deadline: Option<Instant>,
-) -> Option<Status> {
-    let refusal = async {
-        let mut response = origin.clone().send(request).await?;
-        match received::read(&mut response, 0, None, false).await {
-            Ok(received) => received.failure,
-            Err(Unread::Refused(status)) => Some(status),
-            Err(Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_) | Unread::Streams) => {
-                None
-            }
-        }
+            status
+        };
     };
-    let latest = Instant::now() + PROBE_TIMEOUT;
-    let end = deadline.map_or(latest, |deadline| deadline.min(latest));
-    timeout_at(end, refusal).await.ok()?
+    // If the caller's own method has refused it too, there is nothing to fall back on.
+    let has_own = !breaker.lacks_own_method();
+    let is_read = delivery.method.plan.rules().read;
+    let is_alone = delivery.batch.requests.len() == 1;
+    let is_trial = is_alone && (delivery.sending.is_trial() || !breaker.has_worked());
+    if has_served.unwrap_or_else(|| breaker.has_worked()) {
+        // The method has run here, so a step after its commit may be what fails.
+        if has_own && !is_read {
+            breaker.on_unimplemented_where_served(first.scope(), is_trial, &status);
+        }
+        return status;
+    }
+    if let Some(suspect) = delivery.suspect {
+        *lock(suspect) = Some(probe.origin.clone());
+    }
+    if has_own && (is_read || is_trial) {
+        breaker.on_stub(&status);
+    } else if probe.confirms(head, &status).await {
+        breaker.on_absent(&status);
+    } else {
+        if has_own {
+            breaker.on_unexplained();
+        }
+        return status;
+    }
+    Cause::NoBatchMethod.of(status)
 }

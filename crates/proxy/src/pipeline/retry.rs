@@ -350,7 +350,7 @@ impl<S: Below> Recovering<S> {
         match &made.answer {
             Err(status) if status.code() == Code::Unimplemented => {
                 breaker.set_lacks_own_method(false);
-                self.book_unbatching(status);
+                breaker.on_both_refused(status);
                 None
             }
             _ => Some(made),

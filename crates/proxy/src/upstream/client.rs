@@ -413,7 +413,8 @@ impl RemoteClient {
     ) -> Result<StartedCall, CallError> {
         let mut closed = 0;
         loop {
-            let ready = self.latest().ready(head.uri.path());
+            let asked = head.extensions.get::<Origin>().and_then(Origin::ready);
+            let ready = asked.or_else(|| self.latest().ready(head.uri.path()));
             let mut waits = ready.is_none();
             let (picked, mut connection) = match ready {
                 Some(ready) => ready,

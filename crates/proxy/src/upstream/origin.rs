@@ -1,6 +1,6 @@
 //! Sends a request on the connection that an earlier reply came from.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use ferry_layers::lock::lock;
@@ -12,7 +12,8 @@ use super::{
     pool::{Connection, PendingAnswer, PickedEndpoint},
 };
 
-/// Where a reply came from. It does not keep that connection open.
+/// Where a reply came from. It does not keep that connection open. As an extension of a request, it
+/// asks for that connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(super) picked: PickedEndpoint,
@@ -30,11 +31,18 @@ impl Origin {
         }
     }
 
-    /// Whether it has, or the connection is gone and its record with it.
-    pub(crate) fn may_have_served(&self, path: &str) -> bool {
-        self.connection
-            .upgrade()
-            .is_none_or(|connection| lock(&connection.served).iter().any(|known| known == path))
+    /// Whether it has; `None` if the connection is gone, and its record with it.
+    pub(crate) fn has_served(&self, path: &str) -> Option<bool> {
+        let connection = self.connection.upgrade()?;
+        let served = lock(&connection.served);
+        Some(served.iter().any(|known| known == path))
+    }
+
+    /// The connection, if it can take a call now.
+    pub(super) fn ready(&self) -> Option<(PickedEndpoint, Arc<Connection>)> {
+        let connection = self.connection.upgrade()?;
+        let is_ready = !connection.is_closed() && connection.has_room();
+        is_ready.then(|| (self.picked.clone(), connection))
     }
 
     /// Sends a small request once. `None` if the connection has closed, or the call breaks off.

@@ -29,6 +29,7 @@ where
     B: Body<Data = Bytes, Error: Into<tower::BoxError>> + Unpin,
 {
     let delivery = Delivery {
+        suspect: None,
         compressor: &Compressor::default(),
         sending: Sending::default(),
         method: &BatchMethod {

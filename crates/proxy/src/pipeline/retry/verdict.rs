@@ -66,9 +66,7 @@ impl<S: Below> Recovering<S> {
             self.upstream_calls.fetch_sub(1, Relaxed);
         }
         if matches!(cause(status), Some(Cause::NoBatchMethod)) {
-            let evidence = Evidence::new(Trigger::Unimplemented, "a batch failed");
             breaker.set_lacks_own_method(false);
-            breaker.suspend_all(evidence.with_status(status).see("call"));
         }
     }
 

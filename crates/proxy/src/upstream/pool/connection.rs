@@ -230,7 +230,7 @@ impl Connection {
         })
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.state.is_closed.load(Ordering::Acquire)
     }
 
@@ -259,7 +259,7 @@ impl Connection {
 
     /// Whether another call could start without waiting for one to end, or for a reply to be
     /// read.
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.carried() < ROOM && self.has_stream()
     }
 
