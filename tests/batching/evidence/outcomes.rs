@@ -11,11 +11,11 @@ const RETRIES: &str = "on_error: {retry: {on: [UNAVAILABLE, ABORTED], idempotent
 type Row = (&'static str, ByVersion, ByVersion);
 type ByVersion = [&'static str; policies::VERSIONS.len()];
 
-/// An entry causes it. A lone call whose own method has never succeeded is tried as a batch of one.
+/// An entry causes it. Neither method has succeeded yet, so a lone call is tried with the other one.
 const UNIMPLEMENTED_WRITE: Row = (
     "UNIMPLEMENTED",
     ["shared once"; 2],
-    ["own once", "own again"],
+    ["own singly", "own again"],
 );
 
 /// What callers get: their `own` direct answers, all the same `shared` status, or `unknown`. Then how
@@ -38,8 +38,7 @@ async fn outcome(
     let direct = server.ask(server.address, name, &asked).await;
     server.take_seen();
     let answers = server.ask(ferry.address, name, &asked).await;
-    let mut seen = server.take_seen();
-    seen.retain(|request| !is_probe(request));
+    let seen = server.take_seen();
     assert_eq!(ids(&seen[0]).len(), calls, "they share a batch");
     let is_unchanged = seen[0].get("ids").is_none();
     assert_eq!(is_unchanged, calls == 1 && version > 1);

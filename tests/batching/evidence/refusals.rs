@@ -97,14 +97,15 @@ async fn writes_are_not_resent_where_their_batch_method_has_worked() {
     let seen = server.same(&ferry, "Create", &keys("k", 4)).await;
     assert!(has_merged(&seen));
     assert_eq!(seen.iter().flat_map(ids).count(), 4);
+    let seen = server.same(&ferry, "Create", &keys("k", 4)).await;
+    assert_eq!(seen.iter().flat_map(ids).count(), 4);
     ferry.until_said("merging is suspended").await;
 }
 
 #[tokio::test]
-async fn a_stub_behind_a_validator_costs_one_batch() {
+async fn a_stub_costs_one_batch_under_fixed_batching() {
     let server = Server::of_records(|method, asked| match method {
         "Create" => Ok(asked.clone()),
-        _ if is_probe(asked) => Err(Code::InvalidArgument),
         _ => Err(Code::Unimplemented),
     })
     .await;

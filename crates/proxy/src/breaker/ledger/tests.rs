@@ -241,13 +241,3 @@ fn a_backlog_ends_a_hold_but_a_slow_server_does_not() {
         }
     }
 }
-
-#[test]
-fn a_success_ends_the_hold_of_a_method_that_seemed_absent() {
-    for (trigger, held) in [(Trigger::Failures, 0), (Trigger::Doubt, 600)] {
-        let mut books = Books::new();
-        books.ledger.hold_all(books.now, Evidence::new(trigger, ""));
-        books.ledger.on_permitted(books.now, scope(1, 1));
-        assert_eq!(books.sit_out(scope(2, 1)), held);
-    }
-}
