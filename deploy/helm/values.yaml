@@ -42,8 +42,9 @@ gateway:
   # A cluster IP balances connections, not calls. A headless Service resolves to every ready pod,
   # for clients that balance calls themselves.
   headless: false
-  # A changed policy rolls the pods, so that an invalid one fails `helm upgrade --atomic`. With
-  # true, running pods reload it instead, and nothing checks it before the next pod starts.
+  # A changed policy rolls the pods, so that an invalid one fails `helm upgrade --atomic`. Old pods
+  # keep theirs, in a ConfigMap that a hook creates (docs/kubernetes.md, "Upgrades and rollbacks").
+  # With true, running pods reload it instead, and nothing checks it before the next pod starts.
   hotReload: false
   # No CPU limit, since throttling delays every call. The memory limit fits the default guards
   # and eight methods with default queues (docs/deployment.md, "Sizing").

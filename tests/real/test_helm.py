@@ -156,6 +156,64 @@ def test_a_changed_policy_rolls_the_gateway_unless_it_reloads(render, reloads):
     assert (changed == render(flag)[GATEWAY]) == (reloads == "true")
 
 
+def mounted(objects, workload=GATEWAY):
+    """The ConfigMap with the workload's policy."""
+    volume = objects[workload]["spec"]["template"]["spec"]["volumes"][0]
+    return objects["ConfigMap", volume["projected"]["sources"][0]["configMap"]["name"]]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "--set-literal=policy=upstream: b:1",
+        "--set=descriptors.protos.protos/shop/order\\.proto=changed",
+        "--set=descriptors.protos.added\\.proto=added",
+        "--set=descriptors.sets.log\\.pb=AAAA",
+    ],
+)
+def test_an_upgrade_leaves_the_old_pods_files_alone(render, change):
+    values = f"--values={VALUES}/gateway.yaml"
+    old = mounted(render(values))["metadata"]
+    assert ("ConfigMap", old["name"]) not in render(values, change)
+    # Helm deletes no hook that a revision drops, and a rollback creates it again.
+    events = old["annotations"]["helm.sh/hook"].split(",")
+    assert events == ["pre-install", "pre-upgrade", "pre-rollback"]
+    assert old["annotations"]["helm.sh/hook-delete-policy"] == "before-hook-creation"
+
+
+def test_equal_files_share_a_snapshot(render):
+    assert mounted(render("--set=gateway.replicas=5,image.tag=next")) == mounted(render())
+
+
+def test_the_released_config_map_has_the_current_files(render):
+    objects = render(f"--values={VALUES}/gateway.yaml")
+    for field in ("data", "binaryData"):
+        assert objects["ConfigMap", "ferry-policy"][field] == mounted(objects)[field]
+
+
+@pytest.mark.parametrize(
+    "flag",
+    [
+        "--set=gateway.hotReload=true",
+        "--set=gateway.podSpec.volumes[0].name=ferry-policy,"
+        "gateway.podSpec.volumes[0].projected.sources[0].configMap.name=ferry-policy",
+    ],
+)
+def test_a_gateway_that_reloads_needs_no_hook(render, flag):
+    objects = render(flag)
+    assert objects == render(flag, "--no-hooks")
+    assert mounted(objects)["metadata"]["name"] == "ferry-policy"
+
+
+def test_a_sidecar_reloads_a_changed_policy(render, tmp_path):
+    parent = shutil.copytree(VALUES / "parent", tmp_path / "parent")
+    shutil.copytree(CHART, parent / "charts/ferry")
+    shop = ("Deployment", "shop")
+    changed = render("--set-literal=ferry.policy=upstream: b:1", "--no-hooks", chart=parent)
+    assert changed[shop] == render(chart=parent)[shop]
+    assert mounted(changed, shop)["data"]["policy.yaml"] == "upstream: b:1"
+
+
 def test_descriptors_and_secrets_are_where_the_policy_looks(render, tmp_path):
     shown = settings(render(f"--values={VALUES}/gateway.yaml"), GATEWAY, tmp_path)
     assert all(text in shown for text in ("shop.Orders/Place", "log.Log/Append", "0.0.0.0:8443"))

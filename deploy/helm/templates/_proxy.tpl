@@ -9,13 +9,20 @@ It has no readiness probe: an upstream outage would take the whole pod out of it
   resources: {{ toJson .Values.sidecar.resources }}
 {{- end }}
 
-{{/* What the gateway and the sidecar mount, as items of a pod's volumes. */}}
+{{/* What the sidecar mounts, as items of a pod's volumes. An upgrade changes these files in place. */}}
 {{- define "ferry.volumes" -}}
+{{ include "ferry.volumesFrom" (list . (printf "%s-policy" (include "ferry.name" .))) }}
+{{- end }}
+
+{{/* Takes the root context and the name of the policy's ConfigMap. */}}
+{{- define "ferry.volumesFrom" -}}
+{{- $configMap := last . -}}
+{{- with first . -}}
 - name: ferry-policy
   projected:
     sources:
       - configMap:
-          name: {{ include "ferry.name" . }}-policy
+          name: {{ $configMap }}
           items:
             - {key: policy.yaml, path: policy.yaml}
             {{- range concat (keys .Values.descriptors.protos) (keys .Values.descriptors.sets) | sortAlpha }}
@@ -27,6 +34,22 @@ It has no readiness probe: an upstream outage would take the whole pod out of it
 {{- range $index, $secret := .Values.secrets }}
 - name: ferry-secret-{{ $index }}
   secret: {secretName: {{ quote $secret }}}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The policy and its descriptors, as the fields of a ConfigMap. */}}
+{{- define "ferry.files" -}}
+data:
+  {{- toYaml (dict "policy.yaml" .Values.policy) | nindent 2 }}
+  {{- range $path, $text := .Values.descriptors.protos }}
+  {{ include "ferry.key" $path }}: {{ toJson $text }}
+  {{- end }}
+{{- with .Values.descriptors.sets }}
+binaryData:
+  {{- range $path, $base64 := . }}
+  {{ include "ferry.key" $path }}: {{ nospace $base64 | quote }}
+  {{- end }}
 {{- end }}
 {{- end }}
 

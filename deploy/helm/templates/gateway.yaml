@@ -16,7 +16,8 @@ containers:
       - {name: grpc, containerPort: {{ .Values.gateway.port }}}
       - {name: admin, containerPort: 9901}
     resources: {{ toJson .Values.gateway.resources }}
-volumes: {{- include "ferry.volumes" . | nindent 2 }}
+{{- $configMap := include "ferry.snapshot" . | default (printf "%s-policy" (include "ferry.name" .)) }}
+volumes: {{- include "ferry.volumesFrom" (list . $configMap) | nindent 2 }}
 {{- end }}
 
 {{- if .Values.gateway.enabled }}

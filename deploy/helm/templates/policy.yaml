@@ -17,15 +17,16 @@
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "ferry.metadata" (list . "-policy") | nindent 2 }}
-data:
-  {{- toYaml (dict "policy.yaml" .Values.policy) | nindent 2 }}
-  {{- range $path, $text := .Values.descriptors.protos }}
-  {{ include "ferry.key" $path }}: {{ toJson $text }}
-  {{- end }}
-{{- with .Values.descriptors.sets }}
-binaryData:
-  {{- range $path, $base64 := . }}
-  {{ include "ferry.key" $path }}: {{ nospace $base64 | quote }}
-  {{- end }}
+{{- /* A gateway that moves to snapshots still has pods that reload this ConfigMap. It keeps its
+files until an upgrade finds none of those pods. */}}
+{{- $name := printf "%s-policy" (include "ferry.name" .) }}
+{{- $live := dict }}
+{{- if and (include "ferry.snapshot" .) (get (include "ferry.mounted" . | fromJson) $name) }}
+{{- $live = lookup "v1" "ConfigMap" .Release.Namespace $name }}
+{{- end }}
+{{- if $live }}
+{{ pick $live "data" "binaryData" | toYaml }}
+{{- else }}
+{{ include "ferry.files" . }}
 {{- end }}
 {{- end }}
