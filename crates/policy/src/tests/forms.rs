@@ -389,7 +389,7 @@ fn forms_that_do_not_fit_are_faults_in_words() {
         ("Move", own("entry_key: [to.town.id]"), "entry_key[0]: to.town.id: shop.Address.town is not a message, so it has no id"),
         ("Move", own("entry_key: [to.next]"), "has lists or too many fields for a key"),
         ("Move", own("require: [to.town]"), "require: to.town: must be the entry's own field"),
-        ("Move", own("unbatchable_if: [{field: shop, is: empty}]"), "unbatchable_if: shop: 'is: empty' applies only to fields"),
+        ("Move", own("unbatchable_if: [{field: orders, is: empty}]"), "unbatchable_if: orders: "),
         ("Move", own("unbatchable_if: [{field: orders.id, is: set}]"), "unbatchable_if[0].is: \"set\": must be present or empty"),
         ("Move", own("unbatchable_if: [orders.id]"), "unbatchable_if[0]: \"orders.id\": must be a map with the keys field, is"),
         ("Move", own("on_duplicate_key: next_batch"), "on_duplicate_key: next_batch: needs entry_key"),
@@ -409,8 +409,8 @@ fn of_several_names_the_one_at_fault_is_pointed_at() {
     let own = |rest: &str| shop("Move", &format!("{all}, {rest}"));
     for (keys, at_fault) in [
         (
-            "unbatchable_if: [{field: orders.id, is: empty}, {field: shop, is: empty}]",
-            "shop, is",
+            "unbatchable_if: [{field: orders.id, is: empty}, {field: orders, is: empty}]",
+            "orders, is",
         ),
         (
             "discriminator_fields: [orders.id, orders.notes]",

@@ -401,8 +401,8 @@ fn a_rule_for_a_field_that_cannot_bear_it_is_no_plan() {
         PlanError::NotAMessage { field, .. } if field == "tenant"
     ));
     assert!(matches!(
-        broken(|s| s.alone_if[0] = condition(&[9, 1], FieldState::Empty)),
-        PlanError::EmptyElsewhere { field } if field == "sample.group"
+        broken(|s| s.alone_if[0] = condition(&[2], FieldState::Empty)),
+        PlanError::EmptyElsewhere { field } if field == "offsets"
     ));
     assert!(matches!(
         broken(|s| s.entry_key = vec![vec![2, 3]]),
