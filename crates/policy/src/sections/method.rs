@@ -187,11 +187,17 @@ static CONDITION: Keys = Keys::new(&[
     key("field", Text)
         .required("name the field, from the request down")
         .example("lease")
-        .help("The field, by dotted path from the request."),
+        .help(
+            "The field, by dotted path from the request, inside or outside the entries. Below a list, \
+             one element that meets the condition is enough.",
+        ),
     key("is", OneOf(&names(&STATES)))
         .required("write is: present, or is: empty")
         .example("present")
-        .help("Whether the condition holds when the field is present, or when it is empty."),
+        .help(
+            "present: the request has the field, with any value. empty: the field is absent, or its \
+             last value is false, 0 or of length 0; a message or a list is empty only if it is absent.",
+        ),
 ]);
 
 /// What happens to the calls of a listed method.

@@ -389,7 +389,7 @@ fn forms_that_do_not_fit_are_faults_in_words() {
         ("Move", own("entry_key: [to.town.id]"), "entry_key[0]: to.town.id: shop.Address.town is not a message, so it has no id"),
         ("Move", own("entry_key: [to.next]"), "has lists or too many fields for a key"),
         ("Move", own("require: [to.town]"), "require: to.town: must be the entry's own field"),
-        ("Move", own("unbatchable_if: [{field: orders, is: empty}]"), "unbatchable_if: orders: "),
+        ("Move", own("unbatchable_if: [{field: orders, is: empty}]"), "unbatchable_if: orders: holds the entries, and a call without entries is never batched"),
         ("Move", own("unbatchable_if: [{field: orders.id, is: set}]"), "unbatchable_if[0].is: \"set\": must be present or empty"),
         ("Move", own("unbatchable_if: [orders.id]"), "unbatchable_if[0]: \"orders.id\": must be a map with the keys field, is"),
         ("Move", own("on_duplicate_key: next_batch"), "on_duplicate_key: next_batch: needs entry_key"),

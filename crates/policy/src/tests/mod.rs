@@ -2,6 +2,7 @@
 
 mod batches;
 mod clues;
+mod conditions;
 mod editions;
 mod envelopes;
 mod faults;

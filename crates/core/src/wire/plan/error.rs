@@ -306,8 +306,11 @@ pub enum PlanError {
         /// The field's name.
         field: String,
     },
-    /// Only the fields of entries can be checked for being empty.
-    #[error("{field}: 'is: empty' applies only to fields of an entry")]
+    /// The list of entries, or a message around it, cannot be checked for being empty.
+    #[error(
+        "{field}: holds the entries, and a call without entries is never batched; remove this \
+         'is: empty'"
+    )]
     EmptyElsewhere {
         /// The field's path.
         field: String,

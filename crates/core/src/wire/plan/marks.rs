@@ -77,9 +77,10 @@ impl Marked {
                     builder.marks[place.message][place.index].alone = true;
                 }
                 (FieldState::Empty, Some(first)) => builder.expect(&place.steps[first..]),
-                (FieldState::Empty, None) => {
+                (FieldState::Empty, None) if builder.list.starts_with(&condition.path) => {
                     return Err(PlanError::EmptyElsewhere { field: place.name });
                 }
+                (FieldState::Empty, None) => builder.expect(&place.steps),
             }
             alone_if.push((place.name, condition.is));
         }

@@ -38,7 +38,7 @@ pub(crate) struct MessageType {
     pub(crate) by_number: Table<usize>,
     pub(crate) required: u64,
     /// The bits of fields that keep a request out of batches if they are empty.
-    pub(crate) expected: u64,
+    expected: u64,
 }
 
 impl MessageType {
@@ -109,6 +109,12 @@ impl MessageType {
             message: self.name.clone(),
             number,
         })
+    }
+
+    /// Whether a field that keeps a request out of batches if it is empty is not among `held`.
+    #[inline]
+    pub(crate) const fn lacks_expected(&self, held: u64) -> bool {
+        held & self.expected != self.expected
     }
 
     /// The first required field that is not among `held`.

@@ -109,7 +109,7 @@ pub struct Condition {
 pub enum FieldState {
     /// It is present, whatever its value.
     Present,
-    /// It is absent, or has its type's default. Only for fields of an entry, at any depth.
+    /// It is absent, or has its type's default. Not for the fields that hold the entries.
     Empty,
 }
 

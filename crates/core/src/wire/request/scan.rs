@@ -46,7 +46,7 @@ struct Tally {
     lifted_len: usize,
     lifted: Lifted,
     others: Vec<Other>,
-    /// Which required fields have been met outside the entries.
+    /// Which required or expected fields have been met outside the entries.
     held: u64,
     /// The values of the current entry that the plan wants remembered.
     slots: [Span; SLOTS],
@@ -156,8 +156,12 @@ impl Plan {
             at = read.end;
         }
         let form = self.form(tally)?;
-        if let Some(field) = self.messages[self.request].missing(tally.held) {
+        let request = &self.messages[self.request];
+        if let Some(field) = request.missing(tally.held) {
             return Err(missing(field, &field.name));
+        }
+        if request.lacks_expected(tally.held) {
+            tally.alone(Reason::Condition);
         }
         if form == Form::Single {
             self.end_entry(buf, tally);
@@ -282,7 +286,7 @@ impl Plan {
             }
             at = read.end;
         }
-        if held & message.expected != message.expected {
+        if message.lacks_expected(held) {
             tally.alone(Reason::Condition);
         }
         match message.missing(held) {
@@ -400,7 +404,7 @@ impl Plan {
             tally.alone(Reason::Empty);
             return Ok(Form::Batch);
         }
-        if tally.lifted.held & entry.expected != entry.expected {
+        if entry.lacks_expected(tally.lifted.held) {
             tally.alone(Reason::Condition);
         }
         Ok(Form::Single)

@@ -177,6 +177,9 @@ impl Plan {
             }
             held = hold(held, known, &read, within);
         }
+        if message.lacks_expected(held) {
+            tally.alone(Reason::Condition);
+        }
         match message.missing(held) {
             Some(field) => Err(super::missing(field, &format!("{path}{}", field.name))),
             None => Ok(()),
