@@ -7,6 +7,8 @@
 #     status: {ok: [], codes: {PointNotFound: NOT_FOUND, NotFound: NOT_FOUND, BadRequest: INVALID_ARGUMENT}, else: INTERNAL}
 # - A rejected upsert may have changed some shards. Bisecting is safe all the same, because it
 #   writes the same points again.
+# - Only upserts with `wait: true` and no `timeout` merge. In gRPC, `wait` is false by default.
+# - In strict mode, keep `window.max_entries` within the collection's bounds for a batch.
 version: 2
 
 upstream:
@@ -19,8 +21,18 @@ methods:
   - selector: qdrant.Points/Query
     call: qdrant.Points/QueryBatch
     read: true
+    # Equal queries with `sample` have different answers.
+    deduplicate: false
     batched_field: query_points
     share: {collection_name: collection_name, read_consistency: read_consistency, timeout: timeout}
+    # Qdrant looks up the points of a whole batch in one table that ignores shard keys, so a query
+    # could get another tenant's vector.
+    unbatchable_if:
+      - {field: lookup_from, is: present}
+      - {field: prefetch.lookup_from, is: present}
+      - {field: prefetch.prefetch.lookup_from, is: present}
+      # A third level of prefetches could have `lookup_from` at any depth.
+      - {field: prefetch.prefetch.prefetch, is: present}
     reply:
       subresponse_field: result
       match: position
@@ -30,6 +42,10 @@ methods:
     entry_key: [id.num, id.uuid]
     on_duplicate_key: next_batch
     unbatchable_if:
+      # Qdrant answers OK before it applies an upsert without `wait`, or once `timeout` has passed.
+      # One invalid point would then drop other callers' points, and nobody would get an error.
+      - {field: wait, is: empty}
+      - {field: timeout, is: present}
       - {field: update_filter, is: present}
       - {field: update_mode, is: present}
     reply: replicate
