@@ -3,8 +3,13 @@
 #
 # - OpenFGA's status codes start at 2000. `else: same` relays them, and `bisect_codes` names those
 #   for an invalid, repeated or existing tuple. A Write that conflicts with another is ABORTED.
+# - With access control, OpenFGA authorizes a Write as a whole, and answers 1600 if a client with
+#   rights to modules writes to two of them. ferry bisects on that too.
 # - Keep `max_entries` within the server's limits for one `BatchCheck` and one `Write`.
 # - A check with `trace` is forwarded unbatched. `BatchCheck` returns no `resolution`.
+# - `BatchCheck` gives one answer to all checks with the same cache key. Before OpenFGA 1.17,
+#   different contexts could have the same key. With 1.17 or later, remove the `unbatchable_if`
+#   of `Check`.
 version: 2
 
 upstream:
@@ -23,6 +28,9 @@ methods:
       store_id: store_id
       authorization_model_id: authorization_model_id
       consistency: consistency
+    unbatchable_if:
+      - {field: context.fields, is: present}
+      - {field: contextual_tuples.tuple_keys, is: present}
     reply:
       subresponse_field: result
       match: {id: {correlation_id: key}}
@@ -35,5 +43,5 @@ methods:
     on_duplicate_key: next_batch
     unbatchable_if: [{field: deletes, is: present}]
     reply: replicate
-    on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ABORTED], bisect_codes: [2000, 2004, 2017]}
+    on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ABORTED], bisect_codes: [1600, 2000, 2004, 2017]}
     window: {max_entries: 100}
