@@ -7,6 +7,10 @@
 # send a bulk check with one item.
 #
 # One item's evaluation error can show in other items, so ferry confirms errors by single calls.
+#
+# SpiceDB evaluates items whose contexts have the same hash with the first one's context. Before
+# 1.52, different nested lists could have the same hash, and so could numbers that agree to six
+# decimals. With 1.52 or later, remove `unbatchable_if`.
 version: 2
 
 upstream:
@@ -18,4 +22,5 @@ methods:
   - selector: authzed.api.v1.PermissionsService/CheckBulkPermissions
     read: true
     batched_field: items
+    unbatchable_if: [{field: items.context.fields, is: present}]
     reply: {subresponse_field: pairs, match: position}
