@@ -91,6 +91,23 @@ def test_a_recipe_has_no_warning(recipe, tmp_path):
     check(policy)
 
 
+@pytest.mark.parametrize(
+    ("name", "conditions"),
+    [
+        ("qdrant", ["wait is empty; timeout is present", "prefetch.lookup_from is present"]),
+        ("spicedb", ["items.context.fields is present"]),
+    ],
+    ids=["qdrant", "spicedb"],
+)
+def test_a_recipe_keeps_unsafe_calls_unbatched(name, conditions, tmp_path):
+    recipe, policy = yaml.safe_load(FILES[name]), tmp_path / "recipe.yaml"
+    policy.write_text(yaml.safe_dump(recipe | {"descriptors": descriptors(recipe, tmp_path)}))
+    command = [harness.ferry_binary(), "check", "--verbose", policy]
+    output = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+    for condition in conditions:
+        assert condition in " ".join(output.split())
+
+
 def test_every_service_has_a_recipe():
     assert {first_selector(recipe).partition(".")[0] for recipe in RECIPES} == {*OWN, *OFFICIAL}
 

@@ -13,6 +13,7 @@ mod loads;
 mod numbers;
 mod other_forms;
 mod poison;
+mod recipes;
 mod routes;
 mod rows;
 mod secrets;
