@@ -130,3 +130,45 @@ async fn a_numeric_id_keeps_its_shape() {
         }
     }
 }
+
+#[tokio::test]
+async fn each_attempt_has_an_id_in_its_callers_format() {
+    let formats = [
+        (
+            "x-request-id",
+            ["01HV8Z3Y5KQ4T7W2M9XBCDEF01", "01HV8Z3Y5KQ4T7W2M9XBCDEF02"],
+            "^01HV8Z3Y5K[0-9A-HJKMNP-TV-Z]{16}$",
+        ),
+        (
+            "x-correlation-id",
+            ["req_9f86d081884c7d659a2f", "req_2c26b46b68ffc68ff99b"],
+            "^req_[0-9a-f]{20}$",
+        ),
+        (
+            "x-goog-spanner-request-id",
+            ["1.9f86d081884c7d65.1.1.9.1", "1.9f86d081884c7d65.1.2.10.1"],
+            r"^1\.[0-9a-f]{16}(\.[1-9][0-9]*){4}$",
+        ),
+        (
+            "x-order-bin",
+            ["AAAAAAAAAAE=", "AAAAAAAAAAI"],
+            "^[A-Za-z0-9+/]{10}[AEIMQUYcgkosw048]$",
+        ),
+    ];
+    let [one, other] = [0, 1].map(|caller| formats.map(|(name, ids, _)| (name, ids[caller])));
+    for log in ["", "telemetry: {access_log: 1}"] {
+        let upstream = Upstream::answering().await;
+        upstream.refuse(Status::unavailable("not yet"));
+        let more = format!("metadata: {{call_ids: [x-order-bin]}}\n{log}");
+        let [first, resent] = &in_pairs(&upstream, &more, &[&one, &other]).await[..] else {
+            panic!("one batch is sent twice");
+        };
+        for (name, ids, format) in formats {
+            let format = Regex::new(format).unwrap();
+            assert_ne!(first[name], resent[name]);
+            for id in [first, resent].map(|headers| headers[name].to_str().unwrap()) {
+                assert!(format.is_match(id) && !ids.contains(&id), "{name}: {id}");
+            }
+        }
+    }
+}

@@ -81,7 +81,7 @@ pub use request::{Form, Piece, Placement, Reason, Scan, group_of};
 #[doc(hidden)]
 pub mod rules {
     pub use super::{
-        encoding::{Path, Step, ValueType},
+        encoding::{IdShape, Path, Step, ValueType},
         plan::{LearnedSize, rules::*, table::*},
         reply::{Divided, Doubt, Failure, Findings, Guess},
     };

@@ -58,6 +58,42 @@ fn a_call_id_is_replaced_in_place() {
 }
 
 #[test]
+fn a_call_id_has_its_callers_shape_and_follows_from_their_messages() {
+    let own = batched(
+        &format!("{OWN}, call_id: header.request_id"),
+        "replicate: true",
+    );
+    let ids = ["req_9f86d081884c7d659a2f", "req_2c26b46b68ffc68ff99b"];
+    let id_of_batch = |docs: [&str; 2]| {
+        let calls = [0, 1].map(|n| {
+            format!(
+                "header {{request_id: '{}'}} data {{docs {{id: '{}'}}}}",
+                ids[n], docs[n]
+            )
+        });
+        let mut sent = String::new();
+        own.answers(&calls, |batch| {
+            assert_eq!(batches::messages(batch, "data.docs").len(), 2);
+            sent = batches::at(batch, "header.request_id")
+                .as_str()
+                .unwrap()
+                .into();
+            Vec::new()
+        });
+        sent
+    };
+    let id = id_of_batch(["a", "b"]);
+    let digits = id.strip_prefix("req_").unwrap();
+    assert!(
+        digits.len() == 20 && u128::from_str_radix(digits, 16).is_ok(),
+        "{id}"
+    );
+    assert!(!ids.contains(&&*id));
+    assert_eq!(id, id_of_batch(["a", "b"]));
+    assert_ne!(id, id_of_batch(["a", "c"]));
+}
+
+#[test]
 fn errors_are_found_at_every_level() {
     for (field, reply) in [
         ("body.result.error", "body {result {DOCS error {code: 10}}}"),

@@ -1,20 +1,29 @@
 //! The metadata of a call that keeps it from no batch, and what of it a batch carries.
 
-use ferry_layers::batch::{Batch, TraceContext};
+use std::ops::RangeInclusive;
+
+use ferry_layers::{
+    batch::{Batch, TraceContext},
+    wire::rules::IdShape,
+};
 use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
 use super::Call;
-use crate::telemetry::{CallRecord, IdShape, OwnMetadata, TRACEPARENT};
+use crate::telemetry::{CallRecord, OwnMetadata, TRACEPARENT};
 
 /// A shared batch continues no trace whose headers have more bytes. A server takes 8 KiB of metadata by
 /// default, and would refuse all callers of the batch.
 const MAX_TRACE_BYTES: usize = 1 << 10;
 
 const REQUEST_ID: &str = "x-request-id";
-/// Call ids that the server parses in a format of its own, and so would refuse as a UUID.
-const NOT_UUIDS: [&str; 1] = ["x-goog-spanner-request-id"];
+/// An optional call id that the server parses, and so would refuse as a UUID.
+const SPANNER_REQUEST_ID: &str = "x-goog-spanner-request-id";
+/// A binary id has its callers' length within these bounds. Fewer bytes would repeat, and more could
+/// push a batch over the server's limit on metadata.
+const BINARY_ID_BYTES: RangeInclusive<usize> = 6..=96;
+const UUID_BYTES: usize = 16;
 
 /// Whether a reply's header of this `name` may repeat what a shared batch took from one of its
 /// `callers`, or its own id.
@@ -82,36 +91,57 @@ pub(crate) fn add_batch_id(batch: &Batch<Call>, headers: &mut HeaderMap) {
     let logged = records().find_map(CallRecord::logged_batch_seed);
     let fresh = fastrand::u64(..);
     let seed = logged.map_or(fresh, |(_, seed)| seed);
+    // A server may take two requests with one id for the same.
     let resend = batch.handed_over.at().map(|_| fresh);
+    let text_id = |shape: &IdShape| {
+        HeaderValue::try_from(shape.id(seed, resend)).expect("letters, digits and a caller's bytes")
+    };
     if let Some((shape, _)) = logged {
-        headers
-            .entry(REQUEST_ID)
-            .or_insert_with(|| batch_id(shape, seed, resend));
+        headers.entry(REQUEST_ID).or_insert_with(|| text_id(shape));
     }
+    let mut done = Vec::new();
     for (name, value, role) in records().flat_map(|record| &record.common.own) {
-        if *role == Role::Id && !headers.contains_key(name) && !NOT_UUIDS.contains(&name.as_str()) {
-            headers.insert(name, batch_id(IdShape::of(value.as_bytes()), seed, resend));
+        if *role != Role::Id || headers.contains_key(name) || done.contains(&name) {
+            continue;
+        }
+        done.push(name);
+        let ids = values(&batch.requests, name.as_str());
+        let id = if name.as_str().ends_with("-bin") {
+            Some(binary_id(value))
+        } else if name == SPANNER_REQUEST_ID {
+            IdShape::exactly(&ids).as_ref().map(text_id)
+        } else {
+            Some(text_id(&IdShape::of(&ids)))
+        };
+        if let Some(id) = id {
+            headers.insert(name, id);
         }
     }
 }
 
-/// The shape of the first `x-request-id` among these `calls`.
+/// The shape of the `x-request-id` of these `calls`.
 pub(crate) fn request_id_shape(calls: &[Call]) -> IdShape {
-    let records = calls.iter().flat_map(|call| &call.record);
-    let mut fields = records.flat_map(|record| &record.common.own);
-    let id = fields.find(|(name, ..)| name == REQUEST_ID);
-    id.map_or(IdShape::Uuid, |(_, value, _)| IdShape::of(value.as_bytes()))
+    IdShape::of(&values(calls, REQUEST_ID))
 }
 
-/// A `resend` has a seed of its own for the last third, since a server may take two requests with one
-/// id for the same.
-fn batch_id(shape: IdShape, seed: u64, resend: Option<u64>) -> HeaderValue {
-    let mut id = shape.id(seed);
-    if let Some(resend) = resend {
-        let kept = id.len() * 2 / 3;
-        id.replace_range(kept.., &shape.id(resend)[kept..]);
+/// What `calls` have sent under the header `name`.
+fn values<'a>(calls: &'a [Call], name: &str) -> Vec<&'a [u8]> {
+    let records = calls.iter().flat_map(|call| &call.record);
+    let fields = records.flat_map(|record| &record.common.own);
+    let named = fields.filter(|(own, ..)| own == name);
+    named.map(|(_, value, _)| value.as_bytes()).collect()
+}
+
+/// Random bytes in base64, as many as a caller's `id` has.
+fn binary_id(id: &HeaderValue) -> HeaderValue {
+    let digits = id.as_bytes().iter().take_while(|byte| **byte != b'=');
+    let mut length = digits.count() * 3 / 4;
+    if !BINARY_ID_BYTES.contains(&length) {
+        length = UUID_BYTES;
     }
-    HeaderValue::try_from(id).expect("hexadecimal digits and hyphens")
+    let bytes: Vec<_> = (0..length).map(|_| fastrand::u8(..)).collect();
+    let encoded = BinaryMetadataValue::from_bytes(&bytes);
+    HeaderValue::from_bytes(encoded.as_encoded_bytes()).expect("base64")
 }
 
 fn replace<'a>(

@@ -127,10 +127,10 @@ impl RecordCallsLayer {
         }
         let sent = sent();
         let id = fastrand::u64(..);
-        let shape = request_id_shape(&batch.requests);
+        let shape = Arc::new(request_id_shape(&batch.requests));
         for record in &records {
             record.on_sent(sent);
-            record.set_batch_id(shape, id);
+            record.set_batch_id(&shape, id);
         }
         batch.trace = span.as_ref().map(BatchSpan::context);
         Some(Pending {

@@ -14,11 +14,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry_layers::batch::{ClosedBy, TraceContext};
+use ferry_layers::{
+    batch::{ClosedBy, TraceContext},
+    wire::rules::IdShape,
+};
 use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::IdShape;
 use crate::{
     breaker::Breaker,
     codec::Codec,
@@ -168,7 +170,7 @@ struct Asked {
     trace: Option<TraceContext>,
     /// Whether the access log has a line for it.
     is_logged: bool,
-    batch_id: OnceLock<(IdShape, u64)>,
+    batch_id: OnceLock<(Arc<IdShape>, u64)>,
     sent: OnceLock<Sent>,
     upstream: OnceLock<Duration>,
     all: CallRecords,
@@ -255,21 +257,22 @@ impl CallRecord {
         self
     }
 
-    pub(crate) fn set_batch_id(&self, shape: IdShape, seed: u64) {
+    pub(crate) fn set_batch_id(&self, shape: &Arc<IdShape>, seed: u64) {
         _ = self
             .asked
             .as_ref()
-            .map(|asked| asked.batch_id.set((shape, seed)));
+            .map(|asked| asked.batch_id.set((Arc::clone(shape), seed)));
     }
 
     /// The shape and the seed of the id of the call's batch, if the access log shows it.
-    pub(crate) fn logged_batch_seed(&self) -> Option<(IdShape, u64)> {
+    pub(crate) fn logged_batch_seed(&self) -> Option<(&IdShape, u64)> {
         let asked = self.asked.as_ref().filter(|asked| asked.is_logged)?;
-        asked.batch_id.get().copied()
+        asked.batch_id.get().map(|(shape, seed)| (&**shape, *seed))
     }
 
     pub(crate) fn logged_batch_id(&self) -> Option<String> {
-        self.logged_batch_seed().map(|(shape, seed)| shape.id(seed))
+        let (shape, seed) = self.logged_batch_seed()?;
+        Some(String::from_utf8_lossy(&shape.id(seed, None)).into_owned())
     }
 
     /// Records that the call's batch was sealed.

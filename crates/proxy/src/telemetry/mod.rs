@@ -1,7 +1,6 @@
 //! What ferry shows of itself: metrics, logs, traces, and explanations of single calls.
 
 mod access_log;
-mod batch_id;
 mod call_record;
 mod collector;
 mod endpoints;
@@ -18,7 +17,6 @@ mod separating_keys;
 mod traces;
 
 pub use access_log::{AccessLine, AccessLog};
-pub(crate) use batch_id::IdShape;
 pub use call_record::{CallRecord, CallRecords, EXPLAIN, Sent, TRACEPARENT, explained};
 pub(crate) use call_record::{OwnMetadata, ReplyMetadata, Unbatched};
 pub use endpoints::EndpointMetrics;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Piece, Scan};
 use crate::wire::{
-    encoding::{Path, Record, WireType, key_hash, put_record, records},
+    encoding::{IdShape, Path, Record, WireType, key_hash, put_record, records},
     plan::{Plan, ScanError},
 };
 
@@ -44,7 +44,7 @@ impl Plan {
     }
 
     /// Adds the id of the batch of `pieces` to its `message`. A server may take it for an idempotency
-    /// key, so it is a hash of all their messages, in the form of a UUID.
+    /// key, so it depends only on their messages.
     pub(super) fn with_batch_id(&self, mut message: Vec<u8>, pieces: &[&Piece]) -> Vec<u8> {
         if !self.rules.has_call_id() {
             return message;
@@ -54,8 +54,12 @@ impl Plan {
         };
         if pieces.len() > 1 {
             let hash = key_hash(pieces.iter().map(|piece| &piece.message[..]));
-            let shared = format!("{:08x}-0000-4000-8000-0000{:08x}", hash >> 32, hash as u32);
-            id = shared.into_bytes().into();
+            let ids: Vec<_> = pieces
+                .iter()
+                .filter_map(|piece| self.call_id(piece))
+                .collect();
+            let ids: Vec<_> = ids.iter().map(|id| &id[..]).collect();
+            id = IdShape::of(&ids).id(hash, None).into();
         }
         if let Some(number) = self.rules.call_id.and_then(|it| it.batch) {
             put_record(&mut message, number, WireType::Len, &id);

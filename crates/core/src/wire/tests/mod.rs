@@ -2,6 +2,7 @@
 
 mod forms;
 mod hazards;
+mod id_shapes;
 mod maps;
 mod merging;
 mod other_forms;

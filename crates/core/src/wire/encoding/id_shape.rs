@@ -1,0 +1,208 @@
+//! Makes a batch's id in the shape of its callers' ids, since a server may parse it.
+//!
+//! The id is one caller's, the *model*, with characters near its end drawn anew. Punctuation stays,
+//! and so does the first character after it. That keeps prefixes, timestamps, the magnitude of
+//! numbers, and a UUID's version and variant. The last character stays too, since in base32 and
+//! base64 its spare bits must be zero.
+
+use std::ops::Range;
+
+use super::key::key_hash;
+
+/// With fewer random bits, a busy server would see one id twice.
+const MIN_BITS: f64 = 48.0;
+/// The most bits drawn in one run of letters and digits. More would reach the variant of a UUID
+/// without hyphens.
+const MAX_RUN_BITS: f64 = 56.0;
+/// One caller's long id must not push a batch over the server's limit on metadata.
+const MAX_BYTES: usize = 128;
+
+const DECIMAL: &[u8] = b"0123456789";
+const LOWER_HEX: &[u8] = b"0123456789abcdef";
+const UPPER_HEX: &[u8] = b"0123456789ABCDEF";
+/// The letters that base57, base58, base62 and base64 all have.
+const MIXED_CASE: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
+
+/// Version 4 (RFC 9562, 5.4). Each `x` is drawn.
+const UUID: &[u8] = b"xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx";
+/// Any such number fits an int64.
+const LONG_NUMBER: &[u8] = b"1xxxxxxxxxxxxxxxxx";
+
+/// The format of some ids, from which more can be made.
+#[derive(Clone, Debug)]
+pub struct IdShape {
+    model: Vec<u8>,
+    /// The places that are drawn, the last first, each with its alphabet.
+    drawn: Vec<(Range<usize>, Vec<u8>)>,
+    /// The hashes of the callers' ids.
+    taken: Vec<u64>,
+}
+
+impl IdShape {
+    /// The shape of these `ids`, or else a long number for numbers, or else a UUID.
+    #[must_use]
+    pub fn of(ids: &[&[u8]]) -> Self {
+        let is_number = |id: &&[u8]| parse::<i64>(id).is_some();
+        Self::exactly(ids).unwrap_or_else(|| {
+            if !ids.is_empty() && ids.iter().all(is_number) {
+                Self::of_pattern(LONG_NUMBER, DECIMAL, ids)
+            } else {
+                Self::of_pattern(UUID, LOWER_HEX, ids)
+            }
+        })
+    }
+
+    /// The shape of these `ids`; `None` if it has too few random bits.
+    #[must_use]
+    pub fn exactly(ids: &[&[u8]]) -> Option<Self> {
+        let model = model(ids)?;
+        let fits = |(own, other): (&u8, &u8)| {
+            own == other || own.is_ascii_alphanumeric() && other.is_ascii_alphanumeric()
+        };
+        let is_alike = |id: &&[u8]| id.len() == model.len() && model.iter().zip(*id).all(fits);
+        let alike: Vec<_> = ids.iter().copied().filter(is_alike).collect();
+        // Ids that are equal, or that count up, have nearly everything in common.
+        let drawn = drawn(&alike, common_prefix).or_else(|| drawn(&alike, common_word))?;
+        Some(Self::new(model, drawn, ids))
+    }
+
+    fn of_pattern(pattern: &[u8], alphabet: &[u8], ids: &[&[u8]]) -> Self {
+        let drawn = runs(pattern, |byte| byte == b'x');
+        let drawn = drawn.into_iter().map(|run| (run, alphabet.to_vec()));
+        Self::new(pattern, drawn.collect(), ids)
+    }
+
+    fn new(model: &[u8], drawn: Vec<(Range<usize>, Vec<u8>)>, ids: &[&[u8]]) -> Self {
+        Self {
+            model: model.to_vec(),
+            drawn,
+            taken: ids.iter().map(|id| key_hash([*id])).collect(),
+        }
+    }
+
+    /// The id for this `seed`, which is no caller's. With the seed of a `resend` it differs in the
+    /// last half of its drawn characters, so that a search for its beginning finds all attempts.
+    #[must_use]
+    pub fn id(&self, seed: u64, resend: Option<u64>) -> Vec<u8> {
+        let count: usize = self.drawn.iter().map(|(run, _)| run.len()).sum();
+        let mut id = self.model.clone();
+        for round in 0_u64.. {
+            let places = (self.drawn.iter())
+                .flat_map(|(run, alphabet)| run.clone().rev().map(move |at| (at, alphabet)));
+            for (from_end, (at, alphabet)) in places.enumerate() {
+                let seed = match resend {
+                    Some(resend) if from_end < count / 2 => resend,
+                    _ => seed,
+                };
+                let words = [seed, round, at as u64].map(u64::to_le_bytes);
+                let random = key_hash(words.iter().map(|word| &word[..]));
+                id[at] = alphabet[(random % alphabet.len() as u64) as usize];
+            }
+            if !self.taken.contains(&key_hash([&id[..]])) && !self.overflows(&id) {
+                break;
+            }
+        }
+        id
+    }
+
+    /// Whether `id` exceeds an integer type that holds the model.
+    fn overflows(&self, id: &[u8]) -> bool {
+        parse::<i64>(&self.model).is_some() && parse::<i64>(id).is_none()
+            || parse::<u64>(&self.model).is_some() && parse::<u64>(id).is_none()
+    }
+}
+
+fn parse<T: std::str::FromStr>(id: &[u8]) -> Option<T> {
+    str::from_utf8(id).ok()?.parse().ok()
+}
+
+/// The first id of the most frequent length, so that one odd id does not shape the batch's.
+fn model<'a>(ids: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let usable = || ids.iter().filter(|id| (1..=MAX_BYTES).contains(&id.len()));
+    let mut counts = [0_usize; MAX_BYTES + 1];
+    usable().for_each(|id| counts[id.len()] += 1);
+    // `max_by_key` takes the last of equals.
+    let length = (1..=MAX_BYTES).max_by_key(|length| counts[*length])?;
+    usable().find(|id| id.len() == length).copied()
+}
+
+/// The stretches of `id` whose bytes all pass `test`, the last first.
+fn runs(id: &[u8], test: impl Fn(u8) -> bool) -> Vec<Range<usize>> {
+    let mut runs = Vec::new();
+    let mut end = id.len();
+    for chunk in id.chunk_by(|one, next| test(*one) == test(*next)).rev() {
+        if test(chunk[0]) {
+            runs.push(end - chunk.len()..end);
+        }
+        end -= chunk.len();
+    }
+    runs
+}
+
+/// The places to draw in the first of `ids`, which all have one length and punctuation. `kept` returns
+/// how many characters stay at the beginning of a run, after the first.
+fn drawn(ids: &[&[u8]], kept: fn(&[&[u8]]) -> usize) -> Option<Vec<(Range<usize>, Vec<u8>)>> {
+    let cut = |range: Range<usize>| Vec::from_iter(ids.iter().map(|id| &id[range.clone()]));
+    let runs = runs(ids[0], |byte| byte.is_ascii_alphanumeric());
+    let last = runs.first()?.end - 1;
+    let mut drawn = Vec::new();
+    let mut bits = 0.0;
+    for run in runs {
+        let start = run.start + 1 + kept(&cut(run.start + 1..run.end));
+        let end = run.end.min(last);
+        if start >= end {
+            continue;
+        }
+        let alphabet = alphabet(&cut(start..run.end));
+        let bits_each = (alphabet.len() as f64).log2();
+        let count = (end - start).min((MAX_RUN_BITS / bits_each) as usize);
+        drawn.push((end - count..end, alphabet));
+        bits += count as f64 * bits_each;
+        if bits >= MIN_BITS {
+            return Some(drawn);
+        }
+    }
+    None
+}
+
+fn common_prefix(runs: &[&[u8]]) -> usize {
+    let is_common = |at: &usize| runs.iter().all(|run| run[*at] == runs[0][*at]);
+    (0..runs[0].len()).take_while(is_common).count()
+}
+
+/// The part of the common prefix that reads as a word: letters of one case that are no hex number.
+fn common_word(runs: &[&[u8]]) -> usize {
+    let prefix = &runs[0][..common_prefix(runs)];
+    let leading = |test: fn(&u8) -> bool| prefix.iter().take_while(|byte| test(byte)).count();
+    let letters = leading(u8::is_ascii_lowercase).max(leading(u8::is_ascii_uppercase));
+    if prefix[..letters].iter().all(u8::is_ascii_hexdigit) {
+        0
+    } else {
+        letters
+    }
+}
+
+/// The characters that `runs` show, and those that any format with these would have. Formats of one
+/// case, such as the kinds of base32, disagree on the rest.
+fn alphabet(runs: &[&[u8]]) -> Vec<u8> {
+    let mut is_seen = [false; 256];
+    for byte in runs.iter().copied().flatten() {
+        is_seen[usize::from(*byte)] = true;
+    }
+    let seen: Vec<u8> = (0..=u8::MAX)
+        .filter(|byte| is_seen[usize::from(*byte)])
+        .collect();
+    let has_upper = |bytes: &[u8]| bytes.iter().any(u8::is_ascii_uppercase);
+    let has_lower = |bytes: &[u8]| bytes.iter().any(u8::is_ascii_lowercase);
+    if seen.iter().all(u8::is_ascii_digit) {
+        DECIMAL.to_vec()
+    } else if seen.iter().all(u8::is_ascii_hexdigit) {
+        let is_upper = has_upper(runs[0]) || !has_lower(&seen);
+        if is_upper { UPPER_HEX } else { LOWER_HEX }.to_vec()
+    } else if has_upper(&seen) && has_lower(&seen) {
+        let unseen = MIXED_CASE.iter().filter(|byte| !seen.contains(byte));
+        seen.iter().chain(unseen).copied().collect()
+    } else {
+        seen
+    }
+}
