@@ -215,7 +215,7 @@ async fn metadata_of_every_day_does_not_part_calls() {
     );
     assert_eq!(
         value(&batch.headers, "x-request-id").len(),
-        8,
+        18,
         "a fresh number"
     );
     for name in ["traceparent", "baggage", "accept-encoding"] {

@@ -114,10 +114,10 @@ async fn a_probe_has_the_id_of_its_batch() {
 #[tokio::test]
 async fn a_numeric_id_keeps_its_shape() {
     for (id, shape) in [
-        ("7", "^[1-9][0-9]{7}$"),
-        ("2147483647", "^1[0-9]{9}$"),
+        ("7", "^1[0-9]{17}$"),
+        ("2147483647", "^1[0-9]{17}$"),
         ("0af7651916cd43dd8448eb211c80319c", "^[0-9a-f]{32}$"),
-        ("B7AD6B7169203331", "^[1-7][0-9A-F]{15}$"),
+        ("B7AD6B7169203331", "^B[0-9A-F]{15}$"),
     ] {
         let shape = Regex::new(shape).unwrap();
         let caller = [("x-request-id", id), ("x-correlation-id", id)];

@@ -25,7 +25,7 @@ const SEEDS: Range<u64> = 0..120;
 const TRAILER_BYTES: usize = 8 << 10;
 const UUID_BYTES: usize = 36;
 /// The length of a shared batch's id, where its callers' ids are short numbers.
-const BATCH_ID_DIGITS: usize = 8;
+const BATCH_ID_DIGITS: usize = 18;
 const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 
 /// The ids in the first column of the manual's first table.

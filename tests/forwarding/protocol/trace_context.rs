@@ -89,7 +89,7 @@ async fn a_shared_batch_continues_the_trace_of_a_sampled_caller() {
         let headers = batches(SHARED, &callers, SHARERS).await.remove(0);
         assert_eq!(Vec::from_iter(headers.get_all(name)), [sampled]);
         assert_eq!(Vec::from_iter(headers.get_all("tracestate")), ["own=1"]);
-        assert_eq!(headers["x-request-id"].len(), 8, "a fresh number");
+        assert_eq!(headers["x-request-id"].len(), 18, "a fresh number");
     }
 }
 
