@@ -16,6 +16,10 @@ const MIN_BITS: f64 = 48.0;
 const MAX_RUN_BITS: f64 = 56.0;
 /// One caller's long id must not push a batch over the server's limit on metadata.
 const MAX_BYTES: usize = 128;
+/// More letters in a row are random, and no name.
+const MAX_WORD_LETTERS: usize = 16;
+/// Fewer changes between upper and lower case may be those of a name.
+const MIN_CASE_CHANGES: usize = 3;
 
 const DECIMAL: &[u8] = b"0123456789";
 const LOWER_HEX: &[u8] = b"0123456789abcdef";
@@ -61,8 +65,13 @@ impl IdShape {
         };
         let is_alike = |id: &&[u8]| id.len() == model.len() && model.iter().zip(*id).all(fits);
         let alike: Vec<_> = ids.iter().copied().filter(is_alike).collect();
-        // Ids that are equal, or that count up, have nearly everything in common.
-        let drawn = drawn(&alike, common_prefix).or_else(|| drawn(&alike, common_word))?;
+        let drawn = drawn(&alike, common_prefix, alphabet)
+            // Ids that are equal, or that count up, have nearly everything in common.
+            .or_else(|| drawn(&alike, common_word, alphabet))
+            // The punctuation of base64 is random, and may leave runs too short to show their alphabet.
+            .or_else(|| {
+                is_base64(model).then(|| drawn(&alike, |_| 0, |_| MIXED_CASE.to_vec()))?
+            })?;
         Some(Self::new(model, drawn, ids))
     }
 
@@ -141,7 +150,11 @@ fn runs(id: &[u8], test: impl Fn(u8) -> bool) -> Vec<Range<usize>> {
 
 /// The places to draw in the first of `ids`, which all have one length and punctuation. `kept` returns
 /// how many characters stay at the beginning of a run, after the first.
-fn drawn(ids: &[&[u8]], kept: fn(&[&[u8]]) -> usize) -> Option<Vec<(Range<usize>, Vec<u8>)>> {
+fn drawn(
+    ids: &[&[u8]],
+    kept: fn(&[&[u8]]) -> usize,
+    alphabet: fn(&[&[u8]]) -> Vec<u8>,
+) -> Option<Vec<(Range<usize>, Vec<u8>)>> {
     let cut = |range: Range<usize>| Vec::from_iter(ids.iter().map(|id| &id[range.clone()]));
     let runs = runs(ids[0], |byte| byte.is_ascii_alphanumeric());
     let last = runs.first()?.end - 1;
@@ -165,21 +178,43 @@ fn drawn(ids: &[&[u8]], kept: fn(&[&[u8]]) -> usize) -> Option<Vec<(Range<usize>
     None
 }
 
+fn is_base64(id: &[u8]) -> bool {
+    let changes = id
+        .windows(2)
+        .filter(|pair| has_upper(pair) && has_lower(pair));
+    let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/-_=".contains(byte);
+    id.iter().all(is_digit) && changes.count() >= MIN_CASE_CHANGES
+}
+
 fn common_prefix(runs: &[&[u8]]) -> usize {
     let is_common = |at: &usize| runs.iter().all(|run| run[*at] == runs[0][*at]);
     (0..runs[0].len()).take_while(is_common).count()
 }
 
-/// The part of the common prefix that reads as a word: letters of one case that are no hex number.
+/// The part of the common prefix that reads as a word: letters of one case, where hex digits cannot
+/// explain them and the rest of the run has none like them.
 fn common_word(runs: &[&[u8]]) -> usize {
     let prefix = &runs[0][..common_prefix(runs)];
-    let leading = |test: fn(&u8) -> bool| prefix.iter().take_while(|byte| test(byte)).count();
-    let letters = leading(u8::is_ascii_lowercase).max(leading(u8::is_ascii_uppercase));
-    if prefix[..letters].iter().all(u8::is_ascii_hexdigit) {
-        0
-    } else {
-        letters
-    }
+    let length = |is_of_case: fn(&u8) -> bool| {
+        let letters = prefix.iter().take_while(|byte| is_of_case(byte)).count();
+        let (word, rest) = runs[0].split_at(letters);
+        let is_telling = |byte: &u8| is_of_case(byte) && !byte.is_ascii_hexdigit();
+        let is_word = word.iter().any(is_telling) && !rest.iter().any(is_telling);
+        if is_word && letters <= MAX_WORD_LETTERS {
+            letters
+        } else {
+            0
+        }
+    };
+    length(u8::is_ascii_lowercase).max(length(u8::is_ascii_uppercase))
+}
+
+fn has_upper(bytes: &[u8]) -> bool {
+    bytes.iter().any(u8::is_ascii_uppercase)
+}
+
+fn has_lower(bytes: &[u8]) -> bool {
+    bytes.iter().any(u8::is_ascii_lowercase)
 }
 
 /// The characters that `runs` show, and those that any format with these would have. Formats of one
@@ -192,8 +227,6 @@ fn alphabet(runs: &[&[u8]]) -> Vec<u8> {
     let seen: Vec<u8> = (0..=u8::MAX)
         .filter(|byte| is_seen[usize::from(*byte)])
         .collect();
-    let has_upper = |bytes: &[u8]| bytes.iter().any(u8::is_ascii_uppercase);
-    let has_lower = |bytes: &[u8]| bytes.iter().any(u8::is_ascii_lowercase);
     if seen.iter().all(u8::is_ascii_digit) {
         DECIMAL.to_vec()
     } else if seen.iter().all(u8::is_ascii_hexdigit) {

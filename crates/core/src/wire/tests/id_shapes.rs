@@ -35,7 +35,7 @@ fn an_id_keeps_its_format() {
         ("############4###a###############", HEX),
         ("################", HEX),
         ("0x################################", HEX),
-        ("req_##############", BASE58),
+        ("req_######################", BASE58),
         ("request########################", HEX),
         ("acme7-eu1-##########################", BASE32),
         ("#####################Q==", BASE64),
@@ -101,6 +101,12 @@ fn a_number_fits_its_callers_type() {
         let id = fresh(&[u64::MAX.to_string()], seed, None);
         assert!(id.parse::<u64>().is_ok(), "{id}");
     }
+}
+
+#[test]
+fn two_callers_show_enough_of_base62() {
+    let id = fresh(&["req_aX3aX3kR5kR5", "req_aR3kX5aR3kX5"], 1, None);
+    assert!(fits(&id, "req_a###########", BASE58), "{id}");
 }
 
 #[test]
