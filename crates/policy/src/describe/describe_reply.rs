@@ -32,6 +32,13 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
         let what = format!("{} reports an error of the whole batch; {then}", error.name);
         lines.push(("errors", what));
     }
+    for summary in rules.summaries.iter().filter(|summary| summary.fails_calls) {
+        let what = format!(
+            "{} sums up the entries' failures; the whole batch fails if no part accounts for it",
+            summary.error.name
+        );
+        lines.push(("errors", what));
+    }
     if rules.read && !rules.merges_equal {
         let once = match rules.table {
             None if rules.deduplicates() => "equal entries are sent once; ",

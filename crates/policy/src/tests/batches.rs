@@ -13,7 +13,11 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use crate::sections::{Method, Policy};
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let own = protox::compile(["store.proto", "envelopes.proto"], ["src/tests"]).unwrap();
+    let own = protox::compile(
+        ["store.proto", "envelopes.proto", "guessed_errors.proto"],
+        ["src/tests"],
+    )
+    .unwrap();
     let mut pool = DescriptorPool::decode(ferry_base::proto::SHIPPED).unwrap();
     pool.add_file_descriptor_set(own).unwrap();
     pool

@@ -7,6 +7,7 @@ mod editions;
 mod envelopes;
 mod faults;
 mod forms;
+mod guessed_errors;
 mod hostile;
 mod inferred;
 mod loads;

@@ -54,7 +54,7 @@ impl ValueType {
     }
 }
 
-fn replace(steps: &[Step], message: &[u8], value: Option<&[u8]>) -> Vec<u8> {
+fn replace(steps: &[Step], message: &[u8], value: Option<&[u8]>, wire: WireType) -> Vec<u8> {
     let Some((step, further)) = steps.split_first() else {
         return value.unwrap_or_default().to_vec();
     };
@@ -69,8 +69,13 @@ fn replace(steps: &[Step], message: &[u8], value: Option<&[u8]>) -> Vec<u8> {
         }
     }
     if is_written {
-        let inner = replace(further, &within.unwrap_or_default(), value);
-        put_record(&mut replaced, step.number, WireType::Len, &inner);
+        let inner = replace(further, &within.unwrap_or_default(), value, wire);
+        let own = if further.is_empty() {
+            wire
+        } else {
+            WireType::Len
+        };
+        put_record(&mut replaced, step.number, own, &inner);
     }
     replaced
 }
@@ -130,7 +135,16 @@ impl Path {
     /// `message` with this string, bytes or message as the value, or without one. The messages on the
     /// way are made if a value needs them.
     pub(crate) fn replace(&self, message: &[u8], value: Option<&[u8]>) -> Vec<u8> {
-        replace(&self.steps, message, value)
+        replace(&self.steps, message, value, WireType::Len)
+    }
+
+    /// `message` with this `number` as the value. For 0, and for a value that is no varint, it has none.
+    pub(crate) fn replace_number(&self, message: &[u8], number: i64) -> Vec<u8> {
+        let wire = self.value.wire();
+        let mut value = Vec::new();
+        put_len(&mut value, number as usize);
+        let is_set = number != 0 && wire == WireType::Varint;
+        replace(&self.steps, message, is_set.then_some(&value), wire)
     }
 
     /// The value as a signed number; 0 if it is absent or no number.

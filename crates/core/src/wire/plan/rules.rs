@@ -69,6 +69,10 @@ pub struct Rules {
     pub status_lists: Vec<StatusList>,
     /// Where a reply reports that the whole batch failed.
     pub errors: Vec<ErrorRule>,
+    /// Where it reports that some of its entries failed.
+    pub summaries: Vec<Summary>,
+    /// Fields by which a part shows its caller a failure. They only account for `summaries`.
+    pub part_errors: Vec<StatusRule>,
     /// Fields that may report failures, and that neither ferry nor a caller reads.
     pub unread_errors: Vec<String>,
     /// Numbers of `grpc-status` beyond the standard ones after which a batch is bisected.
@@ -120,6 +124,12 @@ impl Rules {
     #[must_use]
     pub const fn has_call_id(&self) -> bool {
         self.call_id.is_some() || self.nested_call_id.is_some()
+    }
+
+    /// Whether a reply can say which of its entries failed.
+    #[must_use]
+    pub const fn has_entry_errors(&self) -> bool {
+        !(self.statuses.is_empty() && self.status_lists.is_empty() && self.part_errors.is_empty())
     }
 
     /// How an element of the list of parts is encoded.
@@ -265,10 +275,21 @@ pub struct StatusRule {
     pub ok: Vec<i64>,
     /// What shows a failure, apart from its codes.
     pub fails: Fails,
+    /// Nothing failed if there are such codes and all of them say so. Their paths begin where `at` does.
+    pub overruled_by: Vec<SuccessCode>,
     /// The gRPC code for each of the service's.
     pub mapped: Vec<(i64, i32)>,
     /// The gRPC code for any other; `None` to keep the number.
     pub otherwise: Option<i32>,
+}
+
+/// A code that overrules the text of an error.
+#[derive(Clone, Debug)]
+pub struct SuccessCode {
+    /// Where it is.
+    pub at: Path,
+    /// The numbers that mean success. A text is read by its words instead.
+    pub ok: Vec<i64>,
 }
 
 impl From<StatusShape> for StatusRule {
@@ -292,7 +313,7 @@ pub enum Fails {
     ByCode,
     /// It is a text with a word such as "error".
     ByWords,
-    /// It is not empty.
+    /// It is not empty, and its text is none such as "OK".
     IfFilled,
     /// It is there.
     IfPresent,
@@ -313,6 +334,20 @@ pub struct StatusList {
     pub matching: Matching,
     /// How to read an element.
     pub status: StatusRule,
+}
+
+/// A flag, a count or the like that sums up the failures of single entries.
+#[derive(Clone, Debug)]
+pub struct Summary {
+    /// How to read it, and what callers get if the parts do not account for it. The first of its
+    /// codes under `ok` is its value where nothing failed.
+    pub error: ErrorRule,
+    /// It is the number of failures.
+    pub is_count: bool,
+    /// Whether calls fail if the parts do not account for it.
+    pub fails_calls: bool,
+    /// Where a caller's reply has it, if callers get it.
+    pub in_own_reply: Option<Path>,
 }
 
 /// An error of the whole batch inside an OK reply.

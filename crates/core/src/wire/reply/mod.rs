@@ -8,6 +8,7 @@ mod part;
 mod rows;
 mod split;
 mod status;
+mod summary;
 
 pub use split::{Divided, EntryStatus, Failure, Findings, Parts};
 pub use {doubt::Doubt, guess::Guess};

@@ -196,6 +196,36 @@ impl<'a> Opened<'a> {
         }
     }
 
+    /// The parts of `reply`, and the number of failures in its lists of statuses.
+    pub(super) fn unpaired(
+        plan: &'a Plan,
+        shape: &SplitShape,
+        reply: Replies<'a>,
+    ) -> Result<(Vec<&'a [u8]>, usize), SplitError> {
+        let mut opened = Self::lists(plan, shape, reply.within)?;
+        let mut failures = 0;
+        for statuses in &mut opened.statuses {
+            if let Some(holder) = &statuses.list.holder {
+                statuses.gather(plan, &holder.steps, reply.whole)?;
+            }
+            for element in &statuses.elements {
+                let failure = statuses.list.status.failure(element);
+                failures += usize::from(failure.map_err(|why| plan.no_reply(why))?.is_some());
+            }
+        }
+        Ok((opened.parts, failures))
+    }
+
+    /// How many failures the lists of statuses have for the callers' `entry`.
+    pub(super) fn listed_failures(&self, entry: usize) -> usize {
+        let count = |statuses: &Statuses<'_>| {
+            let own = statuses.owned[self.sent(entry)].parts().iter();
+            own.filter(|element| statuses.failures[**element].is_some())
+                .count()
+        };
+        self.statuses.iter().map(count).sum()
+    }
+
     /// Withholds each part that may be another entry's.
     fn withhold(&mut self, plan: &Plan, doubt: &mut Option<Doubt>) {
         let Some(owned) = &mut self.owned else { return };

@@ -13,6 +13,7 @@ use super::{
     doubt::Doubt,
     opened::{Opened, Replies},
     pairing::Owned,
+    summary::Failed,
 };
 use crate::wire::{
     encoding::{Kind, Malformed, Step, ValueType, WireType, put_record, records},
@@ -163,8 +164,14 @@ impl Plan {
         is_whole: bool,
         Findings { doubt, errors }: &mut Findings,
     ) -> Result<Divided, SplitError> {
-        let failed = self.error_in(reply)?;
-        if let Some((rule, code, status)) = &failed {
+        let failed = self.error_in(reply, pieces)?;
+        if let Some(Failed {
+            rule,
+            code,
+            status,
+            is_copied,
+        }) = &failed
+        {
             let listed = |codes: &Vec<i64>| codes.is_empty() || codes.contains(code);
             if pieces.len() > 1 && (self.rules.read || rule.bisect.as_ref().is_some_and(listed)) {
                 return Ok(Divided::Rejected(status.clone()));
@@ -177,7 +184,7 @@ impl Plan {
             {
                 return Ok(Divided::Each(vec![Err(Failure::Alone); pieces.len()]));
             }
-            if !rule.is_copied {
+            if !is_copied {
                 let failure = match self.rules.read {
                     true => Failure::Alone,
                     false => Failure::Status(status.clone()),
@@ -189,7 +196,7 @@ impl Plan {
             self.check(held, reply)?;
         }
         if let Some(table) = &self.rules.table {
-            return Ok(table.split(reply, pieces, failed.map(|(rule, ..)| rule), doubt));
+            return Ok(table.split(reply, pieces, failed.map(|failed| failed.rule), doubt));
         }
         let Some(shape) = &self.reply.split else {
             return Ok(Divided::Same(reply.clone()));
@@ -209,7 +216,7 @@ impl Plan {
             Some(None)
                 if failed
                     .as_ref()
-                    .is_some_and(|(rule, ..)| explains_absence(rule)) =>
+                    .is_some_and(|failed| explains_absence(failed.rule)) =>
             {
                 Cow::default()
             }
@@ -269,18 +276,24 @@ impl Plan {
                 opened.keep_own_statuses(own, part);
             }
         }
+        self.keep_own_summaries(reply, &opened, pieces, &mut parts);
         Ok(Divided::Each(parts))
     }
 
-    /// The error of the whole batch that `reply` reports: its rule, its own code and its status.
-    fn error_in(&self, reply: &[u8]) -> Result<Option<(&ErrorRule, i64, EntryStatus)>, SplitError> {
+    /// The error of the whole batch that `reply` reports.
+    fn error_in(&self, reply: &[u8], pieces: &[&Piece]) -> Result<Option<Failed<'_>>, SplitError> {
         for rule in &self.rules.errors {
             let failure = rule.status.failure(reply);
             if let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? {
-                return Ok(Some((rule, code, status)));
+                return Ok(Some(Failed {
+                    rule,
+                    code,
+                    status,
+                    is_copied: rule.is_copied,
+                }));
             }
         }
-        Ok(None)
+        self.unexplained_summary(reply, pieces)
     }
 
     /// Checks that a field of the reply is what it must be.

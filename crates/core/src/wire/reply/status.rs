@@ -4,14 +4,93 @@ use bytes::Bytes;
 
 use super::split::EntryStatus;
 use crate::wire::{
-    encoding::{Malformed, records},
-    plan::{Fails, StatusRule},
+    encoding::{Malformed, ValueType, records},
+    plan::{Fails, StatusRule, SuccessCode},
 };
 
 const UNKNOWN: i32 = 2;
-const FAILURE_WORDS: [&str; 8] = [
+/// A word that contains one of these reports a failure.
+const FAILURE_STEMS: [&str; 8] = [
     "err", "fail", "invalid", "denied", "reject", "not", "conflict", "exists",
 ];
+/// Parts of words that contain such a stem by chance, as "transferred" and "notified" do.
+const HARMLESS_STEMS: [&str; 4] = ["ferr", "notif", "noted", "overrid"];
+const SUCCESS_WORDS: [&str; 13] = [
+    "ok",
+    "okay",
+    "success",
+    "successful",
+    "successfully",
+    "succeed",
+    "succeeded",
+    "done",
+    "none",
+    "noerror",
+    "0",
+    "200",
+    "成功",
+];
+/// Words that may stand beside those.
+const NEUTRAL_WORDS: [&str; 13] = [
+    "all",
+    "the",
+    "was",
+    "is",
+    "request",
+    "operation",
+    "call",
+    "batch",
+    "status",
+    "completed",
+    "processed",
+    "stored",
+    "created",
+];
+
+/// The lower-case words of `text`. A phrase such as "no errors" is the word "ok".
+fn words(text: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(text).to_lowercase();
+    let mut words: Vec<String> = Vec::new();
+    for word in text.split(|letter: char| !letter.is_alphanumeric()) {
+        let is_failure = matches!(word, "error" | "errors" | "failure" | "failures" | "failed");
+        match words.last_mut() {
+            Some(last) if is_failure && matches!(&**last, "no" | "without" | "0") => {
+                *last = "ok".into();
+            }
+            _ if word.is_empty() => {}
+            _ => words.push(word.into()),
+        }
+    }
+    words
+}
+
+fn says_failure(text: &[u8]) -> bool {
+    let has = |word: &str, stems: &[&str]| stems.iter().any(|stem| word.contains(stem));
+    let is_failure = |word: &String| {
+        has(word, &FAILURE_STEMS) && (has(word, &["error", "fail"]) || !has(word, &HARMLESS_STEMS))
+    };
+    words(text).iter().any(is_failure)
+}
+
+/// Whether `text` says nothing but that the call succeeded.
+fn says_success(text: &[u8]) -> bool {
+    let words = words(text);
+    let is_success = |word: &String| SUCCESS_WORDS.contains(&&**word);
+    let is_known = |word: &String| is_success(word) || NEUTRAL_WORDS.contains(&&**word);
+    words.iter().any(is_success) && words.iter().all(is_known)
+}
+
+impl SuccessCode {
+    fn holds(&self, holder: &[u8]) -> Result<bool, Malformed> {
+        Ok(match self.at.value {
+            ValueType::Text => self
+                .at
+                .find(holder)?
+                .is_some_and(|text| says_success(&text)),
+            _ => self.ok.contains(&self.at.number(holder)?),
+        })
+    }
+}
 
 impl StatusRule {
     /// The number of the holder's field that the status is in.
@@ -19,6 +98,15 @@ impl StatusRule {
         let paths = std::iter::once(&self.at).chain(&self.codes);
         let mut paths = paths.chain(&self.message);
         paths.find_map(|path| Some(path.steps.first()?.number))
+    }
+
+    fn is_overruled(&self, holder: &[u8]) -> Result<bool, Malformed> {
+        for code in &self.overruled_by {
+            if !code.holds(holder)? {
+                return Ok(false);
+            }
+        }
+        Ok(!self.overruled_by.is_empty())
     }
 
     /// The failure that `holder` reports, if any: the service's own code, and the gRPC status.
@@ -33,10 +121,7 @@ impl StatusRule {
         }
         let has_failed = match self.fails {
             Fails::ByCode => false,
-            Fails::ByWords => {
-                let text = String::from_utf8_lossy(&status).to_lowercase();
-                FAILURE_WORDS.iter().any(|word| text.contains(word))
-            }
+            Fails::ByWords => says_failure(&status),
             Fails::IfFilled => !status.is_empty(),
             Fails::IfPresent => true,
         };
@@ -45,6 +130,10 @@ impl StatusRule {
         }
         let text = self.message.as_ref().map(|path| path.find(&status));
         let text = text.transpose()?.flatten().unwrap_or_default();
+        let is_only_filled = failed.is_none() && self.fails == Fails::IfFilled;
+        if is_only_filled && says_success(&text) || self.is_overruled(holder)? {
+            return Ok(None);
+        }
         let own = failed.unwrap_or(0);
         let mapped = self.mapped.iter().find(|(from, _)| *from == own);
         let kept = i32::try_from(own).ok().filter(|code| *code != 0);

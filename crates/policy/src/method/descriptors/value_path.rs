@@ -44,6 +44,20 @@ impl Place {
         fields.filter(single).map(|f| self.child(&f)).collect()
     }
 
+    /// The other single values of the message that holds it.
+    pub(crate) fn siblings(&self) -> Vec<Self> {
+        let Some((field, around)) = self.steps.split_last() else {
+            return Vec::new();
+        };
+        let holder = Self {
+            steps: around.to_vec(),
+            kind: Kind::Message(field.parent_message().clone()),
+        };
+        let mut siblings = holder.children();
+        siblings.retain(|other| other != self);
+        siblings
+    }
+
     /// The name of its field; empty for the element itself.
     pub(crate) fn name(&self) -> &str {
         self.steps.last().map_or("", FieldDescriptor::name)

@@ -1,12 +1,15 @@
 //! Finds the failures that a reply may report outside its parts, at any depth.
 
-use ferry_layers::wire::rules::{ErrorRule, Rules};
-use prost_reflect::{FieldDescriptor, Kind};
+use ferry_layers::wire::{
+    Fill,
+    rules::{ErrorRule, Fails, Path, Rules, Summary},
+};
+use prost_reflect::FieldDescriptor;
 
 use super::{
     list_in,
-    status_type::{has_word, is_failure_name},
-    statuses,
+    status_type::{has_word, is_failure_name, partial_codes},
+    statuses, summary,
 };
 use crate::method::descriptors::{Place, single};
 
@@ -29,7 +32,7 @@ pub(super) struct Envelope<'a> {
     /// The policy allows lists among those fields.
     pub(super) copies_lists: bool,
     /// The holder's fields under `reply.fill`.
-    pub(super) filled: Vec<u32>,
+    pub(super) filled: &'a [Fill],
 }
 
 impl Envelope<'_> {
@@ -63,8 +66,31 @@ impl Envelope<'_> {
 
     /// Whether callers get the value at `place`.
     pub(super) fn gives(&self, place: &Place) -> bool {
-        let outer = self.below_holder(place).first();
-        self.is_copied || outer.is_some_and(|field| self.filled.contains(&field.number()))
+        self.in_own_reply(place).is_some()
+    }
+
+    /// Where a caller's reply has the value at `place`, if it does.
+    fn in_own_reply(&self, place: &Place) -> Option<Path> {
+        let mut path = place.path();
+        if !self.is_copied {
+            let outer = self.below_holder(place).first()?;
+            let fill = self
+                .filled
+                .iter()
+                .find(|fill| fill.from == outer.number())?;
+            path.steps.drain(..self.holder.steps.len());
+            path.steps[0].number = fill.to;
+            path.steps[0].rivals.clear();
+        }
+        Some(path)
+    }
+
+    /// Whether callers may get the error at `place` as it is.
+    fn copies(&self, place: &Place) -> bool {
+        let has_list = place
+            .message()
+            .is_some_and(|own| list_in(own, &[]).is_some());
+        self.gives(place) && (self.copies_lists || !has_list)
     }
 
     /// Adds rules or warnings for the statuses in one of the [`fields`](Self::fields). The field
@@ -72,18 +98,24 @@ impl Envelope<'_> {
     pub(super) fn guess(&self, field: &Place, is_required: bool, rules: &mut Rules) {
         let mut statuses: Vec<Place> = Vec::new();
         for place in with_descendants(field) {
-            if statuses
-                .iter()
-                .any(|status| place.steps.starts_with(&status.steps))
-            {
-                continue;
-            }
             // A status in any other message may be the state of some resource.
             let around = &place.steps[field.steps.len() - 1..place.steps.len() - 1];
             let is_of_call = ERROR_NAMES.contains(&place.name())
                 || around
                     .iter()
                     .all(|step| has_word(step.name(), &HEADER_WORDS));
+            let is_within = |status: &Place| place.steps.starts_with(&status.steps);
+            if statuses.iter().any(is_within) {
+                // A status with a success code may still count failures.
+                let is_sum = is_failure_name(place.name()) && summary::is_flag_or_count(&place);
+                if is_of_call
+                    && is_sum
+                    && let Some(error) = statuses::guess_error(&place)
+                {
+                    self.add_summary(&place, summary::of(&place, error), rules);
+                }
+                continue;
+            }
             let is_status = if has_rule(&place, rules) {
                 true
             } else if is_required && place == *field {
@@ -129,13 +161,17 @@ impl Envelope<'_> {
         };
         let has_statuses = !rules.statuses.is_empty()
             || rules.status_lists.iter().any(|list| list.holder.is_none());
-        // Beside statuses for single entries, a flag or a count of errors only sums them up.
-        let is_count = place.is_integer() && !has_word(place.name(), &["code", "status", "errno"]);
-        let is_sum = place.kind == Kind::Bool || is_count;
-        if is_sum && (has_statuses || !rules.passed_statuses.is_empty()) {
+        if is_of_call && summary::is_one(place) && self.guess_summary(place, &error, rules) {
             return true;
         }
         let is_given = self.gives(place);
+        let partial = place.kind.as_enum().map(partial_codes).unwrap_or_default();
+        if is_of_call && let Some(error) = summary::of_partial_codes(place, &error) {
+            self.add_summary(place, summary::of(place, error), rules);
+        }
+        if has_statuses && summary::is_flag_or_count(place) {
+            return true;
+        }
         if has_statuses || !is_of_call {
             if !is_given {
                 statuses::note_unread(error.name, rules);
@@ -146,28 +182,53 @@ impl Envelope<'_> {
         // holder, or where a header would carry one read's error to the others.
         let is_needed = !self.holder.steps.is_empty() || rules.read && place.steps.len() > 1;
         if !is_given || is_needed {
-            let has_list = place
-                .message()
-                .is_some_and(|own| list_in(own, &[]).is_some());
-            let is_copied = is_given && (self.copies_lists || !has_list);
-            if !is_given && place.steps.len() > 1 {
+            let is_copied = self.copies(place);
+            if !is_given && place.steps.len() > 1 && error.status.fails == Fails::ByCode {
                 let Some(status) = statuses::in_field(place).cautious_guess() else {
                     statuses::note_unread(error.name, rules);
                     return true;
                 };
                 error.status = status;
             }
+            error.status.ok.extend(partial);
             statuses::note(true, &error.name, rules);
             rules.errors.push(ErrorRule { is_copied, ..error });
         }
         true
     }
+
+    /// Reads the `error` at `place` as a summary, and returns whether it does.
+    fn guess_summary(&self, place: &Place, error: &ErrorRule, rules: &mut Rules) -> bool {
+        let mut summary = summary::of(place, error.clone());
+        let is_given = self.gives(place);
+        if summary::is_success_flag(place, error) {
+            let is_unclear = !is_given && place.steps.len() > 1;
+            if is_unclear || is_given && !rules.has_entry_errors() {
+                return false;
+            }
+            summary.fails_calls = !is_given;
+        }
+        let has_statuses = !rules.statuses.is_empty() || !rules.status_lists.is_empty();
+        statuses::note(!is_given && !has_statuses, &error.name, rules);
+        self.add_summary(place, summary, rules);
+        true
+    }
+
+    fn add_summary(&self, place: &Place, mut summary: Summary, rules: &mut Rules) {
+        summary.error.is_copied = self.copies(place);
+        summary.in_own_reply = self.in_own_reply(place);
+        rules.summaries.push(summary);
+    }
 }
 
-/// Whether `rules` read `place` as an error or as a list of statuses.
+/// Whether `rules` read `place` as an error, a summary or a list of statuses.
 pub(super) fn has_rule(place: &Place, rules: &Rules) -> bool {
     let name = place.path().name;
     rules.errors.iter().any(|error| error.name == name)
+        || rules
+            .summaries
+            .iter()
+            .any(|summary| summary.error.name == name)
         || rules.status_lists.iter().any(|list| list.name == name)
 }
 
@@ -204,7 +265,12 @@ pub(super) fn with_descendants(field: &Place) -> Vec<Place> {
 /// The messages of a stream are read as one, in which a later member of a oneof must not hide
 /// earlier parts or errors.
 pub(super) fn ignore_oneofs(rules: &mut Rules) {
-    let statuses = rules.errors.iter_mut().map(|error| &mut error.status);
+    let summaries = rules.summaries.iter_mut().map(|summary| &mut summary.error);
+    let statuses = rules
+        .errors
+        .iter_mut()
+        .chain(summaries)
+        .map(|error| &mut error.status);
     let errors = statuses.flat_map(|status| status.codes.iter_mut().chain([&mut status.at]));
     for path in errors.chain(&mut rules.parts_holder).chain(&mut rules.more) {
         path.steps.iter_mut().for_each(|step| step.rivals.clear());

@@ -8,6 +8,7 @@ mod parts;
 mod silence;
 mod status_type;
 mod statuses;
+mod summary;
 
 use std::collections::HashSet;
 
@@ -79,6 +80,8 @@ pub(super) fn check(
                 parts,
             };
             let (split, lacks, unread) = splitting.check(method, &mut rules, found)?;
+            let unwrap = split.unwrap.as_ref().map(|(number, _)| *number);
+            rules.part_errors = summary::part_errors(&splitting.parts, unwrap, &rules);
             (Some(split), lacks, unread)
         }
         None => {
@@ -130,7 +133,7 @@ pub(super) fn check(
         holder: &holder,
         is_copied: is_same || split.is_none(),
         copies_lists: !is_same || file.replicate.is_some(),
-        filled: split.iter().flat_map(|s| &s.fill).map(|f| f.from).collect(),
+        filled: split.as_ref().map_or(&[], |split| &split.fill),
     };
     statuses::errors(whole, &envelope, &mut rules, found)?;
     let (mut for_all, mut unread_of_reply) = (Vec::new(), Vec::new());

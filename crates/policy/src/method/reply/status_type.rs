@@ -3,7 +3,7 @@
 
 use ferry_layers::wire::{
     frame::STATUS_NAMES,
-    rules::{Fails, Path, StatusRule},
+    rules::{Fails, Path, StatusRule, SuccessCode},
 };
 use prost_reflect::{EnumDescriptor, Kind};
 
@@ -16,6 +16,7 @@ use crate::{
 const UNKNOWN: i32 = 2;
 /// Success in gRPC and in HTTP.
 const OK_NUMBERS: [i64; 5] = [0, 200, 201, 202, 204];
+const HTTP_OK: i64 = 200;
 const CODE_NAMES: [&str; 7] = [
     "code",
     "status_code",
@@ -76,6 +77,11 @@ const CODE_WORDS: [&str; 12] = [
 /// Words that say so too, where a code is not presumed to be a failure.
 const UNDONE_WORDS: [&str; 4] = ["rollback", "rolled", "canceled", "refused"];
 
+/// Codes that mean success although another is called OK.
+const DONE_NAMES: [&str; 5] = ["created", "updated", "stored", "done", "completed"];
+/// Words of a flag that repeats an option of the request, such as `continue_on_error`.
+const OPTION_WORDS: [&str; 4] = ["on", "ignore", "allow", "skip"];
+
 /// A value that may be a status.
 pub(super) struct Candidate<'a> {
     /// Where it is in a part, in an element of a list, or in the reply.
@@ -92,6 +98,7 @@ impl Candidate<'_> {
         let is_status = has_word(self.name, &["status", "statuses", "code", "codes", "errno"]);
         let looks_like_one = match &self.place.kind {
             Kind::Message(own) => is_status || self.is_error() || has_word(own.name(), &["status"]),
+            Kind::Bool if has_word(self.name, &OPTION_WORDS) => false,
             Kind::Bool => self.is_error() || has_word(self.name, &SUCCESS_WORDS),
             Kind::Enum(_) => is_status || self.is_error() || self.name.starts_with("result"),
             Kind::String => self.is_error() || has_word(self.name, &["status", "statuses"]),
@@ -102,7 +109,52 @@ impl Candidate<'_> {
         looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))?
     }
 
-    /// The same, reduced to the values that clearly mean failure; `None` if none does.
+    /// The same for an error of the whole batch, whose text is also overruled by a code of 0.
+    pub(super) fn guess_of_batch(&self) -> Option<StatusRule> {
+        let mut rule = self.guess()?;
+        if rule.fails == Fails::IfFilled {
+            rule.overruled_by = self.success_codes(true);
+        }
+        Some(rule)
+    }
+
+    /// The codes beside or within an error that overrule its text. A code of 0 may just be unset,
+    /// so it counts only if the caller `trusts_zero`.
+    fn success_codes(&self, trusts_zero: bool) -> Vec<SuccessCode> {
+        let others = match self.place.message() {
+            Some(_) => self.place.children(),
+            None if has_word(self.name, &["code"]) => Vec::new(),
+            None => self.place.siblings(),
+        };
+        let success_code = |code: &Place| {
+            let name = words(code.name()).join("_");
+            if !CODE_NAMES.contains(&&*name) && !SUCCESS_WORDS[..3].contains(&&*name) {
+                return None;
+            }
+            // A `status` of 0 may mean anything.
+            let is_zero_ok = trusts_zero && has_word(&name, &["code", "errno"]);
+            let ok = match &code.kind {
+                Kind::Bool if has_word(&name, &SUCCESS_WORDS) => vec![1],
+                Kind::String if name != "result" => Vec::new(),
+                Kind::Enum(codes) => {
+                    let named = codes.values().filter(|value| {
+                        let name = short_name(codes, value.name());
+                        is_success(&name) || is_zero_ok && has_word(&name, &["none"])
+                    });
+                    named.map(|value| value.number().into()).collect()
+                }
+                _ if code.is_integer() => OK_NUMBERS[usize::from(!is_zero_ok)..].to_vec(),
+                _ => return None,
+            };
+            Some(SuccessCode {
+                at: code.path(),
+                ok,
+            })
+        };
+        others.iter().filter_map(success_code).collect()
+    }
+
+    /// A guess, reduced to the values that clearly mean failure; `None` if none does.
     pub(super) fn cautious_guess(&self) -> Option<StatusRule> {
         let mut rule = self.guess()?;
         if rule.fails != Fails::ByCode || self.is_error() {
@@ -223,6 +275,18 @@ impl Candidate<'_> {
             (false, false) => Fails::ByCode,
             (true, false) => return file.place.as_ref().map(|_| filled(rule)),
         };
+        let names_codes = !file.code.is_empty() || !file.codes.is_empty() || file.ok.is_some();
+        if rule.fails == Fails::IfFilled && !names_codes {
+            rule.overruled_by = self.success_codes(false);
+        } else if is_standard && !names_codes && !self.only_if_failed {
+            // Services put HTTP's codes into a pair of `code` and `message` too.
+            let codes = self.place.children().into_iter();
+            let codes = codes.filter(|code| code.name() == "code");
+            rule.overruled_by = Vec::from_iter(codes.map(|code| SuccessCode {
+                at: code.path(),
+                ok: vec![HTTP_OK],
+            }));
+        }
         if is_scalar && rule.fails != Fails::ByCode {
             // The value itself must be there or filled, not its holder.
             let value = Place::root(self.place.kind.clone());
@@ -251,10 +315,10 @@ impl Candidate<'_> {
         match &code.kind {
             Kind::Bool => {
                 let name = Some(code.name()).filter(|name| !name.is_empty());
-                vec![i64::from(!has_word(
-                    name.unwrap_or(self.name),
-                    &FAILURE_WORDS,
-                ))]
+                let name = name.unwrap_or(self.name);
+                let is_negated = has_word(name, &["no", "without", "free"]);
+                let is_failure = is_failure_name(name) || has_word(name, &["partial", "partially"]);
+                vec![i64::from(is_failure == is_negated)]
             }
             Kind::Enum(own) => {
                 let is_failure =
@@ -264,7 +328,11 @@ impl Candidate<'_> {
                     let name = short_name(own, value.name());
                     let is_unset = has_word(&name, &["unspecified", "none"]);
                     match success_of(own) {
-                        Some(_) => is_success(&name) || is_unset && Some(value.number()) == first,
+                        Some(_) => {
+                            is_success(&name)
+                                || DONE_NAMES.contains(&&*name)
+                                || is_unset && Some(value.number()) == first
+                        }
                         None if self.is_error() || has_word(code.name(), &["code"]) => {
                             value.number() == 0
                         }
@@ -351,7 +419,19 @@ fn short_name(of: &EnumDescriptor, value: &str) -> String {
 }
 
 fn is_success(name: &str) -> bool {
-    name == "no_error" || has_word(name, &SUCCESS_WORDS) && !has_word(name, &["not", "partial"])
+    name == "no_error"
+        || has_word(name, &SUCCESS_WORDS) && !has_word(name, &["not", "partial", "partially"])
+}
+
+/// The values of an enum that say that only some entries failed.
+pub(super) fn partial_codes(codes: &EnumDescriptor) -> Vec<i64> {
+    let partial = codes.values().filter(|value| {
+        has_word(
+            &short_name(codes, value.name()),
+            &["partial", "partially", "some"],
+        )
+    });
+    partial.map(|value| value.number().into()).collect()
 }
 
 fn success_of(codes: &EnumDescriptor) -> Option<i32> {

@@ -190,7 +190,7 @@ pub(super) fn guess_error(place: &Place) -> Option<ErrorRule> {
         return None;
     }
     Some(ErrorRule {
-        status: in_field(place).guess()?,
+        status: in_field(place).guess_of_batch()?,
         name: place.path().name,
         numbers: fields::numbers(&place.steps),
         ..ErrorRule::default()

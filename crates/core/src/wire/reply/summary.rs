@@ -1,0 +1,158 @@
+//! Reads the flags and counts by which a reply sums up the failures of its entries.
+//!
+//! A summary fails no call while the parts account for it, and each caller that gets the field gets
+//! the value for its own entries. If they do not, any call may be the one that failed.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::{
+    opened::{Opened, Replies},
+    pairing::Owned,
+    split::EntryStatus,
+};
+use crate::wire::{
+    encoding::records,
+    plan::{ErrorRule, Matching, Missing, Plan, SplitError, StatusRule},
+    request::Piece,
+};
+
+/// An error of the whole batch that a reply reports.
+pub(super) struct Failed<'a> {
+    pub(super) rule: &'a ErrorRule,
+    /// The service's own code.
+    pub(super) code: i64,
+    pub(super) status: EntryStatus,
+    /// Callers get the field, and not the status.
+    pub(super) is_copied: bool,
+}
+
+impl Plan {
+    /// The first summary in `reply` that reports more failures than its parts and statuses do.
+    pub(super) fn unexplained_summary(
+        &self,
+        reply: &[u8],
+        pieces: &[&Piece],
+    ) -> Result<Option<Failed<'_>>, SplitError> {
+        for summary in self.rules.summaries.iter().filter(|it| it.fails_calls) {
+            let rule = &summary.error;
+            let failure = rule.status.failure(reply);
+            let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? else {
+                continue;
+            };
+            let (reported, has_parts) = self.reported_failures(reply, pieces)?;
+            let claimed = if summary.is_count { code.max(1) } else { 1 };
+            if (reported as i64) < claimed {
+                let is_true_of_all = pieces.len() == 1 || !has_parts && !summary.is_count;
+                return Ok(Some(Failed {
+                    rule,
+                    code,
+                    status,
+                    is_copied: rule.is_copied && is_true_of_all,
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// How many failures `reply` reports for single entries, and whether it has any parts.
+    fn reported_failures(
+        &self,
+        reply: &[u8],
+        pieces: &[&Piece],
+    ) -> Result<(usize, bool), SplitError> {
+        let Some(shape) = &self.reply.split else {
+            return Ok((0, false));
+        };
+        let within = match &self.rules.parts_holder {
+            Some(holder) => holder.find(reply).map_err(|why| self.no_reply(why))?,
+            None => Some(reply.into()),
+        };
+        let within = within.unwrap_or_default();
+        let replies = Replies {
+            whole: reply,
+            within: &within,
+        };
+        let (parts, listed) = Opened::unpaired(self, shape, replies)?;
+        let in_parts: usize = parts.iter().map(|part| self.failures_in(part)).sum();
+        // A part and a list may report the same failure.
+        let mut reported = listed.max(in_parts);
+        if self.omits_failed_parts() && !parts.is_empty() {
+            let sent: usize = pieces.iter().map(|piece| piece.entries() as usize).sum();
+            reported += sent.saturating_sub(parts.len());
+        }
+        Ok((reported, !parts.is_empty()))
+    }
+
+    /// Whether the lack of a part is the only way in which a reply shows that an entry failed.
+    fn omits_failed_parts(&self) -> bool {
+        let rules = &self.rules;
+        !rules.read
+            && !rules.has_entry_errors()
+            && rules.missing != Some(Missing::Empty)
+            && !matches!(rules.matching, Matching::Position(_))
+    }
+
+    /// How many failures `part` reports: one, unless it has a list of them.
+    fn failures_in(&self, part: &[u8]) -> usize {
+        let count = |rule: &StatusRule| {
+            let all = records(part).flatten();
+            let own = all.filter(|record| Some(record.number) == rule.field());
+            own.count().max(1)
+        };
+        let rules = self.rules.statuses.iter().chain(&self.rules.part_errors);
+        let failed = rules.filter(|rule| matches!(rule.failure(part), Ok(Some(_))));
+        failed.map(count).max().unwrap_or(0)
+    }
+
+    /// Gives each caller's reply in `own_replies` the summaries of its own entries.
+    pub(super) fn keep_own_summaries<E>(
+        &self,
+        reply: &[u8],
+        opened: &Opened<'_>,
+        pieces: &[&Piece],
+        own_replies: &mut [Result<Bytes, E>],
+    ) {
+        for summary in &self.rules.summaries {
+            let rule = &summary.error.status;
+            let (Some(path), Ok(Some(_))) = (&summary.in_own_reply, rule.failure(reply)) else {
+                continue;
+            };
+            let mut next = 0;
+            let counts = pieces.iter().map(|piece| {
+                let own = next..next + piece.entries() as usize;
+                next = own.end;
+                self.failures_of(opened, own)
+            });
+            let counts: Vec<_> = counts.collect();
+            if counts.iter().all(|count| *count == 0) {
+                // It is about the whole batch, then.
+                continue;
+            }
+            for (own_reply, count) in own_replies.iter_mut().zip(counts) {
+                let Ok(own_reply) = own_reply else { continue };
+                let value = match count {
+                    0 => rule.ok.first().copied().unwrap_or(0),
+                    _ if summary.is_count => count as i64,
+                    _ => continue,
+                };
+                *own_reply = path.replace_number(own_reply, value).into();
+            }
+        }
+    }
+
+    /// How many failures the reply reports for these `entries` of the callers.
+    fn failures_of(&self, opened: &Opened<'_>, entries: Range<usize>) -> usize {
+        let of_entry = |entry| {
+            let in_parts = match opened.owned(entry).as_ref() {
+                Owned::Nothing | Owned::Unclear => usize::from(self.omits_failed_parts()),
+                owned => (owned.parts().iter())
+                    .map(|part| self.failures_in(opened.parts[*part]))
+                    .sum(),
+            };
+            in_parts.max(opened.listed_failures(entry))
+        };
+        entries.map(of_entry).sum()
+    }
+}

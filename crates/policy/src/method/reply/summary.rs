@@ -1,0 +1,105 @@
+//! Finds the flags and counts that sum up the failures of single entries, and where parts report those.
+
+use ferry_layers::wire::rules::{ErrorRule, Fails, Rules, StatusRule, Summary};
+use prost_reflect::{FieldDescriptor, Kind};
+
+use super::{
+    parts::Parts,
+    status_type::{has_word, is_failure_name, partial_codes},
+    statuses,
+};
+use crate::method::descriptors::{Place, single};
+
+/// Words that make a number with an error's name a count, and not a code or a time.
+const COUNT_WORDS: [&str; 12] = [
+    "count",
+    "cnt",
+    "num",
+    "total",
+    "errors",
+    "failed",
+    "failures",
+    "rejected",
+    "rejections",
+    "unprocessed",
+    "entries",
+    "items",
+];
+
+fn is_count(place: &Place) -> bool {
+    place.is_integer()
+        && has_word(place.name(), &COUNT_WORDS)
+        && !has_word(
+            place.name(),
+            &["code", "status", "errno", "at", "time", "index"],
+        )
+}
+
+/// Whether `place` is a flag or a count of failures, or a flag for success.
+pub(super) fn is_flag_or_count(place: &Place) -> bool {
+    (place.kind == Kind::Bool || is_count(place)) && statuses::guess_error(place).is_some()
+}
+
+/// Whether the error at `place` may be about only some of the entries.
+pub(super) fn is_one(place: &Place) -> bool {
+    match &place.kind {
+        // The text beside a flag or a count describes the same failures.
+        Kind::String => {
+            has_word(place.name(), &["partial", "first", "last"])
+                || is_failure_name(place.name()) && place.siblings().iter().any(is_flag_or_count)
+        }
+        Kind::Message(_) => has_word(place.name(), &["partial", "summary"]),
+        _ => is_flag_or_count(place),
+    }
+}
+
+/// Whether `place` is a flag that is true on success. A server may never set it.
+pub(super) fn is_success_flag(place: &Place, error: &ErrorRule) -> bool {
+    place.kind == Kind::Bool && error.status.ok == [1]
+}
+
+/// The summary that `error` reads at `place`.
+pub(super) fn of(place: &Place, error: ErrorRule) -> Summary {
+    Summary {
+        error,
+        is_count: is_count(place),
+        fails_calls: true,
+        in_own_reply: None,
+    }
+}
+
+/// The rule that reads only the values such as `PARTIAL_FAILURE` of the enum at `place`, if it has any.
+pub(super) fn of_partial_codes(place: &Place, error: &ErrorRule) -> Option<ErrorRule> {
+    let codes = place.kind.as_enum()?;
+    let partial = partial_codes(codes);
+    if partial.is_empty() {
+        return None;
+    }
+    let mut error = error.clone();
+    let ok = &mut error.status.ok;
+    // The first stands for success in a caller's reply, so it should not be the unset value.
+    ok.sort_by_key(|code| *code == 0);
+    ok.extend(codes.values().map(|value| i64::from(value.number())));
+    ok.retain(|code| !partial.contains(code));
+    Some(error)
+}
+
+/// Where a part may show its caller that it failed. `unwrap` is the field that callers get, if not all.
+pub(super) fn part_errors(parts: &Parts, unwrap: Option<u32>, rules: &Rules) -> Vec<StatusRule> {
+    let inner = unwrap.and_then(|number| parts.part.message()?.get_field(number));
+    let given = inner.map_or_else(|| parts.part.clone(), |field| parts.part.child(&field));
+    let fields = given.message().into_iter().flat_map(|own| own.fields());
+    let is_readable =
+        |field: &FieldDescriptor| single(field) || field.kind().as_message().is_some();
+    let places = fields.filter(|field| !field.is_group() && is_readable(field));
+    let guesses = places.filter_map(|field| statuses::in_field(&given.child(&field)).guess());
+    let mut errors: Vec<_> = guesses.collect();
+    let list = parts.name.value.rsplit('.').next().unwrap_or_default();
+    if errors.is_empty() && rules.statuses.is_empty() && is_failure_name(list) {
+        errors.push(StatusRule {
+            fails: Fails::IfPresent,
+            ..StatusRule::default()
+        });
+    }
+    errors
+}
