@@ -1,0 +1,139 @@
+"""The command line: `python -m tests.drawn --help`, from the root of the checkout."""
+
+import argparse
+import multiprocessing
+import os
+import sys
+import time
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+
+from . import kinds, report
+from .choices import draw_service
+from .policies import CONTROLS, KINDS, LIMITS, draw_kind, draw_limit
+from .trial import Case, run_case
+
+# A case spends much of its time waiting for a linger or a stall.
+JOBS_PER_CORE = 3
+# ferry's clocks are real, so `--check` believes a new kind only if this many reruns show it too.
+CONFIRMATIONS = 3
+
+
+def seed_list(text):
+    """Parses `7`, `0..400` (without 400), or several of these with commas."""
+    seeds = []
+    for piece in text.split(","):
+        first, _, end = piece.partition("..")
+        seeds += range(int(first), int(end) if end else int(first) + 1)
+    return seeds
+
+
+def names_from(allowed):
+    def names(text):
+        if unknown := set(text.split(",")) - set(allowed):
+            raise argparse.ArgumentTypeError(f"{sorted(unknown)} is not in {list(allowed)}")
+        return text.split(",")
+
+    return names
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.drawn",
+        description="Judges the answers of drawn services behind the ferry that FERRY names.",
+    )
+    add = parser.add_argument
+    add("--seeds", type=seed_list, default="0..100", help="7, 0..400 or 3,5,8; one prints its case")
+    add(
+        "--policy",
+        type=names_from(KINDS),
+        default=[kind for kind in KINDS if kind not in CONTROLS],
+        help=f"the kinds from which each seed draws one: {','.join(KINDS)}",
+    )
+    add("--limit", type=names_from(LIMITS), default=LIMITS, help=f"likewise: {','.join(LIMITS)}")
+    add("--jobs", type=int, default=JOBS_PER_CORE * os.cpu_count(), help="seeds to run at once")
+    add("--json", type=Path, metavar="FILE", help="write a line for each seed")
+    add("--no-shrink", action="store_true", help="name new kinds by all odd choices; no reruns")
+    add("--check", action="store_true", help="fail on a kind that known_faults.txt lacks")
+    add("--write-known", action="store_true", help="rewrite known_faults.txt from this run")
+    add("--compare", type=Path, nargs=2, metavar=("OLD", "NEW"), help="compare two --json files")
+    return parser.parse_args()
+
+
+def draw_case(seed, arguments):
+    policy = draw_kind(seed, arguments.policy)
+    return Case(seed, policy, draw_limit(seed, arguments.limit), draw_service(seed))
+
+
+def kinds_of(verdict, found):
+    return [
+        kinds.covering(found, verdict.case, symptom) or kinds.Kind.of(verdict.case, symptom)
+        for symptom in verdict.symptoms
+    ]
+
+
+def unknown_symptoms(verdict, known):
+    return {name for name in verdict.symptoms if not kinds.covering(known, verdict.case, name)}
+
+
+def has_confirmed_new_kind(verdict, known, pool):
+    symptoms = unknown_symptoms(verdict, known)
+    for _ in range(CONFIRMATIONS):
+        if symptoms:
+            symptoms &= pool.submit(run_case, verdict.case).result().symptoms.keys()
+    return bool(symptoms)
+
+
+def check(verdicts, known, pool):
+    """Prints each case with a new kind of fault, and returns whether the run passes."""
+    new = [verdict for verdict in verdicts if has_confirmed_new_kind(verdict, known, pool)]
+    for verdict in new:
+        report.print_case(verdict)
+    if new:
+        print(f"\n{len(new)} services have a kind of fault that {kinds.KNOWN_FILE.name} lacks")
+    expects_merging = any(verdict.case.policy not in CONTROLS for verdict in verdicts)
+    if expects_merging and not any(verdict.is_merged for verdict in verdicts):
+        print("\nno service merged any calls, so the run proves nothing")
+        return False
+    return not new
+
+
+def run(arguments, pool):
+    """Returns whether the run passes."""
+    start = time.monotonic()
+    verdicts = list(pool.map(run_case, [draw_case(seed, arguments) for seed in arguments.seeds]))
+    print(f"{len(verdicts)} seeds in {time.monotonic() - start:.0f} s", flush=True)
+
+    known = set() if arguments.write_known else kinds.read_known()
+    found = known
+    if not arguments.no_shrink:
+        found = kinds.find_kinds(verdicts, known, pool, arguments.jobs)
+    rows = [report.row_of(verdict, kinds_of(verdict, found)) for verdict in verdicts]
+    if arguments.json:
+        report.write_rows(arguments.json, rows)
+    if arguments.write_known:
+        kinds.write_known({kind for verdict in verdicts for kind in kinds_of(verdict, found)})
+
+    report.print_kinds(rows, known)
+    report.print_counts(rows)
+    for verdict in verdicts:
+        if verdict.error or len(verdicts) == 1:
+            report.print_case(verdict)
+    if arguments.check and not check(verdicts, known, pool):
+        return False
+    return not any(verdict.error for verdict in verdicts)
+
+
+def main():
+    arguments = parse_arguments()
+    if arguments.compare:
+        return 1 if report.compare(*arguments.compare) else 0
+    # The workers start ferry while gRPC runs, and never use gRPC in a forked child.
+    os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    with ProcessPoolExecutor(arguments.jobs, multiprocessing.get_context("spawn")) as pool:
+        return 0 if run(arguments, pool) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

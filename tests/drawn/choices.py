@@ -1,0 +1,242 @@
+"""The table of choices, and the draw of one service from it."""
+
+import dataclasses
+import random
+from collections.abc import Callable
+from dataclasses import dataclass
+
+READS = ("get", "search")
+WRITES = ("create", "update", "upsert", "delete", "append")
+# A service has one to three odd choices, with these weights.
+ODD_COUNTS = {1: 3, 2: 4, 3: 3}
+
+
+def stream(seed, purpose):
+    """Random numbers for one purpose, so that a change to one draw leaves the others alone."""
+    return random.Random(f"{seed}/{purpose}")
+
+
+@dataclass(frozen=True)
+class Service:
+    """The shape of a service, and then its other choices. Their defaults are the plain values."""
+
+    operation: str
+    # pair: a single and a batch method. list: one method, whose callers send short lists.
+    form: str
+    # request, fields, record, string or number.
+    entries: str
+    # Whether a reply has a part for each entry, or is empty.
+    has_parts: bool
+
+    nesting: str = "flat"
+    scope: str = "none"
+    key: str = "field"
+    names: str = "usual"
+    order: str = "kept"
+    absent: str = "fails"
+    duplicates: str = "twice"
+    invalid: str = "nothing_stored"
+    refusal: str = "invalid_argument"
+    beside: str = "nothing"
+    selection: str = "batch"
+    empty: str = "nothing"
+    cap: str = "none"
+    answers: str = "repeatable"
+    batch_method: str = "works"
+    call_ids: str = "none"
+
+    def odd(self):
+        """The choices that are not plain, each as `choice=value`."""
+        return [
+            f"{field.name}={getattr(self, field.name)}"
+            for field in dataclasses.fields(self)
+            if field.default not in (dataclasses.MISSING, getattr(self, field.name))
+        ]
+
+    def without(self, odd):
+        """This service with one of `odd()` made plain."""
+        choice = odd.partition("=")[0]
+        return dataclasses.replace(self, **{choice: getattr(Service, choice)})
+
+    @property
+    def is_read(self):
+        return self.operation in READS
+
+    @property
+    def is_pair(self):
+        return self.form == "pair"
+
+    @property
+    def has_text(self):
+        return self.operation in ("create", "update", "upsert", "append")
+
+    @property
+    def has_message_entries(self):
+        return self.entries not in ("string", "number")
+
+    @property
+    def needs_record(self):
+        return self.operation in ("get", "update", "delete")
+
+    @property
+    def has_keyed_parts(self):
+        return self.has_parts and self.operation != "search"
+
+    @property
+    def has_invalid_status(self):
+        """Whether an invalid entry gets a status in its part, and does not fail its batch."""
+        return self.invalid == "own_status" or self.beside == "flag"
+
+    @property
+    def has_statuses(self):
+        return self.has_invalid_status or self.absent == "own_status"
+
+    @property
+    def is_atomic(self):
+        return self.invalid not in ("earlier_stored", "others_stored")
+
+    @property
+    def parts_repeat_key(self):
+        if not self.has_keyed_parts or self.names == "partner_id":
+            return False
+        return self.key in ("field", "composite")
+
+    @property
+    def parts_repeat_text(self):
+        if not self.has_parts or self.has_statuses:
+            return False
+        return self.operation in ("create", "update", "upsert")
+
+    @property
+    def parts_follow_entries(self):
+        """Whether the part at each position always answers the entry at that position."""
+        return (
+            self.order == "kept"
+            and self.absent in ("fails", "own_status")
+            and self.duplicates != "once"
+            and self.beside != "page_token"
+        )
+
+    @property
+    def is_separable(self):
+        """Whether a successful batch's reply and effects can be divided among its callers."""
+        if self.invalid == "reply_first" or self.beside == "total":
+            return False
+        if self.beside == "flag" and not self.is_pair:
+            return False
+        if not self.has_parts:
+            return not (self.is_pair and self.absent == "omitted")
+        if self.is_pair and not self.is_read and self.absent == "placeholder":
+            return False
+        return self.parts_repeat_key or self.parts_repeat_text or self.parts_follow_entries
+
+    @property
+    def is_safe(self):
+        """Whether some policy can merge calls, with no wrong answer and no failed valid call."""
+        return (
+            self.is_separable
+            and self.is_atomic
+            and self.batch_method == "works"
+            and self.selection == "batch"
+        )
+
+
+@dataclass(frozen=True)
+class Odd:
+    """An odd value. `fits` reads only a service's shape, so any odd values can be combined."""
+
+    choice: str
+    value: str
+    fits: Callable[[Service], bool] = lambda service: True
+    weight: int = 2
+
+
+def has_parts(service):
+    return service.has_parts
+
+
+def is_write(service):
+    return not service.is_read
+
+
+def has_string_key(service):
+    return service.entries != "number" and service.operation != "search"
+
+
+def may_lack_part(service):
+    return service.needs_record and service.has_parts
+
+
+def is_list_of_gets(service):
+    return service.operation == "get" and not service.is_pair
+
+
+# Values that fit few shapes weigh more. So do keys and orders, which do harm only together.
+ODD_VALUES = (
+    Odd("nesting", "envelope"),
+    Odd("scope", "parent", lambda service: service.entries != "record"),
+    Odd("key", "composite", lambda service: service.has_message_entries, 3),
+    Odd("key", "assigned", lambda service: service.operation == "create", 8),
+    Odd("key", "optional", lambda service: service.operation in ("create", "upsert"), 4),
+    Odd("key", "normalised", has_string_key, 3),
+    Odd("key", "alias", has_string_key, 6),
+    Odd("names", "request_id_is_key", weight=4),
+    Odd("names", "key_is_kind", lambda service: service.has_text),
+    Odd("names", "partner_id", lambda service: service.has_keyed_parts, 4),
+    Odd("order", "sorted", has_parts, 6),
+    Odd("order", "shuffled", has_parts, 10),
+    Odd("absent", "omitted", lambda service: service.needs_record, 5),
+    Odd("absent", "placeholder", may_lack_part, 5),
+    Odd("absent", "own_status", may_lack_part, 3),
+    Odd("duplicates", "once", weight=4),
+    Odd("duplicates", "refused"),
+    Odd("invalid", "earlier_stored", is_write),
+    Odd("invalid", "others_stored", is_write),
+    Odd("invalid", "own_status", has_parts),
+    Odd("invalid", "reply_first", lambda service: service.operation in ("upsert", "append"), 4),
+    Odd("refusal", "unimplemented", weight=4),
+    Odd("beside", "time", weight=1),
+    Odd("beside", "total"),
+    Odd("beside", "flag", has_parts),
+    Odd("beside", "ok_status"),
+    Odd("beside", "ok_header"),
+    Odd("beside", "page_token", lambda service: service.operation == "get", 3),
+    Odd("selection", "filter", is_list_of_gets, 10),
+    Odd("empty", "everything", lambda service: service.operation in ("get", "delete"), 6),
+    Odd("empty", "refused"),
+    Odd("cap", "stated"),
+    Odd("cap", "unstated", weight=1),
+    Odd("answers", "random", lambda service: service.is_read, 4),
+    Odd("batch_method", "stub", lambda service: service.is_pair),
+    Odd("batch_method", "absent", lambda service: service.is_pair, 1),
+    Odd("call_ids", "required_format"),
+)
+
+
+def draw_shape(chance):
+    # Gets are the most common batch methods.
+    operation = chance.choice(("get", "get", *READS, *WRITES))
+    form = chance.choice(("pair", "pair", "list"))
+    if operation in ("get", "delete"):
+        entries = chance.choice(("request", "fields", "string", "string", "number"))
+    elif operation == "search":
+        entries = chance.choice(("request", "fields", "string"))
+    else:
+        entries = chance.choice(("request", "fields", "record"))
+    if form == "list" and entries == "request":
+        entries = "fields"
+    share_of_empty_replies = 0.5 if operation == "delete" else 0.15
+    is_reply_empty = operation in WRITES and chance.random() < share_of_empty_replies
+    return Service(operation, form, entries, has_parts=not is_reply_empty)
+
+
+def draw_service(seed):
+    chance = stream(seed, "service")
+    service = draw_shape(chance)
+    (count,) = chance.choices(list(ODD_COUNTS), list(ODD_COUNTS.values()))
+    candidates = [odd for odd in ODD_VALUES if odd.fits(service)]
+    for _ in range(count):
+        (drawn,) = chance.choices(candidates, [odd.weight for odd in candidates])
+        service = dataclasses.replace(service, **{drawn.choice: drawn.value})
+        candidates = [odd for odd in candidates if odd.choice != drawn.choice]
+    return service

@@ -1,0 +1,220 @@
+"""Decides whether the answers and the stored records of a burst fit some order of direct calls."""
+
+import contextlib
+import enum
+from collections import Counter
+from dataclasses import dataclass
+
+from .client import Answer, Observation
+from .model import EntryRefusal, Model, Refusal, key_of
+from .proto import as_dict
+from .schema import VOLATILE
+
+WRONG = {
+    "stray-change": "a record changed that no call named",
+    "applied-twice": "a write was applied twice",
+    "false-ok": "a call got OK that fails directly",
+    "wrong-reply": "a call got OK, with a reply that no direct call gets",
+    "shared-sample": "two calls got the same random result",
+    "lost-write": "the stored records do not show the acknowledged writes",
+}
+FAILED = {
+    "shared-error": "a valid call failed after another call's entry made its batch fail",
+    "batch-refused": "a valid call failed after the server refused its batch as such",
+    "proxy-error": "a valid call failed, although the server refused no request that held it",
+}
+
+
+class Demand(enum.IntEnum):
+    """How much an order of direct calls must explain. Each level includes those below it."""
+
+    SUCCESSES = 1
+    REPLIES = 2
+    RECORDS = 3
+    # Below this level, a call that got an error may have been applied in part, fully or not at all.
+    ERRORS = 4
+
+
+@dataclass(frozen=True)
+class Fault:
+    symptom: str
+    # Calls that name the same records, of which at least one shows the symptom.
+    answers: list[Answer]
+    keys: set
+    observation: Observation
+
+
+class Judge:
+    def __init__(self, schema):
+        self.schema = schema
+        self.service = schema.service
+        self.model = Model(schema.service)
+
+    def faults(self, observation):
+        faults = []
+        before, after = observation.before, observation.after
+        changed = {key for key in before | after if before.get(key) != after.get(key)}
+        if strays := changed - keys_of(observation.answers):
+            faults.append(Fault("stray-change", [], strays, observation))
+        for group in groups_of(observation.answers):
+            if symptom := self.symptom(group, observation):
+                faults.append(Fault(symptom, group, keys_of(group), observation))
+        return faults
+
+    def symptom(self, group, observation):
+        if shares_sample(group):
+            return "shared-sample"
+        if self.fits(group, observation, Demand.ERRORS):
+            return None
+        if is_applied_twice(group, observation):
+            return "applied-twice"
+        if not self.fits(group, observation, Demand.SUCCESSES):
+            return "false-ok"
+        if not self.fits(group, observation, Demand.REPLIES):
+            return "wrong-reply"
+        if not self.fits(group, observation, Demand.RECORDS):
+            return "lost-write"
+        failed = [
+            answer
+            for answer in group
+            if not answer.is_ok and self.direct(dict(observation.before), answer.entries).is_ok
+        ]
+        return cause_of_failure(failed, observation) if failed else None
+
+    def fits(self, group, observation, demand):
+        """Searches the orders of the calls. A group has only a few."""
+        keys = keys_of(group)
+        calls = [answer for answer in group if answer.is_ok or demand == Demand.ERRORS]
+        doubtful_entries = []
+        if demand < Demand.ERRORS and not self.service.is_read:
+            failures = [answer for answer in group if not answer.is_ok]
+            doubtful_entries = [entry for answer in failures for entry in answer.entries]
+
+        def search(store, calls, doubtful_entries):
+            is_stored = all(store.get(key) == observation.after.get(key) for key in keys)
+            if not calls and (is_stored or demand < Demand.RECORDS):
+                return True
+            for call, rest in picks(calls):
+                draft = dict(store)
+                is_explained = self.agrees(call, self.direct(draft, call.entries), demand)
+                if is_explained and search(draft, rest, doubtful_entries):
+                    return True
+            for entry, rest in picks(doubtful_entries):
+                draft = dict(store)
+                with contextlib.suppress(Refusal):
+                    self.model.apply(draft, entry)
+                if search(draft, calls, rest):
+                    return True
+            return False
+
+        return search(observation.before, calls, doubtful_entries)
+
+    def direct(self, store, entries):
+        """The answer to a direct call, which is applied to `store`."""
+        try:
+            result = self.model.call_directly(store, entries)
+        except Refusal as refusal:
+            return Answer(entries, refusal.code, message=str(refusal))
+        return Answer(entries, "OK", as_dict(self.schema.reply(self.schema.called, result)))
+
+    def agrees(self, answer, direct, demand):
+        if answer.is_ok != direct.is_ok:
+            return False
+        if not answer.is_ok or demand < Demand.REPLIES:
+            return True
+        return self.comparable(answer.reply) == self.comparable(direct.reply)
+
+    def comparable(self, value):
+        """Leaves out volatile fields, empty envelopes, and an order that is not the entries'."""
+        if isinstance(value, list):
+            elements = [self.comparable(element) for element in value]
+            return elements if self.service.order == "kept" else sorted(elements, key=repr)
+        if isinstance(value, dict):
+            names = [name for name in value if name not in VOLATILE and value[name] != {}]
+            return {name: self.comparable(value[name]) for name in names}
+        return value
+
+
+def picks(items):
+    """Each item, with all the others."""
+    return [(item, items[:place] + items[place + 1 :]) for place, item in enumerate(items)]
+
+
+def keys_of(answers):
+    return {key_of(entry) for answer in answers for entry in answer.entries}
+
+
+def groups_of(answers):
+    """Divides calls so that no two groups name the same record."""
+    groups = []
+    for answer in answers:
+        keys = keys_of([answer])
+        related = [group for group in groups if keys & keys_of(group)]
+        groups = [group for group in groups if not keys & keys_of(group)]
+        groups.append([other for group in related for other in group] + [answer])
+    return groups
+
+
+def samples_in(value):
+    if isinstance(value, list):
+        return set().union(*map(samples_in, value))
+    if isinstance(value, dict):
+        own = {value["sample"]} if "sample" in value else set()
+        return own | samples_in(list(value.values()))
+    return set()
+
+
+def shares_sample(group):
+    samples = [sample for answer in group for sample in samples_in(answer.reply)]
+    return len(set(samples)) < len(samples)
+
+
+def is_applied_twice(group, observation):
+    writes = Counter(key_of(entry) for answer in group for entry in answer.entries)
+    return any(
+        version_of(observation.after, key) - version_of(observation.before, key) > count
+        for key, count in writes.items()
+    )
+
+
+def version_of(store, key):
+    return store[key].version if key in store else 0
+
+
+def contents(entries):
+    """The entries without their scope, which a proxy may mistake for a call id and replace."""
+    return Counter((entry.group, entry.id, entry.text) for entry in entries)
+
+
+def exchanges_with(answers, observation):
+    """The upstream requests that held an entry of these calls."""
+    own = contents(entry for answer in answers for entry in answer.entries)
+    return [exchange for exchange in observation.exchanges if own & contents(exchange.entries)]
+
+
+def cause_of_failure(failed, observation):
+    refusals = [exchange.refusal for exchange in exchanges_with(failed, observation)]
+    # An empty log means that the server lacks the method, or that the proxy never sent the call.
+    if not refusals or refusals[-1] is None:
+        return "proxy-error"
+    return "shared-error" if isinstance(refusals[-1], EntryRefusal) else "batch-refused"
+
+
+def has_merged(observation):
+    """Whether some upstream request held more than any one call sent."""
+    calls = [contents(answer.entries) for answer in observation.answers]
+    return any(
+        len(exchange.entries) > 1 and not any(contents(exchange.entries) <= call for call in calls)
+        for exchange in observation.exchanges
+    )
+
+
+def has_permuted_keys(fault):
+    """Whether, in a reply to the fault's calls, a part had the key of an entry at another place."""
+    for exchange in exchanges_with(fault.answers, fault.observation):
+        keys = [(entry.group, entry.id) for entry in exchange.entries]
+        for own, part in zip(keys, exchange.parts or [], strict=False):
+            carried = (part.group, part.id)
+            if carried != own and carried in keys:
+                return True
+    return False

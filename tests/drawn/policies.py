@@ -1,0 +1,211 @@
+"""The kinds of policy, and the limits under which they run.
+
+A policy by hand may be silent about an oddity, but all that it says is true.
+"""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from .choices import stream
+from .model import CAP
+from .proxy import run_ferry
+from .schema import Schema
+
+PROTO_FILE = "drawn.proto"
+NEWEST_VERSION = 2
+# default: ferry's own limit. permit: one batch in flight. window: that, and a fixed linger.
+LIMITS = ("default", "permit", "window")
+# Below the 250 ms after which ferry sees a backlog.
+LINGER = "100ms"
+# Longer than any seed runs, so that a slow machine makes version 1 shed nothing.
+PATIENCE = "10m"
+
+
+@dataclass(frozen=True)
+class Setting:
+    """What a kind of policy may use. `home` holds the .proto file, and `upstream` is serving."""
+
+    seed: int
+    schema: Schema
+    upstream: str
+    home: Path
+
+
+async def by_init(setting):
+    arguments = ["init", "--enforce", f"--upstream=http://{setting.upstream}"]
+    init = await run_ferry([*arguments, "--descriptors", PROTO_FILE], setting.home)
+    if init.returncode != 0:
+        raise RuntimeError(f"ferry init failed:\n{init.stderr}")
+    return yaml.load(init.stdout, yaml.CSafeLoader)
+
+
+async def unmatched(setting):
+    return by_hand(setting, match=None)
+
+
+async def inferred(setting):
+    return by_hand(setting, inferred_match(setting.schema))
+
+
+async def named(setting):
+    return by_hand(setting, named_match(setting.schema))
+
+
+async def version_1(setting):
+    matches = (None, inferred_match(setting.schema), named_match(setting.schema))
+    policy = by_hand(setting, stream(setting.seed, "match").choice(matches))
+    policy["version"] = 1
+    policy["upstream"]["batch_timeout"] = PATIENCE
+    policy["methods"][0]["queue"] = {"max_wait": PATIENCE}
+    return policy
+
+
+async def forward(setting):
+    return policy_with(setting, methods=[])
+
+
+async def direct(setting):
+    """No policy, and so no proxy."""
+    return None
+
+
+KINDS = {
+    "init": by_init,
+    "unmatched": unmatched,
+    "inferred": inferred,
+    "named": named,
+    "version-1": version_1,
+    "forward": forward,
+    "direct": direct,
+}
+# These kinds merge nothing, so a fault under them is a false alarm of the judge.
+CONTROLS = ("forward", "direct")
+# How often each kind is drawn, relative to the others; 1 if it is not listed.
+WEIGHTS = {"init": 2}
+
+
+def draw_kind(seed, kinds):
+    weights = [WEIGHTS.get(kind, 1) for kind in kinds]
+    return stream(seed, "policy").choices(kinds, weights)[0]
+
+
+def draw_limit(seed, limits):
+    return stream(seed, "limit").choice(limits)
+
+
+async def write_policy(kind, limit, setting):
+    """The policy as YAML, or None for calls without a proxy."""
+    policy = await KINDS[kind](setting)
+    if policy is None:
+        return None
+    if limit != "default":
+        policy["upstream"]["limit"] = {"algorithm": "fixed", "max": 1}
+    if limit == "window":
+        for method in policy.get("methods") or []:
+            method.setdefault("window", {}).update(close="fixed", linger=LINGER)
+    return yaml.dump(policy, Dumper=yaml.CSafeDumper, sort_keys=False, default_flow_style=None)
+
+
+def policy_with(setting, methods):
+    return {
+        "version": NEWEST_VERSION,
+        "upstream": {"endpoints": [f"http://{setting.upstream}"]},
+        "descriptors": [PROTO_FILE],
+        "methods": methods,
+    }
+
+
+def key_paths(schema):
+    if not schema.service.has_message_entries:
+        return {".": schema.id_name}
+    return {name: name for name in schema.key_names}
+
+
+def inferred_match(schema):
+    """The guess that the names suggest, whether or not it is right."""
+    service = schema.service
+    if service.key == "assigned" and service.parts_repeat_text:
+        return {"key": {"text": "text"}, "inferred": True}
+    if service.key == "assigned" or not service.has_keyed_parts:
+        return None
+    return {"key": key_paths(schema), "inferred": True}
+
+
+def named_match(schema):
+    service = schema.service
+    if service.parts_repeat_key:
+        return {"key": key_paths(schema)}
+    if service.parts_follow_entries:
+        return "position"
+    if service.parts_repeat_text:
+        return {"key": {"text": "text"}}
+    return None
+
+
+def by_hand(setting, match):
+    schema = setting.schema
+    service = schema.service
+    chance = stream(setting.seed, "hand")
+    has_entry_key = chance.random() < 0.5
+    batches_lone_calls = chance.random() < 0.3
+
+    method = {"selector": schema.called.selector}
+    # Enforcing says that the method can be batched. Where an unknown order is the only obstacle,
+    # the policy is silent about it, and ferry has to notice.
+    if not service.without("order").without("key").is_separable:
+        method["mode"] = "observe"
+    method |= request_keys(schema)
+    if service.is_pair and batches_lone_calls:
+        method["lone_call"] = "batched"
+    if service.is_read:
+        method["read"] = True
+    elif has_entry_key and service.has_message_entries and service.key != "assigned":
+        method["entry_key"] = list(schema.key_names)
+        method["on_duplicate_key"] = "next_batch"
+    if service.answers == "random":
+        method["deduplicate"] = False
+    method["reply"] = reply_keys(schema, match)
+    if not service.is_read and service.is_atomic:
+        codes = ["INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS"]
+        method["on_error"] = {"atomic": True, "bisect": codes}
+    if service.cap == "stated":
+        method["window"] = {"max_entries": CAP}
+    return policy_with(setting, [method])
+
+
+def request_keys(schema):
+    service = schema.service
+    keys = {"batched_field": schema.list_path}
+    if service.selection == "filter":
+        keys["unbatchable_if"] = [{"field": "version_greater_than", "is": "present"}]
+    if not service.is_pair:
+        return keys
+    keys["call"] = schema.batch.selector
+    if schema.scope_name:
+        keys["share"] = {schema.scope_name: schema.scope_name}
+    if service.entries == "fields":
+        keys["lift"] = {"fields": {name: name for name in schema.entry_names}}
+    elif not service.has_message_entries:
+        keys["lift"] = {"fields": {schema.id_name: schema.list_name}}
+    return keys
+
+
+def reply_keys(schema, match):
+    service = schema.service
+    if not service.has_parts:
+        return "replicate"
+    keys = {"subresponse_field": schema.parts_path}
+    if match:
+        keys["match"] = match
+    if not service.is_pair:
+        return keys
+    if service.has_statuses:
+        keys["status_field"] = "status"
+        keys["unwrap"] = "item"
+    if service.beside == "total":
+        keys["wrap"] = "item"
+    if isinstance(match, dict) and service.absent == "omitted" and service.parts_repeat_key:
+        keys["missing"] = "alone" if service.beside == "page_token" else "NOT_FOUND"
+    return keys

@@ -1,0 +1,82 @@
+"""Turns a list of messages into the text of a .proto file, and into Python classes."""
+
+from dataclasses import dataclass
+
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+
+PACKAGE = "drawn"
+SERVICE = "Items"
+FieldProto = descriptor_pb2.FieldDescriptorProto
+SCALARS = {
+    "string": FieldProto.TYPE_STRING,
+    "int32": FieldProto.TYPE_INT32,
+    "int64": FieldProto.TYPE_INT64,
+    "bool": FieldProto.TYPE_BOOL,
+}
+
+
+@dataclass(frozen=True)
+class Field:
+    type: str
+    name: str
+    is_repeated: bool = False
+    comment: str = ""
+
+
+@dataclass(frozen=True)
+class Method:
+    name: str
+    request: str
+    reply: str
+
+    @property
+    def selector(self):
+        return f"{PACKAGE}.{SERVICE}/{self.name}"
+
+
+def render(methods, messages):
+    """The .proto file. `messages` maps each message's name to its fields."""
+    lines = ['syntax = "proto3";', f"package {PACKAGE};", "", f"service {SERVICE} {{"]
+    for method in methods:
+        lines.append(f"  rpc {method.name}({method.request}) returns ({method.reply});")
+    lines.append("}")
+    for name, fields in messages.items():
+        lines.append(f"message {name} {{")
+        for number, field in enumerate(fields, 1):
+            if field.comment:
+                lines.append(f"  // {field.comment}")
+            label = "repeated " if field.is_repeated else ""
+            lines.append(f"  {label}{field.type} {field.name} = {number};")
+        lines.append("}")
+    return "\n".join(lines) + "\n"
+
+
+def classes_of(messages):
+    """The class of each message by its name, from a descriptor pool of their own."""
+    file = descriptor_pb2.FileDescriptorProto(name="drawn.proto", package=PACKAGE, syntax="proto3")
+    for name, fields in messages.items():
+        message = file.message_type.add(name=name)
+        for number, field in enumerate(fields, 1):
+            added = message.field.add(name=field.name, number=number)
+            if field.is_repeated:
+                added.label = FieldProto.LABEL_REPEATED
+            if field.type in SCALARS:
+                added.type = SCALARS[field.type]
+            else:
+                added.type = FieldProto.TYPE_MESSAGE
+                added.type_name = f".{PACKAGE}.{field.type}"
+    types = descriptor_pool.DescriptorPool().Add(file).message_types_by_name
+    return {name: message_factory.GetMessageClass(types[name]) for name in messages}
+
+
+def as_dict(message):
+    """The fields that a message sets, at any depth."""
+    values = {}
+    for field, value in message.ListFields():
+        if field.message_type is None:
+            values[field.name] = list(value) if field.is_repeated else value
+        elif field.is_repeated:
+            values[field.name] = [as_dict(element) for element in value]
+        else:
+            values[field.name] = as_dict(value)
+    return values

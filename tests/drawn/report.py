@@ -1,0 +1,113 @@
+"""Prints counts, kinds and single cases, and compares the JSON lines of two runs."""
+
+import dataclasses
+import json
+import textwrap
+from collections import defaultdict
+
+COUNTS = ("wrong", "failed", "merged", "safe")
+
+
+def row_of(verdict, kinds):
+    """The JSON line of a seed. `kinds` are those of its faults."""
+    case = verdict.case
+    return {
+        "seed": case.seed,
+        "policy": case.policy,
+        "limit": case.limit,
+        "choices": dataclasses.asdict(case.service),
+        "odd": case.service.odd(),
+        "safe": case.service.is_safe,
+        "wrong": verdict.is_wrong,
+        "failed": verdict.has_failed,
+        "merged": verdict.is_merged,
+        "symptoms": sorted(verdict.symptoms),
+        "kinds": sorted(map(str, kinds)),
+        "failed_writes": {
+            "permuted": verdict.failed_permuted,
+            "unpermuted": verdict.failed_unpermuted,
+        },
+        "error": verdict.error,
+    }
+
+
+def by_policy(rows):
+    groups = defaultdict(list)
+    for row in rows:
+        groups[row["policy"]].append(row)
+    return sorted(groups.items())
+
+
+def print_counts(rows):
+    """Counts services, not calls."""
+    titles = ("services", *COUNTS, "safe+merged")
+    print("policy".ljust(12) + "".join(title.rjust(12) for title in titles))
+    for policy, group in [*by_policy(rows), ("all", rows)]:
+        counts = [len(group), *(sum(row[name] for row in group) for name in COUNTS)]
+        counts.append(sum(row["safe"] and row["merged"] for row in group))
+        print(policy.ljust(12) + "".join(str(count).rjust(12) for count in counts))
+
+
+def print_kinds(rows, known):
+    seeds = defaultdict(list)
+    for row in rows:
+        for kind in row["kinds"]:
+            seeds[kind].append(row["seed"])
+    known_names = set(map(str, known))
+    for kind, found in sorted(seeds.items()):
+        label = "known" if kind in known_names else "new"
+        print(f"{label:6}{len(found):4}  {kind}  (seed {found[0]})")
+
+
+def print_case(verdict):
+    case = verdict.case
+    service = case.service
+    print(f"\n=== seed {case.seed}: {service.operation}, {', '.join(service.odd())}")
+    flags = f"--policy {case.policy} --limit {case.limit}"
+    print(f"repeat: make drawn SEEDS={case.seed} DRAWN_ARGS='{flags}'")
+    sections = {"drawn.proto": verdict.proto, "policy": verdict.policy, "error": verdict.error}
+    for title, text in (sections | verdict.symptoms).items():
+        if text:
+            print(f"--- {title}\n{textwrap.indent(text.rstrip(), '    ')}")
+
+
+def write_rows(path, rows):
+    path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+
+def read_rows(path):
+    rows = map(json.loads, path.read_text().splitlines())
+    return {(row["seed"], row["policy"], row["limit"]): row for row in rows}
+
+
+# What a comparison counts. Less is better in each.
+MEASURES = {
+    "wrong": lambda row: row["wrong"],
+    "failed": lambda row: row["failed"],
+    "failed writes, keys permuted": lambda row: row["failed_writes"]["permuted"] > 0,
+    "failed writes, others": lambda row: row["failed_writes"]["unpermuted"] > 0,
+    "safe, not merged": lambda row: row["safe"] and not row["merged"],
+    "did not run": lambda row: row["error"] is not None,
+}
+
+
+def compare(old_path, new_path):
+    """Prints what got worse, and returns whether some policy has more wrong services."""
+    old, new = read_rows(old_path), read_rows(new_path)
+    if old.keys() != new.keys():
+        raise SystemExit("the runs differ in seeds, policies or limits: use the same flags")
+    is_more_wrong = False
+    for policy, group in by_policy(new.values()):
+        print(f"{policy}: {len(group)} services")
+        earlier = [old[row["seed"], policy, row["limit"]] for row in group]
+        for name, measure in MEASURES.items():
+            before = {row["seed"] for row in earlier if measure(row)}
+            after = {row["seed"] for row in group if measure(row)}
+            is_worse = len(after) > len(before)
+            line = f"  {name:30}{len(before):5} -> {len(after):<5}{'WORSE' if is_worse else '':6}"
+            if after - before:
+                line += "new in seeds " + ",".join(map(str, sorted(after - before)))
+            print(line.rstrip())
+            if name == "wrong" and is_worse:
+                is_more_wrong = True
+    return is_more_wrong

@@ -1,0 +1,267 @@
+"""The methods and messages of a service, and how the model's entries and parts map to them."""
+
+import itertools
+
+import grpc
+
+from . import proto
+from .model import CAP, NEWER_THAN, Entry
+from .proto import Field, Method
+
+PARTICIPLES = {
+    "get": "retrieved",
+    "search": "searched",
+    "create": "created",
+    "update": "updated",
+    "upsert": "upserted",
+    "delete": "deleted",
+    "append": "appended",
+}
+# The field that each value of the choice `beside` adds to the batch reply.
+BESIDE = {
+    "time": Field("int64", "server_time"),
+    "total": Field("int32", "total_tokens"),
+    "flag": Field("bool", "have_errors"),
+    "ok_status": Field("Status", "status"),
+    "ok_header": Field("ResponseHeader", "header"),
+    "page_token": Field("string", "next_page_token"),
+}
+# Fields that differ between two direct calls.
+VOLATILE = ("server_time", "sample")
+REQUEST_ENVELOPE = "batch"
+REPLY_ENVELOPE = "data"
+
+
+class Schema:
+    def __init__(self, service):
+        self.service = service
+        self.verb = service.operation.capitalize()
+        self.ticks = itertools.count(1)
+        self.name_fields()
+        self.messages = {}
+        self.single = self.declare_single() if service.is_pair else None
+        self.batch = self.declare_batch()
+        self.called = self.single or self.batch
+        methods = [method for method in (self.single, self.batch) if method]
+        self.text = proto.render(methods, self.messages)
+        self.classes = proto.classes_of(self.messages)
+
+    def name_fields(self):
+        service = self.service
+        self.id_name = "query" if service.operation == "search" else "id"
+        self.scope_name = "parent" if service.scope == "parent" else None
+        if service.names == "request_id_is_key":
+            if service.is_pair:
+                self.id_name = "request_id"
+            else:
+                self.scope_name = "request_id"
+
+        # These map a field's name to the attribute of Entry and Part that it holds.
+        self.key_names = {self.id_name: "id"}
+        if service.key == "composite":
+            self.key_names = {"group_id": "group", **self.key_names}
+        kind_names = {"key": "kind"} if service.names == "key_is_kind" else {}
+        self.entry_names = kind_names | self.key_names
+        if service.key == "assigned":
+            del self.entry_names[self.id_name]
+        if service.has_text:
+            self.entry_names["text"] = "text"
+        self.item_names = kind_names | self.key_names | {"text": "text", "version": "version"}
+        if service.operation == "search":
+            self.item_names = {"snippet": "text"}
+
+        scalar_list = "queries" if self.id_name == "query" else f"{self.id_name}s"
+        lists = {"request": "requests", "fields": "entries", "record": "items"}
+        self.list_name = lists.get(service.entries, scalar_list)
+        is_item_list = service.has_keyed_parts and not service.has_statuses
+        self.parts_name = "items" if is_item_list else "results"
+
+    def declare(self, name, fields):
+        self.messages[name] = fields
+        return name
+
+    def fields(self, names):
+        types = {"version": "int64", "id": self.id_type()}
+        return [Field(types.get(held, "string"), name) for name, held in names.items()]
+
+    def id_type(self):
+        return "int64" if self.service.entries == "number" else "string"
+
+    def scope_fields(self):
+        return [Field("string", self.scope_name)] if self.scope_name else []
+
+    def declare_item(self):
+        fields = self.fields(self.item_names)
+        if self.service.answers == "random":
+            fields.append(Field("int64", "sample"))
+        return self.declare("Hit" if self.service.operation == "search" else "Item", fields)
+
+    def declare_status(self):
+        return self.declare("Status", [Field("int32", "code"), Field("string", "message")])
+
+    def declare_single(self):
+        service = self.service
+        name = f"{self.verb}Item"
+        if service.entries == "record":
+            request = self.declare_item()
+        else:
+            fields = self.scope_fields() + self.fields(self.entry_names)
+            request = self.declare(f"{name}Request", fields)
+        if service.beside == "total":
+            item = [Field(self.declare_item(), "item")] if service.has_parts else []
+            reply = self.declare(f"{name}Response", [*item, BESIDE["total"]])
+        elif service.has_parts:
+            reply = self.declare_item()
+        else:
+            reply = self.declare("Done", [])
+        return Method(name, request, reply)
+
+    def declare_batch(self):
+        name = f"Batch{self.verb}Items" if self.service.is_pair else f"{self.verb}Items"
+        request = self.declare(f"{name}Request", self.batch_request_fields())
+        reply_fields = self.batch_reply_fields()
+        reply = self.declare(f"{name}Response" if reply_fields else "Done", reply_fields)
+        return Method(name, request, reply)
+
+    def declare_entry(self):
+        if self.service.entries == "request":
+            return self.single.request
+        if self.service.entries == "record":
+            return self.declare_item()
+        if self.service.entries == "fields":
+            return self.declare("ItemEntry", self.fields(self.entry_names))
+        return self.id_type()
+
+    def declare_part(self):
+        if not self.service.has_statuses:
+            return self.declare_item()
+        keys = self.fields(self.key_names) if self.service.has_keyed_parts else []
+        outcome = [Field(self.declare_item(), "item"), Field(self.declare_status(), "status")]
+        return self.declare("ItemResult", keys + outcome)
+
+    def batch_request_fields(self):
+        service = self.service
+        comment = ""
+        if service.cap == "stated":
+            comment = (
+                f"A maximum of {CAP} items can be {PARTICIPLES[service.operation]} in a batch."
+            )
+        entries = Field(self.declare_entry(), self.list_name, is_repeated=True, comment=comment)
+        if service.nesting == "envelope":
+            entries = Field(self.declare("ItemBatch", [entries]), REQUEST_ENVELOPE)
+        fields = [*self.scope_fields(), entries]
+        if service.selection == "filter":
+            fields.append(Field("int64", "version_greater_than"))
+        return fields
+
+    def batch_reply_fields(self):
+        service = self.service
+        fields = []
+        if service.has_parts:
+            parts = Field(self.declare_part(), self.parts_name, is_repeated=True)
+            if service.nesting == "envelope":
+                parts = Field(self.declare("ResultBatch", [parts]), REPLY_ENVELOPE)
+            fields.append(parts)
+        if service.beside == "ok_status":
+            self.declare_status()
+        elif service.beside == "ok_header":
+            header = [Field("int32", "error_code"), Field("string", "error_message")]
+            self.declare("ResponseHeader", header)
+        if service.beside in BESIDE:
+            fields.append(BESIDE[service.beside])
+        return fields
+
+    def path(self, envelope, name):
+        return f"{envelope}.{name}" if self.service.nesting == "envelope" else name
+
+    @property
+    def list_path(self):
+        return self.path(REQUEST_ENVELOPE, self.list_name)
+
+    @property
+    def parts_path(self):
+        return self.path(REPLY_ENVELOPE, self.parts_name)
+
+    def request(self, entries):
+        """The request that a client sends for these entries."""
+        service = self.service
+        values = {self.scope_name: entries[0].scope} if self.scope_name else {}
+        if service.is_pair:
+            values |= values_of(entries[0], self.entry_names)
+            return self.classes[self.called.request](**values)
+
+        if service.has_message_entries:
+            listed = {self.list_name: [values_of(entry, self.entry_names) for entry in entries]}
+        else:
+            listed = {self.list_name: [entry.id for entry in entries]}
+        values |= {REQUEST_ENVELOPE: listed} if service.nesting == "envelope" else listed
+        if service.selection == "filter":
+            values["version_greater_than"] = NEWER_THAN
+        return self.classes[self.called.request](**values)
+
+    def entries_in(self, method, request):
+        scope = getattr(request, self.scope_name) if self.scope_name else ""
+        if method is self.single:
+            return [self.entry_in(request, scope)]
+        if self.service.nesting == "envelope":
+            request = getattr(request, REQUEST_ENVELOPE)
+        elements = getattr(request, self.list_name)
+        if self.service.has_message_entries:
+            return [self.entry_in(element, scope) for element in elements]
+        return [Entry(id, scope=scope) for id in elements]
+
+    def entry_in(self, message, scope):
+        values = {held: getattr(message, name) for name, held in self.entry_names.items()}
+        return Entry(scope=scope, **values)
+
+    def reply(self, method, result):
+        if method is self.single:
+            values = self.single_reply_values(result)
+        else:
+            values = self.batch_reply_values(result)
+        return self.classes[method.reply](**values)
+
+    def single_reply_values(self, result):
+        item = self.item_values(result.parts[0]) if self.service.has_parts else {}
+        if self.service.beside != "total":
+            return item
+        return {"total_tokens": result.total} | ({"item": item} if item else {})
+
+    def batch_reply_values(self, result):
+        service = self.service
+        values = {}
+        if service.has_parts:
+            listed = {self.parts_name: [self.part_values(part) for part in result.parts]}
+            values = {REPLY_ENVELOPE: listed} if service.nesting == "envelope" else listed
+        if service.beside in BESIDE:
+            values[BESIDE[service.beside].name] = {
+                "time": next(self.ticks),
+                "total": result.total,
+                "flag": any(part.error for part in result.parts),
+                "ok_status": {"code": 0, "message": "OK"},
+                "ok_header": {"error_code": 0, "error_message": "OK"},
+                "page_token": "page-2" if result.has_more else "",
+            }[service.beside]
+        return values
+
+    def item_values(self, part):
+        values = values_of(part, self.item_names)
+        if self.service.answers == "random" and part.id is not None:
+            # No two results are equal, so a result that two callers share shows.
+            values["sample"] = next(self.ticks)
+        return values
+
+    def part_values(self, part):
+        if not self.service.has_statuses:
+            return self.item_values(part)
+        values = values_of(part, self.key_names) if self.service.has_keyed_parts else {}
+        if part.error:
+            number, text = grpc.StatusCode[part.error].value
+            values["status"] = {"code": number, "message": text}
+        else:
+            values["item"] = self.item_values(part)
+        return values
+
+
+def values_of(source, names):
+    return {name: getattr(source, held) for name, held in names.items()}

@@ -1,0 +1,102 @@
+"""Serves a model over gRPC on the loopback, and logs each request. A gate can hold requests."""
+
+import asyncio
+import contextlib
+import re
+from dataclasses import dataclass
+
+import grpc
+
+from .model import Entry, Model, Part, Refusal
+from .proto import PACKAGE, SERVICE
+
+HOST = "127.0.0.1"
+# No policy lists this method, and the gate does not hold it.
+MARK = "/harness.Harness/Mark"
+CALL_ID = "x-request-id"
+ULID = re.compile("[0-9A-HJKMNP-TV-Z]{26}")
+
+
+@dataclass
+class Exchange:
+    """One request that the server answered, with its parts or its refusal."""
+
+    method: str
+    entries: list[Entry]
+    parts: list[Part] | None = None
+    refusal: Refusal | None = None
+
+
+class Server:
+    def __init__(self, schema, records):
+        self.schema = schema
+        self.model = Model(schema.service)
+        self.gate = asyncio.Event()
+        self.gate.set()
+        self.has_request = asyncio.Event()
+        self.reset(records)
+
+    def reset(self, records):
+        """Forgets all calls so far, such as those of a command that writes the policy."""
+        self.store = dict(records)
+        self.exchanges = []
+
+    @contextlib.asynccontextmanager
+    async def serving(self):
+        """Yields the server's address."""
+        schema = self.schema
+        methods = [schema.called]
+        if schema.service.is_pair and schema.service.batch_method != "absent":
+            methods.append(schema.batch)
+        handlers = {method.name: self.handler(method) for method in methods}
+        _, harness, mark = MARK.split("/")
+        marks = {mark: grpc.unary_unary_rpc_method_handler(answer_mark)}
+        server = grpc.aio.server(
+            handlers=[
+                grpc.method_handlers_generic_handler(f"{PACKAGE}.{SERVICE}", handlers),
+                grpc.method_handlers_generic_handler(harness, marks),
+            ],
+            options=[("grpc.so_reuseport", 0)],
+        )
+        port = server.add_insecure_port(f"{HOST}:0")
+        await server.start()
+        try:
+            yield f"{HOST}:{port}"
+        finally:
+            await server.stop(None)
+
+    def handler(self, method):
+        async def handle(request, context):
+            self.has_request.set()
+            await self.gate.wait()
+            exchange = Exchange(method.name, self.schema.entries_in(method, request))
+            self.exchanges.append(exchange)
+            try:
+                self.check_call_id(context)
+                result = self.run(method, exchange.entries)
+            except Refusal as refusal:
+                exchange.refusal = refusal
+                context.set_code(grpc.StatusCode[refusal.code])
+                context.set_details(str(refusal))
+                return b""
+            exchange.parts = result.parts
+            return self.schema.reply(method, result).SerializeToString()
+
+        parse = self.schema.classes[method.request].FromString
+        return grpc.unary_unary_rpc_method_handler(handle, parse)
+
+    def run(self, method, entries):
+        if method is self.schema.single:
+            return self.model.single(self.store, entries[0])
+        return self.model.batch(self.store, entries)
+
+    def check_call_id(self, context):
+        if self.schema.service.call_ids != "required_format":
+            return
+        call_id = dict(context.invocation_metadata()).get(CALL_ID)
+        if call_id is not None and not ULID.fullmatch(call_id):
+            raise Refusal("INVALID_ARGUMENT", f"{CALL_ID} is not a ULID")
+
+
+async def answer_mark(request, context):
+    return b""
