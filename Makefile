@@ -69,7 +69,7 @@ check: setup-check $(VENV)/.test $(NODE)/.done
 
 ##: test         every check and every test, with real Python clients
 .PHONY: test
-test: lint-files lint-rust deny-fixed doc test-full test-real-quick test-readme
+test: lint-files lint-rust deny-fixed doc test-full test-real-quick test-drawn test-readme
 
 ##: test-only    the tests whose names contain FILTER, such as FILTER=batching::
 .PHONY: test-only
@@ -283,6 +283,20 @@ crash: setup-test
 	FERRY_CRASH_CYCLES=$(CYCLES) $(if $(SEED),FERRY_CRASH_SEED=$(SEED)) \
 	  scripts/dev test --locked --test main -- --nocapture crash::
 
+##: drawn        drawn services behind ferry, judged by direct calls (SEEDS=0..2000, DRAWN_ARGS=--help; FERRY=binary skips the build)
+SEEDS ?= 0..2000
+DRAWN_ARGS ?=
+DRAWN = FERRY="$(or $(FERRY),$(CARGO_TARGET_DIR)/debug/ferry)" "$(REAL)-etcd/bin/python" -B -m tests.drawn
+DRAWN_NEEDS := $(if $(FERRY),,debug-binary) $(REAL)-etcd/.done
+.PHONY: drawn
+drawn: $(DRAWN_NEEDS)
+	$(DRAWN) --seeds $(SEEDS) $(DRAWN_ARGS)
+
+##: drawn-known  rewrites tests/drawn/known_faults.txt, from the seeds of `make test` and 300 more
+.PHONY: drawn-known
+drawn-known: $(DRAWN_NEEDS)
+	$(DRAWN) --seeds 0..400 --write-known $(DRAWN_ARGS)
+
 ##: lint         formatting, clippy, shell, container, YAML and unit files
 .PHONY: lint
 lint: lint-rust lint-files
@@ -338,6 +352,12 @@ test-real-quick: debug-binary setup-working $(REAL)-working/.done $(REAL)-buildg
 	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_equal_reads.py tests/real/test_helm.py || failed=1; \
 	  wait $$! && exit $$failed
 	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py
+
+# The first command tests the judge: no fault is known for calls that are not merged.
+.PHONY: test-drawn
+test-drawn: $(DRAWN_NEEDS)
+	$(DRAWN) --seeds 0..20 --check --policy direct,forward
+	$(DRAWN) --seeds 0..100 --check
 
 # With the tests' features, so that nothing is compiled twice.
 .PHONY: debug-binary
