@@ -295,7 +295,7 @@ drawn: $(DRAWN_NEEDS)
 ##: drawn-known  rewrites tests/drawn/known_faults.txt, from the seeds of `make test` and 300 more
 .PHONY: drawn-known
 drawn-known: $(DRAWN_NEEDS)
-	$(DRAWN) --seeds 0..400 --write-known $(DRAWN_ARGS)
+	$(DRAWN) --seeds 0..400 --limit permit,window --write-known $(DRAWN_ARGS)
 
 ##: lint         formatting, clippy, shell, container, YAML and unit files
 .PHONY: lint
@@ -354,10 +354,11 @@ test-real-quick: debug-binary setup-working $(REAL)-working/.done $(REAL)-buildg
 	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py
 
 # The first command tests the judge: no fault is known for calls that are not merged.
+# The second forces merging, since batches under the default limit depend on timing.
 .PHONY: test-drawn
 test-drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds 0..20 --check --policy direct,forward
-	$(DRAWN) --seeds 0..100 --check
+	$(DRAWN) --seeds 0..100 --limit permit,window --check
 
 # With the tests' features, so that nothing is compiled twice.
 .PHONY: debug-binary

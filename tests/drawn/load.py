@@ -30,8 +30,9 @@ class Burst:
 
 
 class Load:
-    def __init__(self, seed, service):
+    def __init__(self, seed, service, has_warm_up):
         self.service = service
+        self.has_warm_up = has_warm_up
         self.records = {}
         self.chance = stream(seed, "load")
         self.spelling_chance = stream(seed, "spelling")
@@ -53,7 +54,8 @@ class Load:
         cold = self.burst("cold", COLD_CALLS, chance.choice(((), (), TROUBLES)))
         stall_seconds = chance.choice((0, 0, BACKLOG_SECONDS))
         bursts = [dataclasses.replace(cold, stall_seconds=stall_seconds)]
-        bursts += [self.burst("warm-up", WARM_UP_CALLS) for _ in range(WARM_UP_BURSTS)]
+        if self.has_warm_up:
+            bursts += [self.burst("warm-up", WARM_UP_CALLS) for _ in range(WARM_UP_BURSTS)]
         # A fault may suspend merging and hide the later ones, so the order varies.
         mixes = [(), *((trouble,) for trouble in TROUBLES)]
         chance.shuffle(mixes)

@@ -82,6 +82,7 @@ KINDS = {
 }
 # These kinds merge nothing, so a fault under them is a false alarm of the judge.
 CONTROLS = ("forward", "direct")
+KINDS_WITHOUT_GUESS = ("named", *CONTROLS)
 # How often each kind is drawn, relative to the others; 1 if it is not listed.
 WEIGHTS = {"init": 2}
 

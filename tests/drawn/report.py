@@ -91,6 +91,13 @@ MEASURES = {
 }
 
 
+def print_new_seeds(rows):
+    """By limit, since verdicts under the default one vary most between runs."""
+    for limit in sorted({row["limit"] for row in rows}):
+        seeds = ",".join(str(row["seed"]) for row in rows if row["limit"] == limit)
+        print(f"      new with --limit {limit}: {seeds}")
+
+
 def compare(old_path, new_path):
     """Prints what got worse, and returns whether some policy has more wrong services."""
     old, new = read_rows(old_path), read_rows(new_path)
@@ -105,9 +112,8 @@ def compare(old_path, new_path):
             after = {row["seed"] for row in group if measure(row)}
             is_worse = len(after) > len(before)
             line = f"  {name:30}{len(before):5} -> {len(after):<5}{'WORSE' if is_worse else '':6}"
-            if after - before:
-                line += "new in seeds " + ",".join(map(str, sorted(after - before)))
             print(line.rstrip())
+            print_new_seeds([row for row in group if row["seed"] in after - before])
             if name == "wrong" and is_worse:
                 is_more_wrong = True
     return is_more_wrong

@@ -14,7 +14,7 @@ from .choices import Service
 from .client import CHANNEL_OPTIONS, Client
 from .describe import describe_fault
 from .load import Load
-from .policies import PROTO_FILE, Setting, write_policy
+from .policies import KINDS_WITHOUT_GUESS, PROTO_FILE, Setting, write_policy
 from .proxy import proxying
 from .schema import Schema
 from .server import Server
@@ -76,7 +76,9 @@ def run_case(case):
 
 
 async def observe(case, schema, verdict):
-    load = Load(case.seed, case.service)
+    # The warm-up is half of the load, and serves only the test of a guessed key.
+    may_guess_key = case.service.has_parts and case.policy not in KINDS_WITHOUT_GUESS
+    load = Load(case.seed, case.service, has_warm_up=may_guess_key)
     server = Server(schema, load.records)
     async with contextlib.AsyncExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ferry-drawn-")))
