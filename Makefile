@@ -353,10 +353,11 @@ test-real-quick: debug-binary setup-working $(REAL)-working/.done $(REAL)-buildg
 	  wait $$! && exit $$failed
 	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py
 
-# The first command tests the judge: no fault is known for calls that are not merged.
-# The second forces merging, since batches under the default limit depend on timing.
+# The first two commands test the judge: with planted faults, and with calls that are not merged.
+# The third forces merging, since batches under the default limit depend on timing.
 .PHONY: test-drawn
 test-drawn: $(DRAWN_NEEDS)
+	$(call real-test,etcd) -q -p no:cacheprovider tests/drawn
 	$(DRAWN) --seeds 0..20 --check --policy direct,forward
 	$(DRAWN) --seeds 0..100 --limit permit,window --check
 

@@ -1,0 +1,83 @@
+"""The judge names each planted fault, and accepts every order of direct calls."""
+
+import pytest
+
+from .choices import Service
+from .client import Answer, Observation
+from .judge import Judge, has_merged
+from .load import Burst
+from .model import Entry, Record, key_of
+from .schema import Schema
+from .server import Exchange
+
+FIRST = Entry("k1", text="first;")
+SECOND = Entry("k1", text="second;")
+OTHER = Entry("k2", text="other;")
+
+
+def judge_of(operation, has_parts=True):
+    return Judge(Schema(Service(operation, "pair", "request", has_parts)))
+
+
+def observed(answers, before, after, exchanges=()):
+    return Observation(Burst("warm", []), answers, list(exchanges), before, after)
+
+
+def symptoms(judge, answers, before, after):
+    return {fault.symptom for fault in judge.faults(observed(answers, before, after))}
+
+
+def run_directly(judge, entries):
+    store = {}
+    return [judge.direct(store, (entry,)) for entry in entries], store
+
+
+@pytest.mark.parametrize("entries", [(FIRST, SECOND), (SECOND, FIRST)])
+def test_any_order_is_right(entries):
+    judge = judge_of("append")
+    answers, store = run_directly(judge, entries)
+    assert symptoms(judge, answers[::-1], {}, store) == set()
+
+
+def test_swapped_replies_are_wrong():
+    judge = judge_of("upsert")
+    (first, other), store = run_directly(judge, (FIRST, OTHER))
+    swapped = [Answer((FIRST,), "OK", other.reply), Answer((OTHER,), "OK", first.reply)]
+    assert symptoms(judge, swapped, {}, store) == {"wrong-reply"}
+
+
+def test_lost_write_is_wrong():
+    judge = judge_of("upsert")
+    answers, _ = run_directly(judge, (FIRST,))
+    assert symptoms(judge, answers, {}, {}) == {"lost-write"}
+
+
+def test_repeated_write_is_wrong():
+    judge = judge_of("upsert")
+    answers, store = run_directly(judge, (FIRST, FIRST))
+    assert symptoms(judge, answers[:1], {}, store) == {"applied-twice"}
+
+
+def test_unnamed_change_is_wrong():
+    judge = judge_of("upsert")
+    answers, store = run_directly(judge, (FIRST, OTHER))
+    assert symptoms(judge, answers[:1], {}, store) == {"stray-change"}
+
+
+def test_only_one_delete_succeeds():
+    judge = judge_of("delete", has_parts=False)
+    deleted = Answer((Entry("k1"),), "OK", {})
+    before = {key_of(FIRST): Record("stored", 1)}
+    assert symptoms(judge, [deleted, deleted], before, {}) == {"false-ok"}
+
+
+def test_applied_write_with_error_only_failed():
+    judge = judge_of("upsert")
+    _, store = run_directly(judge, (FIRST,))
+    assert symptoms(judge, [Answer((FIRST,), "INTERNAL")], {}, store) == {"proxy-error"}
+
+
+def test_merging_takes_several_calls():
+    batch = [Exchange("UpsertItems", [FIRST, OTHER])]
+    assert has_merged(observed([Answer((FIRST,), "OK"), Answer((OTHER,), "OK")], {}, {}, batch))
+    assert not has_merged(observed([Answer((FIRST, OTHER), "OK")], {}, {}, batch))
