@@ -50,7 +50,12 @@ async def inferred(setting):
 
 
 async def named(setting):
-    return by_hand(setting, named_match(setting.schema))
+    match = named_match(setting.schema)
+    policy = by_hand(setting, match)
+    if match is None and setting.schema.service.has_parts:
+        # No true match can be named.
+        policy["methods"][0]["mode"] = "observe"
+    return policy
 
 
 async def version_1(setting):

@@ -107,13 +107,14 @@ class Schema:
         else:
             fields = self.scope_fields() + self.fields(self.entry_names)
             request = self.declare(f"{name}Request", fields)
-        if service.beside == "total":
-            item = [Field(self.declare_item(), "item")] if service.has_parts else []
-            reply = self.declare(f"{name}Response", [*item, BESIDE["total"]])
-        elif service.has_parts:
-            reply = self.declare_item()
+        if not service.has_parts:
+            fields = self.batch_reply_fields()
+            reply = self.declare(f"{name}Response" if fields else "Done", fields)
+        elif service.beside == "total":
+            item = Field(self.declare_item(), "item")
+            reply = self.declare(f"{name}Response", [item, BESIDE["total"]])
         else:
-            reply = self.declare("Done", [])
+            reply = self.declare_item()
         return Method(name, request, reply)
 
     def declare_batch(self):
@@ -215,17 +216,17 @@ class Schema:
         return Entry(scope=scope, **values)
 
     def reply(self, method, result):
-        if method is self.single:
+        if method is self.single and self.service.has_parts:
             values = self.single_reply_values(result)
         else:
             values = self.batch_reply_values(result)
         return self.classes[method.reply](**values)
 
     def single_reply_values(self, result):
-        item = self.item_values(result.parts[0]) if self.service.has_parts else {}
-        if self.service.beside != "total":
-            return item
-        return {"total_tokens": result.total} | ({"item": item} if item else {})
+        item = self.item_values(result.parts[0])
+        if self.service.beside == "total":
+            return {"item": item, "total_tokens": result.total}
+        return item
 
     def batch_reply_values(self, result):
         service = self.service
