@@ -86,7 +86,7 @@ impl Keys<'_> {
         let methods = methods.map(|(path, window, queue)| {
             format!(
                 "  - {{selector: {}, call: echo.Echo/Many, batched_field: items,
-     reply: {{subresponse_field: items, {reply}}},
+     reply: {{subresponse_field: items, match: position, {reply}}},
      window: {{{window}}}, queue: {{{queue}}}, {method}}}\n",
                 &path[1..]
             )
