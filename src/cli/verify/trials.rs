@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ferry_layers::wire::{
     KeyUse, Piece, Scan,
     frame::STATUS_NAMES,
-    rules::{Audit, Divided, Doubt, Findings as ReplyFindings, Matching},
+    rules::{Audit, Divided, Doubt, Findings as ReplyFindings, Matching, Trust},
 };
 use ferry_policy::{Method, compare::differing_fields};
 use ferry_proxy::upstream::RemoteClient;
@@ -116,7 +116,13 @@ impl Trials<'_> {
             Err(status) => return Some(status),
         };
         match (
-            plan.examine(&reply, &pieces, true, &mut findings),
+            plan.examine(
+                &reply,
+                &pieces,
+                true,
+                Trust::by_names(plan.rules()),
+                &mut findings,
+            ),
             findings.doubt,
         ) {
             (Ok(Divided::Rejected(error)), _) => {

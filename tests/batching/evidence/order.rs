@@ -68,3 +68,70 @@ async fn a_caller_of_the_list_keeps_its_empty_part() {
     let asked = [json!({"ids": ["k0", "k1"]}), json!({"ids": ["k2"]})];
     assert_eq!(server.same(&ferry, "GetAll", &asked).await.len(), 1);
 }
+
+/// Makes each lone call a test.
+const TESTED: [&str; 3] = [
+    CREATE,
+    "reply: {subresponse_field: records}",
+    "lone_call: batched",
+];
+
+async fn canonical_and_reversed() -> Server {
+    let canonical = |id: &str, is_batch| echo(&id.replace("alias", "user"), is_batch);
+    Server::of_each(canonical, <[Value]>::reverse).await
+}
+
+#[tokio::test]
+async fn early_aliases_swap_no_replies() {
+    let server = canonical_and_reversed().await;
+    let ferry = server.behind(&TESTED).await;
+    for key in keys("alias", 32) {
+        server.same(&ferry, "Create", &[key]).await;
+    }
+    let answers = server.ask(ferry.address, "Create", &keys("k", 6)).await;
+    assert_eq!(answers, vec![Err(Code::Internal); 6]);
+    ferry.until_said("match: position").await;
+    for key in keys("k", 32) {
+        server.same(&ferry, "Create", &[key]).await;
+    }
+    assert_eq!(server.same(&ferry, "Create", &keys("k", 6)).await.len(), 1);
+}
+
+#[tokio::test]
+async fn one_alias_fails_no_later_write() {
+    let server = canonical_and_reversed().await;
+    let ferry = server.behind(&TESTED).await;
+    for key in [keys("alias", 1), keys("k", 2)].concat() {
+        server.same(&ferry, "Create", &[key]).await;
+    }
+    assert_eq!(server.same(&ferry, "Create", &keys("k", 6)).await.len(), 1);
+}
+
+#[tokio::test]
+async fn partners_never_get_each_others_results() {
+    let partner = |id: &str, _| {
+        let other = if id == "k0" { "k1" } else { "k0" };
+        Ok(json!({"id": other, "body": format!("for {id}")}))
+    };
+    let server = Server::of_each(partner, |_| {}).await;
+    let ferry = server.behind(&TESTED).await;
+    let direct = server.ask(server.address, "Create", &keys("k", 2)).await;
+    for _ in 0..4 {
+        let answers = server.ask(ferry.address, "Create", &keys("k", 2)).await;
+        assert!(
+            answers == direct || answers == vec![Err(Code::Internal); 2],
+            "{answers:?}"
+        );
+    }
+    assert!(has_merged(&server.take_seen()));
+}
+
+#[tokio::test]
+async fn a_resent_read_tests_the_key() {
+    let server = Server::of_each(echo, <[Value]>::reverse).await;
+    let ferry = server
+        .behind(&[GET, "reply: {subresponse_field: records}"])
+        .await;
+    assert_eq!(server.same(&ferry, "Get", &keys("k", 4)).await.len(), 5);
+    assert_eq!(server.same(&ferry, "Get", &keys("k", 4)).await.len(), 1);
+}

@@ -23,6 +23,7 @@ const PURE: &[&str] = &[
     "crates/proxy/src/breaker/model.rs",
     "crates/proxy/src/breaker/presence.rs",
     "crates/proxy/src/breaker/proof.rs",
+    "crates/proxy/src/breaker/trials.rs",
     "crates/proxy/src/clients/cooldown.rs",
     "crates/proxy/src/clients/read_budget.rs",
     "crates/proxy/src/clients/stream_table.rs",

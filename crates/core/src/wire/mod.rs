@@ -83,7 +83,7 @@ pub mod rules {
     pub use super::{
         encoding::{IdShape, Path, Step, ValueType},
         plan::{LearnedSize, rules::*, table::*},
-        reply::{Divided, Doubt, Failure, Findings, Guess},
+        reply::{Divided, Doubt, Echoes, Failure, Fields, Findings, Guess, Trust},
     };
 }
 

@@ -5,7 +5,7 @@ use std::{path::Path, sync::LazyLock};
 use bytes::{Bytes, BytesMut};
 use ferry_layers::wire::{
     Piece, Scan,
-    rules::{Divided, Failure},
+    rules::{Divided, Failure, Findings, Trust},
 };
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
@@ -36,6 +36,7 @@ pub(crate) enum Answer {
 /// One method of a policy.
 pub(crate) struct Batched {
     pub(super) method: Method,
+    pub(super) trust: Trust,
     own: MethodDescriptor,
     target: MethodDescriptor,
 }
@@ -64,6 +65,7 @@ impl Batched {
         Self {
             own: described(&method.path),
             target: described(&method.target),
+            trust: Trust::by_names(method.plan.rules()),
             method,
         }
     }
@@ -140,7 +142,8 @@ impl Batched {
             Err(Failure::Unmatched(_)) => Answer::Unmatched,
             Err(Failure::Alone) => Answer::Alone,
         };
-        match plan.divide(&reply.freeze(), batch, true) {
+        let findings = &mut Findings::default();
+        match plan.examine(&reply.freeze(), batch, true, self.trust, findings) {
             Ok(Divided::Each(parts)) => parts.into_iter().map(answer).collect(),
             Ok(Divided::Same(reply)) => vec![decoded(reply); batch.len()],
             Ok(Divided::Rejected(_)) => vec![Answer::Bisected; batch.len()],

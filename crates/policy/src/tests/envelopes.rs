@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use ferry_layers::wire::{
     records,
-    rules::{Doubt, Findings},
+    rules::{Doubt, Findings, Trust},
 };
 
 use super::{
@@ -196,7 +196,7 @@ fn an_unknown_outer_field_raises_doubt() {
     let mut findings = Findings::default();
     twin.method
         .plan
-        .examine(&reply, &[&piece], true, &mut findings)
+        .examine(&reply, &[&piece], true, Trust::default(), &mut findings)
         .unwrap();
     assert_eq!(findings.doubt, Some(Doubt::UnknownField(9)));
 }

@@ -10,6 +10,7 @@ mod one;
 mod permitted;
 mod presence;
 mod proof;
+mod trials;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -64,10 +65,8 @@ pub(crate) struct Subject {
     /// The type of its reply, if it is audited.
     pub(crate) audited: Option<MessageDescriptor>,
     guess: Option<Guess>,
-    /// The policy asks for batches from the first call on, and positions say whose part is whose.
-    is_eager: bool,
-    /// It writes through another method than its callers' own, which one call tries first.
-    tries_first: bool,
+    /// The policy asks for batches from the first call on.
+    is_fixed: bool,
     /// What else the evidence depends on.
     target: String,
     on_error: OnError,
@@ -78,11 +77,7 @@ pub(crate) struct Subject {
 impl Subject {
     fn of(policy: &Policy, method: &MethodState, metrics: &BreakerMetrics) -> Self {
         let is_observed = method.mode == Mode::Observe;
-        let rules = method.plan.rules();
-        // A write that returns its records has their own keys, so a fixed linger needs no test.
-        let is_trusted =
-            method.window.close == Close::Fixed && rules.returns_entries && !rules.read;
-        let guess = if is_observed || is_trusted {
+        let guess = if is_observed {
             None
         } else {
             method.plan.guess()
@@ -94,8 +89,7 @@ impl Subject {
             plan: Arc::clone(&method.plan),
             audited: method.audited.clone(),
             guess,
-            is_eager: is_fixed && guess == Some(Guess::Clues),
-            tries_first: rules.own_path.is_some() && !rules.read && !is_fixed && !is_observed,
+            is_fixed,
             target: method.target.clone(),
             on_error: method.on_error.clone(),
             is_observed,
@@ -103,9 +97,10 @@ impl Subject {
         }
     }
 
-    /// Whether it merges after one test. A write that turns out to be reordered cannot be resent.
-    fn is_eager_write(&self) -> bool {
-        self.is_eager && !self.plan.rules().read
+    /// Whether it writes through another method than its callers' own, which one call tries first.
+    fn tries_first(&self) -> bool {
+        let rules = self.plan.rules();
+        rules.own_path.is_some() && !rules.read && !self.is_fixed && !self.is_observed
     }
 
     /// Whether the policy says that an entry may cause UNIMPLEMENTED.
@@ -119,7 +114,8 @@ impl Subject {
             && audited[0] == audited[1]
             && self.guess == other.guess
             && (&self.target, &self.on_error) == (&other.target, &other.on_error)
-            && (self.is_eager, self.is_observed) == (other.is_eager, other.is_observed)
+            && self.is_observed == other.is_observed
+            && (self.is_fixed == other.is_fixed || self.guess != Some(Guess::Clues))
     }
 
     pub(crate) fn audits(&self, result: &str) -> IntCounter {

@@ -13,7 +13,7 @@ use ferry_layers::{
     lock::lock,
     wire::{
         Piece, key_hash,
-        rules::{Doubt, Guess, Matching},
+        rules::{Doubt, Fields, Guess, Matching, Trust},
     },
 };
 use ferry_policy::kserve;
@@ -27,6 +27,7 @@ use super::{
     permitted::Permitted,
     presence::Presence,
     proof::Proof,
+    trials::{Trials, Urgency},
 };
 
 /// One call in so many is audited.
@@ -37,8 +38,6 @@ const FEW_IN_DOUBT: usize = 4;
 /// finding holds for the second time.
 const BACKLOGGED_AFTER: Duration = Duration::from_millis(250);
 const BACKLOGGED_FOR: Duration = Duration::from_secs(1);
-/// The number of tests without a clue after which fixed batching merges writes anyway.
-const CLUELESS_TESTS: u32 = 3;
 /// The same finding is logged again after this time, and at most so many others within it.
 const LOG_AGAIN: Duration = Duration::from_secs(60);
 const MAX_LOGGED: usize = 8;
@@ -74,12 +73,10 @@ pub(crate) enum Company {
 struct State {
     ledger: Ledger,
     presence: Presence,
-    /// `None` if there is nothing to prove.
+    /// `None` if no key is guessed.
+    trials: Option<Trials>,
+    /// Whether a model's rows can be split; `None` for other methods.
     proof: Option<Proof>,
-    /// A shared reply has contradicted the guess, so nothing merges before it is proved.
-    is_contested: bool,
-    /// The tests so far are enough for writes under fixed batching.
-    has_enough_tests: bool,
     model: Option<Model>,
     backlogged_until: Option<Instant>,
     /// Whether single calls confirm the NOT_FOUND of parts.
@@ -90,7 +87,9 @@ struct State {
 impl State {
     fn is_proven(&self) -> bool {
         let has_config = self.model.as_ref().is_none_or(|it| it.max_rows.is_some());
-        self.proof.as_ref().is_none_or(Proof::holds) && has_config
+        self.trials.as_ref().is_none_or(Trials::is_settled)
+            && self.proof.as_ref().is_none_or(Proof::holds)
+            && has_config
     }
 
     fn is_backlogged(&self, now: Instant) -> bool {
@@ -104,17 +103,28 @@ impl State {
     /// Whether calls may share batches before the guess is proved. Each reply then checks a guessed
     /// key. Rows have no such check.
     fn may_merge_unproven(&self, now: Instant, subject: &Subject) -> bool {
-        if self.model.is_some() || self.is_contested {
-            false
-        } else if subject.is_eager && (self.has_enough_tests || !subject.is_eager_write()) {
-            true
+        let urgency = if self.is_backlogged(now) {
+            Urgency::Backlog
+        } else if subject.is_fixed {
+            Urgency::FixedBatching
         } else {
-            self.has_agreed() && self.is_backlogged(now)
-        }
+            Urgency::None
+        };
+        self.trials
+            .as_ref()
+            .is_some_and(|it| it.allow_early(urgency))
     }
 
-    fn objection(&self) -> Option<&Evidence> {
-        self.proof.as_ref()?.objection.as_ref()
+    fn is_disputed(&self) -> bool {
+        self.trials.as_ref().is_some_and(Trials::is_disputed)
+    }
+
+    fn objection(&self) -> Option<Evidence> {
+        if self.trials.as_ref().is_some_and(Trials::is_refuted) {
+            let what = "the reply to a single call does not repeat its key";
+            return Some(Evidence::new(Trigger::Guess, what).see("reply.match"));
+        }
+        self.proof.as_ref()?.objection.clone()
     }
 }
 
@@ -138,13 +148,19 @@ pub(crate) struct Breaker {
 impl Breaker {
     pub(super) fn new(subject: Arc<Subject>, model: Option<String>) -> Self {
         let mut state = State::default();
-        if subject.tries_first {
+        if subject.tries_first() {
             state.presence = Presence::untried();
         }
-        if let Some(guess) = subject.guess {
-            subject.plan.test_guess();
-            state.proof = Some(Proof::default());
-            state.model = (guess == Guess::Rows).then(Model::default);
+        match subject.guess {
+            Some(Guess::Rows) => {
+                state.proof = Some(Proof::default());
+                state.model = Some(Model::default());
+            }
+            Some(guess) => {
+                let (fields, is_read) = (subject.plan.guessed_fields(), subject.plan.rules().read);
+                state.trials = Some(Trials::new(fields, is_read, guess == Guess::Key));
+            }
+            None => {}
         }
         Self {
             subject,
@@ -219,11 +235,12 @@ impl Breaker {
             let is_probe = state.ledger.wants_probe(scope);
             let is_unchanged = state.ledger.on_lone(scope);
             let has_lone_path = self.subject.plan.rules().lone_path.is_some();
+            let needs_no_test = self.subject.is_fixed || self.subject.plan.rules().read;
             // Clues need their proof only for calls that could merge, or once parts seem reordered.
             let keeps_lone_path = self.subject.guess == Some(Guess::Clues)
                 && (company == Company::None
-                    || self.subject.is_eager && state.may_merge_unproven(now, &self.subject))
-                && !state.is_contested
+                    || needs_no_test && state.may_merge_unproven(now, &self.subject))
+                && !state.is_disputed()
                 && has_lone_path;
             let is_test = !state.is_proven() && !keeps_lone_path;
             // Calls that nothing keeps waiting need no batch method, so they take no risk with it.
@@ -460,55 +477,72 @@ impl Breaker {
         self.with(|state, _| state.ledger.forget_conflict(call));
     }
 
+    /// What single calls have shown of the guessed keys.
+    pub(crate) fn trust(&self) -> Trust {
+        if self.subject.guess.is_none() {
+            return Trust::by_names(self.subject.plan.rules());
+        }
+        let state = lock(&self.state);
+        state.trials.as_ref().map(Trials::trust).unwrap_or_default()
+    }
+
     /// Tests the guess against the `reply` to one call of this `scope` with this `piece`.
     pub(crate) fn test(&self, scope: Scope, piece: &Piece, reply: &[u8]) {
-        let plan = &self.subject.plan;
-        let agrees = match self.subject.guess {
-            Some(Guess::Rows) => Some(true),
-            _ => plan.echoes_keys(reply, piece),
+        let echoes = match self.subject.guess {
+            Some(Guess::Clues | Guess::Key) => self.subject.plan.echoes(reply, piece),
+            Some(Guess::Rows) | None => None,
         };
-        if let Some(agrees) = agrees {
-            self.book_test(scope, agrees);
-        }
-    }
-
-    /// The same for the `reply` of the caller's own method. Fixed batching then merges its first burst
-    /// of writes, which would otherwise all leave as tests.
-    pub(crate) fn test_own(&self, scope: impl FnOnce() -> Scope, piece: &Piece, reply: &[u8]) {
-        if self.subject.is_eager_write()
-            && !self.is_clear()
-            && !lock(&self.state).has_enough_tests
-            && self.subject.plan.learn_own_reply(reply, piece)
-        {
-            self.book_test(scope(), true);
-        }
-    }
-
-    fn book_test(&self, scope: Scope, agrees: bool) {
-        let plan = &self.subject.plan;
         self.with(|state, now| {
-            let Some(proof) = state.proof.as_mut().filter(|proof| !proof.holds()) else {
+            if let (Some(trials), Some(echoes)) = (&mut state.trials, &echoes) {
+                trials.on_test(echoes);
+                if trials.is_refuted() {
+                    return self.log(state, now);
+                }
+            } else if let Some(proof) = state.proof.as_mut().filter(|proof| !proof.holds()) {
+                proof.agree();
+            } else {
                 return;
-            };
-            if !agrees {
-                let what = "the reply to a single call does not repeat its key";
-                proof.restart();
-                proof.objection = Some(Evidence::new(Trigger::Guess, what).see("reply.match"));
-                return self.log(state, now);
-            }
-            proof.agree();
-            if proof.holds() {
-                plan.prove_guess();
-            } else if self.subject.is_eager_write() {
-                plan.trust_ids();
-                state.has_enough_tests = !plan.has_only_weak_echoes()
-                    && (plan.has_tested_clue() || proof.streak() >= CLUELESS_TESTS);
-            } else if state.model.is_none() && !state.is_contested {
-                // One caller's odd key stops nobody else for long.
-                proof.objection = None;
             }
             state.ledger.book(now, scope, &Verdict::Agreed);
         });
+    }
+
+    /// The same for the `reply` of the caller's own method. So a resent read settles its dispute, and fixed
+    /// batching merges its first burst of writes.
+    pub(crate) fn test_own(&self, piece: &Piece, reply: &[u8]) {
+        let plan = &self.subject.plan;
+        let counts = match self.subject.guess {
+            Some(Guess::Clues) => plan.rules().read || self.subject.is_fixed,
+            // Only the batch method shows whether its parts have an inferred key.
+            Some(Guess::Key | Guess::Rows) | None => false,
+        };
+        if counts
+            && !self.is_clear()
+            && let Some(echoes) = plan.own_echoes(reply, piece)
+        {
+            self.with(|state, _| {
+                state
+                    .trials
+                    .iter_mut()
+                    .for_each(|it| it.on_own_reply(&echoes))
+            });
+        }
+    }
+
+    /// A shared reply seemed reordered by these `fields`. Returns whether the tests were complete, so that
+    /// more of them may not help.
+    fn dispute(&self, fields: Fields, evidence: &Evidence) -> bool {
+        self.with(|state, now| {
+            let Some(trials) = state.trials.as_mut().filter(|_| !fields.is_empty()) else {
+                return true;
+            };
+            let was_complete = trials.is_complete();
+            trials.on_dispute(fields);
+            if !self.subject.plan.rules().read {
+                self.log_news(state, now, |_, shows| Some(evidence.describe(shows)));
+            }
+            was_complete
+        })
     }
 
     /// Whether the `reply` of a model to so many `rows` like those of `piece` may be split.
@@ -542,12 +576,8 @@ impl Breaker {
     pub(crate) fn on_doubt(&self, scope: Scope, doubt: &Doubt, concerned: usize, calls: usize) {
         let evidence = Evidence::new(Trigger::Doubt, doubt.to_string()).see(doubt.key());
         let is_read = self.subject.plan.rules().read;
-        let contests = |state: &mut State, _| {
-            state.is_contested |= !state.is_proven();
-            !state.is_proven()
-        };
         match doubt {
-            Doubt::Reordered if self.with(contests) => {}
+            Doubt::Reordered(fields) if !self.dispute(*fields, &evidence) => {}
             // A write cannot be resent, so its callers have had replies without that field.
             Doubt::UnknownField(_) if !is_read => self.condemn(scope, evidence),
             _ if is_read && concerned * FEW_IN_DOUBT < calls => {}
@@ -684,10 +714,11 @@ impl Breaker {
             let evidence = objection.describe(may_see_data);
             format!("merging is suspended until single calls agree: {evidence}")
         } else {
-            let progress = state
-                .proof
-                .as_ref()
-                .map_or_else(String::new, |proof| format!(", {} calls", proof.progress()));
+            let progress = match (&state.trials, &state.proof) {
+                (Some(trials), _) => format!(", {} calls", trials.progress()),
+                (None, Some(proof)) => format!(", {} calls", proof.progress()),
+                (None, None) => String::new(),
+            };
             format!(
                 "warming up{progress}: ferry sends these one by one, since it has yet to confirm \
                  how a reply splits among callers"

@@ -1,4 +1,4 @@
-//! How far single calls have proved what ferry only guesses. PURE.
+//! How far single calls have proved a guess that one disagreement refutes. PURE.
 
 use super::evidence::Evidence;
 
@@ -40,10 +40,6 @@ impl Proof {
         self.streak > 0
     }
 
-    pub(super) const fn streak(&self) -> u32 {
-        self.streak
-    }
-
     pub(super) fn agree(&mut self) {
         self.streak = self.streak.saturating_add(1);
         if self.holds() {
@@ -51,14 +47,9 @@ impl Proof {
         }
     }
 
-    /// The count begins anew.
-    pub(super) const fn restart(&mut self) {
-        self.streak = 0;
-    }
-
     /// A guess that is only sometimes wrong may pass by chance, so each time it needs more.
     pub(super) fn refute(&mut self) {
-        self.restart();
+        self.streak = 0;
         self.needed = (2 * self.needed).min(MAX_REPLIES);
     }
 }

@@ -8,7 +8,7 @@ use ferry_layers::{
     batch::{Batch, BatchError},
     wire::{
         Form, SplitError,
-        rules::{Bound, Divided, Doubt, Failure, Findings},
+        rules::{Bound, Divided, Doubt, Failure, Findings, Trust},
     },
 };
 use tonic::{Code, Status, metadata::MetadataMap};
@@ -229,9 +229,7 @@ impl Delivery<'_> {
             return true;
         };
         if self.sending.unchanged.is_some() {
-            if self.sending.passage == Passage::Usual {
-                breaker.test_own(|| first.scope(), &first.piece, reply);
-            }
+            breaker.test_own(&first.piece, reply);
             return true;
         }
         breaker.on_batch_success(self.sending.is_trial());
@@ -357,7 +355,11 @@ impl Delivery<'_> {
         }
         let pieces: Vec<_> = calls.iter().map(|call| &call.piece).collect();
         let mut findings = Findings::default();
-        let divided = plan.examine(reply, &pieces, ended.is_none(), &mut findings);
+        let trust = match self.breaker() {
+            Some(breaker) => breaker.trust(),
+            None => Trust::by_names(rules),
+        };
+        let divided = plan.examine(reply, &pieces, ended.is_none(), trust, &mut findings);
         if ended.is_none() {
             self.report(&divided, &mut findings.doubt);
         }

@@ -9,8 +9,6 @@ use crate::wire::encoding::ValueType;
 const HEADROOM: usize = 2;
 /// After a smaller reply the bound on entries grows by one part in this many, and by at least one.
 const GROWTH: u32 = 16;
-/// So many single calls without one echo show that a field is no key.
-const RESULTS: u32 = 16;
 
 /// What the upstream's replies have shown of a method.
 #[derive(Debug, Default)]
@@ -18,41 +16,10 @@ pub(crate) struct Learned {
     pub(crate) size: LearnedSize,
     /// Whether parts may come in another order than their entries.
     pub(crate) reorders: AtomicBool,
-    /// For each clue, for how many more replies it is ignored.
-    pub(crate) doubts: Vec<AtomicU32>,
-    /// Whether single calls test the plan's guess, whether enough of them have, and what they have
-    /// shown of each clue.
-    pub(crate) is_tested: AtomicBool,
-    pub(crate) is_proven: AtomicBool,
-    pub(crate) echoes: Vec<Echoes>,
-    /// Whether clues that identify are trusted before the proof.
-    pub(crate) trusts_ids: AtomicBool,
-    /// Whether a reply of the callers' own method has had another value in a clue.
-    pub(crate) has_own_change: AtomicBool,
-    /// Whether a single call has contradicted an inferred key.
-    pub(crate) is_contradicted: AtomicBool,
     /// For how many more replies an entry without a part may have been answered under another key.
     pub(crate) rewrites: AtomicU32,
     /// A bit for each unexplained field that a complete reply has had.
     pub(crate) in_complete: AtomicU64,
-}
-
-/// How many single calls found their key in their parts, and how many found another.
-#[derive(Debug, Default)]
-pub(crate) struct Echoes {
-    pub(crate) echoed: AtomicU32,
-    pub(crate) changed: AtomicU32,
-}
-
-impl Echoes {
-    pub(crate) fn is_key(&self) -> bool {
-        self.echoed.load(Relaxed) > 0 && self.changed.load(Relaxed) == 0
-    }
-
-    /// Whether the field holds a result, such as the id of another record.
-    pub(crate) fn is_result(&self) -> bool {
-        self.echoed.load(Relaxed) == 0 && self.changed.load(Relaxed) >= RESULTS
-    }
 }
 
 impl Learned {
@@ -65,15 +32,8 @@ impl Learned {
         let reorders = clues.iter().any(|clue| clue.identifies && is_message(clue));
         Self {
             reorders: reorders.into(),
-            doubts: clues.iter().map(|_| AtomicU32::default()).collect(),
-            echoes: clues.iter().map(|_| Echoes::default()).collect(),
             ..Self::default()
         }
-    }
-
-    /// Whether a guessed key may move parts out of their places.
-    pub(crate) fn trusts_guess(&self) -> bool {
-        !self.is_tested.load(Relaxed) || self.is_proven.load(Relaxed)
     }
 
     #[inline]

@@ -41,8 +41,6 @@ pub struct Rules {
     pub entries_holder: Option<Path>,
     /// The message of a reply that holds the list of parts, unless the reply itself does.
     pub parts_holder: Option<Path>,
-    /// A part is of the same type as its entry.
-    pub returns_entries: bool,
     /// The reply of the callers' own method is of the same type as a part.
     pub own_reply_is_part: bool,
     /// The fields that the descriptors know, where converting a reply would drop any others.

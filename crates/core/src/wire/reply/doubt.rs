@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::fit::Fields;
 use crate::wire::{
     encoding::{Path, ValueType, records},
     plan::Plan,
@@ -16,9 +17,12 @@ pub enum Doubt {
     /// It may have answered an entry under another key.
     #[error("a reply has a part that nobody asked for, beside an entry without one")]
     Unasked,
-    /// The field may be a result, and no key.
-    #[error("parts seem reordered, by a field that single calls have not shown to be their key")]
-    Reordered,
+    /// These fields may be results, and no keys.
+    #[error(
+        "parts seem reordered, by a field that single calls have not shown to be their key; if the \
+         server keeps the order of entries, set match: position"
+    )]
+    Reordered(Fields),
     /// The upstream may have paged, deferred or truncated its answer.
     #[error("a reply lacks parts, and its {0} may mean that there are more")]
     More(String),
@@ -40,7 +44,9 @@ impl Doubt {
             Self::UnknownField(_) => "descriptors",
             Self::More(_) => "window.max_entries",
             Self::Rows => "unbatchable_if",
-            Self::Repeated | Self::Unasked | Self::Reordered | Self::Unmatched(_) => "reply.match",
+            Self::Repeated | Self::Unasked | Self::Reordered(_) | Self::Unmatched(_) => {
+                "reply.match"
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! From one reply to each caller's answer: open, pair, split.
 
 mod doubt;
+mod fit;
 mod guess;
 mod opened;
 mod pairing;
@@ -11,4 +12,8 @@ mod status;
 mod summary;
 
 pub use split::{Divided, EntryStatus, Failure, Findings, Parts};
-pub use {doubt::Doubt, guess::Guess};
+pub use {
+    doubt::Doubt,
+    fit::{Fields, Trust},
+    guess::{Echoes, Guess},
+};

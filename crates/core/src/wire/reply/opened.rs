@@ -6,7 +6,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::{
     doubt::Doubt,
-    pairing::{Owned, by_clues, by_index, by_key, mark_spellings},
+    fit::{Fit, Trust, fit, fit_inferred},
+    pairing::{Owned, Paired, by_index, by_key, is_echoed, mark_spellings},
     split::{EntryStatus, Failure, unclear},
 };
 use crate::wire::{
@@ -14,7 +15,7 @@ use crate::wire::{
         Malformed, Record, Step, WireType, elements_of, put_len, put_record, put_tag, records,
         unpack,
     },
-    plan::{Matching, Plan, SplitError, SplitShape, StatusList},
+    plan::{Clue, Matching, Plan, SplitError, SplitShape, StatusList},
     request::{Entries, Piece},
 };
 
@@ -64,6 +65,7 @@ impl<'a> Opened<'a> {
         reply: Replies<'a>,
         pieces: &[&Piece],
         has_failed: bool,
+        trust: Trust,
         doubt: &mut Option<Doubt>,
     ) -> Result<Self, SplitError> {
         let malformed = |why| plan.no_reply(why);
@@ -87,15 +89,12 @@ impl<'a> Opened<'a> {
             Matching::Key(key) => {
                 let may_fail = !plan.rules.statuses.is_empty();
                 let mut owned = by_key(key, &all(), parts, may_fail, doubt).map_err(malformed)?;
-                let is_guessed = plan.rules.is_inferred && !plan.learned.trusts_guess();
-                let in_place = |(entry, owned): (usize, &Owned)| *owned == Owned::Part(entry);
-                let pairs_off = doubt.is_none()
-                    && parts.len() == sent
-                    && owned.iter().all(|owned| matches!(owned, Owned::Part(_)));
-                let may_reorder = !is_guessed || pairs_off && plan.may_reorder_unproven();
-                if !may_reorder && pieces.len() > 1 && !owned.iter().enumerate().all(in_place) {
-                    *doubt = Some(Doubt::Reordered);
-                    owned.fill(Owned::Unclear);
+                if plan.rules.is_inferred && pieces.len() > 1 {
+                    let paired = Paired {
+                        owned,
+                        doubt: doubt.take(),
+                    };
+                    owned = owned_by(fit_inferred(trust, paired), sent, doubt);
                 }
                 if plan.rules.read && !parts.is_empty() && owned.contains(&Owned::Nothing) {
                     mark_spellings(key, &all(), &mut owned);
@@ -115,7 +114,8 @@ impl<'a> Opened<'a> {
                         survivors.iter().map(|entry| all[*entry]).collect()
                     }
                 };
-                let owned = by_clues(clues, plan, answered, parts, doubt).map_err(malformed)?;
+                let owned =
+                    by_clues(clues, plan, trust, answered, parts, doubt).map_err(malformed)?;
                 match (survivors, owned) {
                     (None, None) if parts.len() != sent => {
                         return Err(SplitError::Count {
@@ -159,7 +159,7 @@ impl<'a> Opened<'a> {
             && plan.wrap().is_some()
             && opened.parts.iter().any(|part| part.is_empty())
         {
-            opened.drop_placeholders(plan, &all());
+            opened.drop_placeholders(trust, &all());
         }
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
         opened.places =
@@ -168,14 +168,18 @@ impl<'a> Opened<'a> {
     }
 
     /// Counts a wholly empty part as missing, if it should have repeated a key of its entry.
-    fn drop_placeholders(&mut self, plan: &Plan, entries: &[&[u8]]) {
+    fn drop_placeholders(&mut self, trust: Trust, entries: &[&[u8]]) {
+        let is_repeated = |clue: &Clue| is_echoed(&clue.key, entries, &self.parts) == Some(true);
         let keys: Vec<_> = match self.matching {
             Matching::Index(_) => return,
             Matching::Key(key) => key.iter().collect(),
             Matching::Position(clues) => {
-                let all = clues.iter().zip(&plan.learned.echoes);
-                let keys = all.filter(|(clue, echoes)| clue.identifies || echoes.is_key());
-                keys.map(|(clue, _)| &clue.key).collect()
+                let all = clues.iter().enumerate();
+                let keys = all.filter(|(place, clue)| {
+                    !trust.results.has(*place)
+                        && (clue.identifies || trust.keys.has(*place) || is_repeated(clue))
+                });
+                keys.map(|(_, clue)| &clue.key).collect()
             }
         };
         let has_key = |entry: &[u8]| {
@@ -404,6 +408,58 @@ impl<'a> Opened<'a> {
             }
             statuses.write(own.clone().map(|entry| self.sent(entry)), &mut kept);
             *reply = holder.replace(reply, Some(&kept)).into();
+        }
+    }
+}
+
+/// The parts of each entry, if the `clues` say more than the positions do. `entries` is called
+/// only if a part has a clue.
+fn by_clues<'a>(
+    clues: &[Clue],
+    plan: &Plan,
+    trust: Trust,
+    entries: impl FnOnce() -> Vec<&'a [u8]>,
+    parts: &[&[u8]],
+    doubt: &mut Option<Doubt>,
+) -> Result<Option<Vec<Owned>>, Malformed> {
+    if parts.is_empty() && clues.iter().any(|clue| clue.identifies) {
+        return Ok(Some(vec![Owned::Nothing; entries().len()]));
+    }
+    if !has_clue(clues, parts)? {
+        return Ok(None);
+    }
+    let entries = entries();
+    let fit = fit(clues, trust, plan.learned.reorders(), &entries, parts)?;
+    match fit {
+        Fit::InPlace => return Ok(None),
+        Fit::ByKey(_) => plan.learned.reorders.store(true, Relaxed),
+        Fit::Unclear(_) => {}
+    }
+    Ok(Some(owned_by(fit, entries.len(), doubt)))
+}
+
+fn has_clue(clues: &[Clue], parts: &[&[u8]]) -> Result<bool, Malformed> {
+    for part in parts {
+        for clue in clues {
+            if clue.key.part.find(part)?.is_some() {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// The parts of so many `entries` under this `fit`.
+fn owned_by(fit: Fit, entries: usize, doubt: &mut Option<Doubt>) -> Vec<Owned> {
+    match fit {
+        Fit::InPlace => (0..entries).map(Owned::Part).collect(),
+        Fit::ByKey(paired) => {
+            *doubt = paired.doubt;
+            paired.owned
+        }
+        Fit::Unclear(fields) => {
+            *doubt = Some(Doubt::Reordered(fields));
+            vec![Owned::Unclear; entries]
         }
     }
 }

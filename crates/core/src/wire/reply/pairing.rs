@@ -1,25 +1,18 @@
 //! Decides which part of a reply belongs to which entry.
 //!
-//! A policy that matches by key or index says how. Without that, parts go by position, and the
-//! fields that entries and parts have in common are clues: a part that repeats the key of another
-//! entry shows that the upstream reorders, and then the keys decide. Whatever they leave open is
-//! [`Owned::Unclear`], never a guess.
+//! A policy that matches by key or index says how, and `fit.rs` says when a guessed key may.
+//! Whatever the keys leave open is [`Owned::Unclear`], never a guess.
 
 use std::{
     borrow::Cow,
     collections::{HashMap, HashSet},
-    sync::atomic::{AtomicU32, Ordering::Relaxed},
 };
 
 use super::doubt::Doubt;
 use crate::wire::{
     encoding::{Malformed, Path, ValueType, composite},
-    plan::{Clue, KeyPair, Plan},
+    plan::KeyPair,
 };
-
-/// A field that held a result, and not its entry's value, counts as a clue again after this many
-/// replies that only repeat it. Results such as a previous value can look like a reordering.
-const DOUBTED_REPLIES: u32 = 64;
 
 /// Which parts an entry has.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +75,6 @@ pub(super) fn by_key(
                 entries: of(|pair| &pair.entry, entries)?,
                 parts: of(|pair| &pair.part, parts)?,
                 value: &ValueType::Bytes,
-                is_key: true,
             }
         }
     };
@@ -112,78 +104,21 @@ pub(super) fn by_key(
     Ok(pairing.owned)
 }
 
-/// The parts of each entry, if the `clues` say more than the positions do. `entries` is called
-/// only if a part has a clue.
-pub(super) fn by_clues<'a>(
-    clues: &[Clue],
-    plan: &Plan,
-    entries: impl FnOnce() -> Vec<&'a [u8]>,
-    parts: &[&[u8]],
-    doubt: &mut Option<Doubt>,
-) -> Result<Option<Vec<Owned>>, Malformed> {
-    let learned = &plan.learned;
-    let mut has_clue = false;
-    for (part, clue) in parts.iter().flat_map(|p| clues.iter().map(move |c| (p, c))) {
-        has_clue = clue.key.part.find(part)?.is_some();
-        if has_clue {
-            break;
-        }
-    }
-    let is_subset = parts.is_empty() && clues.iter().any(|clue| clue.identifies);
-    if !has_clue && !is_subset {
-        return Ok(None);
-    }
-    let entries = entries();
-    let same_count = entries.len() == parts.len();
-    let (mut columns, mut is_proven) = (Vec::new(), false);
-    for ((clue, doubt), echoes) in clues.iter().zip(&learned.doubts).zip(&learned.echoes) {
-        if echoes.is_result() {
-            continue;
-        }
-        let mut column = Column::of(&clue.key, &entries, parts)?;
-        // A result, such as a previous value, may equal its entry's field in a few tests.
-        column.is_key = (clue.identifies || learned.trusts_guess())
-            && (echoes.is_key() || !learned.is_tested.load(Relaxed));
-        let is_number = matches!(column.value, ValueType::Number(_));
-        is_proven |= same_count
-            && (clue.identifies || !is_number)
-            && column.pairs().all(|(one, other)| one == other)
-            && column.is_distinct();
-        if clue.identifies || column.only_repeats(doubt) {
-            columns.push(column);
-        }
-    }
-    if is_proven {
-        return Ok(None);
-    }
-    if is_subset {
-        return Ok(Some(vec![Owned::Nothing; entries.len()]));
-    }
-    columns.retain(Column::has_one_match);
-    let moved: Vec<_> = columns.iter().filter(|c| c.has_moved_part()).collect();
-    // An upstream that reorders may also swap the parts of two entries with one key.
-    let has_ties = learned.reorders() && columns.iter().all(Column::has_ties);
-    if columns.is_empty() || same_count && moved.is_empty() && !has_ties {
-        return Ok(None);
-    }
-    if moved.iter().any(|column| column.has_assigned_number()) {
-        return Ok(Some(vec![Owned::Unclear; entries.len()]));
-    }
-    let is_trusted = learned.trusts_guess() || learned.trusts_ids.load(Relaxed);
-    columns.retain(|column| {
-        column.is_key && (is_trusted || plan.may_reorder_unproven() && column.pairs_off())
-    });
-    if columns.is_empty() {
-        *doubt = Some(Doubt::Reordered);
-        return Ok(Some(vec![Owned::Unclear; entries.len()]));
-    }
-    learned.reorders.store(true, Relaxed);
-    let mut pairing = Pairing::new(&entries, parts);
+/// The parts of each entry, and whether their keys fail to add up.
+pub(super) struct Paired {
+    pub(super) owned: Vec<Owned>,
+    pub(super) doubt: Option<Doubt>,
+}
+
+/// Pairs `entries` with `parts` by the first of `columns`, and what that leaves open by the others.
+pub(super) fn pair(columns: &[&Column<'_>], entries: &[&[u8]], parts: &[&[u8]]) -> Paired {
+    let mut pairing = Pairing::new(entries, parts);
     let all = |len| (0..len).collect();
-    let columns: Vec<_> = columns.iter().collect();
-    pairing.refine(all(entries.len()), all(parts.len()), &columns, false);
-    *doubt = pairing.doubt(&columns);
-    Ok(Some(pairing.owned))
+    pairing.refine(all(entries.len()), all(parts.len()), columns, false);
+    Paired {
+        doubt: pairing.doubt(columns),
+        owned: pairing.owned,
+    }
 }
 
 /// Whether all `parts` repeat this `key` of some of the `entries`; `None` if either side lacks it.
@@ -232,16 +167,18 @@ enum Likeness {
 }
 
 /// The values that one key has in all entries and in all parts.
-struct Column<'a> {
+pub(super) struct Column<'a> {
     entries: Vec<Key<'a>>,
     parts: Vec<Key<'a>>,
     value: &'a ValueType,
-    /// Whether it may reorder parts.
-    is_key: bool,
 }
 
 impl<'a> Column<'a> {
-    fn of(key: &'a KeyPair, entries: &[&'a [u8]], parts: &[&'a [u8]]) -> Result<Self, Malformed> {
+    pub(super) fn of(
+        key: &'a KeyPair,
+        entries: &[&'a [u8]],
+        parts: &[&'a [u8]],
+    ) -> Result<Self, Malformed> {
         // In a list of numbers, 0 is a key like any other, and no placeholder.
         let has_zero = key.part.steps.is_empty() && matches!(key.part.value, ValueType::Number(_));
         let of = |path: &Path, messages: &[&'a [u8]]| -> Result<_, _> {
@@ -261,7 +198,6 @@ impl<'a> Column<'a> {
             entries: of(&key.entry, entries)?,
             parts: of(&key.part, parts)?,
             value: &key.entry.value,
-            is_key: true,
         })
     }
 
@@ -309,7 +245,7 @@ impl<'a> Column<'a> {
         matches
     }
 
-    fn has_one_match(&self) -> bool {
+    pub(super) fn has_one_match(&self) -> bool {
         self.matches().iter().any(|(_, matched)| *matched)
     }
 
@@ -319,7 +255,7 @@ impl<'a> Column<'a> {
     }
 
     /// Whether the entries have distinct keys, and the parts have exactly those.
-    fn pairs_off(&self) -> bool {
+    pub(super) fn pairs_off(&self) -> bool {
         let count = self.entries.len();
         count == self.parts.len()
             && self.likenesses().iter().any(|&likeness| {
@@ -331,14 +267,42 @@ impl<'a> Column<'a> {
     }
 
     /// Whether two entries have the same key, other than the empty one.
-    fn has_ties(&self) -> bool {
+    pub(super) fn has_ties(&self) -> bool {
         let mut seen = HashSet::with_capacity(self.entries.len());
         (self.entries.iter()).any(|key| !key.is_empty() && !seen.insert(key))
     }
 
-    /// Whether this reply, like the last ones, has no value more often than the entries have it.
-    fn only_repeats(&self, doubt: &AtomicU32) -> bool {
-        let repeats = self.likenesses().iter().any(|&likeness| {
+    pub(super) const fn is_number(&self) -> bool {
+        matches!(self.value, ValueType::Number(_))
+    }
+
+    /// Whether the entries have distinct keys, and each part has that of the entry in its place.
+    pub(super) fn is_in_place(&self) -> bool {
+        self.entries == self.parts && self.is_distinct()
+    }
+
+    /// Whether some parts have each other's keys, directly or in a longer ring.
+    pub(super) fn has_cycle(&self) -> bool {
+        let count = self.entries.len().min(self.parts.len());
+        self.likenesses().iter().any(|&likeness| {
+            // From each entry's key to the key of the part in its place.
+            let steps = (0..count).map(|at| (self.entry(at, likeness), self.part(at, likeness)));
+            let mut steps: HashMap<_, _> = steps
+                .filter(|(from, to)| from != to && !from.is_empty())
+                .collect();
+            (0..count).any(|start| {
+                let (mut key, mut path) = (self.entry(start, likeness), HashSet::new());
+                while let Some(next) = steps.remove(&key) {
+                    path.insert(std::mem::replace(&mut key, next));
+                }
+                path.contains(&key)
+            })
+        })
+    }
+
+    /// Whether the parts have no value more often than the entries have it.
+    pub(super) fn only_repeats(&self) -> bool {
+        self.likenesses().iter().any(|&likeness| {
             let mut left: HashMap<_, usize> = HashMap::new();
             for entry in 0..self.entries.len() {
                 *left.entry(self.entry(entry, likeness)).or_default() += 1;
@@ -348,17 +312,11 @@ impl<'a> Column<'a> {
                 let count = left.get_mut(&self.part(part, likeness)).filter(|n| **n > 0);
                 count.map(|count| *count -= 1).is_some()
             })
-        });
-        let doubted = match repeats {
-            true => doubt.load(Relaxed).saturating_sub(1),
-            false => DOUBTED_REPLIES,
-        };
-        doubt.store(doubted, Relaxed);
-        doubted == 0
+        })
     }
 
     /// Whether a part has the key of an entry in another place.
-    fn has_moved_part(&self) -> bool {
+    pub(super) fn has_moved_part(&self) -> bool {
         // The keys of entries that do not find them in their own places.
         let wanted = self.pairs().filter(|(entry, part)| entry != part);
         let wanted: HashSet<_> = wanted.map(|(entry, _)| entry).collect();
@@ -375,7 +333,7 @@ impl<'a> Column<'a> {
 
     /// Whether the upstream has replaced a key by a number of its own. Such numbers may equal the
     /// keys of other entries by chance.
-    fn has_assigned_number(&self) -> bool {
+    pub(super) fn has_assigned_number(&self) -> bool {
         let is_number = |part: usize| match self.value {
             ValueType::Number(_) => true,
             _ => self.parts[part].iter().all(u8::is_ascii_digit),

@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{
     doubt::Doubt,
+    fit::Trust,
     opened::{Opened, Replies},
     pairing::Owned,
     summary::Failed,
@@ -120,10 +121,11 @@ impl Plan {
         pieces: &[&Piece],
         is_whole: bool,
     ) -> Result<Divided, SplitError> {
-        self.examine(reply, pieces, is_whole, &mut Findings::default())
+        let trust = Trust::by_names(&self.rules);
+        self.examine(reply, pieces, is_whole, trust, &mut Findings::default())
     }
 
-    /// The same, and notes its `findings`.
+    /// The same with this `trust` in guessed keys, and notes its `findings`.
     ///
     /// # Errors
     /// The same.
@@ -133,9 +135,10 @@ impl Plan {
         reply: &Bytes,
         pieces: &[&Piece],
         is_whole: bool,
+        trust: Trust,
         findings: &mut Findings,
     ) -> Result<Divided, SplitError> {
-        let divided = self.parts(reply, pieces, is_whole, findings)?;
+        let divided = self.parts(reply, pieces, is_whole, trust, findings)?;
         if !self.returns_call_id() {
             return Ok(divided);
         }
@@ -162,6 +165,7 @@ impl Plan {
         reply: &Bytes,
         pieces: &[&Piece],
         is_whole: bool,
+        trust: Trust,
         Findings { doubt, errors }: &mut Findings,
     ) -> Result<Divided, SplitError> {
         let failed = self.error_in(reply, pieces)?;
@@ -227,7 +231,7 @@ impl Plan {
             whole: reply,
             within: &within,
         };
-        let opened = Opened::of(self, shape, replies, pieces, failed.is_some(), doubt)?;
+        let opened = Opened::of(self, shape, replies, pieces, failed.is_some(), trust, doubt)?;
         let mut unknown = opened.others.iter().find_map(|it| {
             Doubt::of_fields(&within[it.start..it.end], self.rules.known.reply.as_ref())
         });

@@ -88,7 +88,6 @@ impl<'a> Sides<'a> {
                 Matching::Key(vec![self.map_key(&at, found)?])
             }
             None => {
-                rules.returns_entries = self.entry.is_like(&self.parts.part);
                 let clues = self.clues();
                 if !clues.iter().any(|clue| clue.identifies) {
                     rules.warnings.push(format!(

@@ -105,7 +105,7 @@ impl<S: Below> Recovering<S> {
         let own_code = match own.as_ref().map_err(Failure::of_part) {
             Ok(reply) if plan.is_direct(&[&call.piece]) => {
                 let mut findings = Findings::default();
-                _ = plan.examine(reply, &[&call.piece], true, &mut findings);
+                _ = plan.examine(reply, &[&call.piece], true, breaker.trust(), &mut findings);
                 findings.errors.first().map(|(_, code)| *code)
             }
             Ok(_) => None,
