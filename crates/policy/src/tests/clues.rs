@@ -1,6 +1,8 @@
 //! A policy that says nothing about order: positions are verified by the fields that entries and
 //! parts have in common, and a right reply never fails for them.
 
+use ferry_layers::wire::rules::{Fields, Trust};
+
 use crate::{
     describe::warnings,
     tests::batches::{Answer, Batched, policy},
@@ -12,6 +14,19 @@ fn put(more: &str) -> Batched {
     Batched::of(&format!(
         "{PUT}, reply: {{subresponse_field: records{more}}}"
     ))
+}
+
+/// Single calls have shown that all fields are `keys`, or that all hold results.
+fn tested(are_keys: bool) -> Batched {
+    let mut batched = put("");
+    let all = Fields::from_iter(0..batched.method.plan.guessed_fields().len());
+    batched.trust = Trust::default();
+    if are_keys {
+        batched.trust.keys = all;
+    } else {
+        batched.trust.results = all;
+    }
+    batched
 }
 
 /// Which of the `parts` of one reply each of `calls` gets; `None` for an error.
@@ -68,7 +83,7 @@ fn a_part_with_the_key_of_another_entry_goes_to_that_entry() {
         ),
     ] {
         assert_eq!(
-            parts_of(&put(""), &calls, &parts),
+            parts_of(&tested(true), &calls, &parts),
             [Some(1), Some(0)],
             "{calls:?}"
         );
@@ -95,14 +110,36 @@ fn what_the_keys_leave_open_is_an_error() {
 }
 
 #[test]
-fn a_common_field_that_has_held_a_result_is_no_key() {
-    let swaps = put("");
-    assert_eq!(
-        parts_of(&swaps, &["body: 'x'"], &["body: 'old'"]),
-        [Some(0)]
-    );
+fn a_result_is_in_doubt_only_where_it_permutes_the_entries() {
+    let in_place = [Some(0), Some(1), Some(2)];
+    for (field, asked, answered, expected) in [
+        ("body", "xyz", "yzx", [None; 3]),
+        ("body", "xyz", "yxw", in_place),
+        ("body", "xyy", "yxy", in_place),
+        ("name", "abc", "bca", [None; 3]),
+        ("name", "abc", "bad", [None; 3]),
+        ("name", "abc", "bcd", in_place),
+    ] {
+        let [calls, parts] = [asked, answered].map(|values| {
+            let texts = values.chars().zip(1..);
+            Vec::from_iter(texts.map(|(value, n)| match values == asked {
+                true => format!("{field}: '{value}'"),
+                false => format!("{field}: '{value}' id: {n}"),
+            }))
+        });
+        let [calls, parts] = [&calls, &parts].map(|all| Vec::from_iter(all.iter().map(|it| &**it)));
+        assert_eq!(
+            parts_of(&tested(false), &calls, &parts),
+            expected,
+            "{field} {answered}"
+        );
+    }
+}
+
+#[test]
+fn an_untested_field_that_is_no_id_moves_no_part() {
     let (calls, parts) = (["body: 'y'", "body: 'x'"], ["body: 'x'", "body: 'y'"]);
-    assert_eq!(parts_of(&swaps, &calls, &parts), [Some(0), Some(1)]);
+    assert_eq!(parts_of(&put(""), &calls, &parts), [None, None]);
 }
 
 #[test]
