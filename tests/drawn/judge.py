@@ -210,9 +210,15 @@ def has_merged(observation):
 
 
 def has_permuted_keys(fault):
-    """Whether, in a reply to the fault's calls, a part had the key of an entry at another place."""
+    """Whether, in a reply to the fault's calls, a part had the key of an entry at another place.
+
+    Parts that only follow an omitted one are still in order.
+    """
     for exchange in exchanges_with(fault.answers, fault.observation):
         keys = [(entry.group, entry.id) for entry in exchange.entries]
+        later = iter(keys)
+        if all((part.group, part.id) in later for part in exchange.parts or []):
+            continue
         for own, part in zip(keys, exchange.parts or [], strict=False):
             carried = (part.group, part.id)
             if carried != own and carried in keys:

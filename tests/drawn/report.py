@@ -89,6 +89,7 @@ MEASURES = {
     "safe, not merged": lambda row: row["safe"] and not row["merged"],
     "did not run": lambda row: row["error"] is not None,
 }
+MUST_NOT_RISE = ("wrong", "failed writes, others", "did not run")
 
 
 def print_new_seeds(rows):
@@ -99,11 +100,11 @@ def print_new_seeds(rows):
 
 
 def compare(old_path, new_path):
-    """Prints what got worse, and returns whether some policy has more wrong services."""
+    """Prints what got worse, and returns whether one of MUST_NOT_RISE did for some policy."""
     old, new = read_rows(old_path), read_rows(new_path)
     if old.keys() != new.keys():
         raise SystemExit("the runs differ in seeds, policies or limits: use the same flags")
-    is_more_wrong = False
+    has_risen = False
     for policy, group in by_policy(new.values()):
         print(f"{policy}: {len(group)} services")
         earlier = [old[row["seed"], policy, row["limit"]] for row in group]
@@ -114,6 +115,6 @@ def compare(old_path, new_path):
             line = f"  {name:30}{len(before):5} -> {len(after):<5}{'WORSE' if is_worse else '':6}"
             print(line.rstrip())
             print_new_seeds([row for row in group if row["seed"] in after - before])
-            if name == "wrong" and is_worse:
-                is_more_wrong = True
-    return is_more_wrong
+            if name in MUST_NOT_RISE and is_worse:
+                has_risen = True
+    return has_risen
