@@ -114,8 +114,12 @@ impl IdShape {
         id
     }
 
-    /// Whether `id` exceeds an integer type that holds the model.
+    /// Whether `id` is a number that exceeds an integer type which holds the model.
     fn overflows(&self, id: &[u8]) -> bool {
+        // The model may be the one id without a letter, and hardly any draw would have none.
+        if id.iter().any(u8::is_ascii_alphabetic) {
+            return false;
+        }
         parse::<i64>(&self.model).is_some() && parse::<i64>(id).is_none()
             || parse::<u64>(&self.model).is_some() && parse::<u64>(id).is_none()
     }
@@ -237,5 +241,17 @@ fn alphabet(runs: &[&[u8]]) -> Vec<u8> {
         seen.iter().chain(unseen).copied().collect()
     } else {
         seen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_among_tokens_gets_an_id() {
+        let ids = [&b"1234567890123456789"[..], b"k3zq8wmx7vtrb2hn5pd"];
+        let id = IdShape::of(&ids).id(1, None);
+        assert!(id.len() == 19 && !ids.contains(&&id[..]));
     }
 }
