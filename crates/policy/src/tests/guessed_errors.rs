@@ -80,6 +80,11 @@ fn a_text_beside_a_success_code_fails_nothing() {
 fn a_failing_code_or_a_lone_text_fails_every_call() {
     for (method, fields) in [
         ("Coded", "header {error_code: 5 error_message: 'OK'}"),
+        (
+            "Coded",
+            "header {error_message: 'commit failed: disk full'}",
+        ),
+        ("Coded", "header {error_message: 'rolled back'}"),
         ("Flat", "code: 500"),
         ("Flat", "status: 'NotFound'"),
         ("Flat", "status: 'TransferError'"),
@@ -117,7 +122,27 @@ fn a_summary_leaves_each_caller_its_result() {
     }
     let reply = format!("{BOTH} continue_on_error: true");
     assert_replies(&twin("Send", "Summed", ""), &reply, ["id: 'a'", "id: 'b'"]);
-    assert_replies(&twin("Send", "Flagged", ""), &results, ["id: 'a'", b]);
+}
+
+#[test]
+fn a_plain_flag_may_mean_a_rollback() {
+    assert_eq!(
+        answers(&twin("Send", "Flagged", ""), B_FAILED),
+        [UNKNOWN; 2]
+    );
+}
+
+#[test]
+fn a_summary_does_not_outweigh_statuses() {
+    let named = twin("Send", "Summed", "status_field: error");
+    for summary in SUMMARIES {
+        assert_replies(&named, &format!("{BOTH} {summary}"), ["id: 'a'", "id: 'b'"]);
+    }
+    let given = answers(&own("Summed"), &format!("{BOTH} error_count: 1"));
+    assert_eq!(
+        given[0],
+        own("Summed").reply("results {id: 'a'} error_count: 1")
+    );
 }
 
 #[test]
@@ -129,19 +154,13 @@ fn a_text_alone_accounts_for_a_summary() {
 
 #[test]
 fn an_unexplained_summary_is_no_success() {
-    let methods = [
-        twin("Send", "Summed", ""),
-        twin("Send", "Summed", "status_field: error"),
-        own("Summed"),
-    ];
-    for batched in &methods {
-        for summary in SUMMARIES {
-            let reply = format!("{BOTH} {summary}");
-            assert_eq!(answers(batched, &reply), [UNKNOWN; 2], "{summary}");
-        }
-        let reply = format!("{B_FAILED} error_count: 2");
-        assert_eq!(answers(batched, &reply), [UNKNOWN; 2]);
+    let batched = twin("Send", "Summed", "");
+    for summary in SUMMARIES {
+        let reply = format!("{BOTH} {summary}");
+        assert_eq!(answers(&batched, &reply), [UNKNOWN; 2], "{summary}");
     }
+    let reply = format!("{B_FAILED} error_count: 2");
+    assert_eq!(answers(&batched, &reply), [UNKNOWN; 2]);
     let reply = format!("{BOTH} has_errors: true");
     assert_eq!(answers(&twin("Store", "Bare", ""), &reply), [UNKNOWN; 2]);
     let read = batched("selector: guessed.Post/Summed, read: true", "");
@@ -181,11 +200,7 @@ fn each_caller_gets_the_summary_of_its_own_entries() {
             &format!("{b} {}", counts(1)),
         ],
     );
-    assert_replies(
-        &own("Flagged"),
-        B_FAILED,
-        [&format!("{a} success: true"), b],
-    );
+    assert_replies(&own("Flagged"), B_FAILED, [a, b]);
     assert_replies(&own("Flagged"), BOTH, [a, "results {id: 'b'}"]);
     let failure = |index| format!("failures {{index: {index} status {{code: 6}}}} error_count: 1");
     assert_replies(

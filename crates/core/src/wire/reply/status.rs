@@ -15,6 +15,21 @@ const FAILURE_STEMS: [&str; 8] = [
 ];
 /// Parts of words that contain such a stem by chance, as "transferred" and "notified" do.
 const HARMLESS_STEMS: [&str; 4] = ["ferr", "notif", "noted", "overrid"];
+/// Further words by which a text reports a failure.
+const TROUBLE_WORDS: [&str; 12] = [
+    "rolled",
+    "rollback",
+    "aborted",
+    "timeout",
+    "timed",
+    "unable",
+    "unavailable",
+    "exceeded",
+    "refused",
+    "full",
+    "deadlock",
+    "exception",
+];
 const SUCCESS_WORDS: [&str; 13] = [
     "ok",
     "okay",
@@ -80,14 +95,25 @@ fn says_success(text: &[u8]) -> bool {
     words.iter().any(is_success) && words.iter().all(is_known)
 }
 
+fn says_trouble(text: &[u8]) -> bool {
+    says_failure(text)
+        || words(text)
+            .iter()
+            .any(|word| TROUBLE_WORDS.contains(&&**word))
+}
+
 impl SuccessCode {
-    fn holds(&self, holder: &[u8]) -> Result<bool, Malformed> {
+    /// A code of 0 may just be unset, so it does not overrule a `text` that reports a failure.
+    fn overrules(&self, holder: &[u8], text: &[u8]) -> Result<bool, Malformed> {
         Ok(match self.at.value {
             ValueType::Text => self
                 .at
                 .find(holder)?
                 .is_some_and(|text| says_success(&text)),
-            _ => self.ok.contains(&self.at.number(holder)?),
+            _ => {
+                let code = self.at.number(holder)?;
+                self.ok.contains(&code) && (code != 0 || !says_trouble(text))
+            }
         })
     }
 }
@@ -100,9 +126,9 @@ impl StatusRule {
         paths.find_map(|path| Some(path.steps.first()?.number))
     }
 
-    fn is_overruled(&self, holder: &[u8]) -> Result<bool, Malformed> {
+    fn is_overruled(&self, holder: &[u8], text: &[u8]) -> Result<bool, Malformed> {
         for code in &self.overruled_by {
-            if !code.holds(holder)? {
+            if !code.overrules(holder, text)? {
                 return Ok(false);
             }
         }
@@ -131,7 +157,7 @@ impl StatusRule {
         let text = self.message.as_ref().map(|path| path.find(&status));
         let text = text.transpose()?.flatten().unwrap_or_default();
         let is_only_filled = failed.is_none() && self.fails == Fails::IfFilled;
-        if is_only_filled && says_success(&text) || self.is_overruled(holder)? {
+        if is_only_filled && says_success(&text) || self.is_overruled(holder, &text)? {
             return Ok(None);
         }
         let own = failed.unwrap_or(0);

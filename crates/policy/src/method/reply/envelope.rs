@@ -215,6 +215,10 @@ impl Envelope<'_> {
     }
 
     fn add_summary(&self, place: &Place, mut summary: Summary, rules: &mut Rules) {
+        // A status for each entry outweighs a guess, and a writer that gets the field can judge it.
+        let has_statuses = !rules.statuses.is_empty() || !rules.status_lists.is_empty();
+        let is_judged = self.gives(place) && !rules.read && self.holder.steps.is_empty();
+        summary.fails_calls &= !has_statuses && !is_judged;
         summary.error.is_copied = self.copies(place);
         summary.in_own_reply = self.in_own_reply(place);
         rules.summaries.push(summary);

@@ -26,6 +26,11 @@ const COUNT_WORDS: [&str; 12] = [
     "items",
 ];
 
+/// Words by which a flag is about some of the entries. A plain `success` or `failed` may mean a rollback.
+const SOME_WORDS: [&str; 10] = [
+    "has", "have", "had", "any", "some", "all", "partial", "contains", "errors", "failures",
+];
+
 fn is_count(place: &Place) -> bool {
     place.is_integer()
         && has_word(place.name(), &COUNT_WORDS)
@@ -40,16 +45,20 @@ pub(super) fn is_flag_or_count(place: &Place) -> bool {
     (place.kind == Kind::Bool || is_count(place)) && statuses::guess_error(place).is_some()
 }
 
+fn is_about_some(place: &Place) -> bool {
+    is_flag_or_count(place) && (is_count(place) || has_word(place.name(), &SOME_WORDS))
+}
+
 /// Whether the error at `place` may be about only some of the entries.
 pub(super) fn is_one(place: &Place) -> bool {
     match &place.kind {
         // The text beside a flag or a count describes the same failures.
         Kind::String => {
             has_word(place.name(), &["partial", "first", "last"])
-                || is_failure_name(place.name()) && place.siblings().iter().any(is_flag_or_count)
+                || is_failure_name(place.name()) && place.siblings().iter().any(is_about_some)
         }
         Kind::Message(_) => has_word(place.name(), &["partial", "summary"]),
-        _ => is_flag_or_count(place),
+        _ => is_about_some(place),
     }
 }
 
