@@ -130,5 +130,5 @@ async fn calls_that_both_methods_refuse_are_not_all_sent_twice() {
     for key in keys("k", 3) {
         requests.push(server.same(&ferry, "Create", &[key]).await.len());
     }
-    assert_eq!(requests, [2, 2, 1]);
+    assert_eq!(requests, [2, 1, 1]);
 }

@@ -141,7 +141,6 @@ pub(crate) struct Breaker {
     permitted: Permitted,
     lacks_own_method: AtomicBool,
     own_method_has_worked: AtomicBool,
-    both_have_refused: AtomicBool,
     calls_until_audit: AtomicI64,
 }
 
@@ -172,7 +171,6 @@ impl Breaker {
             permitted: Permitted::default(),
             lacks_own_method: false.into(),
             own_method_has_worked: false.into(),
-            both_have_refused: false.into(),
             calls_until_audit: 0.into(),
         }
     }
@@ -418,23 +416,23 @@ impl Breaker {
         }
     }
 
-    /// Both methods have answered one call with UNIMPLEMENTED, and may both have applied it. Once may be
-    /// about that call.
-    pub(crate) fn on_both_refused(&self, status: &Status) {
-        if self.both_have_refused.swap(true, Relaxed) {
-            self.on_absent(status);
-        }
+    /// The batch method has answered writes with UNIMPLEMENTED, as this `status`.
+    pub(crate) fn on_refusal(&self, status: &Status) {
+        let text = key_hash([status.message().as_bytes()]);
+        self.with(|state, now| state.presence.on_refusal(text, now));
     }
 
-    /// Whether the server has lately said that it lacks the batch method, or that has stopped working.
-    pub(crate) fn lacks_batch_method(&self, scope: Scope) -> bool {
+    /// Whether a call that got this `status` from its own method would fare no better with the batch method:
+    /// the server lacks that, or it has lately said the same. Both might then apply the call.
+    pub(crate) fn would_refuse_too(&self, scope: Scope, status: &Status) -> bool {
+        let text = key_hash([status.message().as_bytes()]);
         self.with(|state, now| {
             state.ledger.suspended(now, scope) == Some(Trigger::Unimplemented)
-                || self.has_worked() && state.presence.needs_trial(scope)
+                || state.presence.has_refused_with(text, now)
         })
     }
 
-    /// Whether it has said so of the callers' own method, and not since of the batch method.
+    /// Whether the server has said that it lacks the callers' own method, and not since the batch method.
     pub(crate) fn lacks_own_method(&self) -> bool {
         self.lacks_own_method.load(Relaxed)
     }

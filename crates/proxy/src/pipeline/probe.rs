@@ -92,6 +92,9 @@ pub(super) async fn examined(
     // If the caller's own method has refused it too, there is nothing to fall back on.
     let has_own = !breaker.lacks_own_method();
     let is_read = delivery.method.plan.rules().read;
+    if !is_read {
+        breaker.on_refusal(&status);
+    }
     let is_alone = delivery.batch.requests.len() == 1;
     let is_trial = is_alone && (delivery.sending.is_trial() || !breaker.has_worked());
     if has_served.unwrap_or_else(|| breaker.has_worked()) {

@@ -273,7 +273,7 @@ impl<S: Below> Recovering<S> {
             && call.breaker().is_some_and(|breaker| {
                 calls == 1
                     && breaker.may_lack_own_method()
-                    && !breaker.lacks_batch_method(call.scope())
+                    && !breaker.would_refuse_too(call.scope(), failure.status)
             });
         let attempts = Attempts {
             calls,
@@ -350,7 +350,6 @@ impl<S: Below> Recovering<S> {
         match &made.answer {
             Err(status) if status.code() == Code::Unimplemented => {
                 breaker.set_lacks_own_method(false);
-                breaker.on_both_refused(status);
                 None
             }
             _ => Some(made),
