@@ -127,6 +127,31 @@ async fn partners_never_get_each_others_results() {
 }
 
 #[tokio::test]
+async fn a_previous_value_that_varies_fails_no_write() {
+    let previous = |record: &Value| match record["id"].as_str() {
+        Some("changed") => json!({"body": if record["body"] == "on" { "off" } else { "on" }}),
+        _ => json!({"body": record["body"]}),
+    };
+    let server = Server::of_records(move |_, asked| {
+        Ok(match asked["records"].as_array() {
+            Some(all) => json!({"records": Vec::from_iter(all.iter().map(previous))}),
+            None => previous(asked),
+        })
+    })
+    .await;
+    let swap =
+        "selector: records.Records/Swap, call: records.Records/SwapAll, batched_field: records";
+    let ferry = server.behind(&[swap, TESTED[1], TESTED[2]]).await;
+    for id in ["changed", "same"].repeat(8) {
+        server
+            .same(&ferry, "Swap", &[json!({"id": id, "body": "on"})])
+            .await;
+    }
+    let both = ["on", "off"].map(|body| json!({"id": "changed", "body": body}));
+    assert_eq!(server.same(&ferry, "Swap", &both).await.len(), 1);
+}
+
+#[tokio::test]
 async fn a_resent_read_tests_the_key() {
     let server = Server::of_each(echo, <[Value]>::reverse).await;
     let ferry = server

@@ -493,7 +493,7 @@ impl Breaker {
         self.with(|state, now| {
             if let (Some(trials), Some(echoes)) = (&mut state.trials, &echoes) {
                 trials.on_test(echoes);
-                if trials.is_refuted() {
+                if trials.is_refuted() && echoes.contains(&Some(false)) {
                     return self.log(state, now);
                 }
             } else if let Some(proof) = state.proof.as_mut().filter(|proof| !proof.holds()) {

@@ -11,8 +11,10 @@ const TESTS: u32 = u32::BITS;
 const FEW_TESTS: u32 = 3;
 /// An id may differ once in this many echoes: those calls used aliases.
 const ECHOES_AN_ALIAS: u32 = 8;
-/// The echoes that make a key of a field that is no id, and the differences that make a result of an id.
+/// The echoes that make a key of a field that is no id, and the differences that make a result of any.
 const MANY: u32 = 16;
+/// A field that is no id, and differs this often, is a previous value rather than a key with aliases.
+const OFTEN: u32 = 8;
 
 /// The latest tests of one field, with a bit for each.
 #[derive(Debug)]
@@ -35,17 +37,21 @@ impl Trial {
         if self.identifies {
             echoes > differences && differences <= (echoes / ECHOES_AN_ALIAS).max(1)
         } else {
-            echoes >= MANY && differences <= 1
+            echoes >= MANY && differences == 0
         }
     }
 
     fn is_result(&self) -> bool {
-        let differences = self.differences.count_ones();
-        if self.identifies {
-            self.echoes == 0 && differences >= MANY
-        } else {
-            differences > 1
-        }
+        self.echoes == 0 && self.differences.count_ones() >= MANY
+    }
+
+    fn is_unrelated(&self) -> bool {
+        !self.identifies && self.echoes != 0 && self.differences.count_ones() >= OFTEN
+    }
+
+    /// Whether more tests may make a key of it, without which a reordered reply fails its callers.
+    fn is_promising(&self) -> bool {
+        self.echoes != 0 && !self.is_key() && !self.is_unrelated()
     }
 }
 
@@ -68,6 +74,8 @@ pub(super) struct Trials {
     is_inferred: bool,
     /// Tests since the start, or since the latest dispute.
     tests: u32,
+    /// Those of all tests that had a part.
+    answered: u32,
     /// The fields by which a shared reply seemed reordered, until tests have decided.
     disputed: Fields,
     /// The callers' own method has answered with another value, so its replies no longer count.
@@ -87,6 +95,7 @@ impl Trials {
             is_read,
             is_inferred,
             tests: 0,
+            answered: 0,
             disputed: Fields::default(),
             has_own_difference: false,
         }
@@ -97,9 +106,16 @@ impl Trials {
             let places = 0..self.fields.len();
             places.filter(|place| holds(&self.fields[*place])).collect()
         };
+        // A list of failures has no part for most tests, and nothing but its key to go by.
+        let is_unopposed = self.is_inferred && self.is_settled();
         Trust {
-            keys: those(Trial::is_key),
+            keys: if is_unopposed {
+                Fields::from_iter([0])
+            } else {
+                those(Trial::is_key)
+            },
             results: those(Trial::is_result),
+            unrelated: those(Trial::is_unrelated),
         }
     }
 
@@ -108,32 +124,42 @@ impl Trials {
         self.is_complete() && !self.is_refuted()
     }
 
-    pub(super) const fn is_complete(&self) -> bool {
-        self.tests >= TESTS
+    /// If no field is a key but one nearly is, as many tests again may outlast its aliases.
+    pub(super) fn is_complete(&self) -> bool {
+        let may_find_key = !self.has_key() && self.fields.iter().any(Trial::is_promising);
+        self.tests >= if may_find_key { 2 * TESTS } else { TESTS }
+    }
+
+    fn has_key(&self) -> bool {
+        self.fields.iter().any(Trial::is_key)
     }
 
     pub(super) const fn is_disputed(&self) -> bool {
         !self.disputed.is_empty()
     }
 
-    /// Whether parts do not repeat the inferred key.
+    /// Whether a part has lately not repeated the inferred key. Two such entries would fail their batch.
     pub(super) fn is_refuted(&self) -> bool {
-        let fails = |trial: &Trial| trial.differences != 0 && !trial.is_key();
-        self.is_inferred && self.fields.iter().any(fails)
+        self.is_inferred && self.fields.iter().any(|trial| trial.differences != 0)
     }
 
     /// Whether calls may merge although the trials are not settled. Each reply still checks the order.
     pub(super) fn allow_early(&self, urgency: Urgency) -> bool {
-        if self.is_disputed() || self.is_refuted() {
+        if self.is_disputed() {
             return false;
         }
-        if self.is_read || urgency == Urgency::None {
-            return self.is_read;
+        if self.is_refuted() {
+            return self.has_key() && (self.is_read || urgency == Urgency::Backlog);
         }
-        // More tests would make a key of it, without which a reordered reply fails its callers.
-        let is_promising = |trial: &Trial| trial.echoes != 0 && !trial.is_result();
-        let should_wait = urgency == Urgency::FixedBatching && self.fields.iter().any(is_promising);
-        self.fields.iter().any(Trial::is_key) || self.tests >= FEW_TESTS && !should_wait
+        match urgency {
+            _ if self.is_read => true,
+            Urgency::None => false,
+            _ if self.has_key() => true,
+            Urgency::Backlog => self.tests >= FEW_TESTS,
+            Urgency::FixedBatching => {
+                self.answered >= FEW_TESTS && !self.fields.iter().any(Trial::is_promising)
+            }
+        }
     }
 
     /// How far the tests have come, such as "3 of 32".
@@ -152,6 +178,7 @@ impl Trials {
             }
         }
         self.tests = self.tests.saturating_add(1);
+        self.answered = self.answered.saturating_add(u32::from(!echoes.is_empty()));
         let mut fields = self.fields.iter().enumerate();
         let is_decided = fields.any(|(place, it)| self.disputed.has(place) && it.is_key());
         if is_decided || self.is_complete() {
@@ -201,6 +228,7 @@ mod tests {
         match trials.trust() {
             trust if trust.keys.has(0) => "key",
             trust if trust.results.has(0) => "result",
+            trust if trust.unrelated.has(0) => "unrelated",
             _ => "undecided",
         }
     }
@@ -216,8 +244,9 @@ mod tests {
             (true, "de".repeat(16), "undecided"),
             (true, "d".repeat(32), "result"),
             (false, "eee".into(), "undecided"),
-            (false, format!("dee{echoes}"), "key"),
-            (false, format!("dde{echoes}"), "result"),
+            (false, format!("dee{echoes}"), "undecided"),
+            (false, format!("ddeee{echoes}"), "key"),
+            (false, "de".repeat(16), "unrelated"),
         ] {
             assert_eq!(
                 standing(&after(identifies, false, &tests)),
@@ -243,6 +272,19 @@ mod tests {
                 under_fixed_batching
             );
             assert_eq!(trials.allow_early(Urgency::Backlog), under_backlog);
+        }
+    }
+
+    #[test]
+    fn a_test_without_a_part_shows_no_order() {
+        for is_inferred in [false, true] {
+            let mut trials = after(true, is_inferred, "");
+            for _ in 0..TESTS {
+                assert!(!trials.allow_early(Urgency::FixedBatching));
+                trials.on_test(&Echoes::new());
+            }
+            assert!(trials.is_settled());
+            assert_eq!(trials.trust().keys.has(0), is_inferred);
         }
     }
 

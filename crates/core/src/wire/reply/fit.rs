@@ -33,13 +33,15 @@ impl FromIterator<usize> for Fields {
     }
 }
 
-/// What single calls have shown of the guessed fields. A field in neither set is undecided.
+/// What single calls have shown of the guessed fields. A field in none of the sets is undecided.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
     /// Parts repeat these, so they may reorder parts.
     pub keys: Fields,
-    /// These hold results, such as an assigned id or a previous value.
+    /// These have never been repeated, so they hold results, such as an assigned id.
     pub results: Fields,
+    /// These are no ids, and often repeated and often not, as a previous value is. They say nothing of the order.
+    pub unrelated: Fields,
 }
 
 impl Trust {
@@ -54,7 +56,7 @@ impl Trust {
         };
         Self {
             keys,
-            results: Fields::default(),
+            ..Self::default()
         }
     }
 }
@@ -112,7 +114,9 @@ pub(super) fn fit(
         if field.proves_positions() {
             return Ok(Fit::InPlace);
         }
-        if field.column.has_one_match() && (field.identifies || field.column.only_repeats()) {
+        let is_telling =
+            field.identifies || !trust.unrelated.has(place) && field.column.only_repeats();
+        if is_telling && field.column.has_one_match() {
             fields.push(field);
         }
     }

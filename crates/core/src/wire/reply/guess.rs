@@ -23,6 +23,7 @@ pub enum Guess {
 }
 
 /// For each guessed field, whether the parts of one call repeat it; `None` if either side lacks it.
+/// It is empty if the call has no part.
 pub type Echoes = Vec<Option<bool>>;
 
 #[doc(hidden)]
@@ -67,6 +68,9 @@ impl Plan {
         let is_keyed = matches!(self.rules.matching, Matching::Key(_));
         if is_keyed && parts.is_empty() && self.rules.missing == Some(Missing::Alone) {
             return None;
+        }
+        if parts.is_empty() {
+            return Some(Echoes::new());
         }
         Some(self.echoes_in(&parts, piece))
     }

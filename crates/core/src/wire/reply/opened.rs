@@ -176,8 +176,7 @@ impl<'a> Opened<'a> {
             Matching::Position(clues) => {
                 let all = clues.iter().enumerate();
                 let keys = all.filter(|(place, clue)| {
-                    !trust.results.has(*place)
-                        && (clue.identifies || trust.keys.has(*place) || is_repeated(clue))
+                    clue.identifies || trust.keys.has(*place) || is_repeated(clue)
                 });
                 keys.map(|(_, clue)| &clue.key).collect()
             }
