@@ -120,6 +120,7 @@ fn check(
         return found.add(at, format!("{}.read: {what}", file.path));
     }
     let plan = plan(&file, &method, &form, (descriptors, write), found)?;
+    let key_types = barrier::key_types(&file, &form);
     let is_split = plan.reply().split.is_some() || plan.rules().table.is_some();
     let method = Method {
         path: format!("/{}", selector.value),
@@ -138,10 +139,7 @@ fn check(
         max_message_bytes: file.bounds.max_message_bytes,
         max_reply_bytes: file.form.reply.max_bytes(is_split),
     };
-    Some((
-        method,
-        barrier::key_types(&form.whole().unwrap_or(form.entry), &file.entry_key),
-    ))
+    Some((method, key_types))
 }
 
 /// Resolves the names in `file` into the plan for `method`. `write` is the method's write to
@@ -166,9 +164,10 @@ fn plan(
         return found.add(*at, what);
     }
     form.has_fields(file, found)?;
+    let is_own_key = form.is_own_key(file);
     let keys = entry_fields(
         entry,
-        &file.entry_key,
+        if is_own_key { &[] } else { &file.entry_key },
         &format!("{}.entry_key", file.path),
         found,
     );
@@ -300,6 +299,15 @@ fn plan(
     rules.saves_offsets = file.selector.value == Write::SaveOffsetData.selector();
     rules.lone_path = (file.form.unwraps_lone).then(|| format!("/{}", file.selector.value));
     rules.own_path = (form.target != *method).then(|| format!("/{}", file.selector.value));
+    let entry_key = if !is_own_key {
+        let path = |steps: &Vec<_>| [around_entry.as_slice(), &fields::numbers(steps)].concat();
+        keys.iter().map(path).collect()
+    } else if wrap.is_some() {
+        // The scan sees a lifted value as the one field of a message around it.
+        vec![vec![form.batched.number()]]
+    } else {
+        vec![Vec::new()]
+    };
     let shape = Shape {
         messages: types.into_messages(),
         request: request_type,
@@ -307,10 +315,7 @@ fn plan(
         around: form.around.iter().map(FieldDescriptor::number).collect(),
         lift,
         wrap,
-        entry_key: keys
-            .iter()
-            .map(|steps| [around_entry.as_slice(), &fields::numbers(steps)].concat())
-            .collect(),
+        entry_key,
         keys: use_of_keys?,
         discriminators,
         alone_if,
@@ -331,7 +336,7 @@ fn key_use(file: &MethodFile, found: &mut Found) -> Option<KeyUse> {
     let At { value, at } = &file.form.keys;
     match value {
         KeyUse::Distinct if file.entry_key.is_empty() => {
-            let what = "next_batch: needs entry_key; name the fields that form an entry's key";
+            let what = "next_batch: needs entry_key; name the fields that form an entry's key, or write [.] for a string or a number";
             found.add(*at, format!("{}.on_duplicate_key: {what}", file.path))
         }
         KeyUse::Distinct => Some(KeyUse::Distinct),
@@ -380,6 +385,10 @@ fn entry_fields(
     let mut fields = Vec::with_capacity(names.len());
     for (i, name) in names.iter().enumerate() {
         let path = format!("{path}[{i}]");
+        if name.value == "." {
+            name.fault::<()>(path, "the entry is a message; name its fields", found);
+            continue;
+        }
         let Some(steps) = fields::path(entry, name, &path, found) else {
             continue;
         };

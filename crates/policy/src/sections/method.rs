@@ -116,7 +116,7 @@ pub(crate) static METHOD: Keys = Keys::new(&[
         .help("Fields, by dotted path from the request, that must be equal within a batch."),
     key("entry_key", Texts)
         .example("[id]")
-        .help("The entry's fields that form its key; a dotted path for one that lies deeper."),
+        .help("The entry's fields that form its key; a dotted path for one that lies deeper. A dot makes a string or a number its own key."),
     key("on_duplicate_key", OneOf(&names(&KEY_USES)))
         .default("keep")
         .example("next_batch")

@@ -22,6 +22,7 @@ mod services;
 mod shapes;
 mod spellings;
 mod tiers;
+mod value_keys;
 
 use std::path::Path;
 

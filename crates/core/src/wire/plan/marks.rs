@@ -43,6 +43,12 @@ impl Marked {
         let entry = builder.entry;
         let (mut key_parts, mut key_names) = (Vec::new(), Vec::new());
         for path in &shape.entry_key {
+            if let ([], Some(kind)) = (&path[..], builder.listed_value()) {
+                key_names.push(".".to_owned());
+                key_parts
+                    .extend((shape.keys != KeyUse::Ignore).then_some(KeyPart { slot: 0, kind }));
+                continue;
+            }
             let place = builder.walk(entry, path)?;
             if place.many {
                 return Err(builder.not_one_value(place.message, place.index));
@@ -176,6 +182,14 @@ impl MarkBuilder {
             }
         };
         Ok(builder)
+    }
+
+    /// The kind of the entries, if the request lists strings or numbers.
+    fn listed_value(&self) -> Option<Kind> {
+        let level = self.levels.last()?;
+        let mut fields = self.messages[level.message].fields.iter();
+        let kind = fields.find(|field| field.number == level.inner)?.kind;
+        (!matches!(kind, Kind::Message(_))).then_some(kind)
     }
 
     /// Notes the messages around the list of entries, and returns the type of an entry.

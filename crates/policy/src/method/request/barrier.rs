@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{FieldDescriptor, Kind};
 
+use super::form::Form;
 use crate::{
     method::descriptors::fields,
     sections::{Method, MethodFile},
@@ -81,10 +82,15 @@ pub(crate) fn check(
 
 /// The types of an entry's keys, in order. Types are treated as one if equal values of them
 /// have the same hash (`wire::key_hash`).
-pub(crate) fn key_types(entry: &MessageDescriptor, names: &[At<String>]) -> Vec<Kind> {
+pub(crate) fn key_types(file: &MethodFile, form: &Form) -> Vec<Kind> {
+    let entry = form.whole().unwrap_or_else(|| form.entry.clone());
     // Names that do not resolve have already been reported.
-    let steps = |name| fields::path(entry, name, "", &mut Found::default());
-    let keys = names.iter().filter_map(|name| steps(name)?.pop());
+    let field = |name| fields::path(&entry, name, "", &mut Found::default())?.pop();
+    let keys: Vec<_> = if form.is_own_key(file) {
+        vec![form.batched.clone()]
+    } else {
+        file.entry_key.iter().filter_map(field).collect()
+    };
     let kind = |key: FieldDescriptor| match key.kind() {
         Kind::Bytes => Kind::String,
         Kind::Uint64 => Kind::Int64,
@@ -93,5 +99,5 @@ pub(crate) fn key_types(entry: &MessageDescriptor, names: &[At<String>]) -> Vec<
         Kind::Sfixed32 => Kind::Fixed32,
         kind => kind,
     };
-    keys.map(kind).collect()
+    keys.into_iter().map(kind).collect()
 }

@@ -31,6 +31,12 @@ impl Form {
             .cloned()
     }
 
+    /// Whether entries are strings or numbers, and `entry_key: [.]` makes each its own key.
+    pub(crate) fn is_own_key(&self, file: &MethodFile) -> bool {
+        let is_value = self.bare && self.whole().is_none();
+        is_value && matches!(&file.entry_key[..], [key] if key.value == ".")
+    }
+
     /// Refuses keys that speak of an entry's fields if entries have none, and a single form
     /// beside a list that it cannot be written to.
     pub(crate) fn has_fields(&self, file: &MethodFile, found: &mut Found) -> Option<()> {
@@ -46,7 +52,10 @@ impl Form {
         }
         let sizes = file.form.max_field_bytes.first();
         let keys = [
-            ("entry_key", file.entry_key.first()),
+            (
+                "entry_key",
+                file.entry_key.first().filter(|_| !self.is_own_key(file)),
+            ),
             ("require", file.require.first()),
             ("max_field_bytes", sizes.map(|(name, _)| name)),
         ];
@@ -54,7 +63,12 @@ impl Form {
         match named.filter(|_| self.bare && self.whole().is_none()) {
             None => Some(()),
             Some((key, name)) => {
-                let what = format!("an entry of {list} is {of} and has no fields; leave it out");
+                let remedy = if key == "entry_key" {
+                    "write [.] for the entry itself"
+                } else {
+                    "leave it out"
+                };
+                let what = format!("an entry of {list} is {of} and has no fields; {remedy}");
                 name.fault(format_args!("{}.{key}", file.path), what, found)
             }
         }

@@ -13,7 +13,7 @@ use super::{
     WireType, hold, record, unknown, wire_type,
 };
 use crate::wire::{
-    encoding::{Keys, Kind},
+    encoding::{Keys, Kind, elements_of, key},
     plan::{Field, KeyUse, Level, Made, Role, table::Table},
     request::{Form, ID_BYTES, Piece, Scan},
 };
@@ -224,6 +224,9 @@ impl Plan {
         let place = tally.entries;
         self.value(known, "", buf, read, 1, tally)
             .map_err(|refusal| Box::new(refusal.under(&self.batched_name, Some(place))))?;
+        if !self.key_parts.is_empty() {
+            self.note_values(buf, read, tally);
+        }
         let packed = read.payload(buf);
         tally.entries += match (known.field.kind, read.wire) {
             (Kind::Fixed32, WireType::Len) => packed.len() / 4,
@@ -235,6 +238,20 @@ impl Plan {
         } as u32;
         tally.batched_len += read.end - read.start;
         Ok(())
+    }
+
+    /// Notes the keys of the entries in `read`, each of which is its own key.
+    fn note_values(&self, buf: &[u8], read: &Record, tally: &mut Tally) {
+        let wire = self.rules.entry_numbers.unwrap_or(WireType::Len);
+        let mut values = Vec::new();
+        // The record has been checked.
+        _ = elements_of(read, buf, wire, &mut values);
+        for value in values {
+            let whole = [(0, value.len() as u32)];
+            tally
+                .keys
+                .push(key::of_entry(&self.key_parts, &whole, value));
+        }
     }
 
     /// Whether another member of the same oneof as `known` is there too. Both are fields of the
