@@ -205,8 +205,12 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
         messages if messages.is_empty() => String::new(),
         messages => format!("; its calls are forwarded one by one after {messages:?}"),
     };
+    let inherited = match &plan.rules().inherited_from[..] {
+        [] => String::new(),
+        rules => format!(" (inherited from {})", rules.join(", ")),
+    };
     format!(
-        "{bisected}, {retried}{unbatched}; any other status is copied to every caller, except \
+        "{bisected}{inherited}, {retried}{unbatched}; any other status is copied to every caller, except \
          that ALREADY_EXISTS and NOT_FOUND become UNKNOWN"
     )
 }

@@ -279,11 +279,6 @@ fn reviewed(
     if let Some(field) = empty.iter().find(|it| is_required(&batch.input(), it)) {
         draft = draft.doubt(format!("a batch leaves the required {field} empty"));
     }
-    if plan.wrap().is_none() && !plan.rules().read {
-        let note = "If the service rejects a batch because of one entry, all of its calls fail. If it \
-                    then applies nothing, add: on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ABORTED]}";
-        notes.push(note.into());
-    }
     let keeps_apart =
         |id: &FieldDescriptor| is_call_id(id) && plan.alone_if().iter().any(|it| it.0 == id.name());
     notes.extend(single.input().fields().filter(keeps_apart).map(|id| {

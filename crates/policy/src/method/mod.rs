@@ -5,6 +5,7 @@
 pub(crate) mod broadcast;
 mod descriptors;
 mod equal;
+mod inherit;
 pub(crate) mod limited;
 mod reply;
 mod request;
@@ -42,6 +43,7 @@ pub(crate) fn check_all(
     found: &mut Found,
 ) -> Vec<Method> {
     let barriers = barrier::read(&mut files);
+    inherit::complete(&mut files, descriptors);
     let mut methods: Vec<Method> = Vec::with_capacity(files.len());
     let mut keys = Vec::with_capacity(files.len());
     for file in files {

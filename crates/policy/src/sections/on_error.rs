@@ -124,6 +124,10 @@ impl OnError {
 /// The keys of `on_error` that [`OnError`] has no field for.
 #[derive(Debug)]
 pub(crate) struct Rejections {
+    /// The rule has the key `on_error`, so it inherits nothing.
+    pub(crate) is_written: bool,
+    /// The selectors of the rules whose error handling it has taken over.
+    pub(crate) inherited_from: Vec<String>,
     pub(crate) is_atomic: bool,
     pub(crate) bisect_codes: Vec<i32>,
     pub(crate) unbatch_on: Vec<Unbatch>,
@@ -164,6 +168,8 @@ pub(super) fn read(
         code.fault(on_error.path_of("bisect_codes"), what, found)
     });
     let rejections = Rejections {
+        is_written: method.node("on_error").is_some(),
+        inherited_from: Vec::new(),
         is_atomic: atomic,
         bisect_codes: own.collect(),
         unbatch_on: unbatch_on(&on_error, atomic, found),

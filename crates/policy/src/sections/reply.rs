@@ -219,7 +219,7 @@ pub(crate) enum MatchFile {
 }
 
 /// How a status is read: `reply.status`, or one of `reply.errors`.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct StatusFile {
     /// Its name in faults, and its place; `None` if it is not written.
     pub(crate) place: Option<At<String>>,
@@ -233,7 +233,7 @@ pub(crate) struct StatusFile {
 }
 
 /// One of `reply.errors`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ErrorFile {
     pub(crate) field: At<String>,
     pub(crate) status: StatusFile,

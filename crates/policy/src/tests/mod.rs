@@ -10,6 +10,7 @@ mod forms;
 mod guessed_errors;
 mod hostile;
 mod inferred;
+mod inherited;
 mod loads;
 mod numbers;
 mod other_forms;

@@ -75,6 +75,8 @@ pub struct Rules {
     pub unread_errors: Vec<String>,
     /// Numbers of `grpc-status` beyond the standard ones after which a batch is bisected.
     pub bisect_codes: Vec<i32>,
+    /// The methods whose rules have given this one its handling of errors, for descriptions.
+    pub inherited_from: Vec<String>,
     /// Errors after which the calls of a batch are forwarded one by one.
     pub unbatch_on: Vec<Unbatch>,
     /// The rows of requests and replies, if they lie in columns or tensors.

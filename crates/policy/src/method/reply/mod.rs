@@ -12,6 +12,7 @@ mod summary;
 
 use std::collections::HashSet;
 
+use ferry_base::command::Kind as Write;
 use ferry_layers::wire::{
     Expected, ReplyCheck, ReplyShape,
     rules::{Missing, Rules, Stream},
@@ -58,6 +59,7 @@ pub(super) fn check(
         missing: missing(whole, found)?,
         bisect_codes: whole.rejections.bisect_codes.clone(),
         unbatch_on: whole.rejections.unbatch_on.clone(),
+        inherited_from: whole.rejections.inherited_from.clone(),
         table: columns::table(whole, form, found)?,
         has_default_bound: file.max_bytes.is_none(),
         ..Rules::default()
@@ -179,7 +181,7 @@ pub(super) fn check(
     if rules.stream.is_some() {
         envelope::ignore_oneofs(&mut rules);
     }
-    warn(whole, &mut rules);
+    warn(whole, &reply, &mut rules);
     let shape = ReplyShape {
         name: reply.full_name().into(),
         for_all,
@@ -206,12 +208,18 @@ fn missing(file: &MethodFile, found: &mut Found) -> Option<Option<Missing>> {
 
 /// Warns if one caller's mistake can fail the others: a batch method without statuses for single
 /// entries rejects the whole batch.
-fn warn(file: &MethodFile, rules: &mut Rules) {
+fn warn(file: &MethodFile, reply: &MessageDescriptor, rules: &mut Rules) {
     let isolates = rules.read
         || !(rules.statuses.is_empty() && rules.status_lists.is_empty())
         || !(file.on_error.bisect.is_empty() && rules.bisect_codes.is_empty())
         || rules.errors.iter().any(|error| error.bisect.is_some());
-    if let (Some(call), false) = (&file.form.call, isolates) {
+    // Callers of a list get their parts' own errors, and OTLP reports rejected items inside an OK reply.
+    // The writes of ferry's store are validated before they join a batch.
+    let list_isolates = !rules.part_errors.is_empty()
+        || reply.get_field_by_name("partial_success").is_some()
+        || Write::of_selector(&file.selector.value).is_some();
+    if !isolates && (file.form.call.is_some() || !list_isolates) {
+        let call = file.form.call.as_ref().unwrap_or(&file.selector);
         rules.warnings.push(format!(
             "if {} rejects a batch because of one call, all calls of that batch fail; for a read, \
              set read: true. For a write that then applies nothing, add: \

@@ -1,0 +1,101 @@
+//! Gives the rule of a batch method the error handling of the rules that call it.
+//!
+//! `on_error.atomic` is a promise about the batches that ferry makes. It holds for the method's own callers
+//! only if they can send nothing else, since an option such as `allow_partial` may undo it.
+
+use ferry_layers::wire::FieldState;
+
+use super::{descriptors::Descriptors, request::form::Form};
+use crate::{sections::MethodFile, yaml::Found};
+
+/// Completes each of `files` that has no `on_error` of its own.
+pub(super) fn complete(files: &mut [MethodFile], descriptors: &Descriptors) {
+    for heir in 0..files.len() {
+        let own = &files[heir];
+        if own.rejections.is_written || own.form.call.is_some() || own.merges_equal {
+            continue;
+        }
+        let has_own_errors = !own.form.reply.errors.is_empty();
+        let callers = (0..files.len()).filter(|it| can_inherit(own, &files[*it], descriptors));
+        for caller in callers.collect::<Vec<_>>() {
+            let [heir, caller] = files
+                .get_disjoint_mut([heir, caller])
+                .expect("only one of them has call");
+            inherit(heir, caller);
+            if !has_own_errors && heir.form.reply.errors.is_empty() {
+                let errors = caller.form.reply.errors.iter();
+                let bisecting = errors.filter(|error| error.bisect.is_some());
+                heir.form.reply.errors.extend(bisecting.cloned());
+            }
+        }
+    }
+}
+
+/// Whether every call that `batch` merges is one that ferry could have made for `single`.
+fn can_inherit(batch: &MethodFile, single: &MethodFile, descriptors: &Descriptors) -> bool {
+    let calls_it = single.form.call.as_ref().map(|it| &it.value) == Some(&batch.selector.value);
+    if !calls_it
+        || !single.rejections.is_atomic
+        || single.batched_field.value != batch.batched_field.value
+    {
+        return false;
+    }
+    // Its faults are reported when it is checked itself.
+    let method = descriptors.method(&single.selector.value).ok();
+    let form = method.and_then(|it| Form::of(single, &it, descriptors, &mut Found::default()));
+    let Some(form) = form.filter(|form| form.holder.as_ref().is_none_or(|_| has_only_list(form)))
+    else {
+        return false;
+    };
+    let keeps_out = |path: &str, state: FieldState| {
+        let mut conditions = batch.form.alone_if.iter();
+        conditions.any(|(own, is)| *is == state && last_step(&own.value) == last_step(path))
+    };
+    let mut unset = form.wrap.iter().flat_map(|wrap| &wrap.empty);
+    let mut conditions = single.form.alone_if.iter();
+    unset.all(|field| keeps_out(field, FieldState::Present))
+        && conditions.all(|(field, is)| keeps_out(&field.value, *is))
+}
+
+/// Whether the messages around a nested list have no other field.
+fn has_only_list(form: &Form) -> bool {
+    let mut message = form.target.input();
+    while message != *form.batched.parent_message() {
+        let fields: Vec<_> = message.fields().collect();
+        let inner = match &fields[..] {
+            [only] => only.kind().as_message().cloned(),
+            _ => None,
+        };
+        let Some(inner) = inner else {
+            return false;
+        };
+        message = inner;
+    }
+    true
+}
+
+fn last_step(path: &str) -> &str {
+    path.rsplit('.').next().unwrap_or(path)
+}
+
+/// Retries stay with the caller's rule: `idempotent` is a promise about one entry.
+fn inherit(heir: &mut MethodFile, caller: &MethodFile) {
+    let (own, given) = (&mut heir.rejections, &caller.rejections);
+    own.is_atomic = true;
+    own.inherited_from.push(caller.selector.value.clone());
+    add_new(&mut own.bisect_codes, &given.bisect_codes);
+    add_new(&mut heir.on_error.bisect, &caller.on_error.bisect);
+    for rule in &given.unbatch_on {
+        if own.unbatch_on.iter().all(|it| it.message != rule.message) {
+            own.unbatch_on.push(rule.clone());
+        }
+    }
+}
+
+fn add_new<T: Copy + PartialEq>(own: &mut Vec<T>, given: &[T]) {
+    for item in given {
+        if !own.contains(item) {
+            own.push(*item);
+        }
+    }
+}

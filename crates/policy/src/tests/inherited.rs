@@ -1,0 +1,62 @@
+//! The rule of a batch method takes over the error handling of a rule that calls it.
+
+use tonic::Code;
+
+use super::value_keys::policy_of;
+use crate::{describe::warnings, sections::Policy};
+
+const BISECTS: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT], retry: {on: [UNAVAILABLE], idempotent: true}}";
+
+/// A policy for both methods. `option` is a further field of the batch request.
+fn both(option: &str, of_single: &str, of_batch: &str) -> Policy {
+    let proto = format!(
+        "syntax = 'proto3'; package s;
+         service S {{ rpc Put(Row) returns (None); rpc PutAll(Rows) returns (None); }}
+         message None {{}} message Row {{ string name = 1; int64 lease = 2; }}
+         message Rows {{ repeated Row rows = 1; {option} }}"
+    );
+    let batch = format!("selector: s.S/PutAll, batched_field: rows, {of_batch}");
+    let single =
+        format!("selector: s.S/Put, call: s.S/PutAll, batched_field: rows, {BISECTS}, {of_single}");
+    policy_of(&proto, &[&batch, &single]).unwrap()
+}
+
+#[test]
+fn bisection_is_inherited_and_shown() {
+    let policy = both("", "", "");
+    let batch = &policy.methods[0];
+    assert_eq!(batch.on_error.bisect, [Code::InvalidArgument]);
+    assert_eq!(batch.on_error.retry, None);
+    assert_eq!(warnings(&policy), [""; 0]);
+    let plan = format!("{:?}", crate::plan(&policy, batch));
+    assert!(
+        plan.contains("INVALID_ARGUMENT (inherited from s.S/Put)"),
+        "{plan}"
+    );
+}
+
+#[test]
+fn nothing_is_inherited_for_calls_that_ferry_would_not_make() {
+    let option = "bool allow_partial = 2;";
+    let without = |field| format!("unbatchable_if: [{{field: {field}, is: present}}]");
+    for (option, of_single, of_batch, inherits) in [
+        (option, String::new(), String::new(), false),
+        (option, String::new(), without("allow_partial"), true),
+        ("", without("lease"), String::new(), false),
+        ("", without("lease"), without("rows.lease"), true),
+        ("", String::new(), "on_error: {atomic: false}".into(), false),
+    ] {
+        let policy = both(option, &of_single, &of_batch);
+        assert_eq!(
+            !policy.methods[0].on_error.bisect.is_empty(),
+            inherits,
+            "{option} {of_single} {of_batch}"
+        );
+        let warned = warnings(&policy).concat();
+        assert_eq!(
+            warned.contains("s.S/PutAll: if s.S/PutAll rejects"),
+            !inherits,
+            "{warned}"
+        );
+    }
+}
