@@ -39,6 +39,8 @@ pub(crate) struct MethodCounts {
     pub(crate) last_key: Option<String>,
     /// What batching would have done with its calls, if the method was ever observed.
     pub(crate) observed: Option<ObservedCounts>,
+    /// The observed calls whose error would have failed their whole batch.
+    pub(crate) failed_calls: Option<u64>,
     /// The range of that, of which `observed` is the low end.
     pub(crate) forecast: Option<Forecast>,
     /// What a fixed linger would save, wherever there is a forecast.
@@ -103,6 +105,12 @@ impl MethodPlan {
         }
         if let Some(forecast) = &counts.forecast {
             line("forecast", &forecast.to_string());
+        }
+        if let Some(failed @ 1..) = counts.failed_calls {
+            line(
+                "failing",
+                &format!("{failed} calls got an error that may fail a whole batch"),
+            );
         }
         if let Some(forecast) = &counts.linger_forecast {
             line("linger", &forecast.to_string());

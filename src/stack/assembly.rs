@@ -435,6 +435,7 @@ impl MethodCounters {
             alone: counters
                 .map(|counters| counters.alone())
                 .unwrap_or_default(),
+            failed_calls: observed.as_ref().map(|it| it.failed_calls()),
             forecast: observed.as_ref().and_then(|it| it.forecast()),
             linger_forecast: observed.as_ref().and_then(|it| it.linger_forecast()),
             observed: observed.map(|observed| observed.counts()),

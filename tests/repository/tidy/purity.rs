@@ -34,6 +34,7 @@ const PURE: &[&str] = &[
     "crates/base/src/hpack/huffman.rs",
     "crates/proxy/src/pipeline/recover.rs",
     "crates/proxy/src/route/decide.rs",
+    "crates/proxy/src/telemetry/failing.rs",
     "crates/proxy/src/upstream/pool/balance.rs",
     "crates/proxy/src/upstream/pool/liveness.rs",
     "crates/store/src/disk/keys.rs",

@@ -5,6 +5,7 @@ mod call_record;
 mod collector;
 mod endpoints;
 mod exporter;
+mod failing;
 mod failure_log;
 mod last_event;
 mod limits;

@@ -17,6 +17,7 @@ use prometheus::{
 use serde::Serialize;
 
 use super::{
+    failing::requests_for,
     last_event::LastEvent,
     metrics::{Metrics, sizes},
 };
@@ -37,6 +38,9 @@ pub struct ObservedMetrics {
     /// The calls that the model with a fixed linger has saved, and that linger in microseconds.
     lingering_saved: AtomicU64,
     linger_micros: AtomicU64,
+    /// The calls that the upstream has answered, and those whose error would fail a whole batch.
+    answered: AtomicU64,
+    failed: AtomicU64,
 }
 
 /// What `enforce` would have done. Each pair has the smaller figure first: one is for the present load,
@@ -65,13 +69,18 @@ pub struct LingerForecast {
 
 const ASSUMPTION: &str = "These figures assume that a batch takes as long as a call does now. If each \
     entry adds work, ferry merges less.";
+const ASSUMPTION_WITH_FAILURES: &str = "Some calls fail. These figures assume that each fails its whole \
+    batch, which is then bisected, and that a batch takes as long as a call does now. If the batch method \
+    answers such calls separately, ferry saves more.";
 
 impl std::fmt::Display for Forecast {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (calls, [present, bottleneck]) = (self.calls, self.calls_saved);
         write!(to, "at the present load, batching would save ")?;
         match present {
-            0 => write!(to, "nothing: none of {calls} calls would share a batch.")?,
+            0 if self.batches[1] == calls => {
+                write!(to, "nothing: none of {calls} calls would share a batch.")?
+            }
             _ => write!(
                 to,
                 "{present} of {calls} upstream calls, with {:.1} calls a batch.",
@@ -148,6 +157,8 @@ impl Metrics {
             backlogged: Default::default(),
             lingering_saved: AtomicU64::new(0),
             linger_micros: AtomicU64::new(0),
+            answered: AtomicU64::new(0),
+            failed: AtomicU64::new(0),
         })
     }
 }
@@ -203,6 +214,26 @@ impl ObservedMetrics {
         self.on_calls(UNSEEN, 1);
     }
 
+    /// Counts an answer of the upstream, which `would_fail_batch` or would not.
+    pub(crate) fn on_answer(&self, would_fail_batch: bool) {
+        self.answered.fetch_add(1, Relaxed);
+        self.failed.fetch_add(would_fail_batch.into(), Relaxed);
+    }
+
+    /// The calls whose error would have failed their whole batch.
+    #[doc(hidden)]
+    pub fn failed_calls(&self) -> u64 {
+        self.failed.load(Relaxed)
+    }
+
+    /// The calls that batches save if so many `calls` make so many `batches`, less their resends.
+    fn saved_by(&self, calls: u64, batches: u64) -> u64 {
+        let share = self.failed_calls() as f64 / self.answered.load(Relaxed).max(1) as f64;
+        let size = calls as f64 / batches.max(1) as f64;
+        let requests = batches as f64 * requests_for(size, share.min(1.0));
+        calls.saturating_sub(requests.round() as u64)
+    }
+
     /// Counts a batch that would have been sent.
     pub fn on_batch(&self, batch: &ShadowBatch) {
         self.on_calls(EXPIRED, batch.expired);
@@ -233,9 +264,17 @@ impl ObservedMetrics {
     /// What a fixed linger would have saved so far; `None` until a call would have been batched.
     #[doc(hidden)]
     pub fn linger_forecast(&self) -> Option<LingerForecast> {
-        (self.batch_entries.get_sample_count() > 0).then(|| LingerForecast {
+        let calls = self.batch_entries.get_sample_count() + self.saved.get();
+        let saved = self.lingering_saved.load(Relaxed);
+        let net = match self.failed_calls() {
+            0 => saved,
+            _ => self
+                .saved_by(calls, calls.saturating_sub(saved).max(1))
+                .min(saved),
+        };
+        (calls > 0).then(|| LingerForecast {
             linger_ms: self.linger_micros.load(Relaxed) as f64 / 1e3,
-            calls_saved: self.lingering_saved.load(Relaxed),
+            calls_saved: net,
         })
     }
 
@@ -248,12 +287,16 @@ impl ObservedMetrics {
         let [backlogged, batches] = self.backlogged.each_ref().map(|it| it.load(Relaxed) as f64);
         let large = small.max(backlogged / batches.max(1.0));
         let few = (calls as f64 / large).round() as u64;
+        let present = self.saved_by(calls, many);
         Some(Forecast {
             calls,
             batches: [few, many],
             calls_per_batch: [small, large],
-            calls_saved: [calls - many, calls.saturating_sub(few)],
-            assumption: ASSUMPTION,
+            calls_saved: [present, self.saved_by(calls, few).max(present)],
+            assumption: match self.failed_calls() {
+                0 => ASSUMPTION,
+                _ => ASSUMPTION_WITH_FAILURES,
+            },
         })
     }
 

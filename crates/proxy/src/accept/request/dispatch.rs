@@ -508,7 +508,9 @@ impl<S: Submit> Dispatcher<S> {
                 .send(request, deadline, admit, from)
                 .await
                 .map(Into::into);
-            observed.inspect(|((it, method), at)| it.answered(*method, now() - *at));
+            observed.inspect(|((it, method), at)| {
+                it.answered(*method, now() - *at, response.headers())
+            });
             // Appended, since another ferry upstream may have added its own.
             explanation.map(|explanation| response.headers_mut().append(EXPLAIN, explanation));
             response

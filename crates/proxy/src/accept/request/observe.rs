@@ -26,15 +26,18 @@ use ferry_layers::{
     batch::{KindSettings, ShadowCall, Weight},
     clock::now,
     limit::{Algorithm, LimitSettings},
+    wire::rules::{Missing, Rules},
     wire::{
         KeyUse, Plan,
         frame::{self, HEADER},
     },
 };
 use ferry_policy::MetadataRules;
+use http::HeaderMap;
 use http::request::Parts;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
+use tonic::{Code, Status};
 
 use super::{
     dispatch::DispatchMethod,
@@ -44,6 +47,7 @@ use super::{
 };
 use crate::{
     call::Call,
+    call::codes::Topic,
     clients::ReadBudget,
     memory::Charge,
     pipeline::{CallRules, Partition},
@@ -122,8 +126,15 @@ impl Observer {
         Some((&method.plan, method.max_message_bytes))
     }
 
-    /// A call of this method was answered `latency` after it was passed on.
-    pub(super) fn answered(&self, method: usize, latency: Duration) {
+    /// A call of this method was answered `latency` after it was passed on. Servers send the error
+    /// of a unary call in these `headers`, unless they have sent metadata before.
+    pub(super) fn answered(&self, method: usize, latency: Duration, headers: &HeaderMap) {
+        let own = &self.methods[method];
+        let code = headers
+            .get(Status::GRPC_STATUS)
+            .map(|it| Code::from_bytes(it.as_bytes()));
+        own.metrics
+            .on_answer(code.is_some_and(|code| would_fail_batch(code, own.plan.rules())));
         // If the queue is full, this sample is lost; the next one will do.
         let _ = self.shadow.try_send(ShadowEvent::Answer(method, latency));
     }
@@ -212,6 +223,14 @@ impl Observer {
             metrics.on_unseen();
         }
     }
+}
+
+/// Whether a call that gets this `code` by itself would fail its whole batch, as far as the `rules` show.
+fn would_fail_batch(code: Code, rules: &Rules) -> bool {
+    let is_missing =
+        matches!(rules.missing, Some(Missing::Status(missing)) if missing == code as i32);
+    let is_answered_apart = rules.merges_equal || rules.has_entry_errors() || is_missing;
+    matches!(Topic::of(code), Topic::Record | Topic::Request) && !is_answered_apart
 }
 
 /// What is known of a call whose body is still coming.

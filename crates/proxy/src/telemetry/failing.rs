@@ -1,0 +1,30 @@
+//! What failing calls cost a batch method that refuses a whole batch for one of them. PURE.
+
+/// The mean number of upstream requests for a batch of `size` calls, if this `share` of calls fails and each
+/// batch with such a call is sent again in halves.
+pub(super) fn requests_for(size: f64, share: f64) -> f64 {
+    let mut requests = 1.0;
+    let mut parts = 1.0;
+    while size / parts > 1.0 {
+        let calls = size / parts;
+        let fails = 1.0 - (1.0 - share).powf(calls);
+        // Of parts with fewer than two calls on average, only some have two halves.
+        requests += 2.0 * parts * fails * (calls - 1.0).min(1.0);
+        parts *= 2.0;
+    }
+    requests
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_costs_from_one_request_to_a_whole_tree() {
+        assert_eq!(requests_for(64.0, 0.0), 1.0);
+        assert_eq!(requests_for(1.0, 1.0), 1.0);
+        assert_eq!(requests_for(8.0, 1.0), 15.0);
+        assert!(requests_for(50.0, 0.2) > 45.0);
+        assert!(requests_for(50.0, 0.001) < 2.0);
+    }
+}
