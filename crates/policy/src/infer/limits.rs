@@ -90,6 +90,9 @@ static BEFORE: LazyLock<Regex> = LazyLock::new(|| {
 });
 static AFTER: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^( \w+){0,2} (or fewer|or less|at most|max|maximum)\b"));
+/// The wording of Google's AIP-231 to AIP-235. It counts resources, also where the list holds their names.
+static AIP: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"maximum of [0-9,]+( \w+){1,4} can be \w+ in a( single)? batch"));
 static OF_EACH: LazyLock<Regex> = LazyLock::new(|| {
     pattern(r"(?:\b(?:each|per|every)\b|^an?\b) ?(?:\S+ (request|call)\b|`?(\w*))")
 });
@@ -207,7 +210,7 @@ fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
                 .clone()
                 .find(|word| word.ends_with('s'))
                 .or(words.next_back())?;
-            names_entries(&Name::of(noun))
+            (names_entries(&Name::of(noun)) || AIP.is_match(&lower))
                 && !is_other(&Name::of(&counted))
                 && !counted.contains('/')
         } else {
@@ -250,6 +253,11 @@ mod tests {
                 Some(200),
             ),
             ("Each request may hold up to 1,000 data points", Some(1000)),
+            (
+                "A maximum of 100 tasks can be deleted in a batch",
+                Some(100),
+            ),
+            ("A maximum of 100 bytes can be sent in a batch", None),
             ("The points (max 50)", Some(50)),
             ("The list must not contain more than 25 items", Some(25)),
             ("Send 30 points or fewer", Some(30)),
