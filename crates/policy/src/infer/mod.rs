@@ -25,7 +25,7 @@ use self::{
     draft::Draft,
     entries::Entries,
     fields::{is_call_id, is_required, selector},
-    names::{Likeness, Name},
+    names::{Likeness, Name, Verb},
     replies::Pairing,
 };
 use crate::{
@@ -223,9 +223,15 @@ fn first_accepted(
             |draft: &Draft| load(&draft.yaml(&selector(single), "enforce", &[]), descriptors);
         match checked(&draft) {
             Ok(loaded) => {
-                let sorted = sorting::sorted(&draft, loaded.plan.rules(), single, entries);
-                let sorted = sorted.filter(|sorted| checked(sorted).is_ok());
-                let draft = sorted.unwrap_or(draft);
+                let keyed = sorting::keyed(&draft, loaded.plan.rules(), single, entries);
+                let draft = match keyed.filter(|keyed| checked(keyed).is_ok()) {
+                    Some(keyed) => keyed,
+                    None if Name::of(single.name()).verb() == Some(Verb::Delete) => draft.doubt(
+                        "two deletes of one record could both succeed (name its key under entry_key, \
+                         with on_duplicate_key: next_batch)",
+                    ),
+                    None => draft,
+                };
                 let bounded = limits::bounded(&draft, &entries.list)
                     .filter(|bounded| checked(bounded).is_ok());
                 accepted.push(reviewed(bounded.unwrap_or(draft), &loaded, single, batch));

@@ -215,6 +215,12 @@ impl Name {
         self.has(other.words().next_back().as_slice())
     }
 
+    pub(super) fn ends_in_one_of(&self, words: &[&str]) -> bool {
+        self.words()
+            .next_back()
+            .is_some_and(|last| words.contains(&last))
+    }
+
     pub(super) fn is_one_word(&self) -> bool {
         self.0.len() == 1
     }

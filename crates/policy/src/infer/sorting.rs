@@ -1,4 +1,5 @@
-//! Whether the batches of a write are sorted, so that they cannot deadlock on row locks.
+//! The key of a write: batches are sorted by it, so that they cannot deadlock on row locks, and equal
+//! deletes are kept apart by it.
 
 use ferry_layers::wire::rules::{Matching, Rules};
 use prost_reflect::{FieldDescriptor, MethodDescriptor};
@@ -7,7 +8,7 @@ use super::{
     draft::Draft,
     entries::Entries,
     fields::{is_call_id, name, singles},
-    names::Name,
+    names::{Name, Verb},
 };
 
 /// Words for entries whose order may matter, and for the methods that take them.
@@ -57,8 +58,8 @@ const SCOPES: [&str; 6] = [
     "organization",
 ];
 
-/// `draft` with `sort`, if it is a write with a key. `rules` are what the loader made of it.
-pub(super) fn sorted(
+/// `draft` with the keys that need an entry's key, if it is a write. `rules` are what the loader made of it.
+pub(super) fn keyed(
     draft: &Draft,
     rules: &Rules,
     single: &MethodDescriptor,
@@ -71,24 +72,45 @@ pub(super) fn sorted(
     let own = Name::of(single.name());
     let service = Name::of(single.parent_service().name());
     let mut names = entries.names.iter().chain(&element).chain([&own, &service]);
-    if rules.read || own.only_gets() || names.any(|name| name.has(SEQUENCES)) {
+    if rules.read || own.only_gets() {
+        return None;
+    }
+    let deletes = own.verb() == Some(Verb::Delete);
+    // The order in which tasks or messages are deleted does not matter.
+    if !deletes && names.any(|name| name.has(SEQUENCES)) {
         return None;
     }
     let mut draft = draft.clone();
-    if !matches!(rules.matching, Matching::Key(_)) || rules.generated_id.is_some() {
-        draft = draft.key(
-            "entry_key",
-            format!(
-                "[{}]",
-                row_key(&entries.fields)
-                    .or_else(|| inner_key(&entries.fields))?
-                    .join(", ")
-            ),
-        );
+    let is_matched = matches!(rules.matching, Matching::Key(_)) && rules.generated_id.is_none();
+    if !is_matched {
+        let key = row_key(&entries.fields).or_else(|| inner_key(&entries.fields));
+        let key = key.or_else(|| whole_key(entries).filter(|_| deletes))?;
+        draft = draft.key("entry_key", format!("[{}]", key.join(", ")));
+    }
+    // Parts that are matched by key keep equal keys apart already.
+    if deletes && !is_matched {
+        let why = "Of two deletes of one record, only the first may succeed.";
+        draft = draft.comment(why).key("on_duplicate_key", "next_batch");
     }
     let why =
         "Sorted batches do not deadlock on row locks. Remove it if the order of entries matters.";
     Some(draft.comment(why).key("sort", "true"))
+}
+
+/// The entry itself, or all of its strings and numbers.
+fn whole_key(entries: &Entries) -> Option<Vec<String>> {
+    if entries.kind.as_message().is_none() {
+        return Some(vec![".".to_owned()]);
+    }
+    let is_value =
+        |field: &&FieldDescriptor| field.kind().as_message().is_none() && !is_call_id(field);
+    let values: Vec<_> = entries
+        .fields
+        .iter()
+        .filter(is_value)
+        .map(|it| it.name().to_owned())
+        .collect();
+    (!values.is_empty()).then_some(values)
 }
 
 /// Those of a record's `fields` that identify it. Sorting by a value that a write changes would reorder
@@ -104,21 +126,23 @@ fn row_key(fields: &[FieldDescriptor]) -> Option<Vec<String>> {
     let is_key = |field: &&FieldDescriptor| {
         !is_call_id(field) && (field.name() == "name" || name(field).has(&["id", "key", "sku"]))
     };
-    let own = ["id", "key", "digest", "uuid"].into_iter().find_map(named);
-    if let Some(own) = own {
-        return Some(vec![own.name().to_owned()]);
-    }
-    let scopes = fields
+    let is_id =
+        |field: &&FieldDescriptor| !is_call_id(field) && name(field).ends_in_one_of(&["id", "sku"]);
+    let scopes = fields.iter().take_while(|it| name(it).has(&SCOPES)).count();
+    let mut key: Vec<_> = match ["id", "key", "digest", "uuid"].into_iter().find_map(named) {
+        Some(own) => vec![own],
+        None => {
+            fields.get(scopes).filter(is_key)?;
+            fields[..=scopes].iter().collect()
+        }
+    };
+    // A composite key leads its record. Its further fields only break ties, so one that a write changes does no harm.
+    let leading = fields
         .iter()
-        .take_while(|field| name(field).has(&SCOPES))
-        .count();
-    fields.get(scopes).filter(is_key)?;
-    Some(
-        fields[..=scopes]
-            .iter()
-            .map(|field| field.name().to_owned())
-            .collect(),
-    )
+        .take_while(|it| key.contains(it) || is_id(it) || name(it).has(&SCOPES));
+    let further: Vec<_> = leading.filter(|it| !key.contains(it)).collect();
+    key.extend(further);
+    Some(key.iter().map(|field| field.name().to_owned()).collect())
 }
 
 /// The same for a record that is the first message among `fields`.
