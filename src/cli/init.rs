@@ -329,6 +329,12 @@ impl Init {
                 "{reads} of the skipped methods are reads whose equal calls can merge. The policy observes them."
             ));
         }
+        if self.enforce && inferred.methods.len() > inferred.doubtful.len() {
+            say(format_args!(
+                "Descriptors do not show whether a server reorders results, merges equal keys or answers before it has \
+                 stored a batch. Only `ferry verify` can find that."
+            ));
+        }
         let (found, skipped) = (inferred.methods.len(), inferred.skipped.len());
         let next = match found {
             0 => "To put methods under the concurrency limit alone, list them under `limited`.",

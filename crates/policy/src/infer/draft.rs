@@ -24,6 +24,13 @@ impl Draft {
         self
     }
 
+    pub(super) fn value_of(&self, key: &str) -> Option<&str> {
+        self.lines.iter().find_map(|line| match line {
+            Line::Key(own, value) if *own == key => Some(&**value),
+            _ => None,
+        })
+    }
+
     /// Adds a comment on the next key.
     pub(super) fn comment(mut self, text: impl Into<String>) -> Self {
         self.lines.push(Line::Comment(text.into()));

@@ -5,8 +5,8 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use super::{
     draft::Draft,
     fields::{
-        by_name, can_hold_entries, fits, holds_keys, is_call_id, name, names, selector, singles,
-        wrapped_list,
+        by_name, can_hold_entries, fits, has_no_side_effects, holds_keys, is_call_id, name, names,
+        selector, singles, wrapped_list,
     },
     names::{Likeness, Name},
 };
@@ -15,6 +15,9 @@ use crate::method::is_key_name;
 const NUMBERS: &str = "its list holds numbers that are no keys";
 /// Fields of a request that is answered as a whole.
 const OF_THE_WHOLE: [&str; 6] = ["page", "limit", "offset", "cursor", "etag", "transaction"];
+
+/// Words of a write's fields by which one entry may fail or order the others.
+const ORDERS: [&str; 2] = ["etag", "ordering"];
 
 /// The request side of a batch.
 #[derive(Clone, Debug)]
@@ -103,7 +106,25 @@ impl Entries {
                 .comment(comment)
                 .key("share", by_name(&shared));
         }
-        Ok(Some(entries))
+        Ok(Some(entries.without_orders(single)))
+    }
+
+    /// Keeps those calls of `method` unbatched whose entries have an etag or an ordering key.
+    fn without_orders(mut self, method: &MethodDescriptor) -> Self {
+        if Name::of(method.name()).only_gets() || has_no_side_effects(method) {
+            return self;
+        }
+        for outer in &self.fields {
+            let own = (outer.name().to_owned(), outer.clone());
+            let inner = singles(&outer.kind()).into_iter();
+            let inner = inner.map(|it| (format!("{}.{}", outer.name(), it.name()), it));
+            let orders = std::iter::once(own)
+                .chain(inner)
+                .filter(|(_, it)| name(it).has(&ORDERS));
+            let conditions = orders.map(|(path, _)| (format!("{}{path}", self.path), "present"));
+            self.conditions.extend(conditions);
+        }
+        self
     }
 
     /// For an element that is the `request`, or has it as a field.
@@ -162,7 +183,7 @@ impl Entries {
             let (request, list) = (request.name(), list.name());
             return Err(format!("no field of {request} makes an entry of {list}"));
         }
-        rest.retain(|field| !lifted.contains(field) && !is_call_id(field));
+        rest.retain(|field| !lifted.contains(field));
         if !rest.is_empty() {
             let comment = format!("A call that sets {} is forwarded unbatched.", names(&rest));
             self.draft = self.draft.comment(comment);
@@ -244,7 +265,7 @@ impl Entries {
             let doubt = format!("the items of {path} must not affect each other's results");
             entries.draft = entries.draft.doubt(doubt);
         }
-        Ok(Some(entries))
+        Ok(Some(entries.without_orders(method)))
     }
 }
 

@@ -5,7 +5,7 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
     draft::Draft,
-    fields::{inner_fields, is_call_id, singles},
+    fields::{inner_fields, is_call_id, singles, suggest_call_id},
 };
 
 /// The most messages between the envelope and its list.
@@ -27,8 +27,7 @@ pub(super) fn drafts(method: &MethodDescriptor) -> Vec<Draft> {
     };
     let mut draft = Draft::default().key("batched_field", list);
     if let Some((id, _)) = fields.iter().find(|(_, field)| is_call_id(field)) {
-        let why = "It may differ within a batch, and each caller gets its own back.";
-        draft = draft.comment(why).key("call_id", id);
+        draft = draft.comment(suggest_call_id(id));
     }
     let draft = draft
         .key("reply.subresponse_field", list)
@@ -54,11 +53,9 @@ pub(super) fn with_errors(draft: &Draft, rules: &Rules) -> Option<Draft> {
         .iter()
         .map(|name| format!("{{field: {name}}}"))
         .collect();
-    let draft = draft
-        .clone()
-        .key("reply.errors", format!("[{}]", items.join(", ")));
-    Some(draft.doubt(format!(
-        "every caller gets the {} of the whole batch",
-        names.join(", ")
-    )))
+    Some(
+        draft
+            .clone()
+            .key("reply.errors", format!("[{}]", items.join(", "))),
+    )
 }

@@ -93,6 +93,14 @@ pub(super) fn is_call_id(field: &FieldDescriptor) -> bool {
     name.has(&["idempotency"]) || name.is_like(&Name::of("request_id"))
 }
 
+/// Advice on the field at `path`. Only its name says that it is a call id, so it is not written as one.
+pub(super) fn suggest_call_id(path: &str) -> String {
+    format!(
+        "Calls that set {path} do not merge. If it only names a call, and is neither a key nor an \
+         idempotency key, take it out of any unbatchable_if and add: call_id: {path}"
+    )
+}
+
 fn extension(options: &DynamicMessage, name: &str) -> Option<prost_reflect::Value> {
     let mut set = options.extensions();
     let found = set.find(|(extension, _)| extension.full_name() == name);

@@ -4,7 +4,7 @@ use prost_reflect::{FieldDescriptor, Kind};
 
 use super::{
     entries::Entries,
-    fields::{name, singles, two_levels},
+    fields::{is_call_id, name, singles, two_levels},
     names::Name,
     sorting::SEQUENCES,
 };
@@ -30,6 +30,8 @@ pub(super) struct Match {
     pub(super) yaml: String,
     /// The entry's field, if one field is the key.
     pub(super) field: Option<String>,
+    /// The part's field, if it holds the id of another kind of record, which many parts may share.
+    pub(super) foreign_key: Option<String>,
 }
 
 /// A field, by its path from an entry or a part.
@@ -54,6 +56,7 @@ fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
             ("key", [(field, _)]) if *field != "." => Some((*field).to_owned()),
             _ => None,
         },
+        foreign_key: None,
     }
 }
 
@@ -61,6 +64,7 @@ fn by_index(field: &str) -> Match {
     Match {
         yaml: format!("{{index: {field}}}"),
         field: None,
+        foreign_key: None,
     }
 }
 
@@ -102,6 +106,16 @@ fn names_kind(part: &FieldDescriptor, entries: &Entries) -> bool {
         && two_levels(&Kind::Message(record.clone()))
             .iter()
             .any(is_new_id)
+}
+
+/// Whether `field` holds the id of the record's owner, as the `run_id` of an event does.
+fn is_owners_id(field: &FieldDescriptor) -> bool {
+    let record = field.parent_message();
+    let kind = Name::of(record.name());
+    let is_own = |it: &FieldDescriptor| is_same_key(&Name::of("id"), it);
+    let is_one_of_many =
+        kind.has(SEQUENCES) || kind.has(&OCCURRENCES) || record.fields().any(|it| is_own(&it));
+    name(field).ends_in_one_of(&["id"]) && !is_own(field) && is_one_of_many
 }
 
 /// How a map with keys of this `kind` is matched with `entries`.
@@ -163,13 +177,22 @@ pub(super) fn of_list(
             }
     };
     let holder = near.iter().chain(&far).find(is_entry);
-    found.extend(holder.map(|(path, _)| by("key", &[(".", path)])));
+    found.extend(holder.map(|(path, field)| Match {
+        foreign_key: is_owners_id(field).then(|| path.clone()),
+        ..by("key", &[(".", path)])
+    }));
     let is_listed = entries.names.iter().any(|own| list.ends_in(own));
     if entries.kind == *kind && is_whole_key && is_listed {
         found.push(by("key", &[(".", ".")]));
     }
     for own in located(&entries.fields) {
-        let own = own.iter().filter(|(_, field)| is_key_name(field.name()));
+        // Most callers leave a call id out, and calls with equal keys share no batch.
+        let is_optional_id = |field: &FieldDescriptor| {
+            is_call_id(field) && singles(&Kind::Message(field.parent_message().clone())).len() > 1
+        };
+        let own = own
+            .iter()
+            .filter(|(_, field)| is_key_name(field.name()) && !is_optional_id(field));
         let mut pairs: Vec<(&str, &str)> = Vec::new();
         for located @ (path, field) in own {
             let is_its = |candidate: &&Located| {

@@ -14,6 +14,7 @@ mod limits;
 mod names;
 mod reads;
 mod replies;
+mod roles;
 mod sorting;
 
 use std::{cmp::Reverse, path::Path};
@@ -24,7 +25,7 @@ pub use self::fields::has_no_side_effects;
 use self::{
     draft::Draft,
     entries::Entries,
-    fields::{is_call_id, is_required, selector},
+    fields::{is_call_id, selector, suggest_call_id},
     names::{Likeness, Name, Verb},
     replies::Pairing,
 };
@@ -111,15 +112,13 @@ pub fn infer_some(
 /// The item that merges equal calls of `method`, if it declares itself free of side effects.
 fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<String> {
     has_no_side_effects(method).then_some(())?;
-    let mut draft = Draft::default().key("read", "true");
-    if let Some(id) = method
-        .input()
+    let draft = Draft::default().key("read", "true");
+    let request = method.input();
+    let ids = request
         .fields()
-        .find(|field| is_call_id(field) && field.kind() == Kind::String)
-    {
-        draft = draft.key("call_id", id.name());
-    }
-    let item = draft.yaml(&selector(method), "observe", &[]);
+        .filter(|it| is_call_id(it) && it.kind() == Kind::String);
+    let notes: Vec<_> = ids.map(|id| suggest_call_id(id.name())).collect();
+    let item = draft.yaml(&selector(method), "observe", &notes);
     load(&item, descriptors).is_ok().then_some(item)
 }
 
@@ -271,25 +270,22 @@ fn reviewed(
     batch: &MethodDescriptor,
 ) -> Accepted {
     let (plan, mut notes) = (&loaded.plan, Vec::new());
-    // Such a field is empty whenever a call succeeds.
-    let is_of_failures = |field: &&String| Name::of(field).has(&["error", "not"]);
-    let lacks = plan.reply().lacks.iter().filter(|it| !is_of_failures(it));
-    let lacks: Vec<_> = lacks.map(String::as_str).collect();
-    if !lacks.is_empty() {
-        draft = draft.doubt(format!("callers would not get {}", lacks.join(", ")));
-    }
-    if let unread @ [_, ..] = &plan.rules().unread_errors[..] {
-        draft = draft.doubt(format!("{} may report failures", unread.join(", ")));
-    }
-    let empty = plan.wrap().map_or(&[][..], |wrap| &wrap.empty);
-    if let Some(field) = empty.iter().find(|it| is_required(&batch.input(), it)) {
-        draft = draft.doubt(format!("a batch leaves the required {field} empty"));
-    }
+    let list = draft.value_of("batched_field").unwrap_or_default();
+    let doubts = roles::doubts(single, batch, list, plan);
+    draft.doubts.extend(doubts);
     let keeps_apart =
         |id: &FieldDescriptor| is_call_id(id) && plan.alone_if().iter().any(|it| it.0 == id.name());
-    notes.extend(single.input().fields().filter(keeps_apart).map(|id| {
-        format!("Calls that set {} are not merged. Unless it is an idempotency key, make it the call_id.", id.name())
-    }));
+    notes.extend(
+        single
+            .input()
+            .fields()
+            .filter(keeps_apart)
+            .map(|id| suggest_call_id(id.name())),
+    );
+    let has_order = plan.reply().split.is_some() && draft.value_of("reply.match").is_none();
+    if has_order {
+        notes.push("Parts go by position. Only `ferry verify` can confirm that the server keeps their order.".into());
+    }
     for warning in &plan.rules().warnings {
         // The remedy stays a comment: it is a promise that only the service's owner can make.
         notes.push(format!("Warning: {warning}"));

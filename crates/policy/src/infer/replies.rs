@@ -7,8 +7,7 @@ use super::{
     draft::Draft,
     entries::Entries,
     fields::{
-        by_name, fits, has_no_side_effects, is_call_id, is_single, name, names, singles,
-        two_levels, wrapped_list,
+        by_name, fits, has_no_side_effects, is_single, name, singles, two_levels, wrapped_list,
     },
     keys::{self, Match},
     names::{Name, Verb},
@@ -160,15 +159,7 @@ impl Pairing<'_> {
 
     fn replicated(&self) -> Draft {
         let draft = self.entries.draft.clone();
-        let draft = draft.unbatchable_if(&self.entries.conditions);
-        let fields: Vec<_> = self.batch.output().fields().collect();
-        match fields.is_empty() {
-            true => draft,
-            false => draft.doubt(format!(
-                "every caller gets the {} of the whole batch",
-                names(&fields)
-            )),
-        }
+        draft.unbatchable_if(&self.entries.conditions)
     }
 
     /// The drafts for these `parts`, matched in this way or by position.
@@ -176,7 +167,7 @@ impl Pairing<'_> {
         let is_declared = has_no_side_effects(self.single) || has_no_side_effects(self.batch);
         let is_read = is_declared || reads::is_read(self, matched.is_some());
         let mut draft = self.entries.draft.clone();
-        let mut conditions = self.entries.conditions.clone();
+        let conditions = &self.entries.conditions;
         if is_read {
             draft = draft.read(is_declared);
         }
@@ -187,21 +178,17 @@ impl Pairing<'_> {
                 parts.field
             ));
         }
-        // An id that travels in the entry needs nothing.
-        let is_outside = |id: &FieldDescriptor| {
-            !self.is_twin() || self.entries.fields.iter().all(|it| it.name() != id.name())
-        };
-        let id = self
-            .single
-            .input()
-            .fields()
-            .find(|it| is_call_id(it) && it.kind() == Kind::String && is_outside(it));
-        if let Some(id) = id.filter(|it| is_read && !name(it).has(&["idempotency"])) {
-            conditions.retain(|it| it.0 != id.name());
-            draft = draft.key("call_id", id.name());
-        }
         draft = draft.key("reply.subresponse_field", &parts.field);
         if let Some(matched) = matched {
+            if is_read
+                && !self.is_twin()
+                && let Some(key) = &matched.foreign_key
+            {
+                draft = draft.doubt(format!(
+                    "one {key} may have several {}, and such calls would be sent again (enforce it if each has one)",
+                    parts.field
+                ));
+            }
             draft = draft.key("reply.match", &matched.yaml);
         }
         let mut drafts = match self.is_twin() {
@@ -213,7 +200,6 @@ impl Pairing<'_> {
             .and_then(|it| it.field.as_ref())
             .filter(|_| !is_read);
         let empty = key.map(|key| (format!("{}{key}", self.entries.path), "empty"));
-        let conditions = &conditions;
         let guarded = [&conditions[..], empty.as_slice()].concat();
         let plain = empty
             .is_some()
@@ -235,15 +221,7 @@ impl Pairing<'_> {
         if let Some(list) = self.status_list(parts) {
             draft = draft.key("reply.status_field", list.name());
         }
-        let beside = singles(&Kind::Message(self.batch.output()));
-        let is_sum = |field: &&FieldDescriptor| {
-            let words = ["count", "total", "num", "usage", "token", "affected"];
-            name(field).has(&words)
-        };
-        match names(beside.iter().filter(is_sum)) {
-            none if none.is_empty() => draft,
-            sums => draft.doubt(format!("every caller gets the {sums} of the whole batch")),
-        }
+        draft
     }
 
     /// A list of statuses beside the `parts`.

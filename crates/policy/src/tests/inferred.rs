@@ -11,7 +11,7 @@ const TYPES: &str = "
     message OneUser { User user = 1; }";
 
 /// What is inferred for a service with these `methods` and further `types`.
-fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
+pub(super) fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("s.proto");
     let proto = format!(
@@ -27,7 +27,7 @@ fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
 }
 
 /// The keys of the item for the service's first method, on one line.
-fn first(methods: &str, types: &str) -> Result<String, String> {
+pub(super) fn first(methods: &str, types: &str) -> Result<String, String> {
     let inferred = inferred(methods, types, true);
     let name = methods["rpc ".len()..].split('(').next().unwrap();
     let selector = format!("s.S/{name}");

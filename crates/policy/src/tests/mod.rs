@@ -16,6 +16,7 @@ mod numbers;
 mod other_forms;
 mod poison;
 mod recipes;
+mod roles;
 mod routes;
 mod rows;
 mod secrets;

@@ -1,0 +1,272 @@
+//! Gives each field of a method's messages its role. A method is enforced only if all have one.
+//!
+//! The loader accounts for a single request: each of its fields is in the entry, is shared, or keeps its
+//! call unbatched. It also leaves a batch request's options unset. The other messages are judged here.
+
+use ferry_layers::wire::{FieldState, Plan, SplitShape};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::{
+    fields::{is_call_id, is_required, is_single, name},
+    names::Name,
+};
+
+/// Words for what records lie in.
+const SCOPES: &[&str] = &[
+    "parent",
+    "tenant",
+    "project",
+    "org",
+    "organization",
+    "account",
+    "workspace",
+    "namespace",
+    "database",
+    "db",
+    "keyspace",
+    "schema",
+    "table",
+    "collection",
+    "bucket",
+    "store",
+    "instance",
+    "topic",
+    "queue",
+    "subscription",
+    "model",
+];
+/// Last words of a field that names one thing.
+const NAMES: &[&str] = &["id", "name", "key"];
+/// Words by which such a field selects records instead.
+const SELECTORS: &[&str] = &[
+    "filter", "query", "prefix", "pattern", "match", "like", "from", "to", "since", "until",
+    "after", "before", "start", "end", "first", "last", "min", "max", "than", "include", "exclude",
+    "also",
+];
+/// Words of options that only say how much of each record is returned.
+const PROJECTIONS: &[&str] = &["mask", "view"];
+/// Last words of values that say when, where or at which revision a request was served.
+const OF_THE_MOMENT: &[&str] = &[
+    "revision",
+    "version",
+    "epoch",
+    "term",
+    "time",
+    "timestamp",
+    "at",
+    "model",
+    "server",
+    "region",
+    "zone",
+];
+/// The same for what an id is of.
+const SERVED_BY: &[&str] = &[
+    "cluster", "member", "node", "server", "model", "request", "call", "trace",
+];
+/// Words of the fields that make up a status.
+const OF_A_STATUS: &[&str] = &[
+    "status", "error", "err", "code", "message", "msg", "reason", "detail", "success", "ok",
+];
+/// Words of a list that names the keys which a read has not found.
+const NOT_FOUND: &[&str] = &["missing", "absent", "unknown", "not"];
+/// How deep a reply's header is followed.
+const MAX_DEPTH: usize = 3;
+
+/// Why `single` is not to be enforced with this `plan`, whose entries lie at the path `list` of `batch`.
+pub(super) fn doubts(
+    single: &MethodDescriptor,
+    batch: &MethodDescriptor,
+    list: &str,
+    plan: &Plan,
+) -> Vec<String> {
+    let mut doubts = Vec::new();
+    let mut doubt = |fields: Vec<String>, says: fn(String) -> String| {
+        doubts.extend((!fields.is_empty()).then(|| says(fields.join(", "))));
+    };
+    if single == batch {
+        doubt(selectors(&batch.input(), list, plan), |fields| {
+            format!(
+                "{fields} may select further records, or relate the entries to each other (enforce it if \
+                 each entry's result depends on that entry alone)"
+            )
+        });
+    } else {
+        doubt(unfilled(batch, plan), |fields| {
+            format!("a batch leaves the required {fields} empty (fill it with share)")
+        });
+        doubt(always_apart(single, plan), |fields| {
+            format!(
+                "every call sets {fields}, which no batch carries, so none would merge (add it to lift or share)"
+            )
+        });
+    }
+    let (copied, dropped) = beside_the_parts(batch, plan)
+        .into_iter()
+        .partition(|field: &String| reaches_callers(field, plan));
+    doubt(copied, |fields| {
+        format!(
+            "every caller gets the {fields} of the whole batch (enforce it if callers do not rely on that)"
+        )
+    });
+    doubt(dropped, |fields| {
+        format!(
+            "ferry would drop the batch's {fields} (enforce it if that says nothing about the calls' results)"
+        )
+    });
+    // Such a field is empty whenever a call succeeds.
+    let is_of_failures = |field: &&String| Name::of(field).has(&["error", "not"]);
+    let lacks = plan.reply().lacks.iter().filter(|it| !is_of_failures(it));
+    doubt(lacks.cloned().collect(), |fields| {
+        format!(
+            "callers would not get {fields} (fill it with reply.fill, or enforce it if they do not read that)"
+        )
+    });
+    doubt(plan.rules().unread_errors.clone(), |fields| {
+        format!("{fields} may report failures (name it under reply.errors or reply.status_field)")
+    });
+    doubts
+}
+
+/// The fields of `message` that do not lead to `path`, and those of the messages that do, by their paths.
+fn beside(message: &MessageDescriptor, path: &str) -> Vec<(String, FieldDescriptor)> {
+    let (step, rest) = path.split_once('.').unwrap_or((path, ""));
+    let mut found = Vec::new();
+    for field in message.fields() {
+        if field.name() != step {
+            found.push((field.name().to_owned(), field));
+        } else if let (Kind::Message(inner), false) = (field.kind(), rest.is_empty()) {
+            let within = beside(&inner, rest).into_iter();
+            found.extend(within.map(|(path, field)| (format!("{step}.{path}"), field)));
+        }
+    }
+    found
+}
+
+/// The fields of a list method's `request` that are neither the list nor a scope, and keep no call unbatched.
+fn selectors(request: &MessageDescriptor, list: &str, plan: &Plan) -> Vec<String> {
+    let keeps_apart = |path: &str| {
+        let mut conditions = plan.alone_if().iter();
+        conditions.any(|(field, is)| field == path && *is == FieldState::Present)
+    };
+    let mut fields = beside(request, list);
+    fields.retain(|(path, field)| !keeps_apart(path) && !is_scope(field) && !is_projection(field));
+    fields.into_iter().map(|(path, _)| path).collect()
+}
+
+fn is_scope(field: &FieldDescriptor) -> bool {
+    let words = name(field);
+    let is_value = !matches!(
+        field.kind(),
+        Kind::Message(_) | Kind::Bool | Kind::Enum(_) | Kind::Float | Kind::Double
+    );
+    let names_one = words.ends_in_one_of(SCOPES) || words.ends_in_one_of(NAMES);
+    is_single(field) && is_value && names_one && !words.has(SELECTORS) && !is_call_id(field)
+}
+
+fn is_projection(field: &FieldDescriptor) -> bool {
+    is_single(field) && name(field).ends_in_one_of(PROJECTIONS)
+}
+
+fn unfilled(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
+    let empty = plan.wrap().map_or(&[][..], |wrap| &wrap.empty).iter();
+    let required = empty.filter(|field| is_required(&batch.input(), field));
+    required.cloned().collect()
+}
+
+/// The fields that keep a call of `single` unbatched, although no call leaves them out.
+fn always_apart(single: &MethodDescriptor, plan: &Plan) -> Vec<String> {
+    let is_always_set = |field: &str| is_required(&single.input(), field) || field == "parent";
+    let conditions = plan.alone_if().iter();
+    let apart = conditions.filter(|(field, is)| *is == FieldState::Present && is_always_set(field));
+    apart.map(|(field, _)| field.clone()).collect()
+}
+
+/// The values of the reply of `batch` that are neither parts, nor a status, nor the same for each caller.
+fn beside_the_parts(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
+    let (reply, rules) = (plan.reply(), plan.rules());
+    let outside = |path: &String| {
+        let mut unsplit = reply.for_all.iter().chain(&reply.unread);
+        let is_filled = |shape: &SplitShape| shape.fill.iter().any(|fill| fill.from_name == *path);
+        unsplit.any(|field| field == path)
+            || reply.split.iter().any(is_filled)
+            || rules
+                .summaries
+                .iter()
+                .any(|it| is_within(&it.error.name, path))
+    };
+    let parts = match &rules.parts_holder {
+        Some(holder) => format!("{}.*", holder.name),
+        None => String::new(),
+    };
+    let mut found = Vec::new();
+    for (path, field) in beside(&batch.output(), &parts) {
+        if outside(&path) {
+            without_role(path, &field, plan, MAX_DEPTH, &mut found);
+        }
+    }
+    found
+}
+
+/// Adds to `found` the values in `field` that have no role.
+fn without_role(
+    path: String,
+    field: &FieldDescriptor,
+    plan: &Plan,
+    depth: usize,
+    found: &mut Vec<String>,
+) {
+    let (rules, words) = (plan.rules(), name(field));
+    let is_summary = rules.summaries.iter().any(|it| it.error.name == path);
+    let is_read_status = rules.errors.iter().any(|it| is_within(&path, &it.name));
+    // The code and the text of a status may lie side by side.
+    let completes_status =
+        is_single(field) && !rules.errors.is_empty() && words.has_only(OF_A_STATUS);
+    // A read that gets no part is sent again.
+    let lists_misses =
+        rules.read && plan.wrap().is_some() && field.is_list() && words.has(NOT_FOUND);
+    if !is_summary
+        && (is_read_status || completes_status || lists_misses || is_of_the_moment(field))
+    {
+        return;
+    }
+    match field.kind() {
+        Kind::Message(inner) if is_single(field) && depth > 0 => {
+            for own in inner.fields() {
+                without_role(
+                    format!("{path}.{}", own.name()),
+                    &own,
+                    plan,
+                    depth - 1,
+                    found,
+                );
+            }
+        }
+        _ => found.push(path),
+    }
+}
+
+fn is_of_the_moment(field: &FieldDescriptor) -> bool {
+    let words = name(field);
+    let is_servers = words.ends_in_one_of(NAMES) && words.has(SERVED_BY);
+    let is_sum = words.has(&["total", "billed", "cpu", "max", "min"]);
+    is_single(field)
+        && field.kind() != Kind::Bool
+        && !is_sum
+        && (words.ends_in_one_of(OF_THE_MOMENT) || is_servers)
+}
+
+/// Whether `path` is `outer`, or lies within it.
+fn is_within(path: &str, outer: &str) -> bool {
+    path.strip_prefix(outer)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+fn reaches_callers(path: &str, plan: &Plan) -> bool {
+    let reply = plan.reply();
+    let filled = reply.split.iter().flat_map(|split| &split.fill);
+    let mut given = reply
+        .for_all
+        .iter()
+        .chain(filled.map(|fill| &fill.from_name));
+    given.any(|outer| is_within(path, outer))
+}

@@ -1,0 +1,174 @@
+//! `init` enforces a method only if each of its fields has a role.
+
+use super::inferred::{first, inferred};
+
+const LIST: &str = "rpc GetUsers(In) returns (Out);";
+const TWINS: &str = "rpc GetUser(Id) returns (User); rpc GetUsers(In) returns (Out);";
+
+/// The doubts about the first of `methods`, if its messages have these further fields.
+fn doubts(methods: &str, in_request: &str, in_reply: &str) -> String {
+    let types = format!(
+        "message In {{ repeated string ids = 1; {in_request} }}
+         message Out {{ repeated User users = 1; {in_reply} }}
+         message Header {{ int64 revision = 1; uint64 member_id = 2; }}
+         message Meta {{ int64 revision = 1; int32 rows_read = 2; }}
+         message Result {{ int32 error_code = 1; string error_message = 2; }}"
+    );
+    let inferred = inferred(methods, &types, true);
+    let doubts = inferred
+        .doubtful
+        .first()
+        .filter(|it| inferred.methods[0].contains(&format!("{}\n", it.0)));
+    assert_eq!(
+        inferred.methods[0].contains("mode: observe"),
+        doubts.is_some()
+    );
+    doubts.map(|it| it.1.clone()).unwrap_or_default()
+}
+
+#[test]
+fn a_list_may_have_a_scope_but_no_selector() {
+    for scope in [
+        "string parent = 2;",
+        "int64 study_id = 2;",
+        "string table_name = 2;",
+        "string request_id = 2;",
+    ] {
+        assert_eq!(doubts(LIST, scope, ""), "", "{scope}");
+    }
+    for (kind, field) in [
+        ("int64", "id_greater_than"),
+        ("string", "start_key"),
+        ("string", "email"),
+        ("bool", "with_children"),
+        ("Id", "owner"),
+    ] {
+        let found = doubts(LIST, &format!("{kind} {field} = 2;"), "");
+        assert!(
+            found.starts_with(field) && found.contains("enforce it if"),
+            "{found}"
+        );
+    }
+}
+
+#[test]
+fn an_option_that_ferry_leaves_unset_is_no_doubt() {
+    assert_eq!(doubts(TWINS, "bool stop_on_error = 2;", ""), "");
+}
+
+#[test]
+fn a_reply_may_have_a_status_or_a_revision_beside_its_parts() {
+    for methods in [LIST, TWINS] {
+        for field in [
+            "Header header = 2;",
+            "int64 read_time = 2;",
+            "google.rpc.Status status = 2;",
+            "Result header = 2;",
+        ] {
+            assert_eq!(doubts(methods, "", field), "", "{methods} {field}");
+        }
+        for (field, named) in [
+            ("int32 billed_units = 2;", "billed_units"),
+            ("bool from_cache = 2;", "from_cache"),
+            ("bool has_errors = 2;", "has_errors"),
+            ("string next_page_token = 2;", "next_page_token"),
+            ("Meta meta = 2;", "meta.rows_read"),
+        ] {
+            let found = doubts(methods, "", field);
+            assert!(found.contains(named), "{methods} {field}: {found}");
+        }
+    }
+}
+
+#[test]
+fn what_would_save_nothing_is_observed_or_goes_by_position() {
+    let events = "message Runs { repeated int64 run_ids = 1; } message Event { int64 run_id = 1; }
+        message Events { repeated Event events = 1; }";
+    let scoped = "message One { string parent = 1; string id = 2; }";
+    for (methods, types) in [
+        ("rpc GetEventsByRunIds(Runs) returns (Events);", events),
+        (
+            "rpc GetUser(One) returns (User); rpc GetUsers(Ids) returns (Users);",
+            scoped,
+        ),
+    ] {
+        assert!(
+            first(methods, types).unwrap().starts_with("mode: observe"),
+            "{methods}"
+        );
+    }
+    let types =
+        "message Q { string text = 1; string request_id = 2; } message Qs { repeated Q all = 1; }
+        message A { string request_id = 1; } message As { repeated A all = 1; }";
+    let keys = first(
+        "rpc Search(Q) returns (A); rpc MultiSearch(Qs) returns (As);",
+        types,
+    )
+    .unwrap();
+    assert!(
+        keys.starts_with("mode: enforce") && !keys.contains("match:"),
+        "{keys}"
+    );
+}
+
+#[test]
+fn equal_deletes_are_kept_apart() {
+    for (methods, key) in [
+        (
+            "rpc DeleteTask(Id) returns (None); rpc BatchDeleteTasks(Ids) returns (None);",
+            ".",
+        ),
+        ("rpc BatchDeleteTasks(Ids) returns (None);", "."),
+        (
+            "rpc RemoveUser(User) returns (None); rpc RemoveUsers(Users) returns (None);",
+            "id",
+        ),
+    ] {
+        let keys = first(methods, "").unwrap();
+        let apart = format!("entry_key: [{key}] on_duplicate_key: next_batch");
+        assert!(
+            keys.starts_with("mode: enforce") && keys.contains(&apart),
+            "{keys}"
+        );
+    }
+}
+
+#[test]
+fn a_composite_key_is_sorted_whole() {
+    for (fields, key) in [
+        (
+            "string group_id = 1; string user_id = 2; string role = 3;",
+            "group_id, user_id",
+        ),
+        (
+            "string group_id = 1; string id = 2; string owner = 3; string next_id = 4;",
+            "id, group_id",
+        ),
+    ] {
+        let types = format!("message Row {{ {fields} }} message Rows {{ repeated Row rows = 1; }}");
+        let keys = first(
+            "rpc Put(Row) returns (None); rpc PutAll(Rows) returns (None);",
+            &types,
+        )
+        .unwrap();
+        assert!(
+            keys.contains(&format!("entry_key: [{key}] sort: true")),
+            "{keys}"
+        );
+    }
+}
+
+#[test]
+fn an_etag_keeps_only_its_own_call_unbatched() {
+    let types = "message Task { string name = 1; string etag = 2; } message One { Task task = 1; }
+        message All { repeated One requests = 1; } message Tasks { repeated Task tasks = 1; }";
+    let keys = first(
+        "rpc UpdateTask(One) returns (Task); rpc BatchUpdateTasks(All) returns (Tasks);",
+        types,
+    )
+    .unwrap();
+    assert!(
+        keys.starts_with("mode: enforce") && keys.contains("{field: task.etag, is: present}"),
+        "{keys}"
+    );
+}
