@@ -154,13 +154,13 @@ fn a_text_alone_accounts_for_a_summary() {
 
 #[test]
 fn an_unexplained_summary_is_no_success() {
-    let batched = twin("Send", "Summed", "");
+    let summed = twin("Send", "Summed", "");
     for summary in SUMMARIES {
         let reply = format!("{BOTH} {summary}");
-        assert_eq!(answers(&batched, &reply), [UNKNOWN; 2], "{summary}");
+        assert_eq!(answers(&summed, &reply), [UNKNOWN; 2], "{summary}");
     }
     let reply = format!("{B_FAILED} error_count: 2");
-    assert_eq!(answers(&batched, &reply), [UNKNOWN; 2]);
+    assert_eq!(answers(&summed, &reply), [UNKNOWN; 2]);
     let reply = format!("{BOTH} has_errors: true");
     assert_eq!(answers(&twin("Store", "Bare", ""), &reply), [UNKNOWN; 2]);
     let read = batched("selector: guessed.Post/Summed, read: true", "");
