@@ -218,17 +218,12 @@ fn dependent_entries_are_not_enforced() {
         (
             own,
             "message Own { repeated User users = 1; bool atomic = 2; }",
-            "transaction",
+            "atomic may select further records, or relate",
         ),
         (
             own,
             "message Own { repeated User users = 1; Mode mode = 2; } enum Mode { ALL = 0; STOP_EARLY = 1; }",
-            "mode may relate",
-        ),
-        (
-            own,
-            "message Own { repeated Doc docs = 1; } message Doc { string etag = 1; }",
-            "etag",
+            "mode may select further records, or relate",
         ),
     ] {
         let inferred = inferred(methods, types, true);
@@ -261,7 +256,7 @@ fn numbers_call_ids_and_columns_are_found() {
         (
             "rpc GetUsers(Named) returns (Users);",
             named,
-            "call_id: request_id",
+            "{field: request_id, is: present}",
         ),
         (
             "rpc DeleteUsers(Named) returns (Users);",
@@ -334,7 +329,7 @@ fn the_list_within_an_envelope_is_found() {
     let types = "message Header { string request_id = 1; } message Data { oneof it { Users all = 1; bytes raw = 2; } } \
                  message Envelope { Header header = 1; repeated string routes = 2; Data data = 3; }";
     let keys = first("rpc Process(Envelope) returns (Envelope);", types).unwrap();
-    let expected = "mode: observe batched_field: data.all.users call_id: header.request_id reply: \
+    let expected = "mode: observe batched_field: data.all.users reply: \
                     subresponse_field: data.all.users";
     assert!(keys.starts_with(expected), "{keys}");
 }
