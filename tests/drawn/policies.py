@@ -189,7 +189,8 @@ def request_keys(schema):
     if not service.is_pair:
         return keys
     keys["call"] = schema.batch.selector
-    if schema.scope_name:
+    # `share` fills only the message that holds the list.
+    if schema.scope_name and service.nesting == "flat":
         keys["share"] = {schema.scope_name: schema.scope_name}
     if service.entries == "fields":
         keys["lift"] = {"fields": {name: name for name in schema.entry_names}}
