@@ -204,7 +204,7 @@ fn each_caller_gets_the_summary_of_its_own_entries() {
     assert_replies(&own("Flagged"), BOTH, [a, "results {id: 'b'}"]);
     let failure = |index| format!("failures {{index: {index} status {{code: 6}}}} error_count: 1");
     assert_replies(
-        &own("Listed"),
+        &batched("selector: guessed.Post/Listed", "status_field: failures"),
         &format!("{a} {}", failure(1)),
         [a, &failure(0)],
     );
