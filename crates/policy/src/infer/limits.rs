@@ -92,7 +92,7 @@ static AFTER: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^( \w+){0,2} (or fewer|or less|at most|max|maximum)\b"));
 /// The wording of Google's AIP-231 to AIP-235. It counts resources, also where the list holds their names.
 static AIP: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"maximum of [0-9,]+( \w+){1,4} can be \w+ in a( single)? batch"));
+    LazyLock::new(|| pattern(r"\bmaximum of [0-9,]+( \w+){1,4} can be \w+ in a( single)? batch"));
 static OF_EACH: LazyLock<Regex> = LazyLock::new(|| {
     pattern(r"(?:\b(?:each|per|every)\b|^an?\b) ?(?:\S+ (request|call)\b|`?(\w*))")
 });
