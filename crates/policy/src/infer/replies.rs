@@ -52,10 +52,14 @@ impl Pairing<'_> {
                 && (parts.key.is_none() || self.entries.is_evident)
         };
         for parts in all.iter().filter(may_be_parts) {
-            let matches = self.matches(parts).into_iter().map(Some);
+            let matches = self.matches(parts);
+            let may_have_several =
+                !self.is_twin() && matches.iter().any(|it| it.foreign_key.is_some());
+            let matches = matches.into_iter().map(Some);
             // A list of failures has no element for most entries.
             let is_complete = !Name::of(&parts.field).has(&FAILURES) && parts.key.is_none();
-            let by_position = (self.entries.is_evident && is_complete).then_some(None);
+            let by_position =
+                (self.entries.is_evident && is_complete && !may_have_several).then_some(None);
             for matched in matches.chain(by_position) {
                 drafts.extend(self.split(parts, matched.as_ref()));
             }
