@@ -218,9 +218,10 @@ fn without_role(
     let (rules, words) = (plan.rules(), name(field));
     let is_summary = rules.summaries.iter().any(|it| it.error.name == path);
     let is_read_status = rules.errors.iter().any(|it| is_within(&path, &it.name));
-    // The code and the text of a status may lie side by side.
-    let completes_status =
-        is_single(field) && !rules.errors.is_empty() && words.has_only(OF_A_STATUS);
+    // Callers read a status that they get. The code and the text of one that ferry reads may lie side by side.
+    let is_known = !rules.errors.is_empty() || reaches_callers(&path, plan);
+    let is_value = is_single(field) && !matches!(field.kind(), Kind::Bool | Kind::Message(_));
+    let completes_status = is_known && is_value && words.has_only(OF_A_STATUS);
     // A read that gets no part is sent again.
     let lists_misses =
         rules.read && plan.wrap().is_some() && field.is_list() && words.has(NOT_FOUND);

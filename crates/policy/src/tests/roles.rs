@@ -12,13 +12,14 @@ fn doubts(methods: &str, in_request: &str, in_reply: &str) -> String {
          message Out {{ repeated User users = 1; {in_reply} }}
          message Header {{ int64 revision = 1; uint64 member_id = 2; }}
          message Meta {{ int64 revision = 1; int32 rows_read = 2; }}
+         message Status {{ int32 code = 1; string message = 2; }}
          message Result {{ int32 error_code = 1; string error_message = 2; }}"
     );
     let inferred = inferred(methods, &types, true);
     let doubts = inferred
         .doubtful
         .first()
-        .filter(|it| inferred.methods[0].contains(&format!("{}\n", it.0)));
+        .filter(|it| inferred.methods[0].contains(&format!("selector: {}\n", it.0)));
     assert_eq!(
         inferred.methods[0].contains("mode: observe"),
         doubts.is_some()
@@ -62,7 +63,7 @@ fn a_reply_may_have_a_status_or_a_revision_beside_its_parts() {
         for field in [
             "Header header = 2;",
             "int64 read_time = 2;",
-            "google.rpc.Status status = 2;",
+            "Status status = 2;",
             "Result header = 2;",
         ] {
             assert_eq!(doubts(methods, "", field), "", "{methods} {field}");
