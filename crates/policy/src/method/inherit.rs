@@ -4,6 +4,7 @@
 //! only if they can send nothing else, since an option such as `allow_partial` may undo it.
 
 use ferry_layers::wire::FieldState;
+use prost_reflect::Kind;
 
 use super::{descriptors::Descriptors, request::form::Form};
 use crate::{sections::MethodFile, yaml::Found};
@@ -52,8 +53,17 @@ fn can_inherit(batch: &MethodFile, single: &MethodFile, descriptors: &Descriptor
         conditions.any(|(own, is)| *is == state && last_step(&own.value) == last_step(path))
     };
     let mut unset = form.wrap.iter().flat_map(|wrap| &wrap.empty);
+    // The single callers may never set an option that they share with the batch.
+    let is_option = |name: &&str| {
+        let field = form.batched.parent_message().get_field_by_name(name);
+        field.is_none_or(|it| matches!(it.kind(), Kind::Bool | Kind::Enum(_) | Kind::Message(_)))
+    };
+    let shared = single.form.share.iter().map(|(_, to)| &*to.value);
     let mut conditions = single.form.alone_if.iter();
     unset.all(|field| keeps_out(field, FieldState::Present))
+        && shared
+            .filter(is_option)
+            .all(|field| keeps_out(field, FieldState::Present))
         && conditions.all(|(field, is)| keeps_out(&field.value, *is))
 }
 

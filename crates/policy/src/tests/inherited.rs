@@ -12,7 +12,7 @@ fn both(option: &str, of_single: &str, of_batch: &str) -> Policy {
     let proto = format!(
         "syntax = 'proto3'; package s;
          service S {{ rpc Put(Row) returns (None); rpc PutAll(Rows) returns (None); }}
-         message None {{}} message Row {{ string name = 1; int64 lease = 2; }}
+         message None {{}} message Row {{ string name = 1; int64 lease = 2; bool allow_partial = 3; }}
          message Rows {{ repeated Row rows = 1; {option} }}"
     );
     let batch = format!("selector: s.S/PutAll, batched_field: rows, {of_batch}");
@@ -41,6 +41,12 @@ fn nothing_is_inherited_for_calls_that_ferry_would_not_make() {
     let without = |field| format!("unbatchable_if: [{{field: {field}, is: present}}]");
     for (option, of_single, of_batch, inherits) in [
         (option, String::new(), String::new(), false),
+        (
+            option,
+            "share: {allow_partial: allow_partial}".into(),
+            String::new(),
+            false,
+        ),
         (option, String::new(), without("allow_partial"), true),
         ("", without("lease"), String::new(), false),
         ("", without("lease"), without("rows.lease"), true),
