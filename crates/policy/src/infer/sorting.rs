@@ -2,7 +2,7 @@
 //! deletes are kept apart by it.
 
 use ferry_layers::wire::rules::{Matching, Rules};
-use prost_reflect::{FieldDescriptor, MethodDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
     draft::Draft,
@@ -83,8 +83,8 @@ pub(super) fn keyed(
     let mut draft = draft.clone();
     let is_matched = matches!(rules.matching, Matching::Key(_)) && rules.generated_id.is_none();
     if !is_matched {
-        let key = row_key(&entries.fields).or_else(|| inner_key(&entries.fields));
-        let key = key.or_else(|| whole_key(entries).filter(|_| deletes))?;
+        let key = row_key(&entries.fields, &own).or_else(|| inner_key(&entries.fields, &own));
+        let key = key.or_else(|| first_value(entries).filter(|_| deletes))?;
         draft = draft.key("entry_key", format!("[{}]", key.join(", ")));
     }
     // Parts that are matched by key keep equal keys apart already.
@@ -97,25 +97,28 @@ pub(super) fn keyed(
     Some(draft.comment(why).key("sort", "true"))
 }
 
-/// The entry itself, or all of its strings and numbers.
-fn whole_key(entries: &Entries) -> Option<Vec<String>> {
+/// The entry itself, or its first string or number after the scope. A key that is too short only keeps more
+/// deletes apart.
+fn first_value(entries: &Entries) -> Option<Vec<String>> {
     if entries.kind.as_message().is_none() {
         return Some(vec![".".to_owned()]);
     }
-    let is_value =
-        |field: &&FieldDescriptor| field.kind().as_message().is_none() && !is_call_id(field);
-    let values: Vec<_> = entries
-        .fields
+    let is_value = |field: &&FieldDescriptor| {
+        !matches!(field.kind(), Kind::Message(_) | Kind::Bool | Kind::Enum(_)) && !is_call_id(field)
+    };
+    let values: Vec<_> = entries.fields.iter().filter(is_value).collect();
+    let scopes = values.iter().take_while(|it| name(it).has(&SCOPES)).count();
+    let key: Vec<_> = values
         .iter()
-        .filter(is_value)
+        .take(scopes + 1)
         .map(|it| it.name().to_owned())
         .collect();
-    (!values.is_empty()).then_some(values)
+    (!key.is_empty()).then_some(key)
 }
 
 /// Those of a record's `fields` that identify it. Sorting by a value that a write changes would reorder
-/// the writes to one row, so a name or another record's id counts only as the first field after the scope.
-fn row_key(fields: &[FieldDescriptor]) -> Option<Vec<String>> {
+/// the writes to one row, so a name or another record's id counts only at the beginning, after the scope. `subject` is the method's name.
+fn row_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     let named = |key: &str| {
         let key = Name::of(key);
         fields.iter().find(|field| {
@@ -126,31 +129,34 @@ fn row_key(fields: &[FieldDescriptor]) -> Option<Vec<String>> {
     let is_key = |field: &&FieldDescriptor| {
         !is_call_id(field) && (field.name() == "name" || name(field).has(&["id", "key", "sku"]))
     };
-    let is_id =
-        |field: &&FieldDescriptor| !is_call_id(field) && name(field).ends_in_one_of(&["id", "sku"]);
-    let scopes = fields.iter().take_while(|it| name(it).has(&SCOPES)).count();
-    let mut key: Vec<_> = match ["id", "key", "digest", "uuid"].into_iter().find_map(named) {
-        Some(own) => vec![own],
-        None => {
-            fields.get(scopes).filter(is_key)?;
-            fields[..=scopes].iter().collect()
-        }
+    let is_part = |field: &&FieldDescriptor| {
+        !is_call_id(field) && name(field).ends_in_one_of(&["id", "sku"]) || name(field).has(&SCOPES)
     };
-    // A composite key leads its record. Its further fields only break ties, so one that a write changes does no harm.
-    let leading = fields
-        .iter()
-        .take_while(|it| key.contains(it) || is_id(it) || name(it).has(&SCOPES));
-    let further: Vec<_> = leading.filter(|it| !key.contains(it)).collect();
-    key.extend(further);
+    let scopes = fields.iter().take_while(|it| name(it).has(&SCOPES)).count();
+    let names_subject = |field: &&FieldDescriptor| {
+        name(field).ends_in_one_of(&["id"]) && name(field).shares_word_with(subject)
+    };
+    let own = ["id", "key", "digest", "uuid"].into_iter().find_map(named);
+    // A composite key leads its record, and ends with the record's own id if there is one.
+    let key: Vec<_> = if let Some(own) = own.or(fields.get(scopes).filter(names_subject)) {
+        let parents = fields.iter().take_while(|it| *it != own && is_part(it));
+        std::iter::once(own).chain(parents).collect()
+    } else {
+        let first = fields.get(scopes).filter(is_key)?;
+        let further = fields[scopes + 1..]
+            .iter()
+            .take_while(|it| is_part(&first) && is_part(it));
+        fields[..=scopes].iter().chain(further).collect()
+    };
     Some(key.iter().map(|field| field.name().to_owned()).collect())
 }
 
 /// The same for a record that is the first message among `fields`.
-fn inner_key(fields: &[FieldDescriptor]) -> Option<Vec<String>> {
+fn inner_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     let record = fields
         .iter()
         .find(|field| field.kind().as_message().is_some())?;
-    let key = row_key(&singles(&record.kind()))?;
+    let key = row_key(&singles(&record.kind()), subject)?;
     Name::of(record.parent_message().name())
         .has_end_of(&name(record))
         .then(|| {

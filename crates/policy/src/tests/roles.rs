@@ -135,6 +135,23 @@ fn equal_deletes_are_kept_apart() {
 }
 
 #[test]
+fn a_delete_is_keyed_by_its_record_alone() {
+    for (fields, key) in [
+        ("string doc_id = 1; string actor_id = 2;", "doc_id"),
+        ("string path = 1; string reason = 2;", "path"),
+    ] {
+        let types =
+            format!("message One {{ {fields} }} message All {{ repeated One requests = 1; }}");
+        let methods = "rpc DeleteDoc(One) returns (None); rpc BatchDeleteDocs(All) returns (None);";
+        let keys = first(methods, &types).unwrap();
+        assert!(
+            keys.contains(&format!("entry_key: [{key}] on_duplicate_key")),
+            "{keys}"
+        );
+    }
+}
+
+#[test]
 fn a_composite_key_is_sorted_whole() {
     for (fields, key) in [
         (
@@ -145,6 +162,7 @@ fn a_composite_key_is_sorted_whole() {
             "string group_id = 1; string id = 2; string owner = 3; string next_id = 4;",
             "id, group_id",
         ),
+        ("string id = 1; string owner_id = 2;", "id"),
     ] {
         let types = format!("message Row {{ {fields} }} message Rows {{ repeated Row rows = 1; }}");
         let keys = first(
