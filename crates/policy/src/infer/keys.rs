@@ -115,7 +115,8 @@ fn is_owners_id(field: &FieldDescriptor) -> bool {
     let is_own = |it: &FieldDescriptor| is_same_key(&Name::of("id"), it);
     let is_one_of_many =
         kind.has(SEQUENCES) || kind.has(&OCCURRENCES) || record.fields().any(|it| is_own(&it));
-    name(field).ends_in_one_of(&["id"]) && !is_own(field) && is_one_of_many
+    let is_alias = name(field).has(&["external", "unique"]);
+    name(field).ends_in_one_of(&["id"]) && !is_own(field) && !is_alias && is_one_of_many
 }
 
 /// How a map with keys of this `kind` is matched with `entries`.

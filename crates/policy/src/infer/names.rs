@@ -221,6 +221,11 @@ impl Name {
             .is_some_and(|last| words.contains(&last))
     }
 
+    pub(super) fn without(&self, words: &[&str]) -> Self {
+        let others = self.0.iter().filter(|word| !is_among(word, words));
+        Self(others.cloned().collect())
+    }
+
     pub(super) fn is_one_word(&self) -> bool {
         self.0.len() == 1
     }

@@ -30,6 +30,8 @@ const SCOPES: &[&str] = &[
     "bucket",
     "store",
     "instance",
+    "index",
+    "endpoint",
     "topic",
     "queue",
     "subscription",
@@ -51,7 +53,6 @@ const OF_THE_MOMENT: &[&str] = &[
     "version",
     "epoch",
     "term",
-    "time",
     "timestamp",
     "at",
     "model",
@@ -59,7 +60,11 @@ const OF_THE_MOMENT: &[&str] = &[
     "region",
     "zone",
 ];
-/// The same for what an id is of.
+/// Words of a time that is such a value.
+const MOMENTS: &[&str] = &[
+    "time", "server", "read", "write", "commit", "snapshot", "current",
+];
+/// Words for what such an id is of.
 const SERVED_BY: &[&str] = &[
     "cluster", "member", "node", "server", "model", "request", "call", "trace",
 ];
@@ -148,6 +153,10 @@ fn selectors(request: &MessageDescriptor, list: &str, plan: &Plan) -> Vec<String
         let mut conditions = plan.alone_if().iter();
         conditions.any(|(field, is)| field == path && *is == FieldState::Present)
     };
+    // One more `trial_id` beside `trial_ids` is no scope.
+    let listed = Name::of(list.rsplit('.').next().unwrap_or(list)).without(NAMES);
+    let is_scope =
+        |field: &FieldDescriptor| is_scope(field) && !name(field).shares_word_with(&listed);
     let mut fields = beside(request, list);
     fields.retain(|(path, field)| !keeps_apart(path) && !is_scope(field) && !is_projection(field));
     fields.into_iter().map(|(path, _)| path).collect()
@@ -220,8 +229,7 @@ fn without_role(
     let is_read_status = rules.errors.iter().any(|it| is_within(&path, &it.name));
     // Callers read a status that they get. The code and the text of one that ferry reads may lie side by side.
     let is_known = !rules.errors.is_empty() || reaches_callers(&path, plan);
-    let is_value = is_single(field) && !matches!(field.kind(), Kind::Bool | Kind::Message(_));
-    let completes_status = is_known && is_value && words.has_only(OF_A_STATUS);
+    let completes_status = is_known && is_of_status(field);
     // A read that gets no part is sent again.
     let lists_misses =
         rules.read && plan.wrap().is_some() && field.is_list() && words.has(NOT_FOUND);
@@ -246,14 +254,32 @@ fn without_role(
     }
 }
 
+/// Whether `field` is a code, or the text beside one. Any other number may be a count.
+fn is_of_status(field: &FieldDescriptor) -> bool {
+    let is_code = |field: &FieldDescriptor| {
+        let words = name(field);
+        let is_value = !matches!(field.kind(), Kind::Bool | Kind::Message(_));
+        is_value && words.has_only(OF_A_STATUS) && words.ends_in_one_of(&["code", "status"])
+    };
+    let words = name(field);
+    let has_code = field.parent_message().fields().any(|it| is_code(&it));
+    let is_text = field.kind() == Kind::String
+        && words.has_only(OF_A_STATUS)
+        && (has_code || words.has(&["error"]));
+    is_single(field) && (is_code(field) || is_text)
+}
+
 fn is_of_the_moment(field: &FieldDescriptor) -> bool {
     let words = name(field);
     let is_servers = words.ends_in_one_of(NAMES) && words.has(SERVED_BY);
-    let is_sum = words.has(&["total", "billed", "cpu", "max", "min"]);
-    is_single(field)
-        && field.kind() != Kind::Bool
-        && !is_sum
-        && (words.ends_in_one_of(OF_THE_MOMENT) || is_servers)
+    let is_instant = field
+        .kind()
+        .as_message()
+        .is_some_and(|it| it.name() == "Timestamp");
+    // Any other time may be what the call has cost.
+    let is_moment = words.ends_in_one_of(&["time"]) && words.has_only(MOMENTS);
+    let is_same = is_servers || is_instant || is_moment || words.ends_in_one_of(OF_THE_MOMENT);
+    is_single(field) && field.kind() != Kind::Bool && is_same
 }
 
 /// Whether `path` is `outer`, or lies within it.

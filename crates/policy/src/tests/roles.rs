@@ -53,6 +53,13 @@ fn a_list_may_have_a_scope_but_no_selector() {
 }
 
 #[test]
+fn one_more_id_of_the_listed_kind_is_no_scope() {
+    let types = "message In { repeated string user_ids = 1; string best_user_id = 2; }";
+    let keys = first("rpc GetUsers(In) returns (Users);", types).unwrap();
+    assert!(keys.starts_with("mode: observe"), "{keys}");
+}
+
+#[test]
 fn an_option_that_ferry_leaves_unset_is_no_doubt() {
     assert_eq!(doubts(TWINS, "bool stop_on_error = 2;", ""), "");
 }
@@ -71,6 +78,9 @@ fn a_reply_may_have_a_status_or_a_revision_beside_its_parts() {
         for (field, named) in [
             ("int32 billed_units = 2;", "billed_units"),
             ("bool from_cache = 2;", "from_cache"),
+            ("int32 success = 2;", "success"),
+            ("string message = 2;", "message"),
+            ("int64 compute_time = 2;", "compute_time"),
             ("bool has_errors = 2;", "has_errors"),
             ("string next_page_token = 2;", "next_page_token"),
             ("Meta meta = 2;", "meta.rows_read"),
