@@ -69,9 +69,9 @@ pub struct LingerForecast {
 
 const ASSUMPTION: &str = "These figures assume that a batch takes as long as a call does now. If each \
     entry adds work, ferry merges less.";
-const ASSUMPTION_WITH_FAILURES: &str = "Some calls fail. These figures assume that each fails its whole \
-    batch, which is then bisected, and that a batch takes as long as a call does now. If the batch method \
-    answers such calls separately, ferry saves more.";
+const ASSUMPTION_WITH_FAILURES: &str = "Some calls fail. The lower figure assumes that each fails its whole \
+    batch, which is then bisected; the higher one that each is only sent again. Both assume that a batch \
+    takes as long as a call does now.";
 
 impl std::fmt::Display for Forecast {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -292,7 +292,10 @@ impl ObservedMetrics {
             calls,
             batches: [few, many],
             calls_per_batch: [small, large],
-            calls_saved: [present, self.saved_by(calls, few).max(present)],
+            calls_saved: [
+                present,
+                calls.saturating_sub(few + self.failed_calls()).max(present),
+            ],
             assumption: match self.failed_calls() {
                 0 => ASSUMPTION,
                 _ => ASSUMPTION_WITH_FAILURES,
