@@ -4,6 +4,7 @@ mod audits;
 mod breakers;
 mod drawn;
 mod envelopes;
+mod forecast;
 mod histories;
 mod models;
 mod order;

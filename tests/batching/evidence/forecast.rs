@@ -1,0 +1,28 @@
+//! The forecast of observe mode counts the calls that would fail their batch.
+
+use super::*;
+use crate::support::until;
+
+#[tokio::test]
+async fn failing_calls_reduce_the_saving() {
+    let record = |id: &str, is_batch| match id.ends_with('0') {
+        true => Err(Code::NotFound),
+        false => echo(id, is_batch),
+    };
+    for (reply, failed) in [(BY_POSITION, 4), (BY_KEY, 0)] {
+        let server = Server::of_each(record, |_| {}).await;
+        let ferry = server.behind(&[GET, reply, "mode: observe"]).await;
+        server.same(&ferry, "Get", &keys("k", 40)).await;
+        until("all calls are forecast", async || {
+            plan(&ferry).await["forecast"]["calls"] == 40
+        })
+        .await;
+        let plan = plan(&ferry).await;
+        assert_eq!(plan["failed_calls"], failed);
+        let [forecast, unreduced] = [
+            &plan["forecast"]["calls_saved"][0],
+            &plan["observed"]["calls_saved"],
+        ];
+        assert_eq!(forecast.as_u64() < unreduced.as_u64(), failed > 0, "{plan}");
+    }
+}
