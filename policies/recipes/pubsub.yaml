@@ -2,7 +2,7 @@
 # It has not been run against a server: try it with `ferry verify` before you enforce it.
 #
 # - Ignoring `:authority` makes ferry address Google's host, and not the one that the client dialled.
-# - One invalid message fails all calls of its batch.
+# - One invalid message fails all calls of its batch, and `ferry check` warns of that.
 # - Leave `Acknowledge` out for subscriptions with exactly-once delivery: their errors concern
 #   single ids, and every caller of the batch would get them.
 version: 2

@@ -46,6 +46,18 @@ class Policy:
         methods = self.methods.values()
         return {it["selector"].partition("/")[2] for it in methods if it["mode"] == "enforce"}
 
+    def accept(self, method, call_id=None):
+        """Enforces a method as its comments advise, with the `call_id` that they suggest."""
+        rules = self.methods[method]
+        rules["mode"] = "enforce"
+        if call_id:
+            assert f"call_id: {call_id}" in " ".join(self.file.read_text().replace("#", "").split())
+            rules["call_id"] = call_id
+            conditions = rules.pop("unbatchable_if", [])
+            if kept := [it for it in conditions if it["field"] != call_id]:
+                rules["unbatchable_if"] = kept
+        self.file.write_text(yaml.safe_dump(self.rules))
+
     def verify(self, method, requests, *flags):
         """Whether `ferry verify` passes with these requests, and its findings."""
         samples = self.home / "samples.jsonl"

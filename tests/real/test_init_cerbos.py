@@ -52,6 +52,7 @@ def entry(name, owner, actions=("view", "edit")):
 @pytest.fixture(scope="module")
 def policy(server, tmp_path_factory):
     policy = generated.Policy(tmp_path_factory.mktemp("ferry"), server)
+    policy.accept(METHOD, call_id="request_id")
     samples = [
         {
             "requestId": f"call {number}",

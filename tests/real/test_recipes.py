@@ -61,11 +61,14 @@ def descriptors(recipe, home):
     return [str(compiled)]
 
 
-def check(policy):
+def check(policy, warnings=0):
+    """Only so many methods may have a warning: that one invalid call fails its whole batch."""
     command = [harness.ferry_binary(), "check", "--strict", policy]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     print(done.stdout, done.stderr)
-    assert done.returncode == 0
+    assert done.returncode == min(warnings, 1)
+    said = done.stdout + done.stderr
+    assert said.count("warning:") == said.count("all calls of that batch fail") == warnings
 
 
 def for_installed_qdrant(recipe):
@@ -88,7 +91,8 @@ def test_a_recipe_has_no_warning(recipe, tmp_path):
     }
     policy = tmp_path / "recipe.yaml"
     policy.write_text(yaml.safe_dump(recipe | rules))
-    check(policy)
+    # Google does not say that Pub/Sub applies nothing of a request that it rejects.
+    check(policy, warnings=2 if first_selector(recipe).startswith("google.pubsub.") else 0)
 
 
 @pytest.mark.parametrize(
@@ -148,9 +152,9 @@ def test_init_writes_the_recipe_in_observe_mode(name, tmp_path):
 @pytest.mark.parametrize(
     ("package", "modes"),
     [
-        ("qdrant", {"Query": "enforce", "Search": "enforce", "Upsert": "observe"}),
-        ("authzed", {"CheckBulkPermissions": "enforce", "CheckPermission": "observe"}),
-        ("google", {"Publish": "observe", "Acknowledge": "enforce"}),
+        ("qdrant", {"Query": "observe", "Search": "observe", "Upsert": "observe"}),
+        ("authzed", {"CheckBulkPermissions": "observe", "CheckPermission": "observe"}),
+        ("google", {"Publish": "enforce", "Acknowledge": "enforce"}),
     ],
 )
 def test_init_infers_what_the_recipes_batch(package, modes, tmp_path):
