@@ -59,6 +59,8 @@ async fn a_call_without_company_tries_nothing() {
     let ferry = in_front_of(&[&server], "unchanged").await;
     let seen = server.same(&ferry, "Create", &keys("k", 1)).await;
     assert_eq!(seen, keys("k", 1));
+    let why = why_not_merging(&ferry).await;
+    assert!(why.contains("to batch always"), "{why}");
 }
 
 #[tokio::test]
