@@ -3,8 +3,8 @@
 
 use std::{convert::Infallible, net::SocketAddr, path::Path};
 
-use http::Request;
-use http_body_util::BodyExt;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Empty};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
@@ -58,6 +58,19 @@ pub(crate) async fn serve(
                     let code = answer(&name, &asked.expect("a valid request"), &mut reply);
                     let message = reply.encode_to_vec();
                     let status = Status::new(code, "");
+                    if code != Code::Ok {
+                        // Trailers-Only, as real servers send it.
+                        let mut response =
+                            Response::new(Empty::new().map_err(|never| match never {}).boxed());
+                        response.headers_mut().insert(
+                            "content-type",
+                            "application/grpc".parse().expect("a header value"),
+                        );
+                        status
+                            .add_header(response.headers_mut())
+                            .expect("it has no text");
+                        return Ok(response);
+                    }
                     Ok::<_, Infallible>(upstream::reply(Some(&message), &status))
                 }
             });
