@@ -54,13 +54,25 @@ async fn one_call_tries_the_batch_method_first() {
 }
 
 #[tokio::test]
-async fn a_call_without_company_tries_nothing() {
-    let server = replica(true).await;
-    let ferry = in_front_of(&[&server], "unchanged").await;
-    let seen = server.same(&ferry, "Create", &keys("k", 1)).await;
-    assert_eq!(seen, keys("k", 1));
-    let why = why_not_merging(&ferry).await;
-    assert!(why.contains("to batch always"), "{why}");
+async fn only_the_first_lone_call_is_a_trial() {
+    for code in [Code::Ok, Code::Unimplemented, Code::PermissionDenied] {
+        let server = Server::of_records(move |method, asked| match method {
+            "CreateAll" if code != Code::Ok => Err(code),
+            _ => answer(method, asked, false),
+        })
+        .await;
+        let ferry = in_front_of(&[&server], "unchanged").await;
+        let seen = server.same(&ferry, "Create", &keys("k", 1)).await;
+        assert_eq!(batches(&seen), [1]);
+        let seen = server.same(&ferry, "Create", &keys("k", 1)).await;
+        assert_eq!(seen, keys("k", 1));
+        let why = why_not_merging(&ferry).await;
+        assert_eq!(
+            why.contains("to batch always"),
+            code != Code::Unimplemented,
+            "{why}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -241,8 +241,12 @@ impl Breaker {
                 && !state.is_disputed()
                 && has_lone_path;
             let is_test = !state.is_proven() && !keeps_lone_path;
-            // Calls that nothing keeps waiting need no batch method, so they take no risk with it.
-            let needs_batches = is_test || company == Company::Waiting || !has_lone_path;
+            // The first call leaves alone anyway. A later trial would cost a cold fleet a whole round of
+            // single calls. After it, calls that nothing keeps waiting take no risk with the batch method.
+            let needs_batches = state.presence.awaits_first_call()
+                || is_test
+                || company == Company::Waiting
+                || !has_lone_path;
             if state.presence.needs_trial(scope) && needs_batches && !is_probe {
                 if state.presence.begin_trial(now) {
                     Passage::Trial

@@ -17,6 +17,7 @@ pub(super) struct Presence {
     /// The calls that share no batch until a trial succeeds: those of the method, or of one partition.
     doubted: Option<Level>,
     trial_began: Option<Instant>,
+    awaits_first_call: bool,
     /// The hash of the text of its latest UNIMPLEMENTED, and when that came.
     refusal: Option<(u64, Instant)>,
 }
@@ -26,6 +27,7 @@ impl Presence {
         Self {
             doubted: Some(Level::Method),
             trial_began: None,
+            awaits_first_call: true,
             refusal: None,
         }
     }
@@ -39,12 +41,17 @@ impl Presence {
             || self.doubted == Some(Level::Partition(scope.partition))
     }
 
+    pub(super) const fn awaits_first_call(&self) -> bool {
+        self.awaits_first_call
+    }
+
     /// Returns `false` if another trial is in flight.
     pub(super) fn begin_trial(&mut self, now: Instant) -> bool {
         if self.trial_began.is_some_and(|at| now < at + TRIAL_HOLDS) {
             return false;
         }
         self.trial_began = Some(now);
+        self.awaits_first_call = false;
         true
     }
 
