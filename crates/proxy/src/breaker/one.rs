@@ -243,7 +243,7 @@ impl Breaker {
             let is_test = !state.is_proven() && !keeps_lone_path;
             // The first call leaves alone anyway. A later trial would cost a cold fleet a whole round of
             // single calls. After it, calls that nothing keeps waiting take no risk with the batch method.
-            let needs_batches = state.presence.awaits_first_call()
+            let needs_batches = state.presence.has_had_no_trial()
                 || is_test
                 || company == Company::Waiting
                 || !has_lone_path;

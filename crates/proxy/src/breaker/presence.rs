@@ -17,7 +17,7 @@ pub(super) struct Presence {
     /// The calls that share no batch until a trial succeeds: those of the method, or of one partition.
     doubted: Option<Level>,
     trial_began: Option<Instant>,
-    awaits_first_call: bool,
+    has_had_no_trial: bool,
     /// The hash of the text of its latest UNIMPLEMENTED, and when that came.
     refusal: Option<(u64, Instant)>,
 }
@@ -27,7 +27,7 @@ impl Presence {
         Self {
             doubted: Some(Level::Method),
             trial_began: None,
-            awaits_first_call: true,
+            has_had_no_trial: true,
             refusal: None,
         }
     }
@@ -41,8 +41,8 @@ impl Presence {
             || self.doubted == Some(Level::Partition(scope.partition))
     }
 
-    pub(super) const fn awaits_first_call(&self) -> bool {
-        self.awaits_first_call
+    pub(super) const fn has_had_no_trial(&self) -> bool {
+        self.has_had_no_trial
     }
 
     /// Returns `false` if another trial is in flight.
@@ -51,7 +51,7 @@ impl Presence {
             return false;
         }
         self.trial_began = Some(now);
-        self.awaits_first_call = false;
+        self.has_had_no_trial = false;
         true
     }
 
