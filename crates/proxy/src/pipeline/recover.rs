@@ -126,6 +126,11 @@ impl MethodErrors {
         self.rules().is_some_and(|rules| rules.merges_equal)
     }
 
+    /// Whether a lone call goes to its own method, unless it is a trial or a test.
+    pub(super) fn keeps_lone_calls(&self) -> bool {
+        self.rules().is_some_and(|rules| rules.lone_path.is_some())
+    }
+
     /// Whether its batches may be retried or bisected, which takes a budget.
     pub(super) fn has_resends(&self) -> bool {
         let bisects = self.rules().is_some_and(|rules| {

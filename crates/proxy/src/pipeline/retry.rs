@@ -364,12 +364,14 @@ impl<S: Below> Recovering<S> {
         if !is_unchanged && !is_copy {
             self.book_failure(failure, calls);
         }
+        let is_diverted =
+            failure.asked() == Some(Asked::Converted) && self.errors().keeps_lone_calls();
         let is_final = match share.unknown {
             Some(unknown) if status.code() == Code::Unavailable => return Err(unknown),
             Some(_) => false,
             None => {
                 self.errors().effect(failure) == Effect::Rejected
-                    || (is_unchanged || is_copy)
+                    || (is_unchanged || is_diverted || is_copy)
                         && matches!(
                             failure.topic(),
                             Topic::Record | Topic::Request | Topic::Credentials
