@@ -1,0 +1,130 @@
+//! Finds and writes the `# verify:` comment of a key.
+//!
+//! Keys of a flow map may share a line, so each line of their comments names the key.
+
+use std::ops::Range;
+
+use anyhow::Result;
+
+use super::{BOM, Target, syntax::Document};
+
+const MARK: &str = "# verify: ";
+/// Comments wrap at this column, like those of `ferry init`.
+const MAX_COLUMNS: usize = 100;
+/// Columns that the text gets even behind a deep indentation or a long selector.
+const MIN_TEXT_COLUMNS: usize = 20;
+
+pub(super) fn exists(document: &Document, target: &Target) -> Result<bool> {
+    Ok(!Place::of(document, target)?.lines.is_empty())
+}
+
+/// Puts the `displaced` comments and `evidence` above the key, in place of its earlier evidence.
+pub(super) fn write(
+    document: &Document,
+    target: &Target,
+    displaced: &[String],
+    evidence: &str,
+) -> Result<String> {
+    let place = Place::of(document, target)?;
+    let indentation = document.indentation(place.line_start);
+    let used = indentation.len() + place.prefix.chars().count();
+    let width = MAX_COLUMNS.saturating_sub(used).max(MIN_TEXT_COLUMNS);
+    let mut comments = displaced.to_vec();
+    for line in wrap(evidence, width) {
+        comments.push(format!("{}{line}", place.prefix));
+    }
+
+    let mut text = document.text.to_owned();
+    let mut at = place.line_start;
+    for line in place.lines {
+        at = line.start;
+        text.replace_range(line, "");
+    }
+    let newline = document.newline();
+    for comment in comments.iter().rev() {
+        text.insert_str(at, &format!("{indentation}{comment}{newline}"));
+    }
+    Ok(text)
+}
+
+/// Where a key's evidence stands.
+struct Place {
+    /// The start of the line below the comments.
+    line_start: usize,
+    /// What each line of the evidence begins with.
+    prefix: String,
+    /// The present lines of evidence with their line breaks, from the bottom up.
+    lines: Vec<Range<usize>>,
+}
+
+impl Place {
+    fn of(document: &Document, target: &Target) -> Result<Self> {
+        let (map, entry) = document.entry(target)?;
+        let path = target.steps.join(".");
+        let methods = document.root.entry("methods");
+        let methods_may_share_line = target.method.is_some()
+            && methods.is_some_and(|list| list.value.is_flow && list.value.entries().is_empty());
+        let prefix = if methods_may_share_line {
+            format!("{MARK}{} {path}: ", target.selector)
+        } else if map.is_flow {
+            format!("{MARK}{path}: ")
+        } else {
+            MARK.to_owned()
+        };
+
+        // No comment can stand inside a scalar of several lines.
+        let mut line_start = document.line_start(entry.key.span.start);
+        for scalar in document.scalars.iter().rev() {
+            if scalar.start < line_start && line_start < scalar.end {
+                line_start = document.line_start(scalar.start);
+            }
+        }
+
+        let mut lines = Vec::new();
+        let mut below = line_start;
+        let above: Vec<_> = document.comments_in(0..line_start).collect();
+        for comment in above.into_iter().rev() {
+            let is_adjacent = matches!(&document.text[comment.end..below], "\n" | "\r\n");
+            if !is_adjacent || !document.starts_line(comment.start) {
+                break;
+            }
+            let start = document.line_start(comment.start);
+            if document.text[comment.clone()].starts_with(&prefix) {
+                lines.push(start..below);
+            }
+            below = start;
+        }
+        Ok(Self {
+            line_start,
+            prefix,
+            lines,
+        })
+    }
+}
+
+/// Breaks `text` into printable lines of at most `width` characters.
+fn wrap(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(is_separator) {
+        let characters: Vec<char> = word.chars().collect();
+        for piece in characters.chunks(width) {
+            match lines.last_mut() {
+                Some(line) if line.chars().count() + 1 + piece.len() <= width => {
+                    line.push(' ');
+                    line.extend(piece);
+                }
+                _ => lines.push(piece.iter().collect()),
+            }
+        }
+    }
+    lines
+}
+
+/// White space, what YAML forbids in a comment, and the bidirectional controls, which would make
+/// an editor show the line in another order.
+fn is_separator(character: char) -> bool {
+    character.is_whitespace()
+        || character.is_control()
+        || matches!(character, BOM | '\u{fffe}' | '\u{ffff}')
+        || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
