@@ -107,9 +107,9 @@ test-deploy: debug-binary $(REAL)-etcd/.done
 test-etcd: setup-test
 	scripts/dev test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
 
-##: test-real    BuildGrid, etcd, Milvus, MLServer, Triton, Cerbos, SeaweedFS, Feast, Temporal and gRPC's interop suite; installs several GB
+##: test-real    BuildGrid, etcd, Milvus, MLServer, Triton, Cerbos, SeaweedFS, Feast, Temporal, ML Metadata, Optuna and gRPC's interop suite; installs several GB
 .PHONY: test-real
-test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done)
+test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done mlmd/.done optuna/.done)
 	$(ISOLATED) $(call real-test,etcd) tests/real/test_interop.py
 	$(ISOLATED) MILVUS_SERVER="$(REAL)-milvus-server/bin/milvus-server" \
 	  $(call real-test,milvus) tests/real/test_milvus_server.py
@@ -118,6 +118,8 @@ test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-s
 	$(ISOLATED) TRITON_VENV="$(REAL)-triton" $(call real-test,kserve) tests/real/test_triton.py
 	$(call real-test,recipes) tests/real/test_recipes.py
 	$(call real-test,qdrant) tests/real/test_recipes.py -k qdrant
+	$(call real-test,mlmd) tests/real/test_verify_mlmd.py
+	$(call real-test,optuna) tests/real/test_verify_optuna.py
 	for tool in cerbos temporal weed; do scripts/tool $$tool >/dev/null; done
 	$(ISOLATED) $(call real-test,init) tests/real/test_init_*.py
 
@@ -347,11 +349,12 @@ test-full: setup-test $(VENV)/.test $(NODE)/.done
 	scripts/dev test --locked --workspace --doc
 
 .PHONY: test-real-quick
-test-real-quick: debug-binary setup-working $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
-	$(call real-test,buildgrid) tests/real/test_buildgrid.py & failed=0; \
-	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_equal_reads.py tests/real/test_helm.py || failed=1; \
+test-real-quick: debug-binary setup-working setup-java $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
+	$(call real-test,buildgrid) tests/real/test_buildgrid.py tests/real/test_verify_buildgrid.py & failed=0; \
+	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_equal_reads.py tests/real/test_helm.py \
+	    tests/real/test_verify_etcd.py || failed=1; \
 	  wait $$! && exit $$failed
-	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py
+	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py tests/real/test_verify_java.py
 
 # The first two commands test the judge: with planted faults, and with calls that are not merged.
 # The third forces merging, since batches under the default limit depend on timing.
