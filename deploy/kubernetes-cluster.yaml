@@ -4,7 +4,7 @@
 #
 # The nodes find each other by the pods' names, which stay when addresses change. Without
 # `tls`, only the NetworkPolicy below keeps strangers from the peers' port. Use a network
-# plugin that enforces it, or certificates (docs/cluster.md).
+# plugin that enforces it, or certificates (docs/store/cluster.md).
 #
 # In a cluster whose pods have IPv6 addresses only, write "[::]:1328" for 0.0.0.0:1328, and
 # likewise for the other ports.
@@ -178,7 +178,7 @@ spec:
         - name: config
           configMap: {name: ferry-nodes}
   # Keep the data for pods that come back. A node that has lost its data must be removed
-  # and added again (docs/cluster.md).
+  # and added again (docs/store/cluster.md).
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   volumeClaimTemplates:
     - metadata:

@@ -1,5 +1,5 @@
 # Restores a backup into the volume of the pod ferry-0 of kubernetes-cluster.yaml. The steps
-# are in docs/cluster.md: before this one, the cluster is stopped and its volume claims are
+# are in docs/store/cluster.md: before this one, the cluster is stopped and its volume claims are
 # deleted.
 apiVersion: v1
 kind: PersistentVolumeClaim

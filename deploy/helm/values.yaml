@@ -72,7 +72,7 @@ sidecar:
   env: []
   envFrom: []
 
-# The store's cluster (docs/cluster.md).
+# The store's cluster (docs/store/cluster.md).
 cluster:
   enabled: false
   # After the first start, this changes only the pods. Use `ferry cluster` to change the members.

@@ -477,7 +477,7 @@ async fn a_node_restored_from_a_backup_begins_a_cluster_that_the_others_join() {
     line.create_soon("anew", b"session").await;
 }
 
-/// "Changing all addresses" in docs/cluster.md, for nodes that have moved already.
+/// "Changing all addresses" in docs/store/cluster.md, for nodes that have moved already.
 #[tokio::test]
 async fn a_cluster_whose_addresses_have_all_changed_keeps_its_writes() {
     let home = new_home();

@@ -1,5 +1,5 @@
 //! What callers of a cluster notice when a node, a disk or a network link fails. These tests
-//! run the binary that ships; docs/cluster.md has a table of the failures.
+//! run the binary that ships; docs/store/cluster.md has a table of the failures.
 
 use std::{cell::Cell, num::NonZeroU32, time::Duration};
 

@@ -142,7 +142,7 @@ fn verdict(replicas: &[Replica]) -> Result<()> {
         if states.iter().any(|state| *state != states[0]) {
             bail!(
                 "the replicas of group {} differ; replace each node whose hash is not the \
-                 majority's (\"Repairing a replica\" in docs/cluster.md)",
+                 majority's (\"Repairing a replica\" in docs/store/cluster.md)",
                 group[0].group
             );
         }

@@ -1,4 +1,4 @@
-//! What docs/cluster.md tells operators to do, and the mistakes that it warns of.
+//! What docs/store/cluster.md tells operators to do, and the mistakes that it warns of.
 
 use ferry::proto::meta::SetRequest;
 use tokio::{process::Command, time};

@@ -78,7 +78,7 @@ impl Divergence {
             "has stopped serving at this node: its leader, node {}, lacks log entry {}, which this \
              node has committed. Was an older copy of a data directory put back? This node keeps \
              its data, which may hold acknowledged writes that the others have lost; see \
-             \"Repairing a replica\" in docs/cluster.md",
+             \"Repairing a replica\" in docs/store/cluster.md",
             leader.leader_id.node_id, committed.index
         );
         tracing::error!(group = self.group, "the Raft group {why}");
