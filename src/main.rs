@@ -3,7 +3,7 @@
 use mimalloc::MiMalloc;
 
 /// All calls of a batch are freed at once, which costs the system's allocator more CPU: see
-/// `docs/decisions/0009-allocator.md`.
+/// `docs/dev/decisions/0009-allocator.md`.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

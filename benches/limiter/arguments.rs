@@ -28,7 +28,7 @@ cargo bench --package ferry-simulator -- [FLAGS]
   --scoreboard N      grade ferry's own rule (for others, add --only) on N drawn fleets
                       for each row, from --seed [1] on; for one rule, list its misses
   --write-docs        write the scoreboard of 300 seeds from 600001 on into
-                      docs/limiter.md and benches/limiter/results.md";
+                      docs/dev/limiter.md and benches/limiter/results.md";
 
 /// The first seed of the scoreboard in the documents, and their number. No constant was tuned on these.
 const PUBLISHED_FIRST_SEED: u64 = 600_001;

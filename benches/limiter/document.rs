@@ -1,11 +1,11 @@
-//! Writes the scoreboard into docs/limiter.md and results.md.
+//! Writes the scoreboard into docs/dev/limiter.md and results.md.
 
 use std::{fs, path::Path};
 
 use super::scoreboard::Board;
 
 /// The manual's page, which gets the comparison of rules.
-const SUMMARY: &str = "docs/limiter.md";
+const SUMMARY: &str = "docs/dev/limiter.md";
 /// The page that gets the worth of each mechanism.
 const RESULTS: &str = "benches/limiter/results.md";
 /// The rules that the manual compares.
