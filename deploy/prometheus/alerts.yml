@@ -1,4 +1,4 @@
-# Alerts that need a person. docs/operations.md gives the cause and the fix of each;
+# Alerts that need a person. docs/reference/alerts.md gives the cause and the fix of each;
 # alerts_test.yml tests them with promtool.
 groups:
   - name: ferry
@@ -10,28 +10,28 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "ferry on {{ $labels.instance }} does not answer"
-          cure: "docs/operations.md#ferrydown"
+          cure: "docs/reference/alerts.md#ferrydown"
       - alert: FerryNotReady
         expr: ferry_ready == 0
         for: 2m
         labels: {severity: page}
         annotations:
           summary: "ferry on {{ $labels.instance }} is not ready and cannot serve calls"
-          cure: "docs/operations.md#ferrynotready"
+          cure: "docs/reference/alerts.md#ferrynotready"
       # FerryDown does not see a process that ends and is started again at once.
       - alert: FerryRestarts
         expr: changes(process_start_time_seconds{job="ferry"}[15m]) > 2
         labels: {severity: page}
         annotations:
           summary: "ferry on {{ $labels.instance }} was started {{ $value }} times within 15 minutes"
-          cure: "docs/operations.md#ferryrestarts"
+          cure: "docs/reference/alerts.md#ferryrestarts"
       - alert: FerryEndpointDown
         expr: ferry_upstream_up == 0
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "ferry on {{ $labels.instance }} cannot reach {{ $labels.endpoint }}"
-          cure: "docs/operations.md#ferryendpointdown"
+          cure: "docs/reference/alerts.md#ferryendpointdown"
       # The `clamp_min(…, 5)`, here and below, keeps a handful of failed calls in five
       # minutes from waking anybody. Calls must also go on failing for a minute: until nodes
       # have elected another leader they refuse every call, and sidecars send each again.
@@ -45,7 +45,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "more than 1 % of the calls of {{ $labels.method }} fail on {{ $labels.instance }}"
-          cure: "docs/operations.md#ferrycallsfail"
+          cure: "docs/reference/alerts.md#ferrycallsfail"
       # It has to last for ten minutes, because the restart of an upstream ends streams with
       # this code, and several upstreams may be restarted one after the other.
       - alert: FerryForwardedFail
@@ -56,7 +56,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "more than 1 % of the forwarded calls find no upstream on {{ $labels.instance }}"
-          cure: "docs/operations.md#ferryforwardedfail"
+          cure: "docs/reference/alerts.md#ferryforwardedfail"
       # A call whose caller leaves has no outcome. So if an upstream hangs, only this alert
       # notices. It compares calls with calls: one call may carry many entries.
       - alert: FerryCallersLeave
@@ -69,7 +69,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "many callers of {{ $labels.method }} give up before they are answered on {{ $labels.instance }}"
-          cure: "docs/operations.md#ferrycallersleave"
+          cure: "docs/reference/alerts.md#ferrycallersleave"
       # Calls must also go on being refused: a single one may carry a hundred entries.
       - alert: FerryShedding
         expr: >-
@@ -82,7 +82,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "ferry on {{ $labels.instance }} refuses calls for load ({{ $labels.reason }})"
-          cure: "docs/operations.md#ferryshedding"
+          cure: "docs/reference/alerts.md#ferryshedding"
       # Callers are locked out, and no other alert sees those who never get in.
       - alert: FerryRefusesConnections
         expr: >-
@@ -92,19 +92,19 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "ferry on {{ $labels.instance }} has no room for more connections"
-          cure: "docs/operations.md#ferryrefusesconnections"
+          cure: "docs/reference/alerts.md#ferryrefusesconnections"
       - alert: FerryCertificateExpires
         expr: ferry_certificate_expiry_timestamp_seconds < time() + 7 * 86400
         labels: {severity: ticket}
         annotations:
           summary: "a certificate in {{ $labels.file }} on {{ $labels.instance }} expires at {{ $value | humanizeTimestamp }}"
-          cure: "docs/operations.md#ferrycertificateexpires"
+          cure: "docs/reference/alerts.md#ferrycertificateexpires"
       - alert: FerryGhosts
         expr: increase(ferry_ghosts_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "ferry on {{ $labels.instance }} sent calls although their callers had already left"
-          cure: "docs/operations.md#ferryghosts"
+          cure: "docs/reference/alerts.md#ferryghosts"
       - alert: FerryLimitAtItsBound
         # The quantile keeps a brief dip of the limit from resetting the alert. A fixed limit,
         # whose two bounds are equal, is always at its bound.
@@ -115,7 +115,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the limit on {{ $labels.instance }} has been at its upper bound for ten minutes"
-          cure: "docs/operations.md#ferrylimitatitsbound"
+          cure: "docs/reference/alerts.md#ferrylimitatitsbound"
       # The p99 means something only with some hundreds of calls. With fewer, half of them
       # have to be slow. The same goes for FerrySyncSlow.
       - alert: FerryQueueGrows
@@ -127,7 +127,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "calls wait more than half a second for their batch on {{ $labels.instance }}"
-          cure: "docs/operations.md#ferryqueuegrows"
+          cure: "docs/reference/alerts.md#ferryqueuegrows"
       - alert: FerrySyncSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le) (rate(ferry_raft_log_sync_seconds_bucket[5m])))
@@ -139,21 +139,21 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the log's sync takes more than 100 ms (p99) on {{ $labels.instance }}"
-          cure: "docs/operations.md#ferrysyncslow"
+          cure: "docs/reference/alerts.md#ferrysyncslow"
       - alert: FerryApplyLags
         expr: ferry_raft_apply_lag > 10000
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "group {{ $labels.group }} on {{ $labels.instance }} has more than 10,000 log entries yet to apply"
-          cure: "docs/operations.md#ferryapplylags"
+          cure: "docs/reference/alerts.md#ferryapplylags"
       - alert: FerryNoLeader
         expr: ferry_raft_has_leader == 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "group {{ $labels.group }} on {{ $labels.instance }} has no leader with a majority"
-          cure: "docs/operations.md#ferrynoleader"
+          cure: "docs/reference/alerts.md#ferrynoleader"
       # Prometheus no longer scrapes a pod that is gone, so its leader has to report it.
       - alert: FerryNodeSilent
         expr: ferry_raft_silent_members > 0
@@ -161,7 +161,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "members of group {{ $labels.group }} that do not answer their leader, {{ $labels.instance }}: {{ $value }}"
-          cure: "docs/operations.md#ferrynodesilent"
+          cure: "docs/reference/alerts.md#ferrynodesilent"
       # A compaction or a snapshot writes a copy of the live data, which needs room too.
       - alert: FerryDiskLow
         expr: >-
@@ -171,13 +171,13 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the store's disk on {{ $labels.instance }} has {{ $value | humanize1024 }}B left"
-          cure: "docs/operations.md#ferrydisklow"
+          cure: "docs/reference/alerts.md#ferrydisklow"
       - alert: FerryReloadRefused
         expr: ferry_policy_refused == 1
         labels: {severity: ticket}
         annotations:
           summary: "the policy's file is not in force on {{ $labels.instance }}; the log says whether it has a fault or needs a restart"
-          cure: "docs/operations.md#ferryreloadrefused"
+          cure: "docs/reference/alerts.md#ferryreloadrefused"
       # A model that cannot merge is normal, and needs no action.
       - alert: FerryMergingSuspended
         expr: sum by (method, cause) (rate(ferry_merging_suspended_calls_total{cause!="model"}[5m])) > 0
@@ -185,7 +185,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "merging of {{ $labels.method }} is suspended ({{ $labels.cause }})"
-          cure: "docs/operations.md#ferrymergingsuspended"
+          cure: "docs/reference/alerts.md#ferrymergingsuspended"
       # The limit is 0 without a budget.
       - alert: FerryMemoryHigh
         expr: ferry_memory_used_bytes / (ferry_memory_limit_bytes > 0) > 0.6
@@ -193,11 +193,11 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "ferry on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget"
-          cure: "docs/operations.md#ferrymemoryhigh"
+          cure: "docs/reference/alerts.md#ferrymemoryhigh"
       - alert: FerryReflectionPending
         expr: ferry_reflection_pending == 1
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "ferry on {{ $labels.instance }} still waits for descriptors from server reflection"
-          cure: "docs/operations.md#ferryreflectionpending"
+          cure: "docs/reference/alerts.md#ferryreflectionpending"

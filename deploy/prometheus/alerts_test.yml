@@ -154,14 +154,14 @@ tests:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
               summary: "ferry on a is not ready and cannot serve calls"
-              cure: "docs/operations.md#ferrynotready"
+              cure: "docs/reference/alerts.md#ferrynotready"
       - eval_time: 19m
         alertname: FerryForwardedFail
         exp_alerts:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
               summary: "more than 1 % of the forwarded calls find no upstream on a"
-              cure: "docs/operations.md#ferryforwardedfail"
+              cure: "docs/reference/alerts.md#ferryforwardedfail"
   - name: an upstream that takes calls and answers none pages though no call has an outcome
     interval: 30s
     input_series:
@@ -184,7 +184,7 @@ tests:
           - exp_labels: {severity: page, instance: a, method: /s/M}
             exp_annotations:
               summary: "many callers of /s/M give up before they are answered on a"
-              cure: "docs/operations.md#ferrycallersleave"
+              cure: "docs/reference/alerts.md#ferrycallersleave"
   - name: callers that leave page also if each of their calls carries a hundred entries
     interval: 30s
     input_series:
@@ -203,7 +203,7 @@ tests:
           - exp_labels: {severity: page, instance: a, method: /s/M}
             exp_annotations:
               summary: "many callers of /s/M give up before they are answered on a"
-              cure: "docs/operations.md#ferrycallersleave"
+              cure: "docs/reference/alerts.md#ferrycallersleave"
   - name: each trouble has its alert
     interval: 30s
     input_series:
@@ -268,112 +268,112 @@ tests:
           - exp_labels: {severity: page, job: ferry, instance: a}
             exp_annotations:
               summary: "ferry on a does not answer"
-              cure: "docs/operations.md#ferrydown"
+              cure: "docs/reference/alerts.md#ferrydown"
       - eval_time: 15m
         alertname: FerryRestarts
         exp_alerts:
           - exp_labels: {severity: page, job: ferry, instance: a}
             exp_annotations:
               summary: "ferry on a was started 3 times within 15 minutes"
-              cure: "docs/operations.md#ferryrestarts"
+              cure: "docs/reference/alerts.md#ferryrestarts"
       - eval_time: 15m
         alertname: FerryEndpointDown
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, endpoint: "http://b:1"}
             exp_annotations:
               summary: "ferry on a cannot reach http://b:1"
-              cure: "docs/operations.md#ferryendpointdown"
+              cure: "docs/reference/alerts.md#ferryendpointdown"
       - eval_time: 15m
         alertname: FerryCallsFail
         exp_alerts:
           - exp_labels: {severity: page, instance: a, method: /s/M}
             exp_annotations:
               summary: "more than 1 % of the calls of /s/M fail on a"
-              cure: "docs/operations.md#ferrycallsfail"
+              cure: "docs/reference/alerts.md#ferrycallsfail"
       - eval_time: 15m
         alertname: FerryShedding
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, reason: queue_wait}
             exp_annotations:
               summary: "ferry on a refuses calls for load (queue_wait)"
-              cure: "docs/operations.md#ferryshedding"
+              cure: "docs/reference/alerts.md#ferryshedding"
       - eval_time: 15m
         alertname: FerryRefusesConnections
         exp_alerts:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
               summary: "ferry on a has no room for more connections"
-              cure: "docs/operations.md#ferryrefusesconnections"
+              cure: "docs/reference/alerts.md#ferryrefusesconnections"
       - eval_time: 15m
         alertname: FerryCertificateExpires
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, file: /tls.crt}
             exp_annotations:
               summary: "a certificate in /tls.crt on a expires at 1970-01-02 00:00:00 +0000 UTC"
-              cure: "docs/operations.md#ferrycertificateexpires"
+              cure: "docs/reference/alerts.md#ferrycertificateexpires"
       - eval_time: 15m
         alertname: FerryGhosts
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, method: /s/M}
             exp_annotations:
               summary: "ferry on a sent calls although their callers had already left"
-              cure: "docs/operations.md#ferryghosts"
+              cure: "docs/reference/alerts.md#ferryghosts"
       - eval_time: 15m
         alertname: FerryLimitAtItsBound
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: "the limit on a has been at its upper bound for ten minutes"
-              cure: "docs/operations.md#ferrylimitatitsbound"
+              cure: "docs/reference/alerts.md#ferrylimitatitsbound"
       - eval_time: 15m
         alertname: FerryQueueGrows
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: "calls wait more than half a second for their batch on a"
-              cure: "docs/operations.md#ferryqueuegrows"
+              cure: "docs/reference/alerts.md#ferryqueuegrows"
       - eval_time: 15m
         alertname: FerrySyncSlow
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: "the log's sync takes more than 100 ms (p99) on a"
-              cure: "docs/operations.md#ferrysyncslow"
+              cure: "docs/reference/alerts.md#ferrysyncslow"
       - eval_time: 15m
         alertname: FerryApplyLags
         exp_alerts:
           - exp_labels: {severity: page, instance: a, group: "0"}
             exp_annotations:
               summary: "group 0 on a has more than 10,000 log entries yet to apply"
-              cure: "docs/operations.md#ferryapplylags"
+              cure: "docs/reference/alerts.md#ferryapplylags"
       - eval_time: 15m
         alertname: FerryNoLeader
         exp_alerts:
           - exp_labels: {severity: page, instance: a, group: "0"}
             exp_annotations:
               summary: "group 0 on a has no leader with a majority"
-              cure: "docs/operations.md#ferrynoleader"
+              cure: "docs/reference/alerts.md#ferrynoleader"
       - eval_time: 15m
         alertname: FerryNodeSilent
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, group: "0"}
             exp_annotations:
               summary: "members of group 0 that do not answer their leader, a: 1"
-              cure: "docs/operations.md#ferrynodesilent"
+              cure: "docs/reference/alerts.md#ferrynodesilent"
       - eval_time: 15m
         alertname: FerryDiskLow
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: "the store's disk on a has 2GiB left"
-              cure: "docs/operations.md#ferrydisklow"
+              cure: "docs/reference/alerts.md#ferrydisklow"
       - eval_time: 30m
         alertname: FerryReloadRefused
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: "the policy's file is not in force on a; the log says whether it has a fault or needs a restart"
-              cure: "docs/operations.md#ferryreloadrefused"
+              cure: "docs/reference/alerts.md#ferryreloadrefused"
   - name: a lasting suspension alerts, but not a brief one or a model that cannot merge
     interval: 30s
     input_series:
@@ -393,7 +393,7 @@ tests:
           - exp_labels: {severity: ticket, method: /s/M, cause: audit}
             exp_annotations:
               summary: "merging of /s/M is suspended (audit)"
-              cure: "docs/operations.md#ferrymergingsuspended"
+              cure: "docs/reference/alerts.md#ferrymergingsuspended"
   - name: memory alerts when it stays above 60 % of a budget
     interval: 1m
     input_series:
@@ -423,7 +423,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: "ferry on a uses 61% of its memory budget"
-              cure: "docs/operations.md#ferrymemoryhigh"
+              cure: "docs/reference/alerts.md#ferrymemoryhigh"
   - name: reflection alerts when it stays pending
     interval: 1m
     input_series:
@@ -441,7 +441,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: "ferry on a still waits for descriptors from server reflection"
-              cure: "docs/operations.md#ferryreflectionpending"
+              cure: "docs/reference/alerts.md#ferryreflectionpending"
   - name: shedding for memory alerts as other shedding does
     interval: 30s
     input_series:
@@ -456,4 +456,4 @@ tests:
           - exp_labels: {severity: ticket, instance: a, reason: memory}
             exp_annotations:
               summary: "ferry on a refuses calls for load (memory)"
-              cure: "docs/operations.md#ferryshedding"
+              cure: "docs/reference/alerts.md#ferryshedding"

@@ -94,7 +94,7 @@ fn the_operators_guide_names_the_filter_that_goes_back_to_what_is_logged_by_defa
         .expect("it has one");
     let filter = filter.split('"').next().expect("Rust");
     let asked = format!("`curl -d {filter} http://ADMIN/log-level`");
-    let guide = read("docs/operations.md").expect("it is there");
+    let guide = read("docs/monitoring.md").expect("it is there");
     assert!(guide.contains(&asked), "{asked}");
 }
 

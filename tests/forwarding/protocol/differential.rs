@@ -1,5 +1,5 @@
 //! Makes each generated call directly, forwarded, as a batch of one and in a shared batch. What
-//! the client and the upstream observe must be equal, except as `docs/differences.md` lists.
+//! the client and the upstream observe must be equal, except as `docs/reference/differences.md` lists.
 
 use std::{collections::BTreeSet, env, fs, net::SocketAddr, ops::Range, time::Duration};
 
@@ -30,7 +30,7 @@ const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 
 /// The ids in the first column of the manual's first table.
 fn listed() -> BTreeSet<String> {
-    let page = fs::read_to_string(root().join("docs/differences.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/differences.md")).unwrap();
     let id = |row: &str| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned());
     let first_table = page.lines().take_while(|line| !line.starts_with("## "));
     first_table.filter_map(id).collect()
