@@ -1,5 +1,6 @@
 //! Makes each generated call directly, forwarded, as a batch of one and in a shared batch. What
-//! the client and the upstream observe must be equal, except as `docs/reference/differences.md` lists.
+//! the client and the upstream observe must be equal, except as
+//! `docs/reference/differences.md` lists.
 
 use std::{collections::BTreeSet, env, fs, net::SocketAddr, ops::Range, time::Duration};
 

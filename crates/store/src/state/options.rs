@@ -45,8 +45,8 @@ fn set_compaction(options: &mut Options) {
     universal.set_size_ratio(20);
     universal.set_min_merge_width(MERGED_TOGETHER);
     // Everything is merged once the newer runs weigh as much as the oldest. That merge's output and
-    // the writes that arrive during it take room too: docs/store/README.md has the bound. A lower slowdown
-    // trigger would tighten it, at the price of write stalls.
+    // the writes that arrive during it take room too: docs/store/README.md has the bound.
+    // A lower slowdown trigger would tighten it, at the price of write stalls.
     universal.set_max_size_amplification_percent(100);
     options.set_compaction_style(DBCompactionStyle::Universal);
     options.set_universal_compaction_options(&universal);
