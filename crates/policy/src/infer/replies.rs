@@ -90,7 +90,41 @@ impl Pairing<'_> {
             let copied = |draft: &Draft| draft.clone().key("reply.replicate", "true").doubt(doubt);
             drafts.extend(drafts.iter().map(copied).collect::<Vec<_>>());
         }
+        drafts.extend(self.without_switched_lists(&all));
         drafts
+    }
+
+    /// The drafts for a keyed list beside others that flags switch on. Calls that set such a flag stay
+    /// unbatched, so those lists should be empty.
+    fn without_switched_lists(&self, all: &[Parts]) -> Vec<Draft> {
+        let flags = singles(&Kind::Message(self.batch.input()));
+        let flag_of = |parts: &Parts| {
+            let mut flags = flags.iter().filter(|flag| flag.kind() == Kind::Bool);
+            flags.find(|flag| name(flag).ends_in(&Name::of(&parts.field)))
+        };
+        let (switched, plain): (Vec<_>, Vec<_>) =
+            all.iter().partition(|parts| flag_of(parts).is_some());
+        let ([parts], false) = (&plain[..], self.is_twin() || switched.is_empty()) else {
+            return Vec::new();
+        };
+        let mut entries = self.entries.clone();
+        for flag in switched.iter().filter_map(|parts| flag_of(parts)) {
+            let condition = (flag.name().to_owned(), "present");
+            if !entries.conditions.contains(&condition) {
+                entries.conditions.push(condition);
+            }
+        }
+        let pairing = Pairing {
+            entries: &entries,
+            ..*self
+        };
+        let others = Vec::from_iter(switched.iter().map(|parts| &*parts.field)).join(" and ");
+        let doubt =
+            format!("every caller gets all {others}, which should be empty without their flag");
+        let matches = pairing.matches(parts);
+        let drafts = matches.iter().flat_map(|it| pairing.split(parts, Some(it)));
+        let copied = |draft: Draft| draft.key("reply.replicate", "true").doubt(&doubt);
+        drafts.map(copied).collect()
     }
 
     /// The drafts for a method of which only its shape suggests that each entry has one of these `parts`.
