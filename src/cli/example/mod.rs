@@ -1,7 +1,7 @@
 //! `ferry example`: the service of the tutorial. Like a database that syncs each commit, it takes the
 //! same time for one order as for many.
 
-use std::{net::SocketAddr, process::ExitCode, time::Duration};
+use std::{collections::HashMap, mem, net::SocketAddr, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result};
 use tokio::sync::Mutex;
@@ -11,7 +11,7 @@ use tonic::{
 };
 
 use self::shop::{
-    Basket, Order, Receipt, Receipts,
+    Basket, Order, OrderId, Receipt, Receipts,
     orders_server::{Orders, OrdersServer},
 };
 use super::{signals::Signals, stderr::say};
@@ -30,6 +30,8 @@ mod shop {
 const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shop.bin"));
 const COMMIT: Duration = Duration::from_millis(2);
 const CENTS_A_PIECE: u64 = 250;
+/// It keeps at least so many of the latest orders. A load would fill the memory with all.
+const KEPT_ORDERS: usize = 100_000;
 
 /// The flags of `ferry example`.
 #[derive(Debug, clap::Args)]
@@ -66,24 +68,36 @@ impl Example {
 
 #[derive(Debug, Default)]
 struct Shop {
-    disk: Mutex<()>,
+    disk: Mutex<Disk>,
+}
+
+/// The pieces of each order, by its id.
+#[derive(Debug, Default)]
+struct Disk {
+    newer: HashMap<String, u32>,
+    older: HashMap<String, u32>,
 }
 
 impl Shop {
-    async fn commit(&self) {
-        let _turn = self.disk.lock().await;
+    async fn commit(&self, orders: Vec<Order>) {
+        let mut disk = self.disk.lock().await;
         tokio::time::sleep(COMMIT).await;
+        if disk.newer.len() >= KEPT_ORDERS {
+            disk.older = mem::take(&mut disk.newer);
+        }
+        let pieces = orders.into_iter().map(|order| (order.id, order.pieces));
+        disk.newer.extend(pieces);
     }
 }
 
-fn receipt(order: Order) -> Result<Receipt, Status> {
+fn receipt(order: &Order) -> Result<Receipt, Status> {
     if order.pieces == 0 {
         return Err(Status::invalid_argument(
             "an order needs at least one piece",
         ));
     }
     Ok(Receipt {
-        id: order.id,
+        id: order.id.clone(),
         cents: u64::from(order.pieces) * CENTS_A_PIECE,
     })
 }
@@ -91,16 +105,24 @@ fn receipt(order: Order) -> Result<Receipt, Status> {
 #[tonic::async_trait]
 impl Orders for Shop {
     async fn place(&self, order: Request<Order>) -> Result<Response<Receipt>, Status> {
-        let receipt = receipt(order.into_inner())?;
-        self.commit().await;
+        let receipt = receipt(order.get_ref())?;
+        self.commit(vec![order.into_inner()]).await;
         Ok(Response::new(receipt))
     }
 
     /// Takes all orders or none.
     async fn place_all(&self, basket: Request<Basket>) -> Result<Response<Receipts>, Status> {
-        let receipts = basket.into_inner().orders.into_iter().map(receipt);
-        let receipts = receipts.collect::<Result<_, _>>()?;
-        self.commit().await;
+        let orders = basket.into_inner().orders;
+        let receipts = orders.iter().map(receipt).collect::<Result<_, _>>()?;
+        self.commit(orders).await;
         Ok(Response::new(Receipts { receipts }))
+    }
+
+    async fn get_order(&self, id: Request<OrderId>) -> Result<Response<Order>, Status> {
+        let id = id.into_inner().id;
+        let disk = self.disk.lock().await;
+        let pieces = disk.newer.get(&id).or_else(|| disk.older.get(&id));
+        let pieces = *pieces.ok_or_else(|| Status::not_found("no such order"))?;
+        Ok(Response::new(Order { id, pieces }))
     }
 }
