@@ -2,6 +2,7 @@
 
 mod folders;
 mod presets;
+mod samples;
 mod tiers;
 
 use std::{
@@ -33,8 +34,9 @@ const EQUAL_READS: &str = "  # These declare that they change nothing, so equal 
     # the live page forecasts a saving, and remove the others.\n";
 
 /// The flags that say what a policy which exists says itself.
-const FOR_A_FIRST_POLICY: [&str; 9] = [
+const FOR_A_FIRST_POLICY: [&str; 10] = [
     "descriptors",
+    "samples",
     "preset",
     "enforce",
     "save_descriptors",
@@ -70,6 +72,9 @@ pub(super) struct Init {
     /// Write the methods switched on, except those in doubt. By default they are only observed
     #[arg(long)]
     enforce: bool,
+    /// Also draft samples for `ferry verify` into this file, which must not exist
+    #[arg(long, value_name = "FILE")]
+    samples: Option<PathBuf>,
     /// Send this header with the reflection calls; repeat it for several. The policy takes its value
     /// from a variable
     #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
@@ -103,6 +108,9 @@ impl Init {
         }
         if let Some(file) = &self.sidecar {
             return tiers::sidecar(file, &endpoint, &self.header).await;
+        }
+        if let Some(file) = &self.samples {
+            samples::ensure_absent(file)?;
         }
         if !self.descriptors.is_empty() && self.descriptors.iter().all(|it| it.is_dir()) {
             let files = folders::service_files(&self.descriptors)?;
@@ -167,21 +175,30 @@ impl Init {
                 text += &others.join("\n");
             }
             match Source::new(preset.name.into(), AddressOverrides::default())
-                .with_reflected(reflected)
+                .with_reflected(reflected.clone())
                 .load(&text)
             {
-                Ok(_) => return self.print_preset(preset, &text, others.len()),
+                Ok(_) => {
+                    self.draft_samples(&text, reflected)?;
+                    return self.print_preset(preset, &text, others.len());
+                }
                 Err(faults) if named.is_some() => return Err(faults.into()),
                 Err(faults) => say(format_args!("note: this preset does not fit: {faults}")),
             }
         }
         let inferred = ferry_policy::infer_some(&described, self.enforce, is_served);
-        super::print_result(
-            self.policy(&endpoint, &upstream, &descriptors, &inferred)
-                .as_bytes(),
-        )?;
+        let text = self.policy(&endpoint, &upstream, &descriptors, &inferred);
+        self.draft_samples(&text, reflected)?;
+        super::print_result(text.as_bytes())?;
         self.report(&inferred);
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn draft_samples(&self, policy: &str, reflected: Option<Arc<[u8]>>) -> Result<()> {
+        match &self.samples {
+            Some(file) => samples::write(file, policy, reflected),
+            None => Ok(()),
+        }
     }
 
     /// The descriptors and the services of the upstream of the `bare` policy.
@@ -288,7 +305,7 @@ impl Init {
         let text = format!(
             "# Written by `ferry init`, from names and types alone.\n\
              # {mode}\n\
-             # `ferry verify` compares single and batched answers at a staging server.\n\
+             # `ferry verify --write` tests it at a staging server, and enforces what passes.\n\
              version: 2\n\n\
              # Point clients here.\n\
              listen:\n  - address: 127.0.0.1:{port}\n\
@@ -338,7 +355,7 @@ impl Init {
         let (found, skipped) = (inferred.methods.len(), inferred.skipped.len());
         let next = match found {
             0 => "To put methods under the concurrency limit alone, list them under `limited`.",
-            _ => "Save the policy, then run `ferry verify` and `ferry proxy --policy FILE`.",
+            _ => "Save the policy, then run `ferry verify --write` and `ferry proxy`.",
         };
         say(format_args!(
             "{found} of {} methods can batch. {next}",

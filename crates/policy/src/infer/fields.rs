@@ -6,8 +6,10 @@ use super::names::Name;
 
 /// Values of `MethodOptions.idempotency_level`.
 const NO_SIDE_EFFECTS: i32 = 1;
-/// A value of `google.api.field_behavior`.
+/// Values of `google.api.field_behavior`.
+const OPTIONAL: i32 = 1;
 const REQUIRED: i32 = 2;
+const OUTPUT_ONLY: i32 = 3;
 
 pub(super) fn selector(method: &MethodDescriptor) -> String {
     format!("{}/{}", method.parent_service().full_name(), method.name())
@@ -125,10 +127,31 @@ pub(super) fn maps_to(method: &MethodDescriptor, verb: &str) -> bool {
     http.is_some_and(|rule| rule.has_field_by_name(verb))
 }
 
+/// The pattern that the HTTP path of `method` has for this field: `shelves/*` in `/v1/{parent=shelves/*}`.
+pub(super) fn path_pattern(method: &MethodDescriptor, field: &str) -> Option<String> {
+    let http = extension(&method.options(), "google.api.http")?;
+    let mut values = http.as_message()?.fields();
+    values.find_map(|(_, value)| {
+        let (_, rest) = value.as_str()?.split_once(&format!("{{{field}="))?;
+        Some(rest.split_once('}')?.0.to_owned())
+    })
+}
+
 /// Whether the field `name` of `message` is declared as required.
 pub(super) fn is_required(message: &MessageDescriptor, name: &str) -> bool {
-    let options = message.get_field_by_name(name).map(|it| it.options());
-    let behaviors = options.and_then(|it| extension(&it, "google.api.field_behavior"));
+    let field = message.get_field_by_name(name);
+    field.is_some_and(|field| has_behavior(&field, REQUIRED))
+}
+
+/// Whether `field` is declared as optional, or as one that only the server sets.
+pub(super) fn is_optional(field: &FieldDescriptor) -> bool {
+    field.field_descriptor_proto().proto3_optional()
+        || has_behavior(field, OPTIONAL)
+        || has_behavior(field, OUTPUT_ONLY)
+}
+
+fn has_behavior(field: &FieldDescriptor, wanted: i32) -> bool {
+    let behaviors = extension(&field.options(), "google.api.field_behavior");
     let mut behaviors = behaviors.iter().filter_map(|it| it.as_list()).flatten();
-    behaviors.any(|behavior| behavior.as_enum_number() == Some(REQUIRED))
+    behaviors.any(|behavior| behavior.as_enum_number() == Some(wanted))
 }

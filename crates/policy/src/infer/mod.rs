@@ -5,6 +5,7 @@
 
 mod columns;
 mod draft;
+mod effect;
 mod entries;
 mod envelope;
 mod fields;
@@ -15,13 +16,13 @@ mod names;
 mod reads;
 mod replies;
 mod roles;
+mod samples;
 mod sorting;
 
 use std::{cmp::Reverse, path::Path};
 
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
-pub use self::fields::has_no_side_effects;
 use self::{
     draft::Draft,
     entries::Entries,
@@ -29,6 +30,7 @@ use self::{
     names::{Likeness, Name, Verb},
     replies::Pairing,
 };
+pub use self::{effect::Effect, fields::has_no_side_effects, samples::draft_samples};
 use crate::{
     method::{self, Descriptors},
     sections::{File, Method},
@@ -288,7 +290,9 @@ fn reviewed(
     }
     for warning in &plan.rules().warnings {
         // The remedy stays a comment: it is a promise that only the service's owner can make.
-        notes.push(format!("Warning: {warning}"));
+        notes.push(format!(
+            "Warning, unless `ferry verify --write` settles it: {warning}"
+        ));
     }
     Accepted { draft, notes }
 }

@@ -175,6 +175,33 @@ impl Name {
         self.words().find_map(verb)
     }
 
+    pub(super) fn has_verb(&self, wanted: Verb) -> bool {
+        self.words().any(|word| verb(word) == Some(wanted))
+    }
+
+    /// Whether it has one of `words` in just that form.
+    pub(super) fn has_word(&self, words: &[&str]) -> bool {
+        self.words().any(|word| words.contains(&word))
+    }
+
+    pub(super) fn begins_with(&self, words: &[&str]) -> bool {
+        let first = self.subject().next();
+        first.is_some_and(|first| words.contains(&first))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The words between the verb and any "by". The verb is a known one, one of `verbs`, or the first word.
+    pub(super) fn object(&self, verbs: &[&str]) -> Self {
+        let is_verb = |word: &str| verb(word).is_some() || verbs.contains(&word);
+        let place = self.subject().position(is_verb).unwrap_or(0);
+        let words = self.subject().skip(place + 1);
+        let words = words.take_while(|word| *word != "by");
+        Self(words.map(Into::into).collect())
+    }
+
     /// Whether the method is known to act on each item of a list by itself.
     pub(super) fn is_itemwise(&self) -> bool {
         let first = self.words().next().unwrap_or_default();

@@ -281,7 +281,8 @@ impl<'a> Sides<'a> {
     }
 }
 
-pub(crate) fn is_key_name(name: &str) -> bool {
+/// Whether a field of this name may identify a record.
+pub fn is_key_name(name: &str) -> bool {
     let last = name.rsplit('_').next().unwrap_or(name);
     KEY_WORDS.contains(&&*last.to_lowercase())
 }

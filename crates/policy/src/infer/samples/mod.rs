@@ -1,0 +1,306 @@
+//! Drafts the samples of `ferry verify`: which calls there are, and in what order.
+//!
+//! A drafted write names only records that an earlier sample has created, or keys that are new in
+//! each run. Any other is left for the user to fill in.
+
+mod record;
+mod request;
+
+use prost_reflect::MethodDescriptor;
+use serde_json::{Value, json};
+
+use self::{
+    record::Record,
+    request::{Filled, Purpose, Request},
+};
+use super::{
+    effect::{Effect, noun},
+    fields::{selector, two_levels},
+    names::{Name, Verb},
+};
+use crate::{
+    method::Descriptors,
+    sections::{Method, Policy},
+};
+
+/// Two calls are the least that can share a batch. `verify` makes more from them.
+const SAMPLES_A_METHOD: usize = 2;
+
+const NO_CREATE: &str = "no method seems to create what this one needs. Add a sample that does, \
+    name its record here, and remove this note";
+
+/// The samples for the methods of `policy`, one JSON object a line.
+pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
+    let described = |rule| Some((described(rule, descriptors)?, rule));
+    let mut drafter = Drafter {
+        listed: policy.methods.iter().filter_map(described).collect(),
+        records: Vec::new(),
+        lines: Vec::new(),
+    };
+    let mut methods: Vec<_> = drafter.listed.iter().map(|it| it.0.clone()).collect();
+    methods.sort_by_key(|method| drafter.stage(method));
+    for method in &methods {
+        drafter.draft(method);
+    }
+    drafter.text()
+}
+
+fn described(rule: &Method, descriptors: &Descriptors) -> Option<MethodDescriptor> {
+    descriptors.method(&rule.path[1..]).ok()
+}
+
+/// The order of the samples.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Create,
+    Read,
+    Update,
+    Delete,
+}
+
+struct Line {
+    stage: Stage,
+    method: MethodDescriptor,
+    name: Option<String>,
+    todo: Option<&'static str>,
+    request: Value,
+}
+
+struct Drafter<'a> {
+    listed: Vec<(MethodDescriptor, &'a Method)>,
+    records: Vec<Record>,
+    lines: Vec<Line>,
+}
+
+impl<'a> Drafter<'a> {
+    fn rule(&self, method: &MethodDescriptor) -> Option<&'a Method> {
+        let listed = self.listed.iter().find(|(own, _)| own == method);
+        listed.map(|(_, rule)| *rule)
+    }
+
+    fn stage(&self, method: &MethodDescriptor) -> Stage {
+        if self.rule(method).is_some_and(|it| it.plan.rules().read) {
+            return Stage::Read;
+        }
+        match Effect::of(method) {
+            Effect::Read => Stage::Read,
+            Effect::Create | Effect::Store => Stage::Create,
+            Effect::Update => Stage::Update,
+            Effect::Delete => Stage::Delete,
+            Effect::Unknown if creator(method, &noun(method)).is_some() => Stage::Update,
+            Effect::Unknown => Stage::Create,
+        }
+    }
+
+    fn draft(&mut self, method: &MethodDescriptor) {
+        let stage = self.stage(method);
+        if stage == Stage::Create {
+            while self.made_by(method).len() < SAMPLES_A_METHOD {
+                self.create(method);
+            }
+            return;
+        }
+        let purpose = match stage {
+            Stage::Read => Purpose::Read,
+            Stage::Update => Purpose::Update,
+            _ => Purpose::Delete,
+        };
+        let places = self.records_for(method, purpose);
+        let merges_equal = self
+            .rule(method)
+            .is_some_and(|it| it.plan.rules().merges_equal);
+        for number in 0..SAMPLES_A_METHOD {
+            // Only equal calls of such a method merge.
+            let own = if merges_equal { 0 } else { number };
+            let place = places.get(own).copied();
+            let filled = self.fill(method, purpose, &label(place.unwrap_or(own)), place);
+            let needs_record = purpose != Purpose::Read || filled.lacks_key;
+            let todo = (needs_record && !filled.names_record).then_some(NO_CREATE);
+            let line = Line {
+                stage,
+                method: method.clone(),
+                name: None,
+                todo,
+                request: filled.request,
+            };
+            let wanted = if merges_equal { number + 1 } else { 1 };
+            let is_same = |it: &&Line| it.method == line.method && it.request == line.request;
+            if self.lines.iter().filter(is_same).count() < wanted {
+                self.lines.push(line);
+            }
+        }
+    }
+
+    fn fill(
+        &self,
+        method: &MethodDescriptor,
+        purpose: Purpose,
+        label: &str,
+        record: Option<usize>,
+    ) -> Filled {
+        let request = Request {
+            method,
+            rule: self.rule(method),
+            purpose,
+            label,
+            record: record.map(|place| &self.records[place]),
+            records: &self.records,
+        };
+        request.fill()
+    }
+
+    fn made_by(&self, method: &MethodDescriptor) -> Vec<usize> {
+        let places = 0..self.records.len();
+        places
+            .filter(|place| self.records[*place].creator == *method)
+            .collect()
+    }
+
+    /// The records on which the samples of `method` act. No two methods delete the same.
+    fn records_for(&mut self, method: &MethodDescriptor, purpose: Purpose) -> Vec<usize> {
+        let Some(creator) = creator(method, &noun(method)) else {
+            return Vec::new();
+        };
+        let mut places = self.made_by(&creator);
+        places.retain(|place| !self.records[*place].is_deleted);
+        while places.len() < SAMPLES_A_METHOD {
+            places.push(self.create(&creator));
+        }
+        places.truncate(SAMPLES_A_METHOD);
+        if purpose == Purpose::Delete {
+            for place in &places {
+                self.records[*place].is_deleted = true;
+            }
+        }
+        places
+    }
+
+    /// Adds a sample that creates a record, after those for the records that it refers to.
+    fn create(&mut self, method: &MethodDescriptor) -> usize {
+        for field in two_levels(&prost_reflect::Kind::Message(method.input())) {
+            let owner = Name::of(field.name()).without(&["id", "name"]);
+            let maker = creator(method, &owner).filter(|maker| {
+                let is_other = !noun(maker).is_like(&noun(method));
+                is_other && request::is_key(&field) && noun(maker).is_like(&owner)
+            });
+            if let Some(maker) = maker.filter(|maker| self.made_by(maker).is_empty()) {
+                self.add_record(&maker);
+            }
+        }
+        self.add_record(method)
+    }
+
+    /// Adds the samples that create a record and read it back.
+    fn add_record(&mut self, method: &MethodDescriptor) -> usize {
+        let place = self.records.len();
+        let label = label(place);
+        let filled = self.fill(method, Purpose::Create, &label, None);
+        self.lines.push(Line {
+            stage: Stage::Create,
+            method: method.clone(),
+            name: Some(label.clone()),
+            todo: None,
+            request: filled.request,
+        });
+        self.records.push(Record {
+            label: label.clone(),
+            creator: method.clone(),
+            values: filled.values,
+            is_deleted: false,
+        });
+        let read = readers(method).into_iter().find_map(|reader| {
+            let filled = self.fill(&reader, Purpose::Read, &label, Some(place));
+            (filled.names_record && !filled.lacks_key).then_some((reader, filled.request))
+        });
+        self.lines.extend(read.map(|(method, request)| Line {
+            stage: Stage::Read,
+            method,
+            name: None,
+            todo: None,
+            request,
+        }));
+        place
+    }
+
+    fn text(&self) -> String {
+        let first_of = |line: &Line| self.lines.iter().position(|it| it.method == line.method);
+        let mut lines: Vec<_> = self.lines.iter().collect();
+        lines.sort_by_key(|line| (line.stage, first_of(line)));
+        let service = lines.first().map(|line| line.method.parent_service());
+        let has_one_service = lines
+            .iter()
+            .all(|line| Some(line.method.parent_service()) == service)
+            && self
+                .listed
+                .iter()
+                .all(|(method, _)| Some(method.parent_service()) == service);
+        let mut text = String::new();
+        for line in lines {
+            let method = match has_one_service {
+                true => line.method.name().to_owned(),
+                false => selector(&line.method),
+            };
+            text += &format!(r#"{{"method": {}"#, json!(method));
+            if let Some(name) = &line.name {
+                text += &format!(r#", "name": {}"#, json!(name));
+            }
+            if let Some(todo) = line.todo {
+                text += &format!(r#", "todo": {}"#, json!(todo));
+            }
+            text += &format!(", \"request\": {}}}\n", spaced(&line.request));
+        }
+        text
+    }
+}
+
+/// a, b, …, z, a2, b2, …
+fn label(place: usize) -> String {
+    let letter = ('a'..='z').nth(place % 26).unwrap_or('a');
+    match place / 26 {
+        0 => letter.to_string(),
+        round => format!("{letter}{}", round + 1),
+    }
+}
+
+/// JSON on one line, as people write it.
+fn spaced(value: &Value) -> String {
+    match value {
+        Value::Object(fields) => {
+            let fields = fields.iter();
+            let fields = fields.map(|(name, value)| format!("{}: {}", json!(name), spaced(value)));
+            format!("{{{}}}", Vec::from_iter(fields).join(", "))
+        }
+        Value::Array(all) => format!("[{}]", Vec::from_iter(all.iter().map(spaced)).join(", ")),
+        _ => value.to_string(),
+    }
+}
+
+/// The other unary methods of the service of `method` that may be about records of this `kind`.
+/// Those that name it come first, and single forms before batch forms.
+fn relatives(method: &MethodDescriptor, kind: &Name) -> Vec<MethodDescriptor> {
+    let service = method.parent_service();
+    let mut all: Vec<_> = service.methods().collect();
+    all.retain(|other| {
+        let is_unary = !other.is_client_streaming() && !other.is_server_streaming();
+        let own = noun(other);
+        is_unary && other != method && (own.is_like(kind) || own.is_empty() || kind.is_empty())
+    });
+    all.sort_by_key(|other| {
+        let is_batch = Name::of(other.name()).has_batch_word();
+        (!noun(other).is_like(kind), is_batch, other.name().len())
+    });
+    all
+}
+
+fn creator(method: &MethodDescriptor, kind: &Name) -> Option<MethodDescriptor> {
+    let mut all = relatives(method, kind).into_iter();
+    all.find(|other| matches!(Effect::of(other), Effect::Create | Effect::Store))
+}
+
+/// The methods that may read what `creator` stores, the most likely first.
+fn readers(creator: &MethodDescriptor) -> Vec<MethodDescriptor> {
+    let mut all = relatives(creator, &noun(creator));
+    all.retain(|other| Effect::of(other) == Effect::Read);
+    all.sort_by_key(|other| !Name::of(other.name()).has_verb(Verb::Get));
+    all
+}

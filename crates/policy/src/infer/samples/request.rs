@@ -1,0 +1,391 @@
+//! Fills the request of one drafted sample: its keys, its scope, what is declared as required, and
+//! one value by which records differ. All other fields stay unset.
+
+use ferry_layers::wire::FieldState;
+use prost_reflect::{
+    Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Syntax,
+};
+use serde_json::{Map, Value, json};
+
+use super::record::{Record, Written};
+use crate::{
+    infer::{
+        effect::noun,
+        fields::{is_call_id, is_optional, is_required, name, path_pattern},
+        names::Name,
+    },
+    sections::Method,
+};
+
+/// How many messages deep a request is filled.
+const DEPTH: usize = 4;
+/// The last words of fields that identify a record.
+const KEYS: [&str; 7] = ["id", "key", "name", "uuid", "uid", "digest", "hash"];
+/// Fields that say where records lie.
+const SCOPES: [&str; 9] = [
+    "parent",
+    "namespace",
+    "tenant",
+    "project",
+    "database",
+    "collection",
+    "table",
+    "bucket",
+    "topic",
+];
+/// Words of fields that steer a call, or that point outside its record.
+const CONTROLS: [&str; 28] = [
+    "etag",
+    "version",
+    "revision",
+    "token",
+    "page",
+    "limit",
+    "offset",
+    "filter",
+    "mask",
+    "option",
+    "order",
+    "sort",
+    "end",
+    "prefix",
+    "lease",
+    "ttl",
+    "time",
+    "timeout",
+    "timestamp",
+    "url",
+    "uri",
+    "callback",
+    "webhook",
+    "precondition",
+    "header",
+    "than",
+    "expected",
+    "if",
+];
+
+/// What a sample is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Create,
+    Read,
+    Update,
+    Delete,
+}
+
+/// What a request is filled from.
+pub(super) struct Request<'a> {
+    pub(super) method: &'a MethodDescriptor,
+    pub(super) rule: Option<&'a Method>,
+    pub(super) purpose: Purpose,
+    /// It makes this sample's values differ from those of others.
+    pub(super) label: &'a str,
+    /// The record that it is about, unless it creates one.
+    pub(super) record: Option<&'a Record>,
+    pub(super) records: &'a [Record],
+}
+
+#[derive(Default)]
+pub(super) struct Filled {
+    pub(super) request: Value,
+    /// Its keys and scopes.
+    pub(super) values: Vec<Written>,
+    /// Whether it has a key of the record that it is about.
+    pub(super) names_record: bool,
+    /// Whether it has a field for a key, and no value for any such field.
+    pub(super) lacks_key: bool,
+    /// The name of the field by which records differ.
+    content: Option<String>,
+}
+
+pub(super) fn is_key(field: &FieldDescriptor) -> bool {
+    let words = name(field);
+    let can_be_key = matches!(field.kind(), Kind::String | Kind::Bytes) || is_integer(field);
+    can_be_key && KEYS.iter().any(|key| words.ends_in(&Name::of(key)))
+}
+
+fn is_integer(field: &FieldDescriptor) -> bool {
+    !matches!(
+        field.kind(),
+        Kind::Message(_)
+            | Kind::Enum(_)
+            | Kind::String
+            | Kind::Bytes
+            | Kind::Bool
+            | Kind::Float
+            | Kind::Double
+    )
+}
+
+fn is_scope(field: &FieldDescriptor) -> bool {
+    let words = name(field).without(&["id", "name"]);
+    field.kind() == Kind::String && words.is_one_word() && words.has(&SCOPES)
+}
+
+fn is_mask(field: &FieldDescriptor) -> bool {
+    let kind = field.kind();
+    kind.as_message()
+        .is_some_and(|it| it.full_name() == "google.protobuf.FieldMask")
+}
+
+fn must_be_set(field: &FieldDescriptor) -> bool {
+    field.cardinality() == Cardinality::Required
+        || is_required(field.parent_message(), field.name())
+}
+
+/// `text` as a value of `field`, which holds strings or bytes.
+fn text_for(field: &FieldDescriptor, text: &str) -> Value {
+    match field.kind() {
+        Kind::Bytes => json!(["{{base64:", text, "}}"].concat()),
+        _ => json!(text),
+    }
+}
+
+impl Request<'_> {
+    pub(super) fn fill(&self) -> Filled {
+        let mut filled = Filled::default();
+        let request = self.message(&self.method.input(), "", DEPTH, &mut filled);
+        filled.lacks_key &= !filled.names_record;
+        filled.request = Value::Object(request);
+        filled
+    }
+
+    fn message(
+        &self,
+        message: &MessageDescriptor,
+        path: &str,
+        depth: usize,
+        filled: &mut Filled,
+    ) -> Map<String, Value> {
+        let mut fields: Vec<_> = message.fields().collect();
+        fields.retain(|field| self.may_set(field, path));
+        // A request id is the key only where nothing else is.
+        if fields
+            .iter()
+            .any(|it| !is_call_id(it) && (is_key(it) || it.is_list()))
+        {
+            fields.retain(|field| !is_call_id(field) || must_be_set(field));
+        }
+        let list = self.list_among(&fields);
+        fields.retain(|field| !field.is_list() || Some(field) == list.as_ref());
+
+        let mut set = Map::new();
+        let mut others = Vec::new();
+        for field in &fields {
+            let value = match field.kind() {
+                Kind::Message(inner) if depth > 1 && inner.package_name() != "google.protobuf" => {
+                    let path = format!("{path}{}.", field.name());
+                    let inner = self.message(&inner, &path, depth - 1, filled);
+                    let is_needed = !inner.is_empty() || field.is_list() || must_be_set(field);
+                    is_needed.then_some(Value::Object(inner))
+                }
+                Kind::Message(_) => None,
+                _ if is_key(field) || is_scope(field) => self.key(field, &fields, filled),
+                _ if must_be_set(field) || field.is_list() => self.content(field, filled),
+                _ => {
+                    others.push(field);
+                    None
+                }
+            };
+            if let Some(value) = value {
+                insert(&mut set, field, value);
+            }
+        }
+        let needs_content = match self.purpose {
+            Purpose::Create | Purpose::Update => true,
+            Purpose::Read => !filled.names_record && !filled.lacks_key,
+            Purpose::Delete => false,
+        };
+        others.retain(|field| !matches!(field.kind(), Kind::Bool | Kind::Enum(_)));
+        others.sort_by_key(|field| !matches!(field.kind(), Kind::String | Kind::Bytes));
+        if let Some(field) = others.first()
+            && needs_content
+            && filled.content.is_none()
+            && let Some(value) = self.content(field, filled)
+        {
+            insert(&mut set, field, value);
+        }
+        let mask = message.fields().find(is_mask);
+        if let (Purpose::Update, Some(mask), Some(content)) = (self.purpose, mask, &filled.content)
+        {
+            set.insert(mask.name().into(), json!(content));
+        }
+        set
+    }
+
+    fn may_set(&self, field: &FieldDescriptor, path: &str) -> bool {
+        if must_be_set(field) {
+            return !field.is_map();
+        }
+        let path = format!("{path}{}", field.name());
+        let mut conditions = self.rule.iter().flat_map(|rule| rule.plan.alone_if());
+        let keeps_apart = conditions.any(|(own, is)| *own == path && *is == FieldState::Present);
+        let words = name(field);
+        let is_control = !is_key(field)
+            && words.has_word(&CONTROLS)
+            && !words.is_like(&noun(self.method))
+            && field
+                .kind()
+                .as_message()
+                .is_none_or(|_| !words.has(&["order"]))
+            || words.has(&["option", "precondition"]);
+        let is_optional = is_optional(field) && (self.purpose == Purpose::Create || !is_key(field));
+        !keeps_apart && !is_control && !is_optional && !field.is_map()
+    }
+
+    /// The one list among `fields` that gets an element. It is never empty, since that may mean "all".
+    fn list_among(&self, fields: &[FieldDescriptor]) -> Option<FieldDescriptor> {
+        let lists = || fields.iter().filter(|field| field.is_list());
+        let batched = self.rule.filter(|rule| rule.target == rule.path);
+        let batched = batched.map(|rule| rule.plan.batched_name());
+        let is_batched = |field: &&FieldDescriptor| {
+            batched.is_some_and(|path| path.rsplit('.').next() == Some(field.name()))
+        };
+        let has_key = fields.iter().any(|it| !it.is_list() && self.is_own_key(it));
+        let holds_records = |field: &&FieldDescriptor| !has_key && !name(field).is_qualifier();
+        let found = lists().find(is_batched);
+        let found = found.or_else(|| lists().find(|field| must_be_set(field)));
+        found.or_else(|| lists().find(holds_records)).cloned()
+    }
+
+    /// Whether `field` is the key of this method's kind of record, and not of an owner.
+    fn is_own_key(&self, field: &FieldDescriptor) -> bool {
+        let rest = name(field).without(&KEYS);
+        let owner = Name::of(field.parent_message().name());
+        let is_shared = self.rule.is_some_and(|rule| {
+            let mut shared = rule.plan.shared_names();
+            shared.any(|path| path == field.name())
+        });
+        let is_own = rest.is_empty()
+            || rest.is_like(&noun(self.method))
+            || owner.ends_in(&rest)
+            || is_call_id(field)
+            || name(field).ends_in_one_of(&["name"]) && !is_scope(field);
+        is_key(field) && is_own && !is_shared
+    }
+
+    fn key(
+        &self,
+        field: &FieldDescriptor,
+        siblings: &[FieldDescriptor],
+        filled: &mut Filled,
+    ) -> Option<Value> {
+        let is_own = self.is_own_key(field);
+        let written = match (self.purpose, self.record) {
+            (Purpose::Create, _) if is_own => self.new_key(field, siblings),
+            (Purpose::Create, _) => self.scope(field),
+            (_, Some(record)) => record.value_for(field),
+            (_, None) => None,
+        };
+        let written = match written {
+            Some(written) => written,
+            None if self.purpose == Purpose::Create => return None,
+            None if is_own || field.is_list() => {
+                filled.lacks_key = true;
+                // The user has to fill it in. No record has this key.
+                return self.record.is_none().then(|| self.own_value(field));
+            }
+            None => self.scope(field)?,
+        };
+        filled.names_record |= written.is_own;
+        filled.values.push(written.clone());
+        Some(written.value)
+    }
+
+    fn new_key(&self, field: &FieldDescriptor, siblings: &[FieldDescriptor]) -> Option<Written> {
+        // Beside a `task_id`, the server makes the task's name: https://google.aip.dev/133
+        let own_id = Name::of("id").of_owner(&Name::of(field.parent_message().name()));
+        let request = self.method.input();
+        let wrappers = request
+            .fields()
+            .filter_map(|it| it.kind().as_message().cloned());
+        let around = wrappers.filter(|it| it != field.parent_message());
+        let mut around = around
+            .chain([request.clone()])
+            .flat_map(|it| Vec::from_iter(it.fields()));
+        let is_made = field.name() == "name"
+            && !siblings.iter().any(|it| name(it).is_like(&own_id))
+            && around.any(|it| name(&it).is_like(&own_id));
+        // In proto2, an id that is set often turns a put into an update.
+        let is_assigned = is_integer(field) && field.parent_file().syntax() == Syntax::Proto2;
+        let is_given = must_be_set(field) || !is_made && !is_assigned;
+        is_given.then(|| Written {
+            field: field.clone(),
+            value: self.own_value(field),
+            is_own: true,
+        })
+    }
+
+    /// A key that no other sample and no other run has.
+    fn own_value(&self, field: &FieldDescriptor) -> Value {
+        let place = self.records.len();
+        match field.kind() {
+            Kind::String | Kind::Bytes => text_for(field, &["{{run}}-", self.label].concat()),
+            Kind::Int64 | Kind::Uint64 | Kind::Sint64 | Kind::Fixed64 | Kind::Sfixed64 => {
+                json!(["{{number}}", &format!("{place:05}")].concat())
+            }
+            _ => json!(["{{number}}", &(place % 10).to_string()].concat()),
+        }
+    }
+
+    /// A value that all samples share, so that they can merge.
+    fn scope(&self, field: &FieldDescriptor) -> Option<Written> {
+        let owner = name(field).without(&KEYS);
+        let mut records = self.records.iter();
+        let record = records.find(|it| !owner.is_empty() && noun(&it.creator).is_like(&owner));
+        let value = match record.and_then(|record| record.value_for(field)) {
+            Some(written) => written.value,
+            None if is_integer(field) => return None,
+            None => {
+                let pattern = path_pattern(self.method, field.name());
+                let pattern = pattern.unwrap_or_else(|| "*".into()).replace("**", "*");
+                text_for(field, &pattern.replace('*', "{{run}}"))
+            }
+        };
+        Some(Written {
+            field: field.clone(),
+            value,
+            is_own: false,
+        })
+    }
+
+    /// A value that is no key.
+    fn content(&self, field: &FieldDescriptor, filled: &mut Filled) -> Option<Value> {
+        let is_update = self.purpose == Purpose::Update;
+        let letter = self.label.bytes().next().unwrap_or(b'a');
+        let number = 1 + u32::from(letter - b'a') + u32::from(is_update);
+        let value = match field.kind() {
+            Kind::Message(_) => return None,
+            Kind::Bool => return Some(json!(false)),
+            Kind::Enum(values) => return values.values().nth(1).map(|it| json!(it.name())),
+            Kind::String | Kind::Bytes => {
+                let text = match (self.purpose, self.record) {
+                    // A search for a record's key should find that record.
+                    (Purpose::Read, Some(_)) => ["{{run}}-", self.label].concat(),
+                    (Purpose::Read, None) => format!("sample {}", self.label),
+                    (Purpose::Update, _) => ["changed {{run}}-", self.label].concat(),
+                    _ => ["sample {{run}}-", self.label].concat(),
+                };
+                text_for(field, &text)
+            }
+            _ => json!(number),
+        };
+        filled.content.get_or_insert(field.json_name().to_owned());
+        Some(value)
+    }
+}
+
+/// Sets `field`, unless another member of its oneof is set.
+fn insert(set: &mut Map<String, Value>, field: &FieldDescriptor, value: Value) {
+    let oneof = field.containing_oneof();
+    let mut rivals = oneof.iter().flat_map(|oneof| oneof.fields());
+    if !rivals.any(|rival| set.contains_key(rival.name())) {
+        let value = if field.is_list() {
+            json!([value])
+        } else {
+            value
+        };
+        set.insert(field.name().to_owned(), value);
+    }
+}
