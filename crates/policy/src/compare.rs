@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::services::kserve;
 
 /// A field whose value depends on batching.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Difference {
     /// Its dotted path, with indexes and the keys of maps.
     pub field: String,

@@ -12,7 +12,7 @@ const CHEAP: f64 = 0.03;
 const COSTLY: f64 = 0.2;
 
 /// The median times of a single call and of a batch.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(super) struct Cost {
     call_ms: f64,
     batch_ms: f64,
@@ -22,6 +22,7 @@ pub(super) struct Cost {
 }
 
 /// The times of several requests of one size.
+#[derive(Default)]
 pub(super) struct Timed {
     pub(super) entries: usize,
     pub(super) times: Vec<Duration>,
@@ -47,12 +48,20 @@ impl Cost {
         }
     }
 
+    /// What each further entry adds, as a fraction of a single call's time.
+    pub(super) fn share(&self) -> f64 {
+        self.entry_ms / self.call_ms
+    }
+
+    pub(super) fn is_cheap(&self) -> bool {
+        self.share() <= CHEAP
+    }
+
     /// What to change in a method for which `cheap_entries` `is_set` or not.
     pub(super) fn advice(&self, is_set: bool) -> Option<Advice> {
-        let share = self.entry_ms / self.call_ms;
-        let why = if !is_set && share <= CHEAP {
+        let why = if !is_set && self.is_cheap() {
             "entries are cheap; say so, or many sidecars can overload the server when a burst begins"
-        } else if is_set && share > COSTLY {
+        } else if is_set && self.share() > COSTLY {
             "entries are costly, so large batches delay their callers and leave parallel workers idle"
         } else {
             return None;
@@ -70,13 +79,13 @@ impl fmt::Display for Cost {
             call_ms,
             batch_ms,
             batch_entries,
-            entry_ms,
+            ..
         } = self;
         write!(
             to,
             "a call takes {call_ms:.2} ms and a batch of {batch_entries} entries {batch_ms:.2} ms, so an \
              entry adds {:.1} % of a call",
-            100.0 * entry_ms / call_ms
+            100.0 * self.share()
         )
     }
 }

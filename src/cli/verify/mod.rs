@@ -1,41 +1,41 @@
-//! `ferry verify`: sends sample requests singly and through a policy, and compares the answers.
+//! `ferry verify`: sends sample requests singly and in batches, compares the answers and the stored
+//! records, and can write what it has found into the policy.
 //!
-//! The batched calls pass through the real proxy, started in this process with windows that wait.
+//! `passes` sends the samples as they are through the real proxy. `trials` derives further batches
+//! from them, `judge` says what callers would get of those under a rule, and `conclusion` finds the
+//! keys under which they get what direct calls do.
 
 mod compare;
+mod conclusion;
 mod cost;
+mod draft;
+mod judge;
+mod keys;
+mod lab;
+mod oddity;
+mod passes;
+mod policy_file;
+mod relations;
 mod report;
+mod run;
 mod samples;
+mod server;
+mod session;
+mod summary;
+mod template;
+mod timing;
+mod trial;
 mod trials;
+mod write;
 
-use std::{
-    collections::BTreeSet,
-    net::Ipv4Addr,
-    path::PathBuf,
-    process::{Command, ExitCode},
-    time::Duration,
-};
+use std::{cell::Cell, fs, path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
-use ferry_layers::{
-    batch::Close,
-    limit::{Algorithm, LimitSettings},
-    wire::rules::Audit,
-};
-use ferry_policy::{AddressOverrides, Listen, Method, Mode, Policy, Source};
-use ferry_proxy::{
-    telemetry::{EXPLAIN, Metrics},
-    upstream::RemoteClient,
-};
-use futures_util::future::try_join_all;
-use http::HeaderValue;
-use tonic::Code;
+use anyhow::{Context as _, Result};
+use ferry_policy::{AddressOverrides, Method, Policy, Source};
 
 use self::{
-    compare::Answer,
-    report::Findings,
-    samples::{Group, Sample},
-    trials::Trials,
+    draft::Draft, policy_file::PolicyFile, report::Findings, samples::Samples, server::Server,
+    session::Session, summary::Summary,
 };
 use super::{
     bench::{at_least_one, parse_duration},
@@ -43,14 +43,6 @@ use super::{
     service::{self, Described, Header},
     stderr::say,
 };
-use crate::stack::Stack;
-
-/// How long a window waits, so that all calls that are sent at once share it.
-const LINGER: Duration = Duration::from_millis(100);
-/// The most calls that are sent at once.
-const AT_ONCE: usize = 100;
-/// More than all samples have, so that the proxy sheds none.
-const ROOM_BYTES: usize = usize::MAX >> 4;
 
 /// The flags of `ferry verify`.
 #[derive(Debug, clap::Args)]
@@ -59,7 +51,8 @@ pub(super) struct Verify {
     #[arg(long, visible_alias = "config", value_name = "FILE")]
     policy: PathBuf,
     /// The samples, or - for standard input. Each line is a request in JSON, or {"method": …,
-    /// "request": …, "metadata": …}. {{run}} stands for a word that is new in each pass
+    /// "name": …, "request": …, "metadata": …}. {{run}} stands for a word that is new in each pass,
+    /// and {{a.id}} for a field of the reply to the sample named a
     #[arg(value_name = "SAMPLES")]
     samples: PathBuf,
     /// Call this staging server instead of the policy's upstream
@@ -68,16 +61,23 @@ pub(super) struct Verify {
     /// The method of samples that name none
     #[arg(long, value_name = "METHOD")]
     method: Option<String>,
-    /// Call methods that may write, too. Each sample is sent twice in each order, and one many times
+    /// Call methods that may write, too. ferry first prints the most records that it will write
     #[arg(long)]
     allow_writes: bool,
+    /// Add to the policy the keys that the trials call for, and enforce only the methods that then pass
+    #[arg(long)]
+    write: bool,
+    /// Do not time calls, and so do not load the server
+    #[arg(long)]
+    skip_timing: bool,
     /// A shell command that restores the server's data; it runs before each pass
     #[arg(long, value_name = "COMMAND")]
     reset: Option<String>,
-    /// Do not compare this field, such as create_time or header.revision; repeat it for several
+    /// Do not compare this field; repeat it for several. Fields that vary between single calls need no flag
     #[arg(long, value_name = "FIELD", value_delimiter = ',')]
     ignore: Vec<String>,
-    /// Fail also if only metadata, or the text or details of an error, differ, or if no shared batch succeeded
+    /// Fail also if only metadata, or the text or details of an error, differ, if no shared batch succeeded,
+    /// if a question stayed open, or if an enforced method has no samples
     #[arg(long)]
     strict: bool,
     /// How many orders to try: as written, reversed, and then shuffled
@@ -94,192 +94,86 @@ pub(super) struct Verify {
     format: Format,
 }
 
-/// The samples of each method that is called, in one order.
-type Pass<'a> = Vec<(&'a Group, Vec<&'a Sample>)>;
-
 impl Verify {
     pub(super) async fn run(self) -> Result<ExitCode> {
         let source = Source::new(self.policy.clone(), AddressOverrides::default());
         let source = source.with_endpoints(Vec::from_iter(self.upstream.clone()));
         let Described {
             policy,
+            source,
             descriptors,
-            ..
         } = Described::read(source, &self.header).await?;
-        let groups = samples::read(&self.samples, self.method.as_deref(), &policy, &descriptors)?;
-        let is_called = |group: &Group| {
-            self.allow_writes
-                || listed(&policy, group).plan.rules().read
-                || ferry_policy::has_no_side_effects(&group.method)
+        let text = fs::read_to_string(&self.policy);
+        let text = text.with_context(|| format!("cannot read {}", self.policy.display()))?;
+        let samples = Samples::read(&self.samples, self.method.as_deref(), &policy, &descriptors)?;
+        let server = Server {
+            direct: service::client(&policy)?,
+            headers: service::headers(&self.header),
+            timeout: self.timeout,
+            reset: self.reset.clone(),
+            allows_writes: self.allow_writes,
+            max_records: session::max_records(&self, &samples, &policy),
+            records: Cell::new(0),
         };
-        let new = |it: &Group| Findings::new(&it.selector, it.samples.len(), !is_called(it));
-        let mut findings: Vec<_> = groups.iter().map(new).collect();
-        let called: Vec<_> = groups.iter().filter(|group| is_called(group)).collect();
-        if !called.is_empty() {
-            let findings = findings.iter_mut().filter(|it| !it.skipped).collect();
-            self.compare(&policy, &called, findings).await?;
+        let original = Draft::new(&source, PolicyFile::new(text), policy);
+        let session = Session {
+            flags: &self,
+            server: &server,
+            samples: &samples,
+            descriptors: &descriptors,
+            original: &original,
+        };
+        let mut outcome = match session.run().await {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                return Err(service::with_cure(error, &original.policy, &server.direct).await);
+            }
+        };
+        let name = self.policy.display().to_string();
+        let difference = original.file.difference(&outcome.draft.file, &name);
+        if !difference.is_empty() {
+            original.file.save(&outcome.draft.file, &self.policy)?;
         }
-        let fails = |found: &Findings| found.fails() || self.strict && found.lacks_shared_answer();
-        let ok = !called.is_empty() && !findings.iter().any(fails);
+        let summary = Summary::of(&outcome.findings, &outcome.draft.policy, &samples);
+        outcome.is_ok &= !self.strict || summary.is_empty();
         match self.format {
-            Format::Json => super::print_json(&serde_json::json!({"ok": ok, "methods": findings}))?,
+            Format::Json => super::print_json(&serde_json::json!({
+                "ok": outcome.is_ok,
+                "methods": outcome.findings,
+                "summary": summary,
+                "difference": self.write.then_some(&difference),
+            }))?,
             Format::Text => {
-                let text: String = findings.iter().map(ToString::to_string).collect();
+                let mut text: String = outcome.findings.iter().map(ToString::to_string).collect();
+                if self.write {
+                    text += &write::report(&name, &difference, &outcome.draft.policy);
+                }
+                text += &summary.to_string();
                 super::print_result(text.as_bytes())?;
             }
         }
-        if findings.iter().any(Findings::differs_in_reply) {
-            say(
-                "hint: leave out fields that change by themselves, such as times, with --ignore FIELD",
-            );
-        }
-        if policy.metadata.by_authority() && findings.iter().any(Findings::was_misrouted) {
-            say(
-                "hint: after HTTP 404, the upstream may route by host. To send its own name, write metadata: {ignore: [\":authority\"]}",
-            );
-        } else if findings.iter().any(Findings::differs) {
-            self.hint(&called);
-        }
-        Ok(if ok {
+        self.hint(&outcome.findings, &original.policy, &samples);
+        Ok(if outcome.is_ok {
             ExitCode::SUCCESS
         } else {
             ExitCode::FAILURE
         })
     }
 
-    async fn compare(
-        &self,
-        policy: &Policy,
-        groups: &[&Group],
-        mut findings: Vec<&mut Findings>,
-    ) -> Result<()> {
-        let (direct, metrics) = (service::client(policy)?, Metrics::default());
-        let proxy = Stack::proxy(&waiting(policy), None, metrics.clone()).await?;
-        let through = service::client(&service::policy_for(&proxy.local_addr().to_string(), "")?)?;
-        let mut invalid_lines = BTreeSet::new();
-        for order in 1..=self.orders.saturating_add(1) {
-            let mut pass: Pass<'_> = groups.iter().map(|it| (*it, ordered(it, order))).collect();
-            if order > self.orders {
-                // The invalid samples may have spoiled every batch, so a last pass leaves them out.
-                let is_spoiled = |group: &&Group| {
-                    has_merged(&metrics, &group.selector)
-                        && !listed(policy, group).plan.has_shared_answer()
-                };
-                if invalid_lines.is_empty()
-                    || !groups.iter().any(is_spoiled)
-                    || findings.iter().any(|found| found.differs())
-                {
-                    break;
-                }
-                for (_, samples) in &mut pass {
-                    samples.retain(|sample| !invalid_lines.contains(&sample.line));
-                }
-            }
-            let single = match self.send(&direct, &pass, 1).await {
-                Ok(answers) => answers,
-                Err(error) => return Err(service::with_cure(error, policy, &direct).await),
-            };
-            let batched = self.send(&through, &pass, AT_ONCE).await?;
-            let mut answers = single.iter().zip(&batched);
-            for ((group, samples), findings) in pass.iter().zip(&mut findings) {
-                let allowed = self.allowed(listed(policy, group));
-                for (sample, (single, batched)) in samples.iter().zip(&mut answers) {
-                    findings.count(single, batched);
-                    if single.status().0 != "OK" {
-                        invalid_lines.insert(sample.line);
-                    }
-                    for difference in single.differences(batched, &allowed) {
-                        findings.add((sample.line, order), difference, self.strict);
-                    }
-                }
-            }
+    fn hint(&self, findings: &[Findings], policy: &Policy, samples: &Samples) {
+        if findings.iter().any(Findings::differs_in_reply) {
+            say("hint: if a field may differ in a batch, leave it out with --ignore FIELD");
         }
-        for (group, findings) in groups.iter().zip(findings) {
-            if has_merged(&metrics, &group.selector) {
-                findings.on_merged(listed(policy, group).plan.has_shared_answer());
-                self.reset()?;
-                let (method, headers) = (listed(policy, group), service::headers(&self.header));
-                let allowed = &self.allowed(method);
-                Trials {
-                    to: &direct,
-                    method,
-                    group,
-                    allowed,
-                    headers,
-                    timeout: self.timeout,
-                }
-                .run(findings)
-                .await;
-                findings.advise_on_cost(
-                    policy
-                        .resolve()
-                        .methods
-                        .iter()
-                        .any(|state| state.path == method.path && state.kind.cheap_entries),
-                );
-                findings.advise_on_missing(method.plan.rules());
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends the samples of one method after the other, so many `at_once`.
-    async fn send(
-        &self,
-        to: &RemoteClient,
-        pass: &Pass<'_>,
-        at_once: usize,
-    ) -> Result<Vec<Answer>> {
-        self.reset()?;
-        let (run, mut answers) = (service::fresh_run(), Vec::new());
-        let call = async |group: &Group, sample: &Sample| -> Result<Answer> {
-            let mut headers = service::headers(&self.header);
-            headers.extend(sample.metadata.clone());
-            if at_once > 1 {
-                headers.insert(EXPLAIN, HeaderValue::from_static("1"));
-            }
-            let (path, message) = (
-                format!("/{}", group.selector),
-                sample.message(&group.method, &run)?,
+        let has_fresh_keys = samples.all().any(|sample| !sample.needs.is_empty());
+        if policy.metadata.by_authority() && findings.iter().any(Findings::was_misrouted) {
+            say(
+                "hint: after HTTP 404, the upstream may route by host. To send its own name, write metadata: {ignore: [\":authority\"]}",
             );
-            let result = to.exchange(&path, headers, message, self.timeout).await;
-            if result
-                .as_ref()
-                .is_err_and(|it| it.code() == Code::Unavailable)
-                && let Some(why) = to.unreachable()
-            {
-                bail!("the upstream cannot be reached: {why}");
-            }
-            Ok(Answer::of(result, &group.method.output(), &run))
-        };
-        for (group, samples) in pass {
-            for samples in samples.chunks(at_once) {
-                answers.extend(try_join_all(samples.iter().map(|it| call(group, it))).await?);
-            }
-        }
-        Ok(answers)
-    }
-
-    fn reset(&self) -> Result<()> {
-        if let Some(reset) = &self.reset {
-            let mut shell = Command::new("sh");
-            let ended = shell.args(["-c", reset]).stdout(std::io::stderr()).status();
-            let ended = ended.context("--reset")?;
-            ensure!(ended.success(), "--reset: {ended}");
-        }
-        Ok(())
-    }
-
-    /// What may differ in the answers of `method`.
-    fn allowed(&self, method: &Method) -> Audit {
-        let mut allowed = method.plan.rules().audit.clone().unwrap_or_default();
-        allowed.ignore.extend_from_slice(&self.ignore);
-        allowed
-    }
-
-    fn hint(&self, groups: &[&Group]) {
-        let mut samples = groups.iter().flat_map(|group| &group.samples);
-        if self.allow_writes && self.reset.is_none() && !samples.any(Sample::differs_by_run) {
+        } else if findings.iter().any(Findings::differs)
+            && self.allow_writes
+            && self.reset.is_none()
+            && !has_fresh_keys
+        {
             say(
                 "hint: each pass finds what the last one wrote; put {{run}} into the samples' keys, or give --reset",
             );
@@ -287,64 +181,6 @@ impl Verify {
     }
 }
 
-fn listed<'a>(policy: &'a Policy, group: &Group) -> &'a Method {
-    let found = policy
-        .methods
-        .iter()
-        .find(|it| it.path[1..] == group.selector);
-    found.expect("samples are of the policy's methods")
-}
-
-/// `policy` on the loopback, with every method batched, one batch at a time.
-fn waiting(policy: &Policy) -> Policy {
-    let mut policy = policy.clone().always_merging();
-    policy.listen = vec![Listen::from(std::net::SocketAddr::from((
-        Ipv4Addr::LOCALHOST,
-        0,
-    )))];
-    (policy.admin, policy.guards) = (None, ferry_policy::Guards::default());
-    policy.guards.max_unfinished_bytes = ROOM_BYTES;
-    (policy.telemetry.explain, policy.telemetry.traces) = (true, None);
-    policy.limit = LimitSettings {
-        algorithm: Algorithm::Fixed,
-        min: 1,
-        max: 1,
-    };
-    for method in &mut policy.methods {
-        method.mode = Mode::Enforce;
-        (method.window.close, method.window.linger) = (Close::Fixed, LINGER);
-        method.queue.max_wait = Duration::from_secs(3_600);
-        method.queue.max_bytes = ROOM_BYTES;
-    }
-    policy
-}
-
-/// The samples as written, reversed, or shuffled alike in every run.
-fn ordered(group: &Group, order: u32) -> Vec<&Sample> {
-    let mut samples: Vec<_> = group.samples.iter().collect();
-    match order {
-        1 => {}
-        2 => samples.reverse(),
-        _ => fastrand::Rng::with_seed(order.into()).shuffle(&mut samples),
-    }
-    samples
-}
-
-/// Whether more calls of this method have left than batches.
-fn has_merged(metrics: &Metrics, selector: &str) -> bool {
-    use ferry_base::telemetry::names::{BATCH_ENTRIES, QUEUE_SECONDS};
-    let families = metrics.registry().gather();
-    let count = |name: &str| -> u64 {
-        let series = families
-            .iter()
-            .filter(|it| it.name() == name)
-            .flat_map(|it| it.get_metric());
-        let own = series.filter(|it| {
-            it.get_label()
-                .iter()
-                .any(|label| label.value().ends_with(selector))
-        });
-        own.map(|it| it.get_histogram().get_sample_count()).sum()
-    };
-    count(QUEUE_SECONDS) > count(BATCH_ENTRIES)
+fn rule_of<'a>(policy: &'a Policy, selector: &str) -> Option<&'a Method> {
+    policy.methods.iter().find(|it| it.path[1..] == *selector)
 }

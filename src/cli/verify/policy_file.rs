@@ -1,7 +1,7 @@
 //! Edits one value of a policy file at a time, and keeps the file's comments and layout.
 //!
 //! An edit splices the text at the parser's spans. The result is parsed again, and is refused
-//! unless exactly that value changed. See docs/decisions/0010-editing-yaml.md.
+//! unless exactly that value changed. See docs/dev/decisions/0010-editing-yaml.md.
 
 mod evidence;
 mod splice;

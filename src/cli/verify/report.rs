@@ -2,19 +2,27 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use ferry_layers::wire::rules::{Missing, Rules};
+use ferry_layers::wire::rules::Audit;
 use ferry_policy::compare::Difference;
 use serde::Serialize;
+use serde_json::json;
 
-use super::{compare::Answer, cost::Cost};
+use super::{
+    compare::{Answer, Comparison},
+    conclusion::{Case, Conclusion},
+    cost::Cost,
+    judge::Flaw,
+};
 
 /// The most characters of a value that a line shows.
 const SHOWN_CHARS: usize = 120;
+/// The most trials whose differences are shown. Later ones mostly have the same cause.
+const SHOWN_TRIALS: usize = 4;
 
 /// The result for the samples of one method.
-#[derive(Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Findings {
-    method: String,
+    pub(super) method: String,
     samples: usize,
     /// Whether it may write, and was not called.
     pub(super) skipped: bool,
@@ -27,15 +35,22 @@ pub(super) struct Findings {
     /// Why calls were forwarded instead.
     unbatched: BTreeSet<String>,
     differences: Vec<Found>,
+    /// The differences that the trials have shown.
+    pub(super) trials: Vec<Flaw>,
+    /// The fields that differ between single calls too.
+    varies: BTreeSet<String>,
+    #[serde(skip)]
+    pub(super) comparison: Comparison,
     pub(super) advice: Vec<Advice>,
+    /// The questions that no trial could answer.
+    pub(super) open: Vec<String>,
+    /// Why `--write` does not enforce it.
+    pub(super) observed: Option<String>,
     /// What an entry costs, if that could be measured.
-    pub(super) cost: Option<Cost>,
-    /// Whether its batches have no entries, whose cost could be measured.
+    cost: Option<Cost>,
+    /// Whether that was tried.
     #[serde(skip)]
-    pub(super) lacks_entries: bool,
-    /// The statuses of the single calls for which a batch had no part.
-    #[serde(skip)]
-    of_unanswered: BTreeSet<String>,
+    pub(super) is_timed: bool,
     /// Whether calls have shared a batch. One call may have many entries.
     #[serde(skip)]
     has_merged: bool,
@@ -48,13 +63,16 @@ pub(super) struct Findings {
 }
 
 /// A finding beyond the samples' own answers.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(super) struct Advice {
     pub(super) why: String,
     /// What to add to the method, in YAML.
     pub(super) lines: Option<String>,
     /// Whether valid calls fail without that.
     pub(super) fails: bool,
+    /// Whether any call gets another answer than directly without that.
+    #[serde(skip)]
+    pub(super) is_required: bool,
 }
 
 impl Advice {
@@ -63,11 +81,12 @@ impl Advice {
             why,
             lines,
             fails: false,
+            is_required: false,
         }
     }
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 struct Found {
     /// The sample's line.
     line: usize,
@@ -80,25 +99,56 @@ struct Found {
 }
 
 impl Findings {
-    pub(super) fn new(method: &str, samples: usize, skipped: bool) -> Self {
+    pub(super) fn new(method: &str, samples: usize, skipped: bool, allowed: Audit) -> Self {
         Self {
             method: method.to_owned(),
             samples,
             skipped,
+            comparison: Comparison::new(allowed),
             ..Self::default()
         }
     }
 
-    /// Counts the two answers to one sample.
-    pub(super) fn count(&mut self, single: &Answer, batched: &Answer) {
+    /// Compares the two answers to the sample on a line, in an order.
+    pub(super) fn compare(
+        &mut self,
+        place: (usize, u32),
+        single: &Answer,
+        batched: &Answer,
+        strict: bool,
+    ) {
+        self.count(single, batched);
+        self.varies
+            .extend(self.comparison.varying().map(String::from));
+        let differences = match batched.explained.contains("reason=doubt") {
+            true => vec![Difference {
+                field: "reply".into(),
+                single: json!("its own part"),
+                batched: json!("in doubt, and sent again"),
+            }],
+            false => self.comparison.differences(single, batched),
+        };
+        for difference in differences {
+            self.add(place, difference, strict);
+        }
+    }
+
+    /// Adds what the trials of a `case` have come to.
+    pub(super) fn on_trials(&mut self, case: &Case<'_>, conclusion: &Conclusion) {
+        self.trials.extend(conclusion.flaws.iter().cloned());
+        self.advice.extend(conclusion.advice.iter().cloned());
+        self.open
+            .extend(conclusion.open.iter().map(|it| it.text.clone()));
+        self.cost = case.cost.clone();
+        self.is_timed &= !case.lab.rule.plan.rules().merges_equal;
+    }
+
+    fn count(&mut self, single: &Answer, batched: &Answer) {
         self.compared += 1;
         self.was_misrouted |= batched.status().1.contains("HTTP 404");
         match single.status() {
             ("OK", _) => self.succeeded += 1,
             (code, message) => self.last_error = format!("{code} {message}"),
-        }
-        if batched.explained.contains("reason=unanswered") {
-            self.of_unanswered.insert(single.status().0.to_owned());
         }
         let items = batched.explained.split(", ");
         for item in items.filter_map(|item| item.split_once('=')) {
@@ -124,12 +174,7 @@ impl Findings {
     }
 
     /// Adds a difference of the sample on `line`, unless an earlier order has shown it.
-    pub(super) fn add(
-        &mut self,
-        (line, order): (usize, u32),
-        difference: Difference,
-        strict: bool,
-    ) {
+    fn add(&mut self, (line, order): (usize, u32), difference: Difference, strict: bool) {
         let is_it = |it: &Found| it.line == line && it.difference.field == difference.field;
         if !self.differences.iter().any(is_it) {
             self.differences.push(Found {
@@ -138,32 +183,6 @@ impl Findings {
                 fails: strict || !difference.is_minor(),
                 difference,
             });
-        }
-    }
-
-    /// Advises on what an entry without a part means, if `rules` have it asked again.
-    pub(super) fn advise_on_missing(&mut self, rules: &Rules) {
-        // Other errors are those of invalid samples, which a bisection has found.
-        let are_absent =
-            self.of_unanswered.contains("NOT_FOUND") && !self.of_unanswered.contains("OK");
-        if are_absent
-            && rules.missing == Some(Missing::Alone)
-            && rules.more.is_empty()
-            && !self.differs()
-        {
-            let why = "the keys that batches left out do not exist, and the reply has no pages, so NOT_FOUND is safe; add the key to the method's reply section";
-            self.advice.push(Advice::note(
-                why.into(),
-                Some("reply: {missing: NOT_FOUND}".into()),
-            ));
-        }
-    }
-
-    /// Advises on `cheap_entries`, which `is_set` or not.
-    pub(super) fn advise_on_cost(&mut self, is_set: bool) {
-        if !self.differs() {
-            self.advice
-                .extend(self.cost.as_ref().and_then(|cost| cost.advice(is_set)));
         }
     }
 
@@ -179,11 +198,33 @@ impl Findings {
     }
 
     pub(super) fn differs(&self) -> bool {
-        self.differences.iter().any(|it| it.fails)
+        self.differences.iter().any(|it| it.fails) || self.trials.iter().any(|it| it.is_wrong)
+    }
+
+    /// Whether anything differs, also metadata or the text of an error.
+    pub(super) const fn has_differences(&self) -> bool {
+        !self.differences.is_empty()
+    }
+
+    /// Why the samples themselves speak against enforcing it.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        if let Some(found) = self.differences.iter().find(|it| it.fails) {
+            let (line, field) = (found.line, &found.difference.field);
+            return Some(format!(
+                "for line {line}, {field} differs from that of a single call"
+            ));
+        }
+        let no_answer = self
+            .lacks_shared_answer()
+            .then(|| "no shared batch succeeded".into());
+        self.vacuous().or(no_answer)
     }
 
     /// Why equal answers prove nothing, if that is so.
     fn vacuous(&self) -> Option<String> {
+        if self.compared == 0 {
+            return Some("its samples need the replies of others, which have not succeeded".into());
+        }
         if self.succeeded == 0 {
             return Some(format!(
                 "every single call failed, the last with {}",
@@ -213,6 +254,7 @@ impl fmt::Display for Findings {
             return writeln!(to, "{method}: not called: {why}");
         }
         let verdict = match self.vacuous() {
+            _ if let Some(why) = &self.observed => format!("OBSERVE: {why}"),
             _ if self.differs() => "DIFFERENT".into(),
             Some(why) => format!("NOT VERIFIED: {why}"),
             None if self.lacks_shared_answer() => "NOT VERIFIED: no shared batch succeeded; add valid samples, or check what the batch method requires".into(),
@@ -220,11 +262,14 @@ impl fmt::Display for Findings {
             None => "same".into(),
         };
         let (compared, largest) = (self.compared, self.largest_batch);
-        writeln!(
-            to,
-            "{method}: {verdict} ({samples} samples, {compared} comparisons, batches of up to \
-             {largest} entries)"
-        )?;
+        write!(to, "{method}: {verdict}")?;
+        if self.observed.is_none() {
+            write!(
+                to,
+                " ({samples} samples, {compared} comparisons, batches of up to {largest} entries)"
+            )?;
+        }
+        writeln!(to)?;
         let mut all: Vec<_> = self.differences.iter().collect();
         all.sort_by_key(|it| (!it.fails, it.line));
         for found in all {
@@ -237,9 +282,25 @@ impl fmt::Display for Findings {
                 "  {note}line {line}, order {order}: {field}: single {single}, batched {batched}"
             )?;
         }
+        let mut flaws: Vec<_> = self.trials.iter().collect();
+        flaws.sort_by_key(|flaw| !flaw.is_wrong);
+        flaws.dedup_by_key(|flaw| &flaw.trial);
+        for flaw in flaws.into_iter().take(SHOWN_TRIALS) {
+            let (trial, field) = (&flaw.trial, &flaw.difference.field);
+            let note = if flaw.is_wrong { "" } else { "note: " };
+            let [single, batched] = [&flaw.difference.single, &flaw.difference.batched].map(shown);
+            writeln!(
+                to,
+                "  {note}{trial}: {field}: single {single}, batched {batched}"
+            )?;
+        }
+        if !self.varies.is_empty() {
+            let fields = Vec::from_iter(self.varies.iter().map(String::as_str)).join(", ");
+            writeln!(to, "  varies between single calls too: {fields}")?;
+        }
         match &self.cost {
             Some(cost) => writeln!(to, "  cost: {cost}")?,
-            None if self.has_merged && !self.lacks_entries => writeln!(
+            None if self.has_merged && self.is_timed => writeln!(
                 to,
                 "  cost: not measured: that needs several valid samples, or one with {{{{run}}}} in its key"
             )?,

@@ -1,355 +1,414 @@
-//! Tries what production will bring and samples lack: a full window, a repeated key, and an invalid
-//! call among valid ones. It also times batches. These batches go straight to the server.
+//! Tries what production will bring and samples lack: other orders, a full window, and absent,
+//! repeated and invalid keys among valid ones. These batches go straight to the server, so that
+//! their replies can be judged under any policy.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, rc::Rc};
 
-use bytes::Bytes;
-use ferry_layers::wire::{
-    KeyUse, Piece, Scan,
-    frame::STATUS_NAMES,
-    rules::{Audit, Divided, Doubt, Findings as ReplyFindings, Matching, Trust},
-};
-use ferry_policy::{Method, compare::differing_fields};
-use ferry_proxy::upstream::RemoteClient;
-use http::HeaderMap;
-use tokio::time::Instant;
+use anyhow::Result;
+use ferry_policy::Method;
 use tonic::Status;
 
 use super::{
-    cost::{Cost, Timed},
-    report::{Advice, Findings},
-    samples::{Group, Sample},
+    judge::{self, Split},
+    lab::{Call, Lab, MAX_SAMPLES},
+    oddity::Oddity,
+    relations,
+    samples::{Sample, Samples},
+    server::Proxy,
+    template::Needs,
+    timing,
+    trial::{Entry, Purpose, Reply, Trial},
 };
-use crate::cli::service;
 
 /// The most calls of a batch that is tried.
 const MAX_CALLS: usize = 5_000;
-/// The most samples that are tried for a valid one, or spoiled for an invalid one.
-const MAX_TRIES: usize = 16;
-/// The most calls of a batch that is timed.
-const TIMED_CALLS: usize = 64;
-/// How often a single call and a batch are timed, in turn.
-const TIMED_ROUNDS: usize = 7;
-/// No further round begins after this time.
-const TIMED_FOR: Duration = Duration::from_secs(3);
+/// The search for the largest batch sends at most so many full windows.
+const WINDOWS_SENT: usize = 4;
+/// How many calls of a full window are checked singly.
+const CHECKED_IN_WINDOW: usize = 6;
+/// The calls of a batch that tests the order. They have 120 orders.
+const ORDERED_CALLS: usize = 5;
+/// How often a read is sent to see whether its answer changes.
+const EQUAL_READS: usize = 3;
+/// Upper bounds of the calls in the trials besides the window: for each sample, for each oddity, and further ones.
+const CALLS_A_SAMPLE: usize = 20;
+const CALLS_AN_ODDITY: usize = 14;
+const FURTHER_CALLS: usize = 50;
 
-/// The trials of one method.
-pub(super) struct Trials<'a> {
-    pub(super) to: &'a RemoteClient,
-    pub(super) method: &'a Method,
-    pub(super) group: &'a Group,
-    pub(super) allowed: &'a Audit,
-    pub(super) headers: HeaderMap,
-    pub(super) timeout: Duration,
+/// A refusal of batches above some size.
+pub(super) struct Cap {
+    /// The most entries that a batch has had.
+    pub(super) accepted: usize,
+    pub(super) refused: usize,
+    pub(super) status: Status,
 }
 
-fn code(status: &Status) -> &'static str {
-    STATUS_NAMES[status.code() as usize]
+/// A kind of unusual call.
+struct Odd {
+    template: usize,
+    oddity: Oddity,
+    /// An entry of that kind, from which others take what to expect.
+    model: Entry,
 }
 
-impl Trials<'_> {
-    pub(super) async fn run(mut self, findings: &mut Findings) {
-        let common = self.headers.clone();
-        for sample in self.group.samples.iter().take(MAX_TRIES) {
-            self.headers.clone_from(&common);
-            self.headers.extend(sample.metadata.clone());
-            if let Some(piece) = self.piece(sample)
-                && let Ok(first) = self.single(&piece).await
-            {
-                if self.method.plan.rules().merges_equal {
-                    findings.lacks_entries = true;
-                    return findings.advice.extend(self.twice(&piece, &first).await);
-                }
-                let all = [
-                    self.twice(&piece, &first).await,
-                    self.full_window(sample).await,
-                    self.invalid(sample).await,
-                ];
-                findings.advice.extend(all.into_iter().flatten());
-                findings.cost = self.cost(sample).await;
-                return;
-            }
+/// What the trials of one method have shown.
+#[derive(Default)]
+pub(super) struct Evidence {
+    pub(super) trials: Vec<Trial>,
+    pub(super) cap: Option<Cap>,
+    /// Why no batch of valid calls succeeded, if none did.
+    pub(super) no_batch: Option<String>,
+    /// Whether the largest batch could be looked for.
+    pub(super) has_tried_window: bool,
+    /// The statuses of a read that was sent several times, if they differ.
+    pub(super) changing: Option<String>,
+    /// Whether some call failed when it was sent directly.
+    pub(super) has_failing_call: bool,
+    odd: Vec<Odd>,
+}
+
+/// The most records that the trials of `rule` write.
+pub(super) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> usize {
+    let all = Vec::from_iter(samples.all());
+    let own = Vec::from_iter(samples.of(&rule.path[1..]));
+    let records = |sample: &&Sample| {
+        let setups = relations::setups(sample, &all, &Needs::default());
+        sample.records() + setups.iter().map(|it| it.records()).sum::<usize>()
+    };
+    let changes = own.iter().map(|it| Oddity::max_changes(it));
+    let selectors = own.iter().map(|it| Oddity::selectors_of(it).len());
+    let count = own.len().min(MAX_SAMPLES);
+    let oddities = count + changes.max().unwrap_or(0) + selectors.max().unwrap_or(0);
+    // A write may be made once more, to see whether it was applied.
+    let small = 2 * (CALLS_A_SAMPLE * count + CALLS_AN_ODDITY * oddities + FURTHER_CALLS);
+    let windows = if rule.plan.rules().read {
+        1
+    } else {
+        WINDOWS_SENT + 1
+    };
+    let window = windows * (rule.window.max_entries.get() as usize).min(MAX_CALLS);
+    let timed = if is_timed { timing::MAX_CALLS } else { 0 };
+    (small + window + timed) * own.iter().map(records).max().unwrap_or(0)
+}
+
+impl Evidence {
+    /// Sends a read several times, and one batch of two calls.
+    pub(super) async fn begin(lab: &Lab<'_>) -> Result<Self> {
+        let mut evidence = Self::default();
+        if lab.is_read() {
+            evidence.repeat_read(lab).await?;
         }
-        let why = "no full window was tried: that needs a valid sample, for a write with {{run}} in its key";
-        findings.advice.push(Advice::note(why.into(), None));
-    }
-
-    /// A call of `sample` that can merge, with a new word for `{{run}}`.
-    fn piece(&self, sample: &Sample) -> Option<Piece> {
-        let message = sample
-            .message(&self.group.method, &service::fresh_run())
-            .ok()?;
-        match self.method.plan.scan(&message).ok()? {
-            Scan::Merge(piece) => Some(piece),
-            Scan::Alone(..) => None,
+        if lab.rule.plan.rules().merges_equal {
+            return Ok(evidence);
         }
+        let entries = valid_entries(lab, 0, 2, &Oddity::None).await?;
+        if entries.len() < 2 {
+            return Ok(evidence);
+        }
+        let trial = Trial::send(lab, None, valid("two valid calls"), entries).await?;
+        if let Split::Refused(status) = judge::split(lab, &trial, lab.rule) {
+            evidence.no_batch = Some(judge::shown(&status));
+        }
+        evidence.trials.push(trial.look(lab).await?);
+        Ok(evidence)
     }
 
-    async fn call(&self, path: &str, message: Bytes) -> Result<Bytes, Status> {
-        let replies = self
-            .to
-            .exchange(path, self.headers.clone(), message, self.timeout)
-            .await?;
-        Ok(replies.messages.concat().into())
+    /// Runs the other trials. A large batch counts as accepted if one of these `rules` can divide its reply.
+    pub(super) async fn complete(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
+        if self.trials.is_empty() || self.no_batch.is_some() {
+            return Ok(());
+        }
+        let mut rules = rules.to_vec();
+        rules.retain(|rule| judge::answers_all(lab, &self.trials[0], rule));
+        // Fixed keys fill a window only if the server takes a key twice.
+        let takes_equal = lab.is_fresh() || self.twice(lab, 2).await?;
+        if takes_equal {
+            self.full_window(lab, &rules).await?;
+        }
+        let entries = lab.calls(0, 1, &Oddity::None).await?;
+        let entries = entries.first().map_or(1, |it| it.piece.entries() as usize);
+        let allowed = lab.rule.window.max_entries.get() as usize;
+        let room = self.cap.as_ref().map_or(allowed, |cap| cap.accepted) / entries;
+        let room = room.max(2);
+        self.orders(lab, room.min(ORDERED_CALLS)).await?;
+        self.oddities(lab, room).await?;
+        if lab.is_fresh() {
+            self.twice(lab, room).await?;
+        }
+        if lab.is_read() {
+            self.selectors(lab, room).await?;
+        }
+        lab.learn_again().await
     }
 
-    async fn single(&self, piece: &Piece) -> Result<Bytes, Status> {
-        self.call(&self.method.path, piece.message().clone()).await
-    }
-
-    /// Why the server does not take these `pieces` as one batch, if it does not.
-    async fn refusal(&self, pieces: &[Piece]) -> Option<Status> {
-        let (plan, first) = (&self.method.plan, pieces.first()?);
-        let pieces = pieces.iter().map(|it| {
-            if it.partition() == first.partition() {
-                it
-            } else {
-                first
-            }
-        });
-        let (pieces, mut findings) = (Vec::from_iter(pieces), ReplyFindings::default());
-        let reply = match self
-            .call(&self.method.target, plan.rewritten(&pieces, false).into())
-            .await
-        {
-            Ok(reply) => reply,
-            Err(status) => return Some(status),
+    async fn repeat_read(&mut self, lab: &Lab<'_>) -> Result<()> {
+        let Some(call) = lab.call(0, &Oddity::None).await? else {
+            return Ok(());
         };
-        match (
-            plan.examine(
-                &reply,
-                &pieces,
-                true,
-                Trust::by_names(plan.rules()),
-                &mut findings,
-            ),
-            findings.doubt,
-        ) {
-            (Ok(Divided::Rejected(error)), _) => {
-                Some(Status::new(error.code.into(), error.message))
+        let first = lab.send(&call).await?;
+        for _ in 1..EQUAL_READS {
+            let again = lab.send(&call).await?;
+            lab.answers.borrow_mut().learn(&first, &again);
+            if again.status().0 != first.status().0 {
+                self.changing = Some(format!(
+                    "{} and then {}",
+                    first.status().0,
+                    again.status().0
+                ));
             }
-            (_, Some(more @ Doubt::More(_))) => Some(Status::ok(more.to_string())),
-            _ => None,
         }
+        Ok(())
     }
 
-    fn recovers_from(&self, status: &Status) -> bool {
-        let rules = self.method.plan.rules();
-        rules.read
-            || self.method.on_error.bisect.contains(&status.code())
-            || rules.errors.iter().any(|it| it.bisect.is_some())
-            || rules
-                .unbatch_on
+    async fn add(
+        &mut self,
+        lab: &Lab<'_>,
+        what: (String, Purpose),
+        entries: Vec<Entry>,
+    ) -> Result<()> {
+        let partition = |entry: &Entry| entry.call.piece.partition().clone();
+        if entries.len() > 1
+            && entries
                 .iter()
-                .any(|it| status.message().contains(&it.message))
+                .all(|it| partition(it) == partition(&entries[0]))
+        {
+            let trial = Trial::send(lab, None, what, entries).await?;
+            self.trials.push(trial.look(lab).await?);
+        }
+        Ok(())
     }
 
-    /// Repeats the call of `piece`, which has had a `first` reply: singly, and then in a batch.
-    async fn twice(&self, piece: &Piece, first: &[u8]) -> Option<Advice> {
-        let (plan, second) = (&self.method.plan, self.single(piece).await);
-        let rules = plan.rules();
-        if rules.read {
-            let fields = match &second {
-                Ok(second) => {
-                    differing_fields([first, second], &self.group.method.output(), self.allowed)
-                }
-                Err(_) => ["status.code".to_owned()].into(),
-            };
-            if !fields.is_empty() {
-                let fields = Vec::from_iter(fields).join(", ");
-                let why = format!(
-                    "one sample was sent twice, and the answers differ in {fields}: it may be no read"
-                );
-                return Some(Advice::note(why, Some("read: false".into())));
+    /// Valid calls in the order in which their records were made, reversed, and shuffled.
+    async fn orders(&mut self, lab: &Lab<'_>, count: usize) -> Result<()> {
+        for name in ["in order", "reversed", "shuffled"] {
+            let mut entries = valid_entries(lab, 0, count, &Oddity::None).await?;
+            match name {
+                "reversed" => entries.reverse(),
+                "shuffled" => fastrand::shuffle(&mut entries),
+                _ => {}
             }
+            self.add(lab, valid(&format!("valid calls, {name}")), entries)
+                .await?;
         }
-        let is_keyed = matches!(rules.matching, Matching::Key(_)) && rules.generated_id.is_none();
-        if rules.deduplicates() || is_keyed || plan.keys() == KeyUse::Distinct || second.is_err() {
-            return None;
-        }
-        let status = self.refusal(&[piece.clone(), piece.clone()]).await?;
-        let why = format!(
-            "a batch with a repeated key fails with {} {:?}",
-            code(&status),
-            status.message()
-        );
-        Some(Advice::note(
-            why,
-            Some("entry_key: [FIELD]\non_duplicate_key: next_batch".into()),
-        ))
+        Ok(())
     }
 
     /// Finds the largest batch that the server takes, by bisection.
-    async fn full_window(&self, sample: &Sample) -> Option<Advice> {
-        let (one, window) = (self.piece(sample)?, self.method.window);
-        let entries = one.entries() as usize;
-        let of = async |calls| {
-            self.refusal(&Vec::from_iter(
-                (0..calls).filter_map(|_| self.piece(sample)),
-            ))
-            .await
-        };
-        let by_bytes = window.max_bytes / one.merged_len().max(1);
-        let (mut taken, mut refused) = (
-            1,
-            (window.max_entries.get() as usize / entries)
-                .min(by_bytes)
-                .min(MAX_CALLS),
-        );
-        let mut status = of(refused).await?;
-        while taken + 1 < refused {
-            let calls = taken.midpoint(refused);
-            match of(calls).await {
-                Some(again) => (refused, status) = (calls, again),
-                None => taken = calls,
+    async fn full_window(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
+        let window = lab.rule.window;
+        let mut unused = lab.calls(0, lab.valid, &Oddity::None).await?;
+        let entries = unused.iter().map(|it| it.piece.entries() as usize).max();
+        let bytes = unused.iter().map(|it| it.piece.merged_len()).max();
+        let full = (window.max_entries.get() as usize / entries.unwrap_or(1))
+            .min(window.max_bytes / bytes.unwrap_or(1).max(1))
+            .min(MAX_CALLS);
+        let (mut taken, mut refused, mut count) = (2, full + 1, full);
+        let mut allowance = WINDOWS_SENT * full;
+        let mut largest = None;
+        let mut refusal = None;
+        while count > taken && count <= allowance {
+            allowance -= count;
+            let missing = count.saturating_sub(unused.len());
+            unused.extend(lab.calls(unused.len(), missing, &Oddity::None).await?);
+            let partition = self.trials[0].entries[0].call.piece.partition();
+            unused.retain(|call| call.piece.partition() == partition);
+            if unused.len() < count {
+                return Ok(());
             }
-        }
-        let why = format!(
-            "a batch of {} entries gets {} {:?}",
-            refused * entries,
-            code(&status),
-            status.message()
-        );
-        if taken == 1 {
-            let hint = match sample.differs_by_run() {
-                true => "; if {{run}} is in the sample's key, the server takes no such batches",
-                false => "; to try a full window, put {{run}} into the key of the first sample",
-            };
-            return Some(Advice::note(why + hint, None));
-        }
-        let lines = Some(format!("window: {{max_entries: {}}}", taken * entries));
-        Some(Advice {
-            fails: !self.recovers_from(&status),
-            ..Advice::note(why, lines)
-        })
-    }
-
-    /// Times single calls of a `valid` sample, and batches as large as the server takes.
-    async fn cost(&self, valid: &Sample) -> Option<Cost> {
-        let one = self.piece(valid)?;
-        let window = self.method.window;
-        let fit = (window.max_entries.get() / one.entries().max(1)) as usize;
-        let mut samples = self.distinct(valid, &one).await;
-        samples.truncate(fit.min(window.max_bytes / one.merged_len().max(1)));
-        while samples.len() > 1 {
-            if let Some(cost) = self.time(&samples).await {
-                return Some(cost);
+            let name = format!("a batch of {count} valid calls");
+            let entries = window_entries(lab, &unused[..count]);
+            let trial = Trial::send(lab, None, valid(&name), entries).await?;
+            match judge::refusal_of_size(lab, &trial, rules) {
+                Some(status) => {
+                    refusal = Some((entries_of(&trial), status));
+                    refused = count;
+                }
+                None => {
+                    if !lab.is_read() {
+                        unused.drain(..count);
+                    }
+                    taken = count;
+                    largest = Some(trial);
+                }
             }
-            samples.truncate(samples.len() / 2);
+            count = taken.midpoint(refused);
         }
-        None
-    }
-
-    /// Valid samples that make different entries in a batch with `one`, which is of `valid`. A server
-    /// may do the work of equal entries once.
-    async fn distinct<'s>(&'s self, valid: &'s Sample, one: &Piece) -> Vec<&'s Sample> {
-        if valid.differs_by_run() {
-            return vec![valid; TIMED_CALLS];
-        }
-        let mut samples = vec![valid];
-        let mut messages = vec![one.message().clone()];
-        for sample in self.group.samples.iter().take(TIMED_CALLS) {
-            if let Some(piece) = self.piece(sample)
-                && sample.metadata == valid.metadata
-                && piece.partition() == one.partition()
-                && !messages.contains(piece.message())
-                && self.single(&piece).await.is_ok()
-            {
-                messages.push(piece.message().clone());
-                samples.push(sample);
-            }
-        }
-        samples
-    }
-
-    /// Times the first of `samples`, and a batch of all. `None` if either fails.
-    async fn time(&self, samples: &[&Sample]) -> Option<Cost> {
-        let mut sizes = [&samples[..1], samples].map(|samples| {
-            (
-                samples,
-                Timed {
-                    entries: 0,
-                    times: Vec::new(),
-                },
-            )
+        self.has_tried_window = true;
+        self.cap = refusal.map(|(refused, status)| Cap {
+            accepted: entries_of(largest.as_ref().unwrap_or(&self.trials[0])),
+            refused,
+            status,
         });
-        let began = Instant::now();
-        for round in 0..TIMED_ROUNDS {
-            for (samples, timed) in &mut sizes {
-                let pieces = || {
-                    samples
-                        .iter()
-                        .map(|sample| self.piece(sample))
-                        .collect::<Option<Vec<_>>>()
-                };
-                // An error inside an OK reply may come without the work.
-                if round == 0 && self.refusal(&pieces()?).await.is_some() {
-                    return None;
-                }
-                let pieces = pieces()?;
-                if pieces
-                    .iter()
-                    .any(|piece| piece.partition() != pieces[0].partition())
-                {
-                    return None;
-                }
-                timed.entries = pieces.iter().map(|piece| piece.entries() as usize).sum();
-                let message = self.method.plan.rewritten(&Vec::from_iter(&pieces), false);
-                let sent = Instant::now();
-                self.call(&self.method.target, message.into()).await.ok()?;
-                timed.times.push(sent.elapsed());
-            }
-            if began.elapsed() > TIMED_FOR {
-                break;
-            }
+        if let Some(trial) = largest.filter(|_| lab.is_fresh()) {
+            self.trials.push(trial.look(lab).await?);
         }
-        let [(_, call), (_, batch)] = sizes;
-        Some(Cost::of(call, batch))
+        Ok(())
     }
 
-    /// Puts each invalid call between two of a `valid` sample.
-    async fn invalid(&self, valid: &Sample) -> Option<Advice> {
-        let first = self
-            .piece(valid)
-            .filter(|_| !self.method.plan.rules().read)?;
-        let others = self.group.samples.iter().filter_map(|it| self.piece(it));
-        let spoiled = valid
-            .spoiled(self.group.method.name())
-            .into_iter()
-            .take(MAX_TRIES)
-            .filter_map(|it| self.piece(&it));
-        let (mut tried, mut shared) = (BTreeSet::new(), BTreeSet::new());
-        for piece in others
-            .chain(spoiled)
-            .filter(|it| it.partition() == first.partition())
-        {
-            if let Err(own) = self.single(&piece).await
-                && tried.insert(code(&own))
-            {
-                let batch = [self.piece(valid)?, piece, self.piece(valid)?];
-                let status = self.refusal(&batch).await;
-                shared.extend(
-                    status
-                        .filter(|it| !self.recovers_from(it))
-                        .map(|it| code(&it)),
-                );
+    /// Puts each unusual call between valid ones. The first to fail with each status also goes first and last.
+    async fn oddities(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
+        let own = (lab.valid..lab.templates.len()).map(|template| (template, Oddity::None));
+        let repeated = (lab.is_fresh() && !lab.is_read()).then_some(Oddity::Repeated);
+        let changes = Oddity::changes_of(lab.templates[0].sample, &lab.shared);
+        let derived = repeated.into_iter().chain(changes).map(|it| (0, it));
+        let mut codes = BTreeSet::new();
+        for (template, oddity) in own.chain(derived) {
+            let Some(odd) = Odd::of(lab, template, oddity).await? else {
+                continue;
+            };
+            let answer = match &odd.model.expected {
+                Some(outcome) => outcome.answer.clone(),
+                None => lab.send(&odd.model.call).await?,
+            };
+            self.has_failing_call |= !answer.is_ok();
+            let is_new = !answer.is_ok() && codes.insert(answer.status().0.to_owned());
+            let places: &[usize] = if is_new { &[1, 0, 2] } else { &[1] };
+            for place in places {
+                // With fixed keys, the changed sample's own valid call comes last, if it is needed at all.
+                let mut entries = valid_entries(lab, 1, 2.min(room - 1), &Oddity::None).await?;
+                if let Some(entry) = odd.entry(lab).await? {
+                    entries.insert((*place).min(entries.len()), entry);
+                    let name = format!("{} among valid ones", odd.name(lab));
+                    self.add(lab, (name, Purpose::Odd), entries).await?;
+                }
             }
+            self.odd.push(odd);
         }
-        // Bisecting is no remedy if the server refuses the valid calls too.
-        let control = [self.piece(valid)?, self.piece(valid)?];
-        if shared.is_empty() || valid.differs_by_run() && self.refusal(&control).await.is_some() {
-            return None;
-        }
-        let why = format!(
-            "one invalid call fails its whole batch with {}; bisect if the server then applies nothing",
-            Vec::from_iter(shared.iter().copied()).join(" or ")
-        );
-        let listed = self.method.on_error.bisect.iter();
-        shared.extend(listed.map(|code| STATUS_NAMES[*code as usize]));
-        let codes = Vec::from_iter(shared).join(", ");
-        Some(Advice::note(
-            why,
-            Some(format!("on_error: {{atomic: true, bisect: [{codes}]}}")),
-        ))
+        Ok(())
     }
+
+    /// One call twice in a batch. Returns whether the server accepts that.
+    async fn twice(&mut self, lab: &Lab<'_>, room: usize) -> Result<bool> {
+        let between = valid_entries(lab, 1, 1.min(room - 2), &Oddity::None).await?;
+        let Some(entries) = around_pair(lab, between).await? else {
+            return Ok(false);
+        };
+        let what = ("one call twice".to_owned(), Purpose::Twice);
+        self.add(lab, what, entries).await?;
+        let reply = self.trials.last().map(|trial| &trial.reply);
+        Ok(matches!(reply, Some(Reply::Batch(Ok(_)))))
+    }
+
+    /// Reads with other fields set. A list that is one filter among others then answers more than its entries.
+    async fn selectors(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
+        for selector in Oddity::selectors_of(lab.templates[0].sample) {
+            let entries = valid_entries(lab, 0, room.min(3), &selector).await?;
+            self.add(lab, (selector.to_string(), Purpose::Odd), entries)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Sends all kinds of call at once through the real `proxy`, which resends and bisects by its policy.
+    pub(super) async fn through(&self, lab: &Lab<'_>, proxy: &Proxy) -> Result<Option<Trial>> {
+        if self.trials.is_empty() || !lab.is_fresh() && !lab.is_read() {
+            return Ok(None);
+        }
+        let mut between = valid_entries(lab, 1, 2, &Oddity::None).await?;
+        for odd in &self.odd {
+            between.extend(odd.entry(lab).await?);
+        }
+        fastrand::shuffle(&mut between);
+        let Some(entries) = around_pair(lab, between).await? else {
+            return Ok(None);
+        };
+        let what = (
+            "all kinds of call through the proxy".to_owned(),
+            Purpose::Twice,
+        );
+        let trial = Trial::send(lab, Some(proxy), what, entries).await?;
+        let trial = trial.look(lab).await?;
+        lab.learn_again().await?;
+        Ok(Some(trial))
+    }
+}
+
+impl Odd {
+    async fn of(lab: &Lab<'_>, template: usize, oddity: Oddity) -> Result<Option<Self>> {
+        let Some(call) = lab.call(template, &oddity).await? else {
+            return Ok(None);
+        };
+        let mut model = Entry {
+            is_valid: false,
+            expected: None,
+            ..Entry::valid(lab, call)
+        };
+        if !lab.is_read() {
+            let outcome = lab.outcome(&model.call).await?;
+            // Further fields may vary, such as a key that the server chooses for an empty one.
+            if matches!(oddity, Oddity::Changed(..)) && outcome.answer.is_ok() {
+                model.twin = lab.outcome_of(template, &oddity).await?.map(Rc::new);
+            }
+            model.expected = Some(Rc::new(outcome));
+        }
+        // An empty key that the server takes as it is exists from then on, so no two such calls are alike.
+        let statuses = [&model.expected, &model.twin].map(|it| Some(it.as_ref()?.answer.is_ok()));
+        Ok((statuses != [Some(true), Some(false)]).then_some(Self {
+            template,
+            oddity,
+            model,
+        }))
+    }
+
+    async fn entry(&self, lab: &Lab<'_>) -> Result<Option<Entry>> {
+        let call = lab.call(self.template, &self.oddity).await?;
+        Ok(call.map(|call| Entry {
+            call,
+            ..self.model.clone()
+        }))
+    }
+
+    fn name(&self, lab: &Lab<'_>) -> String {
+        match self.oddity {
+            Oddity::None => format!("line {}", lab.templates[self.template].sample.line),
+            _ => self.oddity.to_string(),
+        }
+    }
+}
+
+fn valid(name: &str) -> (String, Purpose) {
+    (name.to_owned(), Purpose::Valid)
+}
+
+/// Up to `count` valid calls that differ from each other.
+async fn valid_entries(
+    lab: &Lab<'_>,
+    first: usize,
+    count: usize,
+    selector: &Oddity,
+) -> Result<Vec<Entry>> {
+    let distinct = lab.distinct().saturating_sub(first).max(1);
+    let calls = lab.calls(first, count.min(distinct), selector).await?;
+    Ok(Vec::from_iter(
+        calls.into_iter().map(|call| Entry::valid(lab, call)),
+    ))
+}
+
+/// One valid call, the entries `between`, and the same call again.
+async fn around_pair(lab: &Lab<'_>, between: Vec<Entry>) -> Result<Option<Vec<Entry>>> {
+    let Some(call) = lab.call(0, &Oddity::None).await? else {
+        return Ok(None);
+    };
+    let first = Entry::valid(lab, call);
+    let mut second = first.clone();
+    if !lab.is_read() {
+        second.expected = lab.outcome_of(0, &Oddity::Repeated).await?.map(Rc::new);
+    }
+    Ok(Some([vec![first], between, vec![second]].concat()))
+}
+
+/// `calls` in a random order, of which the first, the last and a few between are checked.
+fn window_entries(lab: &Lab<'_>, calls: &[Call]) -> Vec<Entry> {
+    let mut entries = Vec::from_iter(calls.iter().map(|call| Entry::valid(lab, call.clone())));
+    fastrand::shuffle(&mut entries);
+    let step = calls.len().div_ceil(CHECKED_IN_WINDOW - 1);
+    for (place, entry) in entries.iter_mut().enumerate() {
+        entry.is_checked = lab.is_fresh() && (place % step == 0 || place + 1 == calls.len());
+    }
+    entries
+}
+
+fn entries_of(trial: &Trial) -> usize {
+    let entries = trial.entries.iter();
+    entries.map(|it| it.call.piece.entries() as usize).sum()
 }

@@ -1,0 +1,131 @@
+//! Finds, in a batch of distinct valid calls and its reply, the fields that can serve as keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferry_policy::{compare::in_json, is_key_name};
+use prost_reflect::MethodDescriptor;
+use serde_json::Value;
+
+use super::{
+    lab::Lab,
+    oddity::leaves,
+    policy_file::PolicyFile,
+    run::{as_text, field_at},
+    trial::{Reply, Trial},
+};
+
+/// The most keys that are tried for `reply.match`.
+const MAX_MATCHES: usize = 3;
+/// The names of keys, the most reliable first. An event's `key` or `name` may be only its kind.
+const BEST_NAMES: [&str; 4] = ["id", "uuid", "name", "key"];
+
+/// For each field that differs in all entries, or in all parts: its path, and its values.
+type Distinct = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Default)]
+pub(super) struct Keys {
+    entries: Distinct,
+    parts: Distinct,
+    /// The names of the fields by which the samples read records back.
+    read_by: BTreeSet<String>,
+}
+
+impl Keys {
+    /// Looks at the `trial` of a method of `file`, whose batches go to `batch`.
+    pub(super) fn of(
+        lab: &Lab<'_>,
+        trial: &Trial,
+        file: &PolicyFile,
+        batch: &MethodDescriptor,
+    ) -> Self {
+        let Reply::Batch(Ok(reply)) = &trial.reply else {
+            return Self::default();
+        };
+        let written = |key| as_text(&file.get(&lab.rule.path[1..], key)?);
+        let pieces = Vec::from_iter(trial.entries.iter().map(|it| &it.call.piece));
+        let request = in_json(&lab.rule.plan.rewritten(&pieces, false), &batch.input());
+        let reply = in_json(reply, &batch.output());
+        let wrap = written("wrap").unwrap_or_default();
+        let reads = lab.templates[0].reads.iter();
+        let read_by = reads.flat_map(|read| leaves(&read.request));
+        Self {
+            entries: distinct(&request, written("batched_field"), &wrap),
+            parts: distinct(&reply, written("reply.subresponse_field"), ""),
+            read_by: read_by.map(|(pointer, _)| plain_name(&pointer)).collect(),
+        }
+    }
+
+    /// Values for `reply.match`, each with the part's field, the most likely first.
+    pub(super) fn matches(&self) -> Vec<(String, String)> {
+        let mut matches = Vec::new();
+        for entry in self.ranked() {
+            let echoes = self.parts.iter().filter(|it| *it.1 == self.entries[entry]);
+            let nearest = echoes
+                .map(|it| it.0)
+                .min_by_key(|it| it.matches('.').count());
+            matches.extend(
+                nearest.map(|part| (format!("{{key: {{{entry}: {part}}}}}"), part.clone())),
+            );
+        }
+        matches.truncate(MAX_MATCHES);
+        matches
+    }
+
+    /// The value for `entry_key`. One field of a composite key is enough: it only keeps more calls apart.
+    pub(super) fn entry_key(&self) -> Option<String> {
+        let is_key = |path: &&String| {
+            *path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
+        };
+        let best = self.ranked().into_iter().find(is_key)?;
+        Some(format!("[{best}]"))
+    }
+
+    fn ranked(&self) -> Vec<&String> {
+        let mut paths = Vec::from_iter(self.entries.keys());
+        paths.sort_by_key(|path| {
+            let name = last_step(path);
+            let rank = BEST_NAMES.iter().position(|best| *best == name);
+            let is_read_by = self.read_by.contains(&plain_name(path));
+            (
+                !is_read_by,
+                !is_key_name(name),
+                rank.unwrap_or(BEST_NAMES.len()),
+            )
+        });
+        paths
+    }
+}
+
+/// The fields that differ in all elements of the `list` in `message`, below their field `wrap`.
+fn distinct(message: &Value, list: Option<String>, wrap: &str) -> Distinct {
+    let list = list.and_then(|path| field_at(message, &path)?.as_array());
+    let elements = list.map_or(&[][..], Vec::as_slice);
+    let mut fields = Distinct::new();
+    for element in elements
+        .iter()
+        .filter_map(|element| field_at(element, wrap))
+    {
+        for (pointer, value) in leaves(element) {
+            // A field below a list has several values.
+            if pointer.split('/').all(|step| step != "0") {
+                let path = pointer.trim_start_matches('/').replace('/', ".");
+                let path = if path.is_empty() { ".".into() } else { path };
+                fields.entry(path).or_default().extend(as_text(value));
+            }
+        }
+    }
+    fields.retain(|_, values| values.len() == elements.len());
+    fields
+}
+
+fn last_step(path: &str) -> &str {
+    path.rsplit(['.', '/'])
+        .find(|step| *step != "0")
+        .unwrap_or(path)
+}
+
+/// The last name in `path`, whatever its spelling and number.
+fn plain_name(path: &str) -> String {
+    let name = last_step(path).replace('_', "").to_lowercase();
+    name.trim_end_matches('s').to_owned()
+}

@@ -1,0 +1,224 @@
+//! The steps of one `ferry verify`.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use ferry_layers::wire::rules::Audit;
+use ferry_policy::{Descriptors, Method, Policy};
+
+use super::{
+    Verify,
+    conclusion::{self, Case, Conclusion},
+    draft::Draft,
+    keys::Keys,
+    lab::Lab,
+    passes::{Answers, Passes},
+    report::Findings,
+    rule_of,
+    samples::{Sample, Samples},
+    server::{Proxy, Server},
+    timing,
+    trials::{self, Evidence},
+    write,
+};
+use crate::cli::stderr::say;
+
+/// The most characters of a refused sample that are shown.
+const SHOWN_CHARS: usize = 300;
+
+pub(super) const NO_VALID_SAMPLE: &str = "how the server treats batches; that needs a valid sample that can merge, for a write with {{run}} in its key";
+
+pub(super) struct Session<'a> {
+    pub(super) flags: &'a Verify,
+    pub(super) server: &'a Server,
+    pub(super) samples: &'a Samples,
+    pub(super) descriptors: &'a Descriptors,
+    /// The policy as it is in its file.
+    pub(super) original: &'a Draft<'a>,
+}
+
+pub(super) struct Outcome<'a> {
+    pub(super) findings: Vec<Findings>,
+    /// The policy as it should be.
+    pub(super) draft: Draft<'a>,
+    pub(super) is_ok: bool,
+}
+
+/// The most records that a run with these `flags` writes.
+pub(super) fn max_records(flags: &Verify, samples: &Samples, policy: &Policy) -> usize {
+    if !flags.allow_writes {
+        return 0;
+    }
+    let rules = policy.methods.iter();
+    let trials = rules.map(|rule| trials::max_records(samples, rule, !flags.skip_timing));
+    let rounds = if flags.write { write::MAX_ROUNDS } else { 1 };
+    // One more round covers the first pass, which finds refused samples.
+    trials.sum::<usize>() + (rounds + 1) * Passes::max_records(samples, flags.orders)
+}
+
+impl<'a> Session<'a> {
+    pub(super) async fn run(&self) -> Result<Outcome<'a>> {
+        let mut outcome = Outcome {
+            findings: self.blank_findings(),
+            draft: self.original.clone(),
+            is_ok: false,
+        };
+        if outcome.findings.iter().all(|found| found.skipped) {
+            return Ok(outcome);
+        }
+        if self.server.max_records > 0 {
+            let most = self.server.max_records;
+            say(format_args!(
+                "ferry verify: this writes at most {most} records"
+            ));
+        }
+        let answers = self.passes(false).single().await?;
+        self.report_refusals(&answers);
+        if self.flags.write {
+            outcome = write::run(self, &answers).await?;
+        } else {
+            self.check(&mut outcome.findings).await?;
+            let fails = |it: &Findings| it.fails() || self.flags.strict && it.lacks_shared_answer();
+            outcome.is_ok = !outcome.findings.iter().any(fails);
+        }
+        if let records @ 1.. = self.server.records.get() {
+            say(format_args!("ferry verify: sent {records} records"));
+        }
+        Ok(outcome)
+    }
+
+    /// Verifies the policy as it is.
+    async fn check(&self, findings: &mut [Findings]) -> Result<()> {
+        let proxy = Proxy::start(&self.original.policy, &[]).await?;
+        self.passes(self.flags.strict)
+            .compare(&proxy, findings)
+            .await?;
+        let count = findings.len();
+        for (place, found) in findings.iter_mut().enumerate() {
+            if proxy.has_merged(&found.method) {
+                progress(&found.method, place, count);
+                match self.try_method(&found.method, self.original).await? {
+                    Some((case, conclusion)) => found.on_trials(&case, &conclusion),
+                    None => found.open.push(NO_VALID_SAMPLE.into()),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// One for each method of the policy that has samples, in their order.
+    pub(super) fn blank_findings(&self) -> Vec<Findings> {
+        let mut seen = BTreeSet::new();
+        let firsts = self.samples.all().filter(|it| seen.insert(&it.selector));
+        let blank = |first: &Sample| {
+            let rule = rule_of(&self.original.policy, &first.selector)?;
+            let count = self.samples.of(&first.selector).count();
+            let is_skipped = !self.server.may_call(first);
+            let mut found = Findings::new(&first.selector, count, is_skipped, self.allowed(rule));
+            found.is_timed = !self.flags.skip_timing;
+            Some(found)
+        };
+        firsts.filter_map(blank).collect()
+    }
+
+    pub(super) const fn passes(&self, is_strict: bool) -> Passes<'a> {
+        Passes {
+            server: self.server,
+            samples: self.samples,
+            orders: self.flags.orders,
+            is_strict,
+        }
+    }
+
+    /// What may differ in the answers of a method.
+    fn allowed(&self, rule: &Method) -> Audit {
+        let mut allowed = rule.plan.rules().audit.clone().unwrap_or_default();
+        allowed.ignore.extend_from_slice(&self.flags.ignore);
+        allowed
+    }
+
+    /// Runs the trials of a method, and judges them under `draft`. `None` if it has no sample for them.
+    pub(super) async fn try_method(
+        &self,
+        selector: &str,
+        draft: &Draft<'a>,
+    ) -> Result<Option<(Case<'a>, Conclusion)>> {
+        let rule = self.original.rule(selector);
+        if !rule.plan.rules().read {
+            self.server.reset()?;
+        }
+        let Some(lab) = Lab::open(self.server, self.samples, rule, self.allowed(rule)).await?
+        else {
+            return Ok(None);
+        };
+        let mut evidence = Evidence::begin(&lab).await?;
+        let batch = self.descriptors.method(&rule.target[1..]).ok();
+        let keys = match evidence.trials.first().zip(batch) {
+            Some((trial, batch)) => Keys::of(&lab, trial, &draft.file, &batch),
+            None => Keys::default(),
+        };
+        let is_open = conclusion::is_match_open(draft, selector);
+        let matches = is_open.then(|| conclusion::matches(draft, selector, &keys));
+        let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
+        let rules = Vec::from_iter([rule].into_iter().chain(others));
+        evidence.complete(&lab, &rules).await?;
+        let cost = match self.flags.skip_timing {
+            true => None,
+            false => timing::cost(&lab, &evidence).await?,
+        };
+        let case = Case {
+            lab,
+            evidence,
+            keys,
+            cost,
+        };
+        let conclusion = case.conclude(draft, matches).await?;
+        Ok(Some((case, conclusion)))
+    }
+
+    /// Shows the samples that failed, if others need them or their method has no better ones.
+    fn report_refusals(&self, answers: &Answers) {
+        let answer = |sample: &Sample| answers.get(&sample.line);
+        let succeeds =
+            |it: &Sample| answer(it).is_some_and(|it| it.as_ref().is_ok_and(|it| it.is_ok()));
+        let mut shown = BTreeSet::new();
+        for sample in self.samples.all().filter(|sample| !succeeds(sample)) {
+            let is_needed = |other: &Sample| {
+                sample
+                    .name
+                    .as_ref()
+                    .is_some_and(|name| other.needs.replies.contains(name))
+            };
+            let matters = self.samples.all().any(is_needed)
+                || !self.samples.of(&sample.selector).any(succeeds);
+            let error = match answer(sample) {
+                Some(Ok(answer)) => format!(
+                    "the server answers {} {}",
+                    answer.status().0,
+                    answer.status().1
+                ),
+                Some(Err(why)) => format!("not sent: {why}"),
+                None => continue,
+            };
+            if matters && shown.insert(&sample.selector) {
+                let (file, line, method) = (
+                    self.flags.samples.display(),
+                    sample.line,
+                    sample.method.name(),
+                );
+                let request =
+                    String::from_iter(sample.request.to_string().chars().take(SHOWN_CHARS));
+                say(format_args!(
+                    "{file}: line {line}: {method} {request}\n  {error}"
+                ));
+            }
+        }
+    }
+}
+
+pub(super) fn progress(selector: &str, place: usize, count: usize) {
+    say(format_args!(
+        "ferry verify: trying {selector} ({} of {count})",
+        place + 1
+    ));
+}

@@ -1,0 +1,96 @@
+//! What a pass of `ferry verify` does not cover.
+
+use std::fmt;
+
+use ferry_policy::{Mode, Policy};
+use serde::Serialize;
+
+use super::{report::Findings, samples::Samples};
+
+#[derive(Debug, Serialize)]
+pub(super) struct Summary {
+    /// The enforced methods that had no samples, or were not called.
+    unverified: Vec<String>,
+    open: Vec<Open>,
+    /// The methods in which calls fail each other until their advice is followed.
+    unadvised: Vec<String>,
+    /// The lines of the samples that are marked `todo`.
+    unfinished: Vec<usize>,
+    #[serde(skip)]
+    has_one_service: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Open {
+    method: String,
+    question: String,
+}
+
+impl Summary {
+    pub(super) fn of(findings: &[Findings], policy: &Policy, samples: &Samples) -> Self {
+        let enforced = policy.methods.iter().filter(|it| it.mode == Mode::Enforce);
+        let mut unverified = Vec::from_iter(enforced.map(|it| it.path[1..].to_owned()));
+        unverified.retain(|own| !findings.iter().any(|it| it.method == *own && !it.skipped));
+        let open = findings.iter().flat_map(|found| {
+            found.open.iter().map(|question| Open {
+                method: found.method.clone(),
+                question: question.clone(),
+            })
+        });
+        let unadvised = findings.iter().filter(|found| {
+            found.observed.is_none() && found.advice.iter().any(|advice| advice.is_required)
+        });
+        let services = Vec::from_iter(policy.methods.iter().map(|it| it.path.split('/').nth(1)));
+        Self {
+            unverified,
+            open: open.collect(),
+            unadvised: unadvised.map(|found| found.method.clone()).collect(),
+            unfinished: samples.unfinished.clone(),
+            has_one_service: services.iter().all(|service| *service == services[0]),
+        }
+    }
+
+    /// Whether `--strict` passes.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.unverified.is_empty() && self.open.is_empty() && self.unadvised.is_empty()
+    }
+
+    fn name<'a>(&self, selector: &'a str) -> &'a str {
+        match selector.split_once('/') {
+            Some((_, method)) if self.has_one_service => method,
+            _ => selector,
+        }
+    }
+
+    fn names(&self, selectors: &[String]) -> String {
+        Vec::from_iter(selectors.iter().map(|it| self.name(it))).join(", ")
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.unverified.is_empty() {
+            let methods = self.names(&self.unverified);
+            writeln!(to, "Enforced, but no samples were sent: {methods}")?;
+        }
+        if !self.unadvised.is_empty() {
+            let methods = self.names(&self.unadvised);
+            writeln!(
+                to,
+                "Not safe to enforce as written, see the advice: {methods}"
+            )?;
+        }
+        for Open { method, question } in &self.open {
+            writeln!(to, "Open for {}: {question}", self.name(method))?;
+        }
+        if !self.unfinished.is_empty() {
+            let lines = Vec::from_iter(self.unfinished.iter().map(ToString::to_string));
+            writeln!(
+                to,
+                "Left out, since they are marked todo: lines {}",
+                lines.join(", ")
+            )?;
+        }
+        Ok(())
+    }
+}
