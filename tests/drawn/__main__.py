@@ -10,7 +10,7 @@ from pathlib import Path
 
 from . import kinds, report
 from .choices import draw_service
-from .policies import CONTROLS, KINDS, LIMITS, draw_kind, draw_limit
+from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, draw_kind, draw_limit
 from .trial import Case, run_case
 
 # A case spends much of its time waiting for a linger or a stall.
@@ -47,7 +47,7 @@ def parse_arguments():
     add(
         "--policy",
         type=names_from(KINDS),
-        default=[kind for kind in KINDS if kind not in CONTROLS],
+        default=DEFAULT_KINDS,
         help=f"the kinds from which each seed draws one: {','.join(KINDS)}",
     )
     add("--limit", type=names_from(LIMITS), default=LIMITS, help=f"likewise: {','.join(LIMITS)}")

@@ -14,6 +14,7 @@ from .proxy import run_ferry
 from .schema import Schema
 
 PROTO_FILE = "drawn.proto"
+SAMPLES_FILE = "samples.jsonl"
 NEWEST_VERSION = 2
 # default: ferry's own limit. permit: one batch in flight. window: that, and a fixed linger.
 LIMITS = ("default", "permit", "window")
@@ -31,6 +32,7 @@ class Setting:
     schema: Schema
     upstream: str
     home: Path
+    notes: list[str]
 
 
 async def by_init(setting):
@@ -39,6 +41,25 @@ async def by_init(setting):
     if init.returncode != 0:
         raise RuntimeError(f"ferry init failed:\n{init.stderr}")
     return yaml.load(init.stdout, yaml.CSafeLoader)
+
+
+async def verified(setting):
+    """The README's commands, with the drafted samples."""
+    arguments = ["init", f"--upstream=http://{setting.upstream}", f"--samples={SAMPLES_FILE}"]
+    init = await run_ferry([*arguments, "--descriptors", PROTO_FILE], setting.home)
+    if init.returncode != 0:
+        raise RuntimeError(f"ferry init failed:\n{init.stderr}")
+    file = setting.home / "verified.yaml"
+    file.write_text(init.stdout)
+    setting.notes.append(init.stderr)
+    samples = setting.home / SAMPLES_FILE
+    if samples.exists():
+        flags = [f"--policy={file}", "--allow-writes", "--write", "--skip-timing"]
+        verify = await run_ferry(["verify", *flags, SAMPLES_FILE], setting.home)
+        setting.notes.extend([samples.read_text(), verify.stderr, verify.stdout])
+        if not verify.stdout and "todo" not in verify.stderr:
+            raise RuntimeError(f"ferry verify failed:\n{verify.stderr}")
+    return yaml.load(file.read_text(), yaml.CSafeLoader)
 
 
 async def unmatched(setting):
@@ -78,6 +99,7 @@ async def direct(setting):
 
 KINDS = {
     "init": by_init,
+    "verified": verified,
     "unmatched": unmatched,
     "inferred": inferred,
     "named": named,
@@ -87,6 +109,8 @@ KINDS = {
 }
 # These kinds merge nothing, so a fault under them is a false alarm of the judge.
 CONTROLS = ("forward", "direct")
+# A verified service takes several times as long, so those have a run of their own.
+DEFAULT_KINDS = [kind for kind in KINDS if kind not in ("verified", *CONTROLS)]
 KINDS_WITHOUT_GUESS = ("named", *CONTROLS)
 # How often each kind is drawn, relative to the others; 1 if it is not listed.
 WEIGHTS = {"init": 2}

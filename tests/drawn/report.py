@@ -28,6 +28,7 @@ def row_of(verdict, kinds):
             "unpermuted": verdict.failed_unpermuted,
         },
         "error": verdict.error,
+        "output": "".join(verdict.notes),
     }
 
 
@@ -65,7 +66,12 @@ def print_case(verdict):
     print(f"\n=== seed {case.seed}: {service.operation}, {', '.join(service.odd())}")
     flags = f"--policy {case.policy} --limit {case.limit}"
     print(f"repeat: make drawn SEEDS={case.seed} DRAWN_ARGS='{flags}'")
-    sections = {"drawn.proto": verdict.proto, "policy": verdict.policy, "error": verdict.error}
+    sections = {
+        "drawn.proto": verdict.proto,
+        "output": "".join(verdict.notes),
+        "policy": verdict.policy,
+        "error": verdict.error,
+    }
     for title, text in (sections | verdict.symptoms).items():
         if text:
             print(f"--- {title}\n{textwrap.indent(text.rstrip(), '    ')}")

@@ -4,7 +4,7 @@ import itertools
 
 import grpc
 
-from . import proto
+from . import companions, proto
 from .model import CAP, NEWER_THAN, Entry
 from .proto import Field, Method
 
@@ -33,7 +33,7 @@ REPLY_ENVELOPE = "data"
 
 
 class Schema:
-    def __init__(self, service):
+    def __init__(self, service, has_companions=False):
         self.service = service
         self.verb = service.operation.capitalize()
         self.ticks = itertools.count(1)
@@ -42,7 +42,8 @@ class Schema:
         self.single = self.declare_single() if service.is_pair else None
         self.batch = self.declare_batch()
         self.called = self.single or self.batch
-        methods = [method for method in (self.single, self.batch) if method]
+        self.companions = companions.declare(self) if has_companions else []
+        methods = [method for method in (self.single, self.batch, *self.companions) if method]
         self.text = proto.render(methods, self.messages)
         self.classes = proto.classes_of(self.messages)
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 import grpc
 
+from . import companions
 from .model import Entry, Model, Part, Refusal
 from .proto import PACKAGE, SERVICE
 
@@ -49,6 +50,7 @@ class Server:
         if schema.service.is_pair and schema.service.batch_method != "absent":
             methods.append(schema.batch)
         handlers = {method.name: self.handler(method) for method in methods}
+        handlers |= {method.name: self.companion(method) for method in schema.companions}
         _, harness, mark = MARK.split("/")
         marks = {mark: grpc.unary_unary_rpc_method_handler(answer_mark)}
         server = grpc.aio.server(
@@ -81,6 +83,19 @@ class Server:
                 return b""
             exchange.parts = result.parts
             return self.schema.reply(method, result).SerializeToString()
+
+        parse = self.schema.classes[method.request].FromString
+        return grpc.unary_unary_rpc_method_handler(handle, parse)
+
+    def companion(self, method):
+        async def handle(request, context):
+            try:
+                reply = companions.answer(self.schema, method, self.store, request)
+            except Refusal as refusal:
+                context.set_code(grpc.StatusCode[refusal.code])
+                context.set_details(str(refusal))
+                return b""
+            return reply.SerializeToString()
 
         parse = self.schema.classes[method.request].FromString
         return grpc.unary_unary_rpc_method_handler(handle, parse)

@@ -36,6 +36,8 @@ class Verdict:
     case: Case
     proto: str
     policy: str | None = None
+    # What the commands that wrote the policy printed.
+    notes: list[str] = field(default_factory=list)
     is_merged: bool = False
     # For each symptom, a description of the first calls that showed it.
     symptoms: dict[str, str] = field(default_factory=dict)
@@ -61,7 +63,7 @@ def event_loop():
 
 
 def run_case(case):
-    schema = Schema(case.service)
+    schema = Schema(case.service, has_companions=case.policy == "verified")
     verdict = Verdict(case, schema.text)
     observing = asyncio.wait_for(observe(case, schema, verdict), TIMEOUT_SECONDS)
     try:
@@ -84,8 +86,10 @@ async def observe(case, schema, verdict):
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ferry-drawn-")))
         (home / PROTO_FILE).write_text(schema.text)
         address = await stack.enter_async_context(server.serving())
-        setting = Setting(case.seed, schema, address, home)
+        setting = Setting(case.seed, schema, address, home, verdict.notes)
         verdict.policy = await write_policy(case.policy, case.limit, setting)
+        if not load.records.items() <= server.store.items():
+            raise RuntimeError("writing the policy changed a record that it had not created")
         server.reset(load.records)
         if verdict.policy is not None:
             address = await stack.enter_async_context(proxying(verdict.policy, home))
