@@ -193,7 +193,7 @@ bench-library:
 bench-limiter:
 	cargo bench --locked --package ferry-simulator -- $(BENCH_ARGS)
 
-##: bench-limiter-docs  the scoreboard of the limit; writes the tables of docs/limiter.md and benches/limiter/results.md
+##: bench-limiter-docs  the scoreboard of the limit; writes the tables of docs/dev/limiter.md and benches/limiter/results.md
 .PHONY: bench-limiter-docs
 bench-limiter-docs:
 	cargo bench --locked --package ferry-simulator -- --write-docs $(BENCH_ARGS)
