@@ -2,18 +2,17 @@
 
 mod users;
 
-use std::{fs, process::Stdio};
+use std::fs;
 
 use prost_reflect::{DynamicMessage, ReflectMessage as _};
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::process::Command;
 use tonic::Code;
 
 use self::users::{Reflection, Users};
+use super::desk::Desk;
 use crate::support::{
     admin, authority::Authority, described, policies, ports::Kept, process::Sidecar, root,
-    served::Served, soon, until,
+    served::Served, until,
 };
 
 const GETS: &str = r#"{"method": "GetUser", "request": {"userId": "c"}}
@@ -26,52 +25,6 @@ const SAVES: &str = r#"{"method": "SaveUser", "request": {"user": {"id": "{{run}
 {"method": "GetUser", "request": {"userId": "{{run}}-z"}}
 {"method": "GetUser", "request": {"userId": "nobody"}}
 "#;
-
-/// A directory in which ferry is run.
-struct Desk(TempDir);
-
-struct Ran {
-    code: i32,
-    out: String,
-    told: String,
-}
-
-impl Desk {
-    fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
-    }
-
-    fn write(&self, name: &str, text: &str) {
-        fs::write(self.0.path().join(name), text).unwrap();
-    }
-
-    async fn run(&self, line: &str, variables: &[(&str, &str)]) -> Ran {
-        let mut ferry = Command::new(env!("CARGO_BIN_EXE_ferry"));
-        ferry
-            .args(line.split_whitespace())
-            .envs(variables.iter().copied());
-        ferry.current_dir(self.0.path()).stdin(Stdio::null());
-        let ran = soon(line, ferry.kill_on_drop(true).output()).await.unwrap();
-        Ran {
-            code: ran.status.code().unwrap(),
-            out: String::from_utf8(ran.stdout).unwrap(),
-            told: String::from_utf8(ran.stderr).unwrap(),
-        }
-    }
-
-    async fn succeeds(&self, line: &str) -> Ran {
-        let ran = self.run(line, &[]).await;
-        assert_eq!(ran.code, 0, "{line}: {}{}", ran.out, ran.told);
-        ran
-    }
-
-    /// Runs `ferry init`, and saves the policy as `policy.yaml`.
-    async fn init(&self, flags: &str) -> Ran {
-        let ran = self.succeeds(&format!("init {flags}")).await;
-        self.write("policy.yaml", &ran.out);
-        ran
-    }
-}
 
 #[tokio::test]
 async fn init_calls_only_reflection_and_writes_a_careful_policy_that_passes_check() {

@@ -1,6 +1,8 @@
 //! Writing, checking and reloading a policy.
 
+mod desk;
 mod first_policy;
 mod reload;
 mod schema;
+mod verify;
 mod versions;

@@ -1,0 +1,58 @@
+//! Runs ferry's commands in a directory of their own.
+
+use std::{fs, process::Stdio};
+
+use tempfile::TempDir;
+use tokio::process::Command;
+
+use crate::support::soon;
+
+/// A directory in which ferry is run.
+pub(super) struct Desk(pub(super) TempDir);
+
+pub(super) struct Ran {
+    pub(super) code: i32,
+    pub(super) out: String,
+    pub(super) told: String,
+}
+
+impl Desk {
+    pub(super) fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    pub(super) fn write(&self, name: &str, text: &str) {
+        fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    pub(super) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join(name)).unwrap()
+    }
+
+    pub(super) async fn run(&self, line: &str, variables: &[(&str, &str)]) -> Ran {
+        let mut ferry = Command::new(env!("CARGO_BIN_EXE_ferry"));
+        ferry
+            .args(line.split_whitespace())
+            .envs(variables.iter().copied());
+        ferry.current_dir(self.0.path()).stdin(Stdio::null());
+        let ran = soon(line, ferry.kill_on_drop(true).output()).await.unwrap();
+        Ran {
+            code: ran.status.code().unwrap(),
+            out: String::from_utf8(ran.stdout).unwrap(),
+            told: String::from_utf8(ran.stderr).unwrap(),
+        }
+    }
+
+    pub(super) async fn succeeds(&self, line: &str) -> Ran {
+        let ran = self.run(line, &[]).await;
+        assert_eq!(ran.code, 0, "{line}: {}{}", ran.out, ran.told);
+        ran
+    }
+
+    /// Runs `ferry init`, and saves the policy as `policy.yaml`.
+    pub(super) async fn init(&self, flags: &str) -> Ran {
+        let ran = self.succeeds(&format!("init {flags}")).await;
+        self.write("policy.yaml", &ran.out);
+        ran
+    }
+}

@@ -1,0 +1,311 @@
+//! `ferry init --samples` and `ferry verify --write`, in front of servers with one quirk each.
+
+mod notes;
+
+use serde_json::{Value, json};
+
+use self::notes::{BYSTANDER, CAP, Notes, Quirk};
+use super::desk::{Desk, Ran};
+
+const VERIFY: &str =
+    "verify --policy policy.yaml --allow-writes --skip-timing --orders 1 samples.jsonl";
+
+/// A server, and the drafts of `init` for its single methods.
+struct Staging {
+    notes: Notes,
+    desk: Desk,
+}
+
+impl Staging {
+    async fn with(quirk: Quirk) -> Self {
+        let (notes, desk) = (Notes::start(quirk).await, Desk::new());
+        let proto = notes::proto();
+        let flags = format!(
+            "--upstream {} --descriptors {}",
+            notes.address,
+            proto.display()
+        );
+        desk.init(&format!("{flags} --samples samples.jsonl")).await;
+        let staging = Self { notes, desk };
+        staging.keep_samples(|line| !line.contains("Batch") && !line.contains("notes[0]"));
+        // A smaller window keeps the tests short.
+        staging.edit(
+            "mode: observe\n",
+            "mode: observe\n    window: {max_bytes: 1KiB}\n",
+        );
+        staging
+    }
+
+    fn keep_samples(&self, keeps: impl Fn(&str) -> bool) {
+        let samples = self.desk.read("samples.jsonl");
+        let kept = Vec::from_iter(samples.lines().filter(|line| keeps(line)));
+        self.desk.write("samples.jsonl", &kept.join("\n"));
+    }
+
+    fn edit(&self, old: &str, new: &str) {
+        let policy = self.desk.read("policy.yaml");
+        assert!(policy.contains(old), "{policy}");
+        self.desk.write("policy.yaml", &policy.replace(old, new));
+    }
+
+    /// Replaces the line with the mode of CreateNote.
+    fn edit_create(&self, lines: &str) {
+        let head = "notes.Notes/CreateNote\n";
+        self.edit(
+            &format!("{head}    mode: observe\n"),
+            &format!("{head}{lines}"),
+        );
+    }
+
+    async fn write(&self) -> Ran {
+        self.desk.succeeds(&format!("{VERIFY} --write")).await
+    }
+
+    fn rule(&self, method: &str) -> Value {
+        let policy: Value = serde_yaml::from_str(&self.desk.read("policy.yaml")).unwrap();
+        let mut rules = policy["methods"].as_array().unwrap().iter();
+        let selector = format!("notes.Notes/{method}");
+        rules
+            .find(|rule| rule["selector"] == selector)
+            .unwrap()
+            .clone()
+    }
+
+    fn modes(&self) -> [Value; 4] {
+        ["CreateNote", "GetNote", "UpdateNote", "DeleteNote"]
+            .map(|it| self.rule(it)["mode"].clone())
+    }
+}
+
+#[tokio::test]
+async fn write_enforces_what_it_saw_and_then_changes_nothing() {
+    let staging = Staging::with(Quirk::None).await;
+    let draft = staging.desk.read("policy.yaml");
+    let ran = staging.write().await;
+    assert_eq!(staging.modes(), ["enforce"; 4], "{}", ran.out);
+    let create = staging.rule("CreateNote");
+    assert_eq!(create["reply"]["match"], "position");
+    assert_eq!(create["window"]["max_entries"], CAP);
+    assert_eq!(
+        create["on_error"],
+        json!({"atomic": true, "bisect": ["ALREADY_EXISTS", "INVALID_ARGUMENT"]})
+    );
+    assert_eq!(
+        staging.rule("GetNote")["reply"]["match"],
+        json!({"key": {".": "id"}})
+    );
+    assert_eq!(
+        staging.rule("DeleteNote")["on_error"]["bisect"],
+        json!(["INVALID_ARGUMENT", "NOT_FOUND"])
+    );
+    assert_eq!(staging.rule("BatchGetNotes")["mode"], "observe");
+    assert!(ran.out.contains("+    mode: enforce"), "{}", ran.out);
+    assert!(ran.out.contains("too: reply.change_time"), "{}", ran.out);
+
+    let written = staging.desk.read("policy.yaml");
+    for comment in draft.lines().filter(|line| line.trim().starts_with('#')) {
+        assert!(written.contains(comment), "{comment}");
+    }
+    staging
+        .desk
+        .succeeds(&format!("{VERIFY} --write --strict"))
+        .await;
+    assert_eq!(staging.desk.read("policy.yaml"), written);
+}
+
+#[tokio::test]
+async fn verify_keeps_to_its_own_records_and_its_bound() {
+    let staging = Staging::with(Quirk::None).await;
+    let told = staging.write().await.told;
+    let bound = told.split("at most ").nth(1).unwrap().split(' ').next();
+    let state = staging.notes.state.lock().unwrap();
+    assert!(
+        state.writes.len() <= bound.unwrap().parse().unwrap(),
+        "{told}"
+    );
+    assert_eq!(state.notes[BYSTANDER], json!({"id": BYSTANDER}));
+    for (verb, entry) in &state.writes {
+        assert!(
+            verb == "Create" || entry["id"].is_string(),
+            "{verb} {entry}"
+        );
+        assert!(entry["forwardTo"].is_null(), "{entry}");
+    }
+}
+
+#[tokio::test]
+async fn reordered_parts_are_matched_by_key() {
+    let staging = Staging::with(Quirk::Sorts).await;
+    let ran = staging.write().await;
+    assert_eq!(staging.modes(), ["enforce"; 4], "{}", ran.out);
+    assert_eq!(
+        staging.rule("UpdateNote")["reply"]["match"],
+        json!({"key": {"id": "id"}})
+    );
+}
+
+#[tokio::test]
+async fn assigned_ids_are_followed_to_their_records() {
+    let in_order = Staging::with(Quirk::AssignsIds).await;
+    let ran = in_order.write().await;
+    assert_eq!(in_order.modes(), ["enforce"; 4], "{}", ran.out);
+    assert_eq!(in_order.rule("CreateNote")["reply"]["match"], "position");
+
+    let reversed = Staging::with(Quirk::AssignsReversedIds).await;
+    let ran = reversed.write().await;
+    assert_eq!(
+        reversed.modes(),
+        ["observe", "enforce", "enforce", "enforce"],
+        "{}",
+        ran.out
+    );
+}
+
+#[tokio::test]
+async fn a_refusal_that_stores_is_never_bisected() {
+    let staging = Staging::with(Quirk::KeepsEarlier).await;
+    staging.write().await;
+    assert_eq!(
+        staging.modes(),
+        ["observe", "enforce", "observe", "observe"]
+    );
+    let policy = staging.desk.read("policy.yaml");
+    assert!(policy.contains("keeps a part"), "{policy}");
+    assert!(staging.rule("CreateNote")["on_error"].is_null());
+
+    staging.edit("    call: notes.Notes/BatchCreateNotes\n", "    call: notes.Notes/BatchCreateNotes\n    on_error: {atomic: true, bisect: [ALREADY_EXISTS]}\n");
+    let ran = staging.desk.run(VERIFY, &[]).await;
+    assert!(
+        ran.code == 1 && ran.out.contains("CreateNote: DIFFERENT"),
+        "{}",
+        ran.out
+    );
+}
+
+#[tokio::test]
+async fn lost_writes_and_false_successes_are_found() {
+    for (quirk, method) in [
+        (Quirk::AnswersFirst, "CreateNote"),
+        (Quirk::SkipsAbsent, "DeleteNote"),
+    ] {
+        let staging = Staging::with(quirk).await;
+        let ran = staging.desk.run(VERIFY, &[]).await;
+        assert!(
+            ran.code == 1 && ran.out.contains(&format!("{method}: DIFFERENT")),
+            "{}",
+            ran.out
+        );
+        staging.edit("mode: observe", "mode: enforce");
+        staging.write().await;
+        assert_eq!(staging.rule(method)["mode"], "observe");
+        assert_eq!(staging.rule("GetNote")["mode"], "enforce");
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_may_not_repeat_waits_for_the_next_batch() {
+    let staging = Staging::with(Quirk::RefusesRepeats).await;
+    let ran = staging.write().await;
+    let update = staging.rule("UpdateNote");
+    assert_eq!(update["mode"], "enforce", "{}", ran.out);
+    assert_eq!(update["entry_key"], json!(["id"]));
+    assert_eq!(update["on_duplicate_key"], "next_batch");
+}
+
+#[tokio::test]
+async fn written_keys_are_reported_and_off_stays_off() {
+    let staging = Staging::with(Quirk::Sorts).await;
+    staging.edit_create("    mode: off\n");
+    staging.edit("{key: {.: id}, inferred: true}", "position");
+    let create = staging.rule("CreateNote");
+    let ran = staging.write().await;
+    assert_eq!(staging.rule("CreateNote"), create);
+    let get = staging.rule("GetNote");
+    assert_eq!(
+        [&get["mode"], &get["reply"]["match"]],
+        ["observe", "position"]
+    );
+    assert!(
+        ran.out.contains("write: reply: {match: {key: {.: id}}}"),
+        "{}",
+        ran.out
+    );
+}
+
+#[tokio::test]
+async fn the_summary_names_what_was_not_verified() {
+    let staging = Staging::with(Quirk::None).await;
+    staging.keep_samples(|line| line.contains("CreateNote") || line.contains("UpdateNote"));
+    staging.edit("mode: observe", "mode: enforce");
+    let ran = staging.write().await;
+    // Only a read can show what an update has stored.
+    assert_eq!(
+        staging.modes(),
+        ["enforce", "enforce", "observe", "enforce"],
+        "{}",
+        ran.out
+    );
+    assert!(
+        ran.out
+            .contains("no samples were sent: GetNote, DeleteNote"),
+        "{}",
+        ran.out
+    );
+    assert!(
+        ran.out
+            .contains("Open for UpdateNote: whether a refused batch stores anything"),
+        "{}",
+        ran.out
+    );
+    let strict = staging
+        .desk
+        .run(&format!("{VERIFY} --write --strict"), &[])
+        .await;
+    assert_eq!(strict.code, 1);
+}
+
+#[tokio::test]
+async fn a_refused_draft_is_shown_and_changes_nothing() {
+    let staging = Staging::with(Quirk::Denies).await;
+    let draft = staging.desk.read("policy.yaml");
+    let ran = staging.desk.run(&format!("{VERIFY} --write"), &[]).await;
+    assert_eq!(ran.code, 1);
+    assert!(
+        ran.told.contains("line 1: CreateNote {") && ran.told.contains("PERMISSION_DENIED"),
+        "{}",
+        ran.told
+    );
+    assert_eq!(staging.desk.read("policy.yaml"), draft);
+}
+
+#[tokio::test]
+async fn init_overwrites_no_samples_and_deletes_only_what_it_creates() {
+    let desk = Desk::new();
+    desk.write(
+        "a.proto",
+        "syntax = 'proto3'; message Id { string id = 1; bool force = 2; } message Ids { repeated Id ids = 1; } message Done {}
+         service A { rpc DeleteUser(Id) returns (Done); rpc BatchDeleteUsers(Ids) returns (Done); }",
+    );
+    let flags = "--descriptors a.proto --samples samples.jsonl";
+    desk.init(flags).await;
+    let samples = desk.read("samples.jsonl");
+    assert!(
+        samples.lines().all(|line| line.contains("\"todo\"")) && !samples.contains("force"),
+        "{samples}"
+    );
+    let unfinished = desk.run(VERIFY, &[]).await;
+    assert!(
+        unfinished.code == 1 && unfinished.told.contains("line 1: fill in"),
+        "{}",
+        unfinished.told
+    );
+
+    desk.write("samples.jsonl", "mine");
+    let again = desk.run(&format!("init {flags}"), &[]).await;
+    assert!(
+        again.code == 1 && again.told.contains("exists"),
+        "{}",
+        again.told
+    );
+    assert_eq!(desk.read("samples.jsonl"), "mine");
+}

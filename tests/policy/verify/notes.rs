@@ -1,0 +1,178 @@
+//! The service of `tests/proto/notes.proto`, whose batch methods can have the quirks of real ones.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+
+use prost_reflect::{DynamicMessage, ReflectMessage as _};
+use serde_json::{Value, json};
+use tonic::Code;
+
+use crate::support::{described, root};
+
+/// The most entries of a batch.
+pub(super) const CAP: usize = 12;
+/// The id of a note that someone else has stored.
+pub(super) const BYSTANDER: &str = "bystander";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Quirk {
+    None,
+    /// Parts are sorted by id.
+    Sorts,
+    /// The server chooses the ids, and a create returns nothing else.
+    AssignsIds,
+    /// The same, and those ids come in reverse.
+    AssignsReversedIds,
+    /// A refused batch keeps the entries before the bad one.
+    KeepsEarlier,
+    /// An invalid write is acknowledged, and then nothing of its batch is stored.
+    AnswersFirst,
+    /// An id twice in a batch of updates is refused.
+    RefusesRepeats,
+    /// A batch of deletes skips absent notes.
+    SkipsAbsent,
+    /// Every call is denied.
+    Denies,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) notes: BTreeMap<String, Value>,
+    /// The method and the entry of each write that has arrived.
+    pub(super) writes: Vec<(String, Value)>,
+    clock: u64,
+}
+
+pub(super) struct Notes {
+    pub(super) address: SocketAddr,
+    pub(super) state: Arc<Mutex<State>>,
+}
+
+pub(super) fn proto() -> PathBuf {
+    root().join("tests/proto/notes.proto")
+}
+
+impl Notes {
+    pub(super) async fn start(quirk: Quirk) -> Self {
+        let mut state = State::default();
+        state
+            .notes
+            .insert(BYSTANDER.into(), json!({"id": BYSTANDER}));
+        let state = Arc::new(Mutex::new(state));
+        let own = state.clone();
+        let answer =
+            move |method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage| match own
+                .lock()
+                .unwrap()
+                .answer(quirk, method, &json!(asked))
+            {
+                Ok(fields) => {
+                    *reply = DynamicMessage::deserialize(reply.descriptor(), fields).unwrap();
+                    Code::Ok
+                }
+                Err(code) => code,
+            };
+        let address = described::serve(&described::compiled(&proto()), "notes.Notes", answer).await;
+        Self { address, state }
+    }
+}
+
+fn id_of(entry: &Value) -> String {
+    entry["id"].as_str().unwrap_or_default().to_owned()
+}
+
+fn is_invalid(entry: &Value) -> bool {
+    entry.to_string().contains("\\u0001")
+}
+
+impl State {
+    fn answer(&mut self, quirk: Quirk, method: &str, asked: &Value) -> Result<Value, Code> {
+        if quirk == Quirk::Denies {
+            return Err(Code::PermissionDenied);
+        }
+        let is_batch = method.starts_with("Batch");
+        let verb = method
+            .trim_start_matches("Batch")
+            .split("Note")
+            .next()
+            .unwrap();
+        let entries = match (asked["notes"].as_array(), asked["ids"].as_array()) {
+            (Some(notes), _) => notes.clone(),
+            (_, Some(ids)) => ids.iter().map(|id| json!({"id": id})).collect(),
+            _ => vec![asked.clone()],
+        };
+        if verb != "Get" {
+            self.writes
+                .extend(entries.iter().map(|it| (verb.to_owned(), it.clone())));
+        }
+        let ids = Vec::from_iter(entries.iter().map(id_of));
+        let has_repeat = (1..ids.len()).any(|place| ids[..place].contains(&ids[place]));
+        if entries.len() > CAP || quirk == Quirk::RefusesRepeats && verb == "Update" && has_repeat {
+            return Err(Code::OutOfRange);
+        }
+        if quirk == Quirk::AnswersFirst && verb == "Create" && entries.iter().any(is_invalid) {
+            return Ok(if is_batch {
+                json!({"notes": entries})
+            } else {
+                asked.clone()
+            });
+        }
+        let before = self.notes.clone();
+        let mut parts = Vec::new();
+        for entry in entries {
+            match self.apply(quirk, verb, entry) {
+                Ok(part) => parts.push(part),
+                Err(Code::NotFound)
+                    if quirk == Quirk::SkipsAbsent && is_batch && verb == "Delete" => {}
+                Err(code) => {
+                    if quirk != Quirk::KeepsEarlier {
+                        self.notes = before;
+                    }
+                    return Err(code);
+                }
+            }
+        }
+        match quirk {
+            Quirk::Sorts => parts.sort_by_key(id_of),
+            Quirk::AssignsReversedIds if verb == "Create" => parts.reverse(),
+            _ => {}
+        }
+        Ok(match verb {
+            "Delete" => json!({}),
+            _ if is_batch => json!({"notes": parts}),
+            _ => parts.remove(0),
+        })
+    }
+
+    fn apply(&mut self, quirk: Quirk, verb: &str, mut entry: Value) -> Result<Value, Code> {
+        if is_invalid(&entry) {
+            return Err(Code::InvalidArgument);
+        }
+        self.clock += 1;
+        let assigns =
+            verb == "Create" && matches!(quirk, Quirk::AssignsIds | Quirk::AssignsReversedIds);
+        if assigns {
+            let has_text = |note: &Value| note["text"] == entry["text"];
+            if entry["text"].is_null() || self.notes.values().any(has_text) {
+                return Err(Code::FailedPrecondition);
+            }
+            entry["id"] = json!(format!("n{}", self.clock));
+        }
+        let id = id_of(&entry);
+        entry["changeTime"] = json!(self.clock);
+        match (verb, self.notes.get(&id).cloned()) {
+            ("Create", Some(_)) => Err(Code::AlreadyExists),
+            ("Create", None) | ("Update", Some(_)) => {
+                self.notes.insert(id.clone(), entry.clone());
+                Ok(if assigns { json!({"id": id}) } else { entry })
+            }
+            (_, None) => Err(Code::NotFound),
+            ("Delete", Some(_)) => Ok(self.notes.remove(&id).unwrap()),
+            (_, Some(note)) => Ok(note),
+        }
+    }
+}
