@@ -363,6 +363,7 @@ test-drawn: $(DRAWN_NEEDS)
 	$(call real-test,etcd) -q -p no:cacheprovider tests/drawn
 	$(DRAWN) --seeds 0..20 --check --policy direct,forward
 	$(DRAWN) --seeds 0..100 --limit permit,window --check
+	$(DRAWN) --seeds 0..30 --limit permit,window --check --policy verified
 
 # With the tests' features, so that nothing is compiled twice.
 .PHONY: debug-binary
