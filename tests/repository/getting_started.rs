@@ -45,12 +45,7 @@ fn wording(line: &str) -> String {
 #[track_caller]
 fn assert_says(step: &Step, said: &str) {
     let mut lines = said.lines().map(wording);
-    // Whether entries look cheap depends on the machine's load.
-    for line in step
-        .output
-        .iter()
-        .filter(|it| !it.contains("cheap_entries") && !it.contains("entries are cheap"))
-    {
+    for line in &step.output {
         let expected = wording(line);
         assert!(
             lines.any(|it| it == expected),
@@ -99,9 +94,6 @@ async fn the_getting_started_page_runs_as_printed() {
     let ports = [(); 3].map(|()| Kept::port());
     let addresses = ports.each_ref().map(|port| port.address.to_string());
     let mut page = fs::read_to_string(root().join("docs/getting-started.md")).unwrap();
-    let (_, samples) = page.split_once("```json\n").unwrap();
-    let samples = samples.split("```").next().unwrap();
-    fs::write(home.path().join("samples.jsonl"), samples).unwrap();
     for (printed, own) in ["50051", "1229", "9901"].iter().zip(&addresses) {
         page = page.replace(&format!("127.0.0.1:{printed}"), own);
     }
@@ -121,8 +113,7 @@ async fn the_getting_started_page_runs_as_printed() {
             let output = soon(&step.command, command.output()).await.unwrap();
             let said = String::from_utf8(output.stdout).unwrap();
             assert_says(&step, &said);
-            let is_different = step.output.iter().any(|it| it.contains("DIFFERENT"));
-            assert_eq!(output.status.success(), !is_different, "{said}");
+            assert!(output.status.success(), "{said}");
         }
     }
     let count = async |name| admin::metric(ports[2].address, name, "").await;
