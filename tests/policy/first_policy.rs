@@ -252,11 +252,8 @@ async fn verify_passes_the_inferred_policy_and_calls_writes_only_when_told_to() 
         .run(&format!("{verify} --allow-writes --format json"), &[])
         .await;
     let report: Value = serde_json::from_str(&writes.out).unwrap();
-    assert_eq!(writes.code, 1);
-    assert_eq!(
-        report["methods"][0]["differences"][0]["field"],
-        "reply.user.revision"
-    );
+    assert_eq!(writes.code, 0);
+    assert_eq!(report["methods"][0]["varies"][0], "reply.user.revision");
     let ignoring = desk
         .succeeds(&format!("{verify} --allow-writes --ignore revision"))
         .await;
