@@ -84,7 +84,10 @@ async fn write_enforces_what_it_saw_and_then_changes_nothing() {
     let ran = staging.write().await;
     assert_eq!(staging.modes(), ["enforce"; 4], "{}", ran.out);
     let create = staging.rule("CreateNote");
-    assert_eq!(create["reply"]["match"], "position");
+    assert_eq!(
+        create["reply"]["match"],
+        json!({"key": {"id": "id"}, "in_order": true})
+    );
     assert_eq!(create["window"]["max_entries"], CAP);
     assert_eq!(
         create["on_error"],
@@ -205,6 +208,9 @@ async fn lost_writes_and_false_successes_are_found() {
 #[tokio::test]
 async fn a_key_that_may_not_repeat_waits_for_the_next_batch() {
     let staging = Staging::with(Quirk::RefusesRepeats).await;
+    // A match by key would keep equal keys apart by itself.
+    staging.edit("{key: {id: id}, inferred: true}", "position");
+    staging.edit("    sort: true\n", "");
     let ran = staging.write().await;
     let update = staging.rule("UpdateNote");
     assert_eq!(update["mode"], "enforce", "{}", ran.out);

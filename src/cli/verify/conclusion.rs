@@ -364,6 +364,9 @@ impl<'d> Inquiry<'_, 'd> {
             let rule = found.draft.rule(selector);
             is_right = is_right
                 && judge::order(&case.lab, &case.evidence.trials, rule).await? == Order::Confirmed;
+            if is_right && let Some(checked) = self.checked_position().await? {
+                return Ok(Some(vec![checked]));
+            }
         } else if !is_right && !self.has(MISSING) && self.has_single_calls() {
             let missing = [not_found()];
             if let Ok(draft) = found.draft.with(selector, &missing) {
@@ -372,6 +375,30 @@ impl<'d> Inquiry<'_, 'd> {
             }
         }
         Ok(is_right.then_some(settings))
+    }
+
+    /// A server may order parts by a field that no sample sets, so a key checks their positions if there is one.
+    async fn checked_position(&self) -> Result<Option<Setting>> {
+        let Some(value) = self.case.keys.in_order() else {
+            return Ok(None);
+        };
+        let checked = setting(
+            MATCH,
+            value,
+            "The parts repeated this key, and kept every order.",
+        );
+        let Ok(draft) = self
+            .draft
+            .with(self.case.selector(), std::slice::from_ref(&checked))
+        else {
+            return Ok(None);
+        };
+        Ok(self
+            .case
+            .judge(&draft)
+            .await?
+            .divides_rightly()
+            .then_some(checked))
     }
 
     /// What does an absent key give? Only a reply without pages can say that a record is absent.

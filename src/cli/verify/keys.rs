@@ -59,10 +59,7 @@ impl Keys {
     pub(super) fn matches(&self) -> Vec<(String, String)> {
         let mut matches = Vec::new();
         for entry in self.ranked() {
-            let echoes = self.parts.iter().filter(|it| *it.1 == self.entries[entry]);
-            let nearest = echoes
-                .map(|it| it.0)
-                .min_by_key(|it| it.matches('.').count());
+            let nearest = self.echo_of(entry);
             matches.extend(
                 nearest.map(|part| (format!("{{key: {{{entry}: {part}}}}}"), part.clone())),
             );
@@ -71,12 +68,34 @@ impl Keys {
         matches
     }
 
+    /// A value for `reply.match` that checks positions by a key. Calls with equal values of that field
+    /// share no batch, so it has to be one that names records.
+    pub(super) fn in_order(&self) -> Option<String> {
+        let mut keys = self.ranked().into_iter().filter(|path| self.is_key(path));
+        keys.find_map(|entry| {
+            let part = self.echo_of(entry)?;
+            Some(format!("{{key: {{{entry}: {part}}}, in_order: true}}"))
+        })
+    }
+
+    /// The nearest field of the parts that repeats this one of the entries.
+    fn echo_of(&self, entry: &str) -> Option<&String> {
+        let echoes = self
+            .parts
+            .iter()
+            .filter(|(_, values)| **values == self.entries[entry]);
+        echoes
+            .map(|(path, _)| path)
+            .min_by_key(|path| path.matches('.').count())
+    }
+
+    fn is_key(&self, path: &str) -> bool {
+        path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
+    }
+
     /// The value for `entry_key`. One field of a composite key is enough: it only keeps more calls apart.
     pub(super) fn entry_key(&self) -> Option<String> {
-        let is_key = |path: &&String| {
-            *path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
-        };
-        let best = self.ranked().into_iter().find(is_key)?;
+        let best = self.ranked().into_iter().find(|path| self.is_key(path))?;
         Some(format!("[{best}]"))
     }
 

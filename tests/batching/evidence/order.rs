@@ -160,3 +160,17 @@ async fn a_resent_read_tests_the_key() {
     assert_eq!(server.same(&ferry, "Get", &keys("k", 4)).await.len(), 5);
     assert_eq!(server.same(&ferry, "Get", &keys("k", 4)).await.len(), 1);
 }
+
+#[tokio::test]
+async fn a_key_in_order_allows_aliases_and_follows_moved_parts() {
+    let reply = "reply: {subresponse_field: records, match: {key: {id: id}, in_order: true}}";
+    let canonical = |id: &str, is_batch| echo(&id.replace("alias", "user"), is_batch);
+    for (server, prefix) in [
+        (Server::of_each(canonical, |_| {}).await, "alias"),
+        (canonical_and_reversed().await, "k"),
+    ] {
+        let ferry = server.behind(&[CREATE, reply]).await;
+        let seen = server.same(&ferry, "Create", &keys(prefix, 6)).await;
+        assert!(has_merged(&seen), "{seen:?}");
+    }
+}

@@ -92,6 +92,10 @@ static MATCH: Keys = Keys::new(&[
     key("id", Pairs).example("{correlation_id: key}").help(
         "The entry's field that ferry fills with an id, then the part's field that repeats it.",
     ),
+    key("in_order", Flag).default("false").example("true").help(
+        "true: parts go by position, unless one has the key of another entry. A key may then come back \
+         in another form.",
+    ),
     key("inferred", Flag).default("false").example("true").help(
         "true: key is a guess. ferry merges once single calls have shown that parts repeat it, or \
          earlier if a call has waited for 250 ms.",
@@ -212,8 +216,11 @@ pub(crate) struct HeldFile {
 #[derive(Debug)]
 pub(crate) enum MatchFile {
     Position,
-    /// With whether it is inferred.
-    Key(Vec<(At<String>, At<String>)>, bool),
+    Key {
+        pairs: Vec<(At<String>, At<String>)>,
+        is_inferred: bool,
+        is_in_order: bool,
+    },
     Index(At<String>),
     Id(At<String>, At<String>),
 }
@@ -304,12 +311,18 @@ fn matching(reply: &Section<'_>, found: &mut Found) -> Option<At<MatchFile>> {
     let by = reply.section("match", found)?;
     let (key, id) = (by.pairs("key", found), by.pairs("id", found));
     let is_inferred = by.flag("inferred", found);
+    let is_in_order = by.flag("in_order", found);
+    let has_flag = by.node("inferred").or(by.node("in_order")).is_some();
     let value = match (key, by.text("index", found), id.as_deref()) {
-        (Some(key), None, None) if !key.is_empty() => MatchFile::Key(key, is_inferred),
+        (Some(key), None, None) if !key.is_empty() => MatchFile::Key {
+            pairs: key,
+            is_inferred,
+            is_in_order,
+        },
         (None, Some(index), None) => MatchFile::Index(index),
         (None, None, Some([(entry, part)])) => MatchFile::Id(entry.clone(), part.clone()),
         // What is wrong with its one key has been reported.
-        (None, None, None) if keys.len() == 1 && by.node("inferred").is_none() => return None,
+        (None, None, None) if keys.len() == 1 && !has_flag => return None,
         _ => {
             let what = "must be one of {key: {FIELD: FIELD}}, {index: FIELD}, {id: {FIELD: FIELD}}";
             return found.add(at, format!("{}: {what}", by.path));

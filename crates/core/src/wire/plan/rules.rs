@@ -28,6 +28,8 @@ pub struct Rules {
     pub matching: Matching,
     /// The key of `matching` is a guess, which single calls have to confirm.
     pub is_inferred: bool,
+    /// Parts usually follow the order of the entries, so that key only has to show when they do not.
+    pub is_in_order: bool,
     /// How entries and parts are encoded, if they are numbers.
     pub entry_numbers: Option<WireType>,
     /// See `entry_numbers`.

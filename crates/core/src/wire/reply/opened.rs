@@ -88,7 +88,8 @@ impl<'a> Opened<'a> {
             Matching::Index(index) => Some(by_index(index, sent, parts).map_err(malformed)?),
             Matching::Key(key) => {
                 let may_fail = !plan.rules.statuses.is_empty();
-                let mut owned = by_key(key, &all(), parts, may_fail, doubt).map_err(malformed)?;
+                let mut owned = by_key(key, &all(), parts, may_fail, plan.rules.is_in_order, doubt)
+                    .map_err(malformed)?;
                 if plan.rules.is_inferred && pieces.len() > 1 {
                     let paired = Paired {
                         owned,
@@ -519,7 +520,7 @@ impl<'r> Statuses<'r> {
         }
         self.owned = match &self.list.matching {
             Matching::Index(index) => by_index(index, sent, &self.elements)?,
-            Matching::Key(key) => by_key(key, &entries(), &self.elements, true, &mut None)?,
+            Matching::Key(key) => by_key(key, &entries(), &self.elements, true, false, &mut None)?,
             Matching::Position(_) if self.elements.len() == sent => {
                 (0..sent).map(Owned::Part).collect()
             }

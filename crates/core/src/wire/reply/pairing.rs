@@ -56,12 +56,13 @@ pub(super) fn by_index(
 
 /// The parts of each of `entries`, by the key that the policy names. `may_fail` says whether a
 /// part can report a failure, which must not be overlooked for lack of a key. Sets `doubt` if the
-/// keys do not add up.
+/// keys do not add up. If the server `is_in_order`, a part with an unknown key answers the entry in its place.
 pub(super) fn by_key(
     key: &[KeyPair],
     entries: &[&[u8]],
     parts: &[&[u8]],
     may_fail: bool,
+    is_in_order: bool,
     doubt: &mut Option<Doubt>,
 ) -> Result<Vec<Owned>, Malformed> {
     let column = match key {
@@ -78,6 +79,13 @@ pub(super) fn by_key(
             }
         }
     };
+    if is_in_order
+        && entries.len() == parts.len()
+        && column.is_distinct()
+        && !column.has_moved_part()
+    {
+        return Ok((0..entries.len()).map(Owned::Part).collect());
+    }
     // Parts without a key that stand in the places of their entries are placeholders.
     let in_place = |(entry, part): (&Key<'_>, &Key<'_>)| part.is_empty() || entry == part;
     if entries.len() == parts.len()

@@ -65,8 +65,16 @@ impl<'a> Sides<'a> {
                 let index = self.in_part(name, &format!("{at}.index"), found)?;
                 Matching::Index(index_of(&index, name, &format!("{at}.index"), found)?)
             }
-            Some((MatchFile::Key(pairs, is_inferred), _)) => {
+            Some((
+                MatchFile::Key {
+                    pairs,
+                    is_inferred,
+                    is_in_order,
+                },
+                _,
+            )) => {
                 rules.is_inferred = *is_inferred;
+                rules.is_in_order = *is_in_order;
                 let at = format!("{at}.key");
                 let pairs = pairs.iter().map(|(entry, part)| {
                     let one = self.entry.resolve(entry, &at, found);
@@ -111,7 +119,7 @@ impl<'a> Sides<'a> {
     /// The entry's side of the key that `reply.match` names.
     pub(super) fn entry_key(&self, found: &mut Found) -> Option<Place> {
         match &self.file.form.reply.matching.as_ref()?.value {
-            MatchFile::Key(pairs, _) if pairs.len() == 1 => {
+            MatchFile::Key { pairs, .. } if pairs.len() == 1 => {
                 self.entry.resolve(&pairs[0].0, "", found)
             }
             MatchFile::Id(entry, _) => self.element.resolve(entry, "", found),
