@@ -315,3 +315,13 @@ async fn init_overwrites_no_samples_and_deletes_only_what_it_creates() {
     );
     assert_eq!(desk.read("samples.jsonl"), "mine");
 }
+
+#[tokio::test]
+async fn a_server_that_commits_in_chunks_is_not_atomic() {
+    let staging = Staging::with(Quirk::CommitsChunks).await;
+    staging.write().await;
+    assert_eq!(
+        staging.modes(),
+        ["observe", "enforce", "observe", "observe"]
+    );
+}

@@ -24,6 +24,8 @@ use super::{
 const MAX_CALLS: usize = 5_000;
 /// The search for the largest batch sends at most so many full windows.
 const WINDOWS_SENT: usize = 4;
+/// The most further ones that end with a refused call, each with another status.
+const REFUSED_WINDOWS: usize = 3;
 /// How many calls of a full window are checked singly.
 const CHECKED_IN_WINDOW: usize = 6;
 /// The calls of a batch that tests the order. They have 120 orders.
@@ -84,7 +86,7 @@ pub(super) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
     let windows = if rule.plan.rules().read {
         1
     } else {
-        WINDOWS_SENT + 1
+        WINDOWS_SENT + REFUSED_WINDOWS + 1
     };
     let window = windows * (rule.window.max_entries.get() as usize).min(MAX_CALLS);
     let timed = if is_timed { timing::MAX_CALLS } else { 0 };
@@ -252,6 +254,7 @@ impl Evidence {
         let changes = Oddity::changes_of(lab.templates[0].sample, &lab.shared);
         let derived = repeated.into_iter().chain(changes).map(|it| (0, it));
         let mut codes = BTreeSet::new();
+        let mut unused = Vec::new();
         for (template, oddity) in own.chain(derived) {
             let Some(odd) = Odd::of(lab, template, oddity).await? else {
                 continue;
@@ -272,9 +275,46 @@ impl Evidence {
                     self.add(lab, (name, Purpose::Odd), entries).await?;
                 }
             }
+            if is_new && codes.len() <= REFUSED_WINDOWS && lab.is_fresh() && !lab.is_read() {
+                self.refused_window(lab, &odd, &mut unused).await?;
+            }
             self.odd.push(odd);
         }
         Ok(())
+    }
+
+    /// Ends the largest batch with an `odd` call that has failed a small one, since a server may commit in chunks.
+    async fn refused_window(
+        &mut self,
+        lab: &Lab<'_>,
+        odd: &Odd,
+        unused: &mut Vec<Call>,
+    ) -> Result<()> {
+        if !self.was_refused(lab) {
+            return Ok(());
+        }
+        let largest = self.trials.iter().map(|trial| trial.entries.len()).max();
+        let missing = largest.unwrap_or(0).saturating_sub(unused.len() + 1);
+        unused.extend(lab.calls(0, missing, &Oddity::None).await?);
+        let mut entries = window_entries(lab, unused);
+        // Reading back may make a call again.
+        let unchecked = entries.iter().filter(|entry| !entry.is_checked);
+        *unused = unchecked.map(|entry| entry.call.clone()).collect();
+        entries.extend(odd.entry(lab).await?);
+        let name = format!("{} at the end of a full batch", odd.name(lab));
+        self.add(lab, (name, Purpose::Odd), entries).await?;
+        if !self.was_refused(lab) {
+            unused.clear();
+        }
+        Ok(())
+    }
+
+    fn was_refused(&self, lab: &Lab<'_>) -> bool {
+        let last = self
+            .trials
+            .last()
+            .map(|trial| judge::split(lab, trial, lab.rule));
+        matches!(last, Some(Split::Refused(_)))
     }
 
     /// One call twice in a batch. Returns whether the server accepts that.

@@ -29,6 +29,8 @@ pub(super) enum Quirk {
     AssignsReversedIds,
     /// A refused batch keeps the entries before the bad one.
     KeepsEarlier,
+    /// It does so only once it has applied five entries.
+    CommitsChunks,
     /// An invalid write is acknowledged, and then nothing of its batch is stored.
     AnswersFirst,
     /// An id twice in a batch of updates is refused.
@@ -129,7 +131,8 @@ impl State {
                 Err(Code::NotFound)
                     if quirk == Quirk::SkipsAbsent && is_batch && verb == "Delete" => {}
                 Err(code) => {
-                    if quirk != Quirk::KeepsEarlier {
+                    let has_committed = quirk == Quirk::CommitsChunks && parts.len() >= 5;
+                    if quirk != Quirk::KeepsEarlier && !has_committed {
                         self.notes = before;
                     }
                     return Err(code);
