@@ -325,3 +325,29 @@ async fn a_server_that_commits_in_chunks_is_not_atomic() {
         ["observe", "enforce", "observe", "observe"]
     );
 }
+
+#[tokio::test]
+async fn no_draft_can_change_the_records_of_others() {
+    let desk = Desk::new();
+    desk.write(
+        "a.proto",
+        "syntax = 'proto3'; message Done {} message Login { string device = 1; }
+         message Stock { int64 sku = 1; int32 quantity = 2; } message Stocks { repeated Stock stocks = 1; }
+         message Session { string id = 1; int64 user_id = 2; }
+         message Logout { int64 user_id = 1; } message Logouts { repeated Logout requests = 1; }
+         service A { rpc PutStock(Stock) returns (Done); rpc BatchPutStocks(Stocks) returns (Done);
+           rpc CreateSession(Login) returns (Session);
+           rpc DeleteSessions(Logout) returns (Done); rpc BatchDeleteSessions(Logouts) returns (Done); }",
+    );
+    desk.init("--descriptors a.proto --samples samples.jsonl")
+        .await;
+    let samples = desk.read("samples.jsonl");
+    assert!(samples.contains("PutStock") && samples.contains("DeleteSessions"));
+    for line in samples.lines() {
+        assert_ne!(
+            line.contains("todo"),
+            line.contains("CreateSession"),
+            "{line}"
+        );
+    }
+}

@@ -29,6 +29,12 @@ const SAMPLES_A_METHOD: usize = 2;
 const NO_CREATE: &str = "no method seems to create what this one needs. Add a sample that does, \
     name its record here, and remove this note";
 
+const NO_KEY: &str = "this may overwrite a record, since no field seems to be its key. Put {{run}} \
+    or {{number}} into the key, and remove this note";
+const NEEDS_TODO: &str = "this uses a sample that has a todo. Fill that in, and remove this note";
+/// Verbs that store a record without replacing any.
+const ADDS: [&str; 2] = ["append", "publish"];
+
 /// The samples for the methods of `policy`, one JSON object a line.
 pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
     let described = |rule| Some((described(rule, descriptors)?, rule));
@@ -42,6 +48,7 @@ pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
     for method in &methods {
         drafter.draft(method);
     }
+    drafter.spread_todos();
     drafter.text()
 }
 
@@ -195,11 +202,13 @@ impl<'a> Drafter<'a> {
         let place = self.records.len();
         let label = label(place);
         let filled = self.fill(method, Purpose::Create, &label, None);
+        let only_adds =
+            Effect::of(method) == Effect::Create || Name::of(method.name()).has_word(&ADDS);
         self.lines.push(Line {
             stage: Stage::Create,
             method: method.clone(),
             name: Some(label.clone()),
-            todo: None,
+            todo: (!only_adds && !filled.names_record).then_some(NO_KEY),
             request: filled.request,
         });
         self.records.push(Record {
@@ -220,6 +229,20 @@ impl<'a> Drafter<'a> {
             request,
         }));
         place
+    }
+
+    /// A sample cannot use the reply to one that is skipped.
+    fn spread_todos(&mut self) {
+        let mut skipped: Vec<String> = Vec::new();
+        for line in &mut self.lines {
+            let request = line.request.to_string();
+            if skipped.iter().any(|reference| request.contains(reference)) {
+                line.todo.get_or_insert(NEEDS_TODO);
+            }
+            if let (Some(name), Some(_)) = (&line.name, line.todo) {
+                skipped.push(["{{", name, "."].concat());
+            }
+        }
     }
 
     fn text(&self) -> String {

@@ -288,7 +288,8 @@ impl Request<'_> {
             }
             None => self.scope(field)?,
         };
-        filled.names_record |= written.is_own;
+        // A reply also names the record's owner, whose other records a write must not touch.
+        filled.names_record |= written.is_own && (is_own || self.purpose == Purpose::Read);
         filled.values.push(written.clone());
         Some(written.value)
     }
