@@ -351,3 +351,15 @@ async fn no_draft_can_change_the_records_of_others() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_read_whose_records_were_not_created_keeps_its_mode() {
+    let staging = Staging::with(Quirk::None).await;
+    let draft = staging.desk.read("policy.yaml");
+    let ran = staging
+        .desk
+        .run(&VERIFY.replace("--allow-writes", "--write"), &[])
+        .await;
+    assert!(ran.out.contains("GetNote: not called"), "{}", ran.out);
+    assert_eq!(staging.desk.read("policy.yaml"), draft);
+}

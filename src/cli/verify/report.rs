@@ -26,6 +26,9 @@ pub(super) struct Findings {
     samples: usize,
     /// Whether it may write, and was not called.
     pub(super) skipped: bool,
+    /// Whether that is because its samples need such a method.
+    #[serde(skip)]
+    pub(super) lacks_records: bool,
     /// Calls that were compared, in all orders.
     compared: usize,
     /// Those of them that succeeded when sent singly.
@@ -250,7 +253,11 @@ impl fmt::Display for Findings {
             method, samples, ..
         } = self;
         if self.skipped {
-            let why = "it may write; add --allow-writes, or write read: true in the policy";
+            let why = if self.lacks_records {
+                "other samples create its records; add --allow-writes"
+            } else {
+                "it may write; add --allow-writes, or write read: true in the policy"
+            };
             return writeln!(to, "{method}: not called: {why}");
         }
         let verdict = match self.vacuous() {

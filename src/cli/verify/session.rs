@@ -13,10 +13,12 @@ use super::{
     keys::Keys,
     lab::Lab,
     passes::{Answers, Passes},
+    relations,
     report::Findings,
     rule_of,
     samples::{Sample, Samples},
     server::{Proxy, Server},
+    template::Needs,
     timing,
     trials::{self, Evidence},
     write,
@@ -113,12 +115,28 @@ impl<'a> Session<'a> {
         let blank = |first: &Sample| {
             let rule = rule_of(&self.original.policy, &first.selector)?;
             let count = self.samples.of(&first.selector).count();
-            let is_skipped = !self.server.may_call(first);
+            let lacks_records = self.flags.write
+                && self
+                    .samples
+                    .of(&first.selector)
+                    .any(|sample| self.lacks_records(sample));
+            let is_skipped = !self.server.may_call(first) || lacks_records;
             let mut found = Findings::new(&first.selector, count, is_skipped, self.allowed(rule));
+            found.lacks_records = lacks_records;
             found.is_timed = !self.flags.skip_timing;
             Some(found)
         };
         firsts.filter_map(blank).collect()
+    }
+
+    /// Whether `sample` needs writes that may not be sent. Equal answers about absent records prove nothing.
+    fn lacks_records(&self, sample: &Sample) -> bool {
+        let setups = relations::setups(
+            sample,
+            &Vec::from_iter(self.samples.all()),
+            &Needs::default(),
+        );
+        setups.iter().any(|setup| !self.server.may_call(setup))
     }
 
     pub(super) const fn passes(&self, is_strict: bool) -> Passes<'a> {
