@@ -5,6 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::limit::Profile;
+
 /// When a partial window may close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
@@ -108,6 +110,9 @@ pub struct KindSettings {
     pub priority: u8,
     /// Whether a batch costs about what one request does.
     pub cheap_entries: bool,
+    /// The estimates with which the default rule starts.
+    #[doc(hidden)]
+    pub profile: Option<Profile>,
 }
 
 impl KindSettings {
@@ -119,6 +124,7 @@ impl KindSettings {
             timeout: None,
             priority: 0,
             cheap_entries,
+            profile: None,
         }
     }
 }

@@ -16,10 +16,12 @@ mod gradient2;
 mod limiter;
 mod little;
 mod permit;
+mod profile;
 mod rule;
 mod service;
 mod state;
 mod stragglers;
+mod survey;
 pub(crate) mod tiers;
 mod vegas;
 
@@ -36,6 +38,8 @@ pub use little::Mechanism;
 #[doc(hidden)]
 pub use permit::Permit;
 pub(crate) use permit::SharedLimiter;
+#[doc(hidden)]
+pub use profile::Profile;
 pub use rule::{HeldBack, Outcome, Patience, Rule, Sample};
 #[doc(hidden)]
 pub use service::Hung;
@@ -44,5 +48,7 @@ pub(crate) use state::{ClassState, LimitState, Want};
 #[doc(hidden)]
 pub use state::{Pacing, PacingRule};
 pub(crate) use stragglers::LOST_AFTER;
+#[doc(hidden)]
+pub use survey::{BatchTime, Measured, Step, Survey};
 #[doc(hidden)]
 pub use tiers::PartitionId;

@@ -218,7 +218,7 @@ impl<C> LimitLayer<C> {
     /// Sets whether the upstream is known to commit all waiting requests together.
     #[doc(hidden)]
     pub fn expect_group_commit(&self, is_declared: bool) {
-        lock(&self.current).with_mut(|limiter| limiter.has_group_commit = is_declared);
+        lock(&self.current).with_mut(|limiter| limiter.expect_group_commit(is_declared));
     }
 
     /// Begins anew, because the services that this layer builds from now on have another upstream:

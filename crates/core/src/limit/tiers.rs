@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::rule::Outcome;
+use super::{Profile, rule::Outcome};
 
 /// The classes of one method. The first is the slowest, and has every partition of which nothing is known.
 const TIERS: usize = 4;
@@ -36,6 +36,7 @@ pub struct PartitionId {
     method: u64,
     partition: u64,
     has_cheap_entries: bool,
+    pub(super) profile: Option<Profile>,
 }
 
 impl PartitionId {
@@ -47,6 +48,7 @@ impl PartitionId {
             method,
             partition,
             has_cheap_entries: false,
+            profile: None,
         }
     }
 
@@ -55,6 +57,10 @@ impl PartitionId {
             has_cheap_entries,
             ..self
         }
+    }
+
+    pub(crate) const fn with_profile(self, profile: Option<Profile>) -> Self {
+        Self { profile, ..self }
     }
 
     /// Its class under a limit with this `sorting`; without one, all partitions share a class.

@@ -177,6 +177,7 @@ impl Queue {
         let partition = self.shared.hasher.hash_one(partition);
         limit::PartitionId::new(self.kinds[kind].number, partition)
             .with_cheap_entries(self.settings_of(kind).cheap_entries)
+            .with_profile(self.settings_of(kind).profile)
     }
 
     pub(crate) fn largest(&self, id: limit::PartitionId) -> LargestBatch {

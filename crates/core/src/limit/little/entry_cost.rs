@@ -29,6 +29,8 @@ const KEPT: f64 = 0.8;
 const MAX_OF_CALL: f64 = 2.0;
 /// The most pairs that are awaited. One whose batch was lost is never complete.
 const MAX_PAIRS: usize = 4;
+/// A profile counts as a pair with this number of further entries, so that real pairs soon outweigh it.
+const PROFILE_ENTRIES: f64 = 4.0;
 
 /// A batch that was sent, and its latency in seconds once it has ended.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +78,16 @@ pub(super) struct EntryCost {
 }
 
 impl EntryCost {
+    /// Begins as if a small pair had shown that an entry adds these `seconds`.
+    pub(super) fn expect(&mut self, seconds: f64) {
+        self.all.add(seconds * PROFILE_ENTRIES, PROFILE_ENTRIES);
+    }
+
+    pub(super) fn forget_pairs(&mut self) {
+        self.pairs.clear();
+        self.all = Extra::default();
+    }
+
     pub(super) fn is_known(&self) -> bool {
         self.all.per_entry().is_some()
     }

@@ -1,0 +1,65 @@
+//! What an idle server showed of one method. PURE.
+
+use std::{num::NonZeroU16, time::Duration};
+
+/// Fractions are kept in these parts, so that profiles compare exactly.
+const PARTS: f64 = 10_000.0;
+/// From this cost of an entry, merging saves a serial server little, and would slow a parallel one a lot.
+const COSTLY: f64 = 0.5;
+
+/// The estimates with which the default rule starts. A [`Survey`](super::Survey) measures them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Profile {
+    concurrency: NonZeroU16,
+    latency_us: u32,
+    entry_cost_parts: u16,
+    jitter_parts: u16,
+}
+
+impl Profile {
+    /// Each number is clamped to its range.
+    #[must_use]
+    pub fn new(concurrency: u16, latency: Duration, entry_cost: f64, jitter: f64) -> Self {
+        let parts = |fraction: f64| (fraction.clamp(0.0, 1.0) * PARTS).round() as u16;
+        Self {
+            concurrency: NonZeroU16::new(concurrency).unwrap_or(NonZeroU16::MIN),
+            latency_us: latency.as_micros().clamp(1, u32::MAX.into()) as u32,
+            entry_cost_parts: parts(entry_cost),
+            jitter_parts: parts(jitter),
+        }
+    }
+
+    /// How many requests can be in flight before they queue.
+    #[must_use]
+    pub const fn concurrency(self) -> u16 {
+        self.concurrency.get()
+    }
+
+    /// What a single call takes.
+    #[must_use]
+    pub const fn latency(self) -> Duration {
+        Duration::from_micros(self.latency_us as u64)
+    }
+
+    /// What each further entry adds to a batch, as a fraction of the latency.
+    #[must_use]
+    pub fn entry_cost(self) -> f64 {
+        f64::from(self.entry_cost_parts) / PARTS
+    }
+
+    /// The standard deviation of the latency, as a fraction of it.
+    #[must_use]
+    pub fn jitter(self) -> f64 {
+        f64::from(self.jitter_parts) / PARTS
+    }
+
+    /// Whether the rule need not look for parallel workers.
+    pub(super) fn is_serial(self) -> bool {
+        self.concurrency() == 1 && self.entry_cost() < COSTLY
+    }
+
+    /// Two requests in flight may be one at a single worker, and one on the network.
+    pub(super) const fn is_parallel(self) -> bool {
+        self.concurrency() > 2
+    }
+}

@@ -1,0 +1,292 @@
+//! Measures the [`Profile`] of an idle server. All bare times are in seconds. PURE.
+//!
+//! It first times single calls and batches in turn. It then raises the number of callers in a closed
+//! loop until requests queue. By Little's law, the server's concurrency is its highest throughput times
+//! the latency of a single call. `ferry verify` and the simulator carry out the steps.
+
+use std::time::Duration;
+
+use super::Profile;
+
+/// How often single calls and a batch are timed in turn, and the time for all of that.
+const ROUNDS: usize = 7;
+const ROUNDS_WITHIN: f64 = 10.0;
+/// The single calls of a round, and the time after which no further one begins.
+const SINGLE_CALLS: usize = 8;
+const SINGLES_FOR: Duration = Duration::from_secs(1);
+/// The most calls of a batch, and the longest that it takes if merging saves nothing.
+const BATCH_CALLS: usize = 64;
+const BATCH_WITHIN: f64 = 8.0;
+/// The slowest one of this number of single calls is left out, since it may have met a pause.
+const OUTLIER_IN: usize = 16;
+/// A clock that stands still must not lead to a division by zero.
+const MIN_LATENCY: f64 = 1e-6;
+
+/// The default of `limit.max`.
+const MAX_CALLERS: usize = 256;
+/// A closed loop has this number of calls, or the second for each caller, within this time.
+const LOOP_CALLS: usize = 96;
+const CALLS_A_CALLER: usize = 3;
+const LOOP_FOR: Duration = Duration::from_secs(2);
+/// The callers double. Above this latency they quadruple, to end in time.
+const SLOW: f64 = 0.25;
+/// Requests queue from the first multiple of a single call's latency. The survey ends at the second.
+const QUEUED_STRETCH: f64 = 1.4;
+const LAST_STRETCH: f64 = 3.0;
+/// Under a group commit, a few callers already wait, but the latency of many is higher by at most this
+/// factor. In a queue it would grow with their number.
+const FEW_CALLERS: usize = 4;
+const MANY_CALLERS: usize = 16;
+const GROUP_GROWTH: f64 = 1.4;
+
+/// Entries are cheap if each adds at most this fraction of a single call's time.
+const CHEAP: f64 = 0.03;
+/// `cheap_entries` also asks for a cautious start, which would slow a server of a higher concurrency than this.
+const NARROW: u16 = 4;
+/// The highest of several noisy estimates of the concurrency is too high by about this.
+const BIAS_OF_MAXIMUM: f64 = 0.1;
+
+/// Requests to send. Each caller sends its next as soon as it has a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// How many requests are in flight.
+    pub callers: usize,
+    /// The most requests of all callers together.
+    pub requests: usize,
+    /// The calls in each request.
+    pub calls: usize,
+    /// No request begins later than this after the first.
+    pub length: Duration,
+}
+
+/// What a survey has found.
+#[derive(Clone, Copy, Debug)]
+pub struct Measured {
+    /// What a single call takes.
+    pub call: Duration,
+    /// `None` if no batch was timed.
+    pub batch: Option<BatchTime>,
+    /// `None` if errors or the time ended the survey too early.
+    pub profile: Option<Profile>,
+    /// The value for `cheap_entries`.
+    pub cheap_entries: bool,
+    /// Whether waiting requests commit together.
+    pub group_commit: bool,
+}
+
+/// The median time of a batch.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchTime {
+    /// Its size.
+    pub entries: usize,
+    /// What it takes.
+    pub latency: Duration,
+    /// What each further entry adds, as a fraction of a single call's time.
+    pub entry_cost: f64,
+}
+
+/// The mean latency of a closed loop, as a multiple of that of a single call.
+#[derive(Clone, Copy, Debug)]
+struct Level {
+    callers: usize,
+    stretch: f64,
+}
+
+/// The state of one measurement.
+#[derive(Debug)]
+pub struct Survey {
+    batch_calls: usize,
+    call_entries: usize,
+    next: Option<Step>,
+    rounds: usize,
+    singles: Vec<f64>,
+    batches: Vec<f64>,
+    levels: Vec<Level>,
+}
+
+impl Survey {
+    /// About the longest that a survey takes.
+    pub const TIME: Duration = Duration::from_secs(30);
+    /// The most requests in flight.
+    pub const MAX_CALLERS: usize = MAX_CALLERS;
+    /// An upper bound of the calls in all steps.
+    pub const MAX_CALLS: usize = ROUNDS * (SINGLE_CALLS + BATCH_CALLS)
+        + MAX_CALLERS.ilog2() as usize * LOOP_CALLS
+        + 2 * MAX_CALLERS * CALLS_A_CALLER;
+
+    const SINGLES: Step = Step {
+        callers: 1,
+        requests: SINGLE_CALLS,
+        calls: 1,
+        length: SINGLES_FOR,
+    };
+
+    /// For a method whose batches may hold `batch_calls`, each with `call_entries`.
+    #[must_use]
+    pub fn new(batch_calls: usize, call_entries: usize) -> Self {
+        Self {
+            batch_calls: batch_calls.min(BATCH_CALLS),
+            call_entries: call_entries.max(1),
+            next: Some(Self::SINGLES),
+            rounds: 0,
+            singles: Vec::new(),
+            batches: Vec::new(),
+            levels: Vec::new(),
+        }
+    }
+
+    /// What to send now. The driver stops at `None`, or when a request fails.
+    #[must_use]
+    pub const fn step(&self) -> Option<Step> {
+        self.next
+    }
+
+    /// All requests of the step have succeeded, `elapsed` after the survey began. Their `latencies`
+    /// are in the order in which they were sent.
+    pub fn record(&mut self, latencies: &[Duration], elapsed: Duration) {
+        let Some(step) = self.next.take() else {
+            return;
+        };
+        let times = Vec::from_iter(latencies.iter().map(Duration::as_secs_f64));
+        if times.len() < step.callers {
+            return;
+        }
+        self.next = if step.callers > 1 {
+            let level = self.level(step.callers, &times);
+            self.levels.push(level);
+            self.loop_after(level, elapsed)
+        } else if step.calls > 1 {
+            self.batches.extend(times);
+            self.end_round(elapsed)
+        } else {
+            self.singles.extend(times);
+            self.batch().or_else(|| self.end_round(elapsed))
+        };
+    }
+
+    fn batch(&mut self) -> Option<Step> {
+        if self.batches.is_empty() {
+            let in_time = (BATCH_WITHIN / self.latency()) as usize;
+            self.batch_calls = self.batch_calls.min(in_time.max(2));
+        }
+        (self.batch_calls > 1).then_some(Step {
+            requests: 1,
+            calls: self.batch_calls,
+            ..Self::SINGLES
+        })
+    }
+
+    fn end_round(&mut self, elapsed: Duration) -> Option<Step> {
+        self.rounds += 1;
+        let after_next = elapsed.as_secs_f64() * (1.0 + 1.0 / self.rounds as f64);
+        if self.rounds < ROUNDS && after_next < ROUNDS_WITHIN {
+            return Some(Self::SINGLES);
+        }
+        let single = Level {
+            callers: 1,
+            stretch: 1.0,
+        };
+        self.loop_after(single, elapsed)
+    }
+
+    fn loop_after(&self, last: Level, elapsed: Duration) -> Option<Step> {
+        let callers = last.callers * if self.latency() > SLOW { 4 } else { 2 };
+        let expected = LOOP_FOR + Duration::from_secs_f64(last.stretch * self.latency());
+        let is_due = callers <= MAX_CALLERS && last.stretch < LAST_STRETCH;
+        // The records for each request are created first, so none should be left over.
+        let in_time = callers * (LOOP_FOR.as_secs_f64() / self.latency()).ceil() as usize;
+        (is_due && elapsed + expected < Self::TIME).then_some(Step {
+            callers,
+            requests: LOOP_CALLS.max(CALLS_A_CALLER * callers).min(in_time),
+            calls: 1,
+            length: LOOP_FOR,
+        })
+    }
+
+    fn level(&self, callers: usize, times: &[f64]) -> Level {
+        let (first, later) = times.split_at(callers);
+        // On average, the callers' first requests meet only half of the queue.
+        let first = 2.0 * mean(first) - self.latency();
+        let sum = first * callers as f64 + later.iter().sum::<f64>();
+        Level {
+            callers,
+            stretch: (sum / times.len() as f64 / self.latency()).max(1.0),
+        }
+    }
+
+    /// The times of single calls, without outliers.
+    fn usual(&self) -> Vec<f64> {
+        let mut times = sorted(&self.singles);
+        times.truncate(times.len() - times.len() / OUTLIER_IN);
+        times
+    }
+
+    fn latency(&self) -> f64 {
+        mean(&self.usual()).max(MIN_LATENCY)
+    }
+
+    fn jitter(&self) -> f64 {
+        let latency = self.latency();
+        let square = |time: f64| (time / latency - 1.0).powi(2);
+        mean(&Vec::from_iter(self.usual().into_iter().map(square))).sqrt()
+    }
+
+    /// `None` if no queue was seen, and there were too few callers to call the server wide.
+    fn concurrency(&self) -> Option<u16> {
+        let last = self.levels.last()?;
+        let busy = |level: &Level| level.callers as f64 / level.stretch;
+        let most = self.levels.iter().map(busy).fold(1.0, f64::max);
+        (last.stretch > QUEUED_STRETCH || last.callers >= MANY_CALLERS)
+            .then_some((most - BIAS_OF_MAXIMUM).round() as u16)
+    }
+
+    fn has_group_commit(&self) -> bool {
+        let level = |callers| self.levels.iter().find(|level| level.callers == callers);
+        let both = level(FEW_CALLERS).zip(level(MANY_CALLERS));
+        both.is_some_and(|(few, many)| {
+            few.stretch.min(many.stretch) > QUEUED_STRETCH + self.jitter()
+                && many.stretch < GROUP_GROWTH * few.stretch
+        })
+    }
+
+    fn batch_time(&self) -> Option<BatchTime> {
+        let median = *sorted(&self.batches).get(self.batches.len() / 2)?;
+        let entries = self.batch_calls * self.call_entries;
+        let added = (median / self.latency() - 1.0).max(0.0);
+        Some(BatchTime {
+            entries,
+            latency: Duration::from_secs_f64(median),
+            entry_cost: added / (entries - self.call_entries) as f64,
+        })
+    }
+
+    /// What the steps so far have shown; `None` before the first.
+    #[must_use]
+    pub fn measured(&self) -> Option<Measured> {
+        self.singles.first()?;
+        let call = Duration::from_secs_f64(self.latency());
+        let batch = self.batch_time();
+        let entry_cost = batch.map(|batch| batch.entry_cost);
+        let concurrency = self.concurrency();
+        let group_commit = self.has_group_commit();
+        let is_wide = !group_commit && concurrency.is_some_and(|busy| busy > NARROW);
+        let profile = |busy| Profile::new(busy, call, entry_cost.unwrap_or(0.0), self.jitter());
+        Some(Measured {
+            call,
+            batch,
+            profile: concurrency.map(profile),
+            cheap_entries: !is_wide && entry_cost.is_some_and(|cost| cost <= CHEAP),
+            group_commit,
+        })
+    }
+}
+
+fn mean(times: &[f64]) -> f64 {
+    times.iter().sum::<f64>() / times.len() as f64
+}
+
+fn sorted(times: &[f64]) -> Vec<f64> {
+    let mut times = times.to_vec();
+    times.sort_unstable_by(f64::total_cmp);
+    times
+}
