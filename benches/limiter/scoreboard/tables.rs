@@ -48,8 +48,23 @@ impl Board {
         table += &self.line("`fixed`, 1", Some(&|| anchors::fixed(1)));
         for name in names {
             table += &self.line(&format!("`{name}`"), Some(&|| anchors::limiter(name)));
+            if *name == "little" {
+                table += &self.verified("`little`, verified", 1.0);
+                table += &self.verified("the same, wrong by up to 4 times", 4.0);
+            }
         }
         table
+    }
+
+    /// A line for verified policies, whose numbers are wrong by factors of up to `error`.
+    fn verified(&self, name: &str, error: f64) -> String {
+        let verified = |row: &Vec<Drawn>| row.iter().map(|drawn| drawn.verified(error)).collect();
+        let board = Self {
+            seeds: self.seeds.clone(),
+            rows: self.rows.iter().map(verified).collect(),
+            threads: self.threads,
+        };
+        board.line(name, Some(&|| anchors::limiter("little")))
     }
 
     pub(crate) fn mechanisms(&self) -> String {

@@ -1,0 +1,102 @@
+//! What the survey finds, and what the default rule makes of it.
+
+use super::*;
+use crate::{
+    anchors,
+    scoreboard::{Seen, seen_by_load},
+};
+
+fn parse(keys: &str) -> Scenario {
+    serde_yaml::from_str(&format!("{{{keys}}}")).unwrap()
+}
+
+/// What the first load of `production` sees under the policy that was verified at `staging`.
+fn seen(staging: &str, production: &str) -> Seen {
+    let production = Scenario {
+        verified: scenario(&parse(staging), 1.0, 1).verified,
+        ..parse(production)
+    };
+    let path = Path::Sidecars {
+        limiter: &|| anchors::limiter("little"),
+        max_wait: None,
+    };
+    seen_by_load(&production, path, 1)[0]
+}
+
+#[test]
+fn the_survey_counts_workers_and_finds_a_group_commit() {
+    for (upstream, fixed_ms, concurrency, group_commit) in [
+        ("workers: 1", 20, 1..=1, false),
+        ("workers: 1", 2_000, 1..=1, false),
+        ("workers: 1, answers_when_idle: true", 20, 1..=1, false),
+        (
+            "workers: 1, sharing: {threads: 64, slice_ms: 5}",
+            20,
+            1..=1,
+            false,
+        ),
+        ("workers: 2", 20, 2..=2, false),
+        ("workers: 12", 50, 11..=13, false),
+        ("", 3_000, 48..=256, false),
+        ("workers: 1, group: true", 20, 64..=256, true),
+    ] {
+        let staging = parse(&format!(
+            "upstream: {{{upstream}}}, loads: [{{fixed_ms: {fixed_ms}}}]"
+        ));
+        let measured = measure(&staging, 0, &mut Rng::with_seed(1)).unwrap();
+        assert!(
+            concurrency.contains(&measured.profile.unwrap().concurrency()),
+            "{upstream}: {measured:?}"
+        );
+        assert_eq!(measured.group_commit, group_commit, "{upstream}");
+    }
+}
+
+#[test]
+fn early_refusals_give_no_profile() {
+    let staging = parse("upstream: {holds: 2}, loads: [{fixed_ms: 20}]");
+    assert_eq!(
+        measure(&staging, 0, &mut Rng::with_seed(1))
+            .unwrap()
+            .profile,
+        None
+    );
+}
+
+#[test]
+fn cold_starts_fail_few_calls() {
+    let one_worker = "upstream: {workers: 1, finishes: true}";
+    for (server, load, most) in [
+        (
+            "max_entries: 10",
+            "rate: 80, fixed_ms: 1000, deadline_s: 1.8",
+            0.0,
+        ),
+        (
+            "ferries: 1",
+            "rate: 10, entry_ms: 1500, deadline_s: 2.5",
+            0.0,
+        ),
+        (one_worker, "rate: 50, fixed_ms: 400, deadline_s: 1", 0.0),
+        (
+            &format!("ferries: 6, {one_worker}"),
+            "rate: 100, fixed_ms: 100, deadline_s: 1.2",
+            0.04,
+        ),
+    ] {
+        let both = format!("seconds: 40, {server}, loads: [{{{load}}}]");
+        let seen = seen(&both, &both);
+        assert!(seen.failed <= most, "{both}: {seen}");
+    }
+}
+
+#[test]
+fn a_small_staging_server_does_not_cap_production() {
+    for calls in ["limited: true, fixed_ms", "fixed_ms", "entry_ms"] {
+        let seen = seen(
+            &format!("upstream: {{workers: 1}}, loads: [{{{calls}: 10}}]"),
+            &format!("upstream: {{workers: 64}}, loads: [{{rate: 300, {calls}: 100}}]"),
+        );
+        assert!(seen.failed < 0.01 && seen.p50_ms < 200.0, "{calls}: {seen}");
+    }
+}
