@@ -111,6 +111,11 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
             "entries are cheap: one batch is in flight at first, and takes all calls that wait";
         text.push(("cost", what.to_owned()));
     }
+    if let Some(profile) = state.kind.profile
+        && policy.limit.algorithm == Algorithm::Little
+    {
+        text.push(("profile", profile_of(profile)));
+    }
     let window = method.window;
     let linger = show_duration(window.linger);
     let close = match window.close {
@@ -521,4 +526,12 @@ pub(super) fn wait_of(max_wait: std::time::Duration, wait: Wait) -> String {
         return "the caller's time".to_owned();
     }
     show_duration(max_wait)
+}
+
+pub(super) fn profile_of(profile: ferry_layers::limit::Profile) -> String {
+    format!(
+        "the limit expects a concurrency of {} and a latency of {}",
+        profile.concurrency(),
+        show_duration(profile.latency())
+    )
 }

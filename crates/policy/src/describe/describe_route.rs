@@ -57,6 +57,9 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
             limited.kind.cheap_entries,
             "the server is serial, so that limit starts at its floor",
         );
+        if let Some(profile) = limited.kind.profile {
+            step(true, &super::describe_method::profile_of(profile));
+        }
     }
     step(
         spec.takes_batches,

@@ -2,7 +2,10 @@
 
 use ferry_layers::batch::{KindSettings, QueueSettings};
 
-use super::bounds::{MAX_BYTES, MAX_WAIT, PRIORITY, priority, queue, wait};
+use super::{
+    bounds::{MAX_BYTES, MAX_WAIT, PRIORITY, priority, queue, wait},
+    profile,
+};
 use crate::yaml::{At, Found, Keys, Section, Takes::*, key};
 
 pub(super) static LIMITED: Keys = Keys::new(&[
@@ -18,6 +21,7 @@ pub(super) static LIMITED: Keys = Keys::new(&[
         "The server handles these calls one at a time, as a Raft group may. The limit then starts at \
          limit.min and rises with the replies, instead of admitting limit.max until it sees a queue.",
     ),
+    profile::PROFILE,
 ]);
 
 static LIMITED_QUEUE: Keys = Keys::new(&[MAX_WAIT, MAX_BYTES]);
@@ -44,6 +48,7 @@ pub(super) fn read(
         let queue = queue(&section, found);
         let mut kind = KindSettings::new(wait(&section, defaults), item.flag("serial", found));
         kind.priority = priority(item, found);
+        kind.profile = profile::read(item, found);
         let At { value, at } = item.text("selector", found)?;
         let path = format!("/{value}");
         let value = Limited { path, queue, kind };

@@ -13,6 +13,7 @@ use super::{
     bounds::{self, MethodBounds},
     columns::{self, ColumnsFile},
     on_error::{self, OnError, Rejections},
+    profile,
     reply::{self, ReplyFile},
 };
 use crate::yaml::{At, Found, Keys, Position, Section, Takes::*, Value, key, names, units};
@@ -25,7 +26,7 @@ const STATES: [(&str, FieldState); 2] = [
 ];
 
 /// The keys that a read without `batched_field` may have.
-const WITHOUT_ENTRIES: [&str; 11] = [
+const WITHOUT_ENTRIES: [&str; 12] = [
     "selector",
     "mode",
     "read",
@@ -33,6 +34,7 @@ const WITHOUT_ENTRIES: [&str; 11] = [
     "unbatchable_if",
     "on_error",
     "cheap_entries",
+    "profile",
     "window",
     "queue",
     "priority",
@@ -156,6 +158,7 @@ pub(crate) static METHOD: Keys = Keys::new(&[
         "true: a batch costs the upstream about what one call does. A batch then takes all calls that \
          wait, and ferry does not measure the cost of entries. Only the algorithm little uses this.",
     ),
+    profile::PROFILE,
     key("window", Map(&bounds::WINDOW))
         .example("{max_entries: 128}")
         .help("When a batch leaves, and how large it may be."),
@@ -350,6 +353,7 @@ pub(super) fn read(
     let bounds = bounds::read(method, defaults, found);
     let mut kind = KindSettings::new(bounds.wait, method.flag("cheap_entries", found));
     kind.priority = bounds.priority;
+    kind.profile = profile::read(method, found);
     Some(MethodFile {
         path: method.path.clone(),
         mode,

@@ -20,6 +20,7 @@ mod method;
 mod node;
 pub(crate) mod on_error;
 mod policy;
+mod profile;
 mod reflection;
 mod reply;
 mod secret;

@@ -72,6 +72,7 @@ methods:
     queue: {max_wait: 5s, max_bytes: 64MiB, max_partitions: 8}
     priority: 1
     cheap_entries: true
+    profile: {concurrency: 4, latency: 2ms, entry_cost: 0.02, jitter: 0.1}
     max_message_bytes: 4MiB
     max_field_bytes: {key: 64KiB}
   - selector: meta.service.mqtt.MqttService/CreateSession

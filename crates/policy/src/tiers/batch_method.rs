@@ -17,7 +17,7 @@ fn is_kept(key: &str) -> Option<bool> {
     match key {
         "selector" | "mode" | "batched_field" | "read" | "deduplicate" | "call_id"
         | "on_duplicate_key" | "sort" | "reply" | "on_error" | "cheap_entries" | "window"
-        | "queue" | "priority" | "max_field_bytes" => Some(true),
+        | "profile" | "queue" | "priority" | "max_field_bytes" => Some(true),
         "call"
         | "lone_call"
         | "columns"

@@ -128,6 +128,8 @@ impl Tiers {
         batches: Result<Option<Node>, String>,
     ) {
         let selector = &method.path[1..];
+        // It describes the service, and a sidecar's upstream is the gateway.
+        at_sidecar.remove(&["profile"]);
         let mut at_gateway = vec![at_gateway];
         if method.path == method.target && method.window.max_bytes > method.max_message_bytes {
             // A sidecar's batch is one message here.
