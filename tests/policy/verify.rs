@@ -363,3 +363,39 @@ async fn a_read_whose_records_were_not_created_keeps_its_mode() {
     assert!(ran.out.contains("GetNote: not called"), "{}", ran.out);
     assert_eq!(staging.desk.read("policy.yaml"), draft);
 }
+
+#[tokio::test]
+async fn profiles_are_announced_and_written_once() {
+    let staging = Staging::with(Quirk::None).await;
+    staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
+    let policy = staging.desk.read("policy.yaml");
+    let head = policy.split("\nmethods:").next().unwrap();
+    let rules = "
+methods:
+  - selector: notes.Notes/CreateNote
+    call: notes.Notes/BatchCreateNotes
+    batched_field: notes
+    window: {max_entries: 8}
+    reply: {subresponse_field: notes}
+limited:
+  - selector: notes.Notes/GetNote
+";
+    staging.desk.write("policy.yaml", &[head, rules].concat());
+    let profiles = || {
+        staging
+            .desk
+            .read("policy.yaml")
+            .matches("profile: {concurrency: ")
+            .count()
+    };
+    assert!(!staging.write().await.told.contains("loading the server"));
+    assert_eq!(profiles(), 0);
+
+    let timed = VERIFY.replace("--skip-timing", "--write");
+    let ran = staging.desk.succeeds(&timed).await;
+    assert_eq!(ran.told.matches("loading the server").count(), 2);
+    assert_eq!(profiles(), 2, "{}", ran.out);
+    let written = staging.desk.read("policy.yaml");
+    staging.desk.succeeds(&timed).await;
+    assert_eq!(staging.desk.read("policy.yaml"), written);
+}

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use ferry_layers::batch::KindSettings;
 use ferry_layers::wire::{
     KeyUse,
     frame::STATUS_NAMES,
@@ -14,6 +15,7 @@ use ferry_policy::{Effect, Method};
 use tonic::Code;
 
 use super::{
+    capacity::{Capacity, PROFILE},
     cost::Cost,
     draft::Draft,
     judge::{self, Flaw, Judgement, Order, Stores},
@@ -27,6 +29,7 @@ use super::{
 
 const MATCH: &str = "reply.match";
 const MISSING: &str = "reply.missing";
+const CHEAP_ENTRIES: &str = "cheap_entries";
 const POSITION: &str = "position";
 /// Statuses that may also follow a commit. One batch that stored nothing does not show that none does.
 const MAY_FOLLOW_COMMIT: [Code; 2] = [Code::Internal, Code::DataLoss];
@@ -68,6 +71,7 @@ pub(super) struct Case<'a> {
     pub(super) evidence: Evidence,
     pub(super) keys: Keys,
     pub(super) cost: Option<Cost>,
+    pub(super) capacity: Option<Capacity>,
 }
 
 /// A value for `reply.match`, and the policy with it.
@@ -169,6 +173,7 @@ impl Case<'_> {
         inquiry.conclusion.flaws = inquiry.judgement.flaws.clone();
         inquiry.equal_requests().await?;
         if self.lab.rule.plan.rules().merges_equal {
+            inquiry.capacity().await?;
             return Ok(inquiry.conclusion);
         }
         if inquiry.has_batches() {
@@ -179,6 +184,7 @@ impl Case<'_> {
             inquiry.largest_batch().await?;
             inquiry.stored_whole();
             inquiry.entry_cost().await?;
+            inquiry.capacity().await?;
         }
         Ok(inquiry.finish())
     }
@@ -214,6 +220,12 @@ struct Inquiry<'c, 'd> {
 impl<'d> Inquiry<'_, 'd> {
     fn rule(&self) -> &Method {
         self.draft.rule(self.case.selector())
+    }
+
+    fn kind(&self) -> KindSettings {
+        let mut states = self.draft.policy.resolve().methods.into_iter();
+        let own = states.find(|state| state.path == self.rule().path);
+        own.map(|state| state.kind).unwrap_or_default()
     }
 
     fn has(&self, path: &str) -> bool {
@@ -556,30 +568,35 @@ impl<'d> Inquiry<'_, 'd> {
         }
     }
 
-    /// What does an entry cost? Either answer is written, so that noise cannot change it in a later run.
+    /// What does an entry cost? The profile or this key records either answer, so that noise cannot change it in a later run.
     async fn entry_cost(&mut self) -> Result<()> {
-        let Some(cost) = self
-            .case
-            .cost
-            .as_ref()
-            .filter(|_| self.judgement.flaws.is_empty())
-        else {
+        let Some(cost) = self.case.cost.as_ref() else {
             return Ok(());
         };
-        let resolved = self.draft.policy.resolve();
-        let mut states = resolved.methods.iter();
-        let is_set = states.any(|it| it.path == self.rule().path && it.kind.cheap_entries);
-        self.conclusion.advice.extend(cost.advice(is_set));
+        let is_set = self.kind().cheap_entries;
+        if self.judgement.flaws.is_empty() {
+            self.conclusion.advice.extend(cost.advice(is_set));
+        }
+        if self.has(PROFILE) || !cost.is_cheap && self.case.capacity.is_some() {
+            return Ok(());
+        }
         let evidence = format!(
             "An entry added {:.1} % to the time of a call.",
             100.0 * cost.share()
         );
-        let settings = vec![setting(
-            "cheap_entries",
-            cost.is_cheap().to_string(),
-            &evidence,
-        )];
+        let settings = vec![setting(CHEAP_ENTRIES, cost.is_cheap.to_string(), &evidence)];
         self.propose(String::new(), Need::Record, settings).await
+    }
+
+    /// How parallel is the server?
+    async fn capacity(&mut self) -> Result<()> {
+        let Some(capacity) = self.case.capacity else {
+            return Ok(());
+        };
+        let advice = capacity.advice(self.kind().profile);
+        self.conclusion.advice.extend(advice);
+        self.propose(String::new(), Need::Record, vec![capacity.setting()])
+            .await
     }
 
     fn finish(mut self) -> Conclusion {
@@ -589,7 +606,10 @@ impl<'d> Inquiry<'_, 'd> {
             self.conclusion.obstacles.insert(0, flaw.reason());
         }
         if !self.conclusion.obstacles.is_empty() {
-            self.conclusion.settings.clear();
+            // Times hold whatever the answers were, and the forecast of observe mode uses them.
+            self.conclusion
+                .settings
+                .retain(|setting| [PROFILE, CHEAP_ENTRIES].contains(&setting.path));
         }
         self.conclusion
     }

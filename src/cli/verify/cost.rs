@@ -1,17 +1,16 @@
 //! What an entry costs the server, by the times of single calls and of batches. Pure.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
+use ferry_layers::limit::Measured;
 use serde::Serialize;
 
 use super::report::Advice;
 
-/// Entries are cheap if each adds at most this fraction of a single call's time.
-const CHEAP: f64 = 0.03;
-/// They are costly above this fraction. In between, noise could decide, so there is no advice.
+/// Entries are costly if each adds over this fraction of a call's time. Below it, noise could decide the advice.
 const COSTLY: f64 = 0.2;
 
-/// The median times of a single call and of a batch.
+/// The times of a single call and of a batch.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Cost {
     call_ms: f64,
@@ -19,33 +18,22 @@ pub(super) struct Cost {
     batch_entries: usize,
     /// What each further entry adds.
     entry_ms: f64,
-}
-
-/// The times of several requests of one size.
-#[derive(Default)]
-pub(super) struct Timed {
-    pub(super) entries: usize,
-    pub(super) times: Vec<Duration>,
-}
-
-impl Timed {
-    fn median_ms(&mut self) -> f64 {
-        self.times.sort_unstable();
-        self.times[self.times.len() / 2].as_secs_f64() * 1e3
-    }
+    /// The value for `cheap_entries`.
+    #[serde(skip)]
+    pub(super) is_cheap: bool,
 }
 
 impl Cost {
-    /// Both have times, and `batch` has more entries.
-    pub(super) fn of(mut call: Timed, mut batch: Timed) -> Self {
-        let call_ms = call.median_ms();
-        let batch_ms = batch.median_ms();
-        Self {
+    pub(super) fn of(measured: &Measured) -> Option<Self> {
+        let batch = measured.batch?;
+        let call_ms = measured.call.as_secs_f64() * 1e3;
+        Some(Self {
             call_ms,
-            batch_ms,
+            batch_ms: batch.latency.as_secs_f64() * 1e3,
             batch_entries: batch.entries,
-            entry_ms: (batch_ms - call_ms).max(0.0) / (batch.entries - call.entries) as f64,
-        }
+            entry_ms: batch.entry_cost * call_ms,
+            is_cheap: measured.cheap_entries,
+        })
     }
 
     /// What each further entry adds, as a fraction of a single call's time.
@@ -53,13 +41,9 @@ impl Cost {
         self.entry_ms / self.call_ms
     }
 
-    pub(super) fn is_cheap(&self) -> bool {
-        self.share() <= CHEAP
-    }
-
     /// What to change in a method for which `cheap_entries` `is_set` or not.
     pub(super) fn advice(&self, is_set: bool) -> Option<Advice> {
-        let why = if !is_set && self.is_cheap() {
+        let why = if !is_set && self.is_cheap {
             "entries are cheap; say so, or many sidecars can overload the server when a burst begins"
         } else if is_set && self.share() > COSTLY {
             "entries are costly, so large batches delay their callers and leave parallel workers idle"
@@ -92,16 +76,20 @@ impl fmt::Display for Cost {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use ferry_layers::limit::Survey;
+
     use super::*;
 
     fn advice(batch_ms: [u64; 3], is_set: bool) -> Option<String> {
-        let timed = |entries, ms: [u64; 3]| Timed {
-            entries,
-            times: ms.map(Duration::from_millis).into(),
-        };
-        Cost::of(timed(1, [10, 900, 10]), timed(51, batch_ms))
-            .advice(is_set)?
-            .lines
+        let mut survey = Survey::new(51, 1);
+        for (last_ms, batch_ms) in [10, 900, 10].into_iter().zip(batch_ms) {
+            let singles = [10, 10, 10, 10, 10, 10, 10, last_ms];
+            survey.record(&singles.map(Duration::from_millis), Duration::ZERO);
+            survey.record(&[Duration::from_millis(batch_ms)], Duration::ZERO);
+        }
+        Cost::of(&survey.measured()?)?.advice(is_set)?.lines
     }
 
     #[test]

@@ -6,6 +6,7 @@ use anyhow::{Result, anyhow};
 use ferry_policy::{Method, Policy, Source};
 
 use super::policy_file::{PolicyFile, Setting};
+use crate::cli::stderr::say;
 
 #[derive(Clone)]
 pub(super) struct Draft<'a> {
@@ -35,6 +36,14 @@ impl<'a> Draft<'a> {
         let policy = self.source.load(file.text());
         let policy = policy.map_err(|all| anyhow!("{}", all.faults[0].what))?;
         Ok(Self::new(self.source, file, policy))
+    }
+
+    /// Adds a key that only makes calls faster, or says why it cannot.
+    pub(super) fn add_optional(&mut self, selector: &str, setting: Setting) {
+        match self.with(selector, &[setting]) {
+            Ok(changed) => *self = changed,
+            Err(error) => say(format_args!("warning: {error:#}")),
+        }
     }
 
     /// The rule of a method that has samples.

@@ -23,7 +23,7 @@ use super::{
 /// The most samples of a method that its trials use.
 pub(super) const MAX_SAMPLES: usize = 16;
 /// How many calls get their records at once.
-const PREPARED_AT_ONCE: usize = 16;
+pub(super) const PREPARED_AT_ONCE: usize = 16;
 
 /// A sample, and the others that are about its records.
 pub(super) struct Template<'a> {

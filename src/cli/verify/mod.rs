@@ -5,6 +5,7 @@
 //! from them, `judge` says what callers would get of those under a rule, and `conclusion` finds the
 //! keys under which they get what direct calls do.
 
+mod capacity;
 mod compare;
 mod conclusion;
 mod cost;
@@ -12,6 +13,7 @@ mod draft;
 mod judge;
 mod keys;
 mod lab;
+mod limited;
 mod oddity;
 mod passes;
 mod policy_file;
@@ -140,11 +142,13 @@ impl Verify {
             Format::Json => super::print_json(&serde_json::json!({
                 "ok": outcome.is_ok,
                 "methods": outcome.findings,
+                "limited": outcome.limited,
                 "summary": summary,
                 "difference": self.write.then_some(&difference),
             }))?,
             Format::Text => {
                 let mut text: String = outcome.findings.iter().map(ToString::to_string).collect();
+                text.extend(outcome.limited.iter().map(ToString::to_string));
                 if self.write {
                     text += &write::report(&name, &difference, &outcome.draft.policy);
                 }

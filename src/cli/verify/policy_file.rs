@@ -21,6 +21,9 @@ use serde_json::{Value, json};
 
 use self::syntax::Document;
 
+/// The lists whose items are methods. A method that is in both is edited in the first.
+const LISTS: [&str; 2] = ["methods", "limited"];
+
 /// The text of a policy.
 #[derive(Clone, Debug)]
 pub(super) struct PolicyFile {
@@ -41,7 +44,9 @@ pub(super) struct Setting {
 /// The place of a key.
 struct Target<'a> {
     selector: &'a str,
-    /// The index in `methods`, or None for a path from the top of the file.
+    /// One of `LISTS`.
+    list: &'static str,
+    /// The index in that list, or None for a path from the top of the file.
     method: Option<usize>,
     steps: Vec<&'a str>,
 }
@@ -163,16 +168,23 @@ impl PolicyFile {
 
 impl<'a> Target<'a> {
     fn find(policy: &Value, selector: &'a str, path: &'a str) -> Result<Self> {
+        let mut list = LISTS[0];
         let mut method = None;
         if !selector.is_empty() {
             let wanted = Some(ferry_policy::selector(selector));
-            let mut methods = policy["methods"].as_array().into_iter().flatten();
-            let index = methods
-                .position(|item| item["selector"].as_str().map(ferry_policy::selector) == wanted);
-            method = Some(index.context("no item of `methods` has this selector")?);
+            let index_in = |list: &str| {
+                let mut items = policy[list].as_array().into_iter().flatten();
+                items.position(|item| {
+                    item["selector"].as_str().map(ferry_policy::selector) == wanted
+                })
+            };
+            let found = LISTS.into_iter().find(|list| index_in(list).is_some());
+            list = found.context("no item of `methods` has this selector")?;
+            method = index_in(list);
         }
         Ok(Self {
             selector,
+            list,
             method,
             steps: path.split('.').collect(),
         })
@@ -181,7 +193,7 @@ impl<'a> Target<'a> {
     /// The key's value in `policy`. A missing key is added as null, with its sections.
     fn slot<'p>(&self, policy: &'p mut Value) -> Result<&'p mut Value> {
         let mut value = match self.method {
-            Some(index) => &mut policy["methods"][index],
+            Some(index) => &mut policy[self.list][index],
             None => policy,
         };
         let mut section = "";
@@ -212,14 +224,17 @@ fn parse(yaml: &str) -> Result<Value> {
     Ok(documents.into_iter().next().unwrap_or_default())
 }
 
-/// Parses a policy, and expands the shorthands of `upstream` and `methods`.
+/// Parses a policy, and expands the shorthands of `upstream` and the lists of methods.
 fn parse_policy(yaml: &str) -> Result<Value> {
     let mut policy = parse(yaml)?;
     ensure!(policy.is_object(), "the file is not a map");
     if let Some(upstream @ Value::String(_)) = policy.get_mut("upstream") {
         *upstream = json!({"endpoints": upstream});
     }
-    if let Some(methods) = policy.get_mut("methods") {
+    for list in LISTS {
+        let Some(methods) = policy.get_mut(list) else {
+            continue;
+        };
         if methods.is_object() || methods.is_string() {
             *methods = json!([methods]);
         }

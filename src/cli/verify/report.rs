@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{
+    capacity::Capacity,
     compare::{Answer, Comparison},
     conclusion::{Case, Conclusion},
     cost::Cost,
@@ -51,7 +52,8 @@ pub(super) struct Findings {
     pub(super) observed: Option<String>,
     /// What an entry costs, if that could be measured.
     cost: Option<Cost>,
-    /// Whether that was tried.
+    pub(super) capacity: Option<Capacity>,
+    /// Whether those were tried.
     #[serde(skip)]
     pub(super) is_timed: bool,
     /// Whether calls have shared a batch. One call may have many entries.
@@ -143,6 +145,7 @@ impl Findings {
         self.open
             .extend(conclusion.open.iter().map(|it| it.text.clone()));
         self.cost = case.cost.clone();
+        self.capacity = case.capacity;
         self.is_timed &= !case.lab.rule.plan.rules().merges_equal;
     }
 
@@ -313,14 +316,23 @@ impl fmt::Display for Findings {
             )?,
             None => {}
         }
-        for Advice { why, lines, .. } in &self.advice {
-            writeln!(to, "  advice: {why}")?;
-            lines
-                .iter()
-                .flat_map(|it| it.lines())
-                .try_for_each(|line| writeln!(to, "    write: {line}"))?;
+        match self.capacity {
+            Some(capacity) => writeln!(to, "  capacity: {capacity}")?,
+            None if self.cost.is_some() => writeln!(
+                to,
+                "  capacity: not measured: concurrent calls failed, took too long, or would write the same keys"
+            )?,
+            None => {}
         }
-        Ok(())
+        self.advice.iter().try_for_each(|advice| advice.fmt(to))
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(to, "  advice: {}", self.why)?;
+        let mut lines = self.lines.iter().flat_map(|lines| lines.lines());
+        lines.try_for_each(|line| writeln!(to, "    write: {line}"))
     }
 }
 

@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use ferry_layers::wire::rules::Audit;
-use ferry_policy::{Descriptors, Method, Policy};
+use ferry_layers::{limit::Survey, wire::rules::Audit};
+use ferry_policy::{Descriptors, Limited, Method, Policy};
 
 use super::{
     Verify,
+    capacity::Capacity,
     conclusion::{self, Case, Conclusion},
+    cost::Cost,
     draft::Draft,
     keys::Keys,
     lab::Lab,
+    limited::{self, Timing},
     passes::{Answers, Passes},
     relations,
     report::Findings,
@@ -41,6 +44,7 @@ pub(super) struct Session<'a> {
 
 pub(super) struct Outcome<'a> {
     pub(super) findings: Vec<Findings>,
+    pub(super) limited: Vec<Timing>,
     /// The policy as it should be.
     pub(super) draft: Draft<'a>,
     pub(super) is_ok: bool,
@@ -53,9 +57,19 @@ pub(super) fn max_records(flags: &Verify, samples: &Samples, policy: &Policy) ->
     }
     let rules = policy.methods.iter();
     let trials = rules.map(|rule| trials::max_records(samples, rule, !flags.skip_timing));
+    let limited = timed_limited(flags, samples, policy).into_iter();
+    let limited = limited
+        .map(|method| Survey::MAX_CALLS * trials::records_a_call(samples, &method.path[1..]));
     let rounds = if flags.write { write::MAX_ROUNDS } else { 1 };
     // One more round covers the first pass, which finds refused samples.
-    trials.sum::<usize>() + (rounds + 1) * Passes::max_records(samples, flags.orders)
+    trials.chain(limited).sum::<usize>() + (rounds + 1) * Passes::max_records(samples, flags.orders)
+}
+
+fn timed_limited<'a>(flags: &Verify, samples: &Samples, policy: &'a Policy) -> Vec<&'a Limited> {
+    if flags.skip_timing {
+        return Vec::new();
+    }
+    limited::with_samples(policy, samples)
 }
 
 impl<'a> Session<'a> {
@@ -63,9 +77,12 @@ impl<'a> Session<'a> {
         let mut outcome = Outcome {
             findings: self.blank_findings(),
             draft: self.original.clone(),
+            limited: Vec::new(),
             is_ok: false,
         };
-        if outcome.findings.iter().all(|found| found.skipped) {
+        let has_batches = outcome.findings.iter().any(|found| !found.skipped);
+        let limited = timed_limited(self.flags, self.samples, &self.original.policy);
+        if !has_batches && limited.is_empty() {
             return Ok(outcome);
         }
         if self.server.max_records > 0 {
@@ -76,12 +93,17 @@ impl<'a> Session<'a> {
         }
         let answers = self.passes(false).single().await?;
         self.report_refusals(&answers);
-        if self.flags.write {
+        if has_batches && self.flags.write {
             outcome = write::run(self, &answers).await?;
-        } else {
+        } else if has_batches {
             self.check(&mut outcome.findings).await?;
             let fails = |it: &Findings| it.fails() || self.flags.strict && it.lacks_shared_answer();
             outcome.is_ok = !outcome.findings.iter().any(fails);
+        }
+        for method in limited {
+            let timing = limited::run(self, method, &answers, &mut outcome.draft).await?;
+            outcome.is_ok |= !has_batches && timing.capacity.is_some();
+            outcome.limited.push(timing);
         }
         if let records @ 1.. = self.server.records.get() {
             say(format_args!("ferry verify: sent {records} records"));
@@ -180,15 +202,19 @@ impl<'a> Session<'a> {
         let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
         let rules = Vec::from_iter([rule].into_iter().chain(others));
         evidence.complete(&lab, &rules).await?;
-        let cost = match self.flags.skip_timing {
-            true => None,
-            false => timing::cost(&lab, &evidence).await?,
+        let measured = if self.flags.skip_timing {
+            None
+        } else if rule.plan.rules().merges_equal {
+            timing::of_calls(self.server, self.samples, lab.templates[0].sample).await?
+        } else {
+            timing::of_batches(&lab, &evidence).await?
         };
         let case = Case {
             lab,
             evidence,
             keys,
-            cost,
+            cost: measured.as_ref().and_then(Cost::of),
+            capacity: measured.as_ref().and_then(Capacity::of),
         };
         let conclusion = case.conclude(draft, matches).await?;
         Ok(Some((case, conclusion)))

@@ -126,7 +126,7 @@ impl Trial {
 }
 
 /// Sends `calls`, which are of one partition, straight to the batch method.
-pub(super) async fn send_batch(lab: &Lab<'_>, calls: &[&Call]) -> Result<Result<Bytes, Status>> {
+async fn send_batch(lab: &Lab<'_>, calls: &[&Call]) -> Result<Result<Bytes, Status>> {
     let (server, rule) = (lab.server, lab.rule);
     server.charge(calls.iter().map(|call| lab.sample(call).records()).sum())?;
     let pieces = Vec::from_iter(calls.iter().map(|call| &call.piece));

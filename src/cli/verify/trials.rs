@@ -5,6 +5,7 @@
 use std::{collections::BTreeSet, rc::Rc};
 
 use anyhow::Result;
+use ferry_layers::limit::Survey;
 use ferry_policy::Method;
 use tonic::Status;
 
@@ -16,7 +17,6 @@ use super::{
     samples::{Sample, Samples},
     server::Proxy,
     template::Needs,
-    timing,
     trial::{Entry, Purpose, Reply, Trial},
 };
 
@@ -69,14 +69,19 @@ pub(super) struct Evidence {
     odd: Vec<Odd>,
 }
 
-/// The most records that the trials of `rule` write.
-pub(super) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> usize {
+/// The most records that one call of a method writes, with those that it needs.
+pub(super) fn records_a_call(samples: &Samples, selector: &str) -> usize {
     let all = Vec::from_iter(samples.all());
-    let own = Vec::from_iter(samples.of(&rule.path[1..]));
-    let records = |sample: &&Sample| {
+    let records = |sample: &Sample| {
         let setups = relations::setups(sample, &all, &Needs::default());
         sample.records() + setups.iter().map(|it| it.records()).sum::<usize>()
     };
+    samples.of(selector).map(records).max().unwrap_or(0)
+}
+
+/// The most records that the trials of `rule` write.
+pub(super) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> usize {
+    let own = Vec::from_iter(samples.of(&rule.path[1..]));
     let changes = own.iter().map(|it| Oddity::max_changes(it));
     let selectors = own.iter().map(|it| Oddity::selectors_of(it).len());
     let count = own.len().min(MAX_SAMPLES);
@@ -89,8 +94,8 @@ pub(super) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
         WINDOWS_SENT + REFUSED_WINDOWS + 1
     };
     let window = windows * (rule.window.max_entries.get() as usize).min(MAX_CALLS);
-    let timed = if is_timed { timing::MAX_CALLS } else { 0 };
-    (small + window + timed) * own.iter().map(records).max().unwrap_or(0)
+    let timed = if is_timed { Survey::MAX_CALLS } else { 0 };
+    (small + window + timed) * records_a_call(samples, &rule.path[1..])
 }
 
 impl Evidence {

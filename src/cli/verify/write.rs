@@ -7,6 +7,7 @@ use anyhow::Result;
 use ferry_policy::{Mode, Policy};
 
 use super::{
+    capacity::{GROUP_COMMIT, PROFILE},
     conclusion::{Case, Conclusion, sentence},
     draft::Draft,
     judge::Judgement,
@@ -77,14 +78,41 @@ pub(super) async fn run<'a>(session: &Session<'a>, answers: &Answers) -> Result<
             }
         }
     }
+    declare_group_commit(session.original, &findings, &mut draft);
     let has_notes = findings
         .iter()
         .any(|it| it.observed.is_none() && it.has_differences());
     Ok(Outcome {
         is_ok: are_samples_valid && is_written && !(session.flags.strict && has_notes),
         findings,
+        limited: Vec::new(),
         draft,
     })
+}
+
+/// That key holds for all methods, so each enforced write must have shown it. Only the run that writes
+/// their profiles decides, so that noise cannot change a later one.
+fn declare_group_commit(original: &Draft<'_>, findings: &[Findings], draft: &mut Draft<'_>) {
+    let enforced = draft
+        .policy
+        .methods
+        .iter()
+        .filter(|rule| rule.mode == Mode::Enforce);
+    let writes = Vec::from_iter(enforced.filter(|rule| !rule.plan.rules().read));
+    let is_shown = writes.iter().all(|rule| {
+        let selector = &rule.path[1..];
+        let found = findings.iter().find(|found| found.method == selector);
+        let capacity = found.and_then(|found| found.capacity);
+        !original.has(selector, PROFILE) && capacity.is_some_and(|own| own.group_commit)
+    });
+    if is_shown && !writes.is_empty() && !draft.has("", GROUP_COMMIT) {
+        let setting = Setting {
+            path: GROUP_COMMIT,
+            value: "true".into(),
+            evidence: "Many concurrent writes waited no longer than a few.".into(),
+        };
+        draft.add_optional("", setting);
+    }
 }
 
 /// Runs the trials of a method, and adds keys to `draft` until they call for no more.

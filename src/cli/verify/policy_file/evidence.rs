@@ -61,7 +61,7 @@ impl Place {
     fn of(document: &Document, target: &Target) -> Result<Self> {
         let (map, entry) = document.entry(target)?;
         let path = target.steps.join(".");
-        let methods = document.root.entry("methods");
+        let methods = document.root.entry(target.list);
         let methods_may_share_line = target.method.is_some()
             && methods.is_some_and(|list| list.value.is_flow && list.value.entries().is_empty());
         let prefix = if methods_may_share_line {

@@ -87,8 +87,10 @@ impl<'a> Document<'a> {
         let Some(index) = target.method else {
             return Ok(&self.root);
         };
-        let methods = self.root.entry("methods");
-        let methods = &methods.context("`methods` comes from a merge key")?.value;
+        let methods = self.root.entry(target.list);
+        let methods = &methods
+            .with_context(|| format!("`{}` comes from a merge key", target.list))?
+            .value;
         let item = match &methods.kind {
             Kind::List(items) => items.get(index).context("the method is missing")?,
             _ => methods,
