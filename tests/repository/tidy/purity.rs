@@ -46,6 +46,7 @@ const DRIVERS: &[&str] = &[
     "crates/core/src/batch/callers.rs",
     "crates/core/src/batch/entry.rs",
     "crates/core/src/batch/in_flight.rs",
+    "crates/core/src/batch/admit/bypass.rs",
     "crates/core/src/batch/admit/queue.rs",
     "crates/core/src/batch/reply.rs",
     "crates/core/src/batch/admit/reservation.rs",

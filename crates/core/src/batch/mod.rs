@@ -61,7 +61,7 @@ pub use admit::reservation::Reservation;
 #[doc(hidden)]
 pub use admit::shed::Refusals;
 #[doc(hidden)]
-pub use admit::waiter::Waiter;
+pub use admit::{bypass::Skip, waiter::Waiter};
 pub use builder::{Batched, Builder};
 pub use callers::Callers;
 #[doc(hidden)]

@@ -63,6 +63,10 @@ impl PartitionId {
         Self { profile, ..self }
     }
 
+    pub(crate) const fn partition(self) -> u64 {
+        self.partition
+    }
+
     /// Its class under a limit with this `sorting`; without one, all partitions share a class.
     pub(crate) fn class(self, sorting: Option<&Sorting>) -> usize {
         sorting.map_or(0, |sorting| self.first_class() + sorting.tier_of(self))

@@ -131,7 +131,12 @@ impl<S> Layer<S> for RetryLayer {
         RetryService {
             below,
             rules: Arc::clone(&self.0),
-            place: Arc::new(Semaphore::new(1)),
+            places: self
+                .0
+                .methods
+                .iter()
+                .map(|_| Arc::new(Semaphore::new(1)))
+                .collect(),
         }
     }
 }
@@ -141,9 +146,9 @@ impl<S> Layer<S> for RetryLayer {
 pub struct RetryService<S> {
     below: S,
     rules: Arc<Rules>,
-    /// The one place that resends have in the line for permits. If each had its own, a caller
+    /// The one place that a method's resends have in the line for permits. If each had its own, a caller
     /// whose batches are all rejected would take most permits from everybody else.
-    place: Arc<Semaphore>,
+    places: Arc<[Arc<Semaphore>]>,
 }
 
 impl<S> Service<Batch<Call>> for RetryService<S>
@@ -181,7 +186,7 @@ where
             // A clone holds no permit.
             below: self.below.clone(),
             rules: Arc::clone(&self.rules),
-            place: Arc::clone(&self.place),
+            place: Arc::clone(&self.places[batch.requests[0].method]),
             batch,
             session,
             sent: now.into_std(),

@@ -150,9 +150,9 @@ impl Admission {
             .position(|(method, _)| method.path == path)
     }
 
-    /// Whether calls find no company in the windows, and nobody waits.
-    pub(crate) fn are_windows_idle(&self) -> bool {
-        self.queue.may_be_skipped()
+    /// Whether the calls of this batched `method` find no company in the windows.
+    pub(crate) fn is_futile(&self, method: usize) -> bool {
+        self.queue.is_futile(method)
     }
 
     /// Counts a call of a limited method that takes no permit.
@@ -160,7 +160,7 @@ impl Admission {
         self.methods.0[method].1.passed.inc();
     }
 
-    /// A permit for a call of a batched `method`, if one is free and nobody waits.
+    /// A permit for a call of a batched `method`, if one is free and the call has no company.
     pub(crate) fn take(
         &self,
         method: usize,
@@ -170,7 +170,9 @@ impl Admission {
         let (identity, host) = (caller.identity.as_deref(), caller.authority.clone());
         let partition = Partition::of(method, 0, identity, host, piece.partition().clone());
         let id = self.queue.partition_id(method, &partition);
-        self.take_free(&Lone(piece.entries(), deadline, id), &self.queue, method)
+        let skip = self.queue.skip(method, id)?;
+        let turn = self.take_free(&Lone(piece.entries(), deadline, id), &self.queue, method)?;
+        Some(turn.holding(skip))
     }
 
     /// The same for a call of a limited method.

@@ -53,9 +53,9 @@ impl Reason {
 /// What the windows are like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Windows {
-    /// Calls find company there, or wait there for a permit.
+    /// Calls find company there.
     InUse,
-    /// They find none, nobody waits, and the upstream can be reached.
+    /// Those of its method find none, and the upstream can be reached.
     Idle,
 }
 

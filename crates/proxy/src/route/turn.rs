@@ -7,7 +7,7 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{Answer, Waiter},
+    batch::{Answer, Skip, Waiter},
     clock::now,
     limit::{Classify as _, Permit},
 };
@@ -67,6 +67,8 @@ pub(crate) struct Turn {
     /// How long the call may hold the permit.
     timeout: Duration,
     sent: Option<Sent>,
+    /// Set if the call has skipped its window.
+    skip: Option<Skip>,
 }
 
 /// When a call was sent, and what its method takes.
@@ -88,7 +90,13 @@ impl Turn {
             deadline,
             timeout,
             sent: None,
+            skip: None,
         }
+    }
+
+    pub(super) fn holding(mut self, skip: Skip) -> Self {
+        self.skip = Some(skip);
+        self
     }
 
     /// The call leaves now, to a method whose calls take this `usual` time.

@@ -1,5 +1,6 @@
 //! Admission: the counts of what waits, and which callers are let in or shed.
 
+pub(super) mod bypass;
 pub(super) mod flows;
 pub(super) mod leavers;
 pub(super) mod queue;

@@ -15,6 +15,7 @@ use std::{
 
 use crate::batch::{
     KindSettings, QueueSettings, Sealed, ShedReason, Wait,
+    admit::bypass::{Bypass, Skip},
     admit::flows::{Flows, Share},
     admit::leavers::Leavers,
     admit::waiter::Waiter,
@@ -55,8 +56,8 @@ pub struct Queue {
     wakeup: Wakeup,
     /// Whether a caller was turned away since the last batch left.
     refused: AtomicBool,
-    /// Whether the calls that waited lately could not share batches (`merging.rs`).
-    unmerged: AtomicBool,
+    /// By kind. One is open if its calls lately could not share batches (`merging.rs`).
+    pub(crate) bypasses: Box<[Arc<Bypass>]>,
     /// Whether calls are refused on arrival for the wait that the pace predicts.
     predicts: AtomicBool,
 }
@@ -124,6 +125,7 @@ impl Queue {
     }
 
     fn counted(shared: Arc<SharedCounts>, names: Vec<String>) -> Self {
+        let bypasses = names.iter().map(|_| Arc::default()).collect();
         let mut kinds = shared.kinds();
         let own = names.into_iter().map(|name| {
             let number = kinds.len() as u64;
@@ -143,7 +145,7 @@ impl Queue {
             settings: Vec::new(),
             wakeup: Wakeup::default(),
             refused: AtomicBool::new(false),
-            unmerged: AtomicBool::new(false),
+            bypasses,
             predicts: AtomicBool::new(true),
         }
     }
@@ -154,15 +156,24 @@ impl Queue {
         self.backlog() + self.shared.reserved.load(Ordering::Relaxed)
     }
 
-    /// Whether a call may skip the windows: it would find no company, and overtake nobody.
+    /// Whether a call of some kind may skip the windows: it would find no company, and overtake nobody.
     #[doc(hidden)]
     #[inline]
     pub fn may_be_skipped(&self) -> bool {
-        self.unmerged.load(Ordering::Relaxed) && self.entries() == 0
+        self.bypasses.iter().any(|bypass| bypass.is_open()) && self.entries() == 0
     }
 
-    pub(crate) fn set_unmerged(&self, is_unmerged: bool) {
-        self.unmerged.store(is_unmerged, Ordering::Relaxed);
+    /// Whether the calls of this kind lately found nothing to merge with.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_futile(&self, kind: usize) -> bool {
+        self.bypasses[kind].is_open()
+    }
+
+    /// Lets a call of such a kind skip its window, unless it may have company.
+    #[doc(hidden)]
+    pub fn skip(&self, kind: usize, id: limit::PartitionId) -> Option<Skip> {
+        self.bypasses[kind].skip(id)
     }
 
     /// Under a rule that sizes batches, their spacing predicts no wait, and overload needs the newest

@@ -80,14 +80,17 @@ pub(crate) struct Merging {
 }
 
 impl Merging {
-    /// `lone` counts the calls without company among those that are `waiting`.
-    pub(crate) fn look(&mut self, now: Instant, lone: u64, waiting: u64) {
+    /// `lone` counts the calls without company among those that are `waiting`. Returns whether they
+    /// complete the evidence.
+    pub(crate) fn look(&mut self, now: Instant, lone: u64, waiting: u64) -> bool {
         let is_evidence = lone >= 2 && (waiting - lone) * EXCEPTIONS <= waiting;
         self.lone = if is_evidence { lone } else { 0 };
-        if self.evidence + self.lone >= EVIDENCE {
+        let is_complete = self.evidence + self.lone >= EVIDENCE;
+        if is_complete {
             (self.evidence, self.until) = (0, Some(now + HOLDS));
         }
         self.until.take_if(|until| *until <= now);
+        is_complete
     }
 
     /// A batch with this number of `calls` leaves.

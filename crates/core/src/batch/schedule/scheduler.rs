@@ -28,6 +28,7 @@ use crate::batch::{
     weight::Scale,
     window::bounds::{Constraints, Scouting},
     window::largest::Verdicts,
+    window::parked::Contents,
     window::partitions::Partitions,
     window::{Caller, ClosedBy},
 };
@@ -131,6 +132,15 @@ impl ClassSchedule {
     }
 }
 
+/// What the scheduler knows of one method.
+#[derive(Debug, Default)]
+struct MethodSchedule {
+    merging: Merging,
+    /// What the present poll has found in its windows, and which of them have one hot key.
+    contents: Contents,
+    hot: Vec<PartitionId>,
+}
+
 /// The window that leaves with the next permit of its class.
 #[derive(Debug)]
 struct Candidate<K> {
@@ -185,11 +195,17 @@ pub(crate) struct Scheduler<K, T> {
     after_busy: bool,
     /// When each flow last sent a batch.
     served: Box<[Option<Instant>; FLOWS]>,
-    merging: Merging,
+    /// By kind.
+    methods: Vec<MethodSchedule>,
 }
 
 impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     pub(crate) fn new(queue: Arc<Queue>) -> Self {
+        let methods = queue
+            .bypasses
+            .iter()
+            .map(|_| MethodSchedule::default())
+            .collect();
         Self {
             queue,
             windows: Partitions::default(),
@@ -201,7 +217,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             refusals: Refusals::default(),
             after_busy: false,
             served: Box::new([None; FLOWS]),
-            merging: Merging::default(),
+            methods,
         }
     }
 
@@ -359,7 +375,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             until_permit: now - asked,
         };
         self.queue.note_batch(method, why_not, reasons);
-        self.merging.leaves(sealed.entries.len());
+        self.methods[method].merging.leaves(sealed.entries.len());
 
         let backlog = if self.limit.has_classes() {
             let gone = waited.entries - if is_spread { 0 } else { window.count() };
@@ -412,7 +428,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         let known = window.map(|window| {
             let was_bounded = window.largest.is_bounded();
             // Under a fixed linger they always wait for a larger batch.
-            let calls_wait = self.due_since.is_some() || window.closes() == Close::Fixed;
+            let is_own = |due: &Candidate<K>| due.class == finished.class;
+            let calls_wait = self.candidates.iter().any(is_own) || window.closes() == Close::Fixed;
             window.largest.learn(now, finished.verdicts, calls_wait);
             if was_bounded || window.largest.is_bounded() {
                 self.queue.keep_largest(window.id, &window.largest);

@@ -254,7 +254,7 @@ impl<S: Submit> Dispatcher<S> {
     ) -> Step<S::Answer> {
         let (finding, inspected) = self.inspect(&call, read.as_ref().map(Result::as_ref));
         let (route, deadline, whole) = (&call.route, call.body.deadline, read.and_then(Result::ok));
-        let idle = route.admission.as_ref().filter(|it| it.are_windows_idle());
+        let idle = route.admission.as_ref().filter(|admission| matches!(route.spec.merge, Merge::Batch(method) if admission.is_futile(method)));
         let may_skip = || {
             let breaker = inspected.breaker.as_ref();
             !route.is_in_outage() && breaker.is_none_or(|it| !it.may_lack_own_method())

@@ -12,7 +12,7 @@ use crate::{
         schedule::turns::{Turn, Turns},
         settings::earlier,
         window::Due,
-        window::parked::{Contents, LaneId, Ticket},
+        window::parked::{LaneId, Ticket},
     },
     limit::Want,
 };
@@ -83,9 +83,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         };
         self.prune(now, rules, &mut next);
         let contests = self.look(now, rules, &mut next);
-        self.queue.set_unmerged(self.merging.is_futile());
-        next.timer = earlier(next.timer, self.merging.until());
-        next.priority = self.choose(contests);
+        self.judge_merging(now, &mut next);
+        next.priority = self.choose(rules, contests);
         if next.priority.is_some() {
             self.due_since.get_or_insert(now);
         } else {
@@ -104,14 +103,12 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         next: &mut Next<K, T>,
     ) -> Vec<Contest<K>> {
         let mut contests: Vec<Contest<K>> = Vec::new();
-        let mut total = Contents::default();
         let (mut crowds, mut tickets) = ([0_u8; FLOWS], Vec::new());
         for (lane, contents) in self.windows.parked().lanes() {
-            total.add(contents);
+            self.methods[lane.kind].contents.add(contents);
             self.classes.entry(lane.class).or_default().waiting += contents.entries;
             crowds[usize::from(lane.flow)] = PARK_ABOVE;
         }
-        let is_futile = self.merging.is_futile();
         self.windows.visit(|place, partition, window| {
             let Some(oldest) = window.oldest() else {
                 return;
@@ -126,14 +123,18 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
             let mut upstream = class.upstream;
             upstream.draining = self.is_draining;
+            let method = &mut self.methods[rules.kind(partition)];
             let moment = Moment {
                 now,
                 upstream,
-                is_futile,
+                is_futile: method.merging.is_futile(),
                 batch_timeout: rules.timeout(partition),
             };
             let due = class.discipline.due(window, &moment, &mut next.timer);
-            total.add(window.contents());
+            method.contents.add(window.contents());
+            if window.has_hot_key() {
+                method.hot.push(window.id);
+            }
             let closed_by = match due {
                 Due::Now(closed_by) => closed_by,
                 Due::At(at) => {
@@ -197,13 +198,26 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             }
         });
         self.windows.park(&tickets);
-        next.open = total.windows;
-        self.merging.look(now, total.lone, total.mergeable);
         contests
     }
 
+    /// Decides for each method whether its calls may skip the windows.
+    fn judge_merging(&mut self, now: Instant, next: &mut Next<K, T>) {
+        for (method, bypass) in self.methods.iter_mut().zip(&self.queue.bypasses) {
+            let contents = std::mem::take(&mut method.contents);
+            let hot = std::mem::take(&mut method.hot);
+            if method.merging.look(now, contents.lone, contents.mergeable) {
+                bypass.open(hot);
+            } else if !method.merging.is_futile() {
+                bypass.close();
+            }
+            next.open += contents.windows;
+            next.timer = earlier(next.timer, method.merging.until());
+        }
+    }
+
     /// Makes candidates of the winners that have the highest priority, and returns that priority.
-    fn choose(&mut self, contests: Vec<Contest<K>>) -> Option<u8> {
+    fn choose(&mut self, rules: &impl Windowing<K, T>, contests: Vec<Contest<K>>) -> Option<u8> {
         for (number, class) in &mut self.classes {
             class.is_held &= contests
                 .iter()
@@ -217,7 +231,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 && let Some((turn, mut candidate)) = contest.turns.next(self.after_busy)
             {
                 candidate.want.is_full = contest.is_full;
-                candidate.want.is_unmerged |= self.merging.is_futile()
+                let method = &self.methods[rules.kind(&candidate.partition)];
+                candidate.want.is_unmerged |= method.merging.is_futile()
                     && !Discipline::of(self.limit.class(candidate.class)).is_paced();
                 winners.push((turn, candidate));
             }

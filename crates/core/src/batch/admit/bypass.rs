@@ -1,0 +1,88 @@
+//! Which calls of one method may skip the windows while its merging is futile.
+//!
+//! Only one call of a partition skips at a time. A second one could merge, so it goes to its window.
+//! The calls of other identities, and a herd among distinct reads, therefore keep their batches.
+
+use std::{
+    collections::HashSet,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use crate::{limit::PartitionId, lock::lock};
+
+#[derive(Debug, Default)]
+pub(crate) struct Bypass {
+    is_open: AtomicBool,
+    partitions: Mutex<Partitions>,
+}
+
+#[derive(Debug, Default)]
+struct Partitions {
+    /// Those with a call that has skipped, and has not ended.
+    skipping: HashSet<u64>,
+    /// Those whose calls all have one key, so that any number may skip.
+    hot: Vec<PartitionId>,
+}
+
+/// Lets one call skip its window. The call holds it until it ends.
+#[derive(Debug)]
+pub struct Skip {
+    bypass: Arc<Bypass>,
+    partition: u64,
+}
+
+impl Bypass {
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Relaxed)
+    }
+
+    /// `hot` are the partitions whose waiting calls all have one key.
+    pub(crate) fn open(&self, hot: Vec<PartitionId>) {
+        lock(&self.partitions).hot = hot;
+        self.is_open.store(true, Relaxed);
+    }
+
+    pub(crate) fn close(&self) {
+        self.is_open.store(false, Relaxed);
+    }
+
+    pub(crate) fn skip(self: &Arc<Self>, id: PartitionId) -> Option<Skip> {
+        let mut partitions = lock(&self.partitions);
+        let partition = id.partition();
+        let is_lone = partitions.hot.contains(&id) || partitions.skipping.insert(partition);
+        is_lone.then(|| Skip {
+            bypass: Arc::clone(self),
+            partition,
+        })
+    }
+}
+
+impl Drop for Skip {
+    fn drop(&mut self) {
+        lock(&self.bypass.partitions)
+            .skipping
+            .remove(&self.partition);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_calls_without_company_skip() {
+        let [hot, other] = [0, 1].map(|partition| PartitionId::new(0, partition));
+        let bypass = Arc::<Bypass>::default();
+        bypass.open(vec![hot]);
+        let skips = [hot, hot, other, other].map(|id| bypass.skip(id));
+        assert_eq!(
+            skips.each_ref().map(Option::is_some),
+            [true, true, true, false]
+        );
+        drop(skips);
+        assert!(bypass.skip(other).is_some());
+    }
+}
