@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -16,7 +17,8 @@ CALLS = harness.CALLERS
 HALVES = f"window: {{close: fixed, linger: 1s, max_entries: {CALLS // 2}}}"
 PROTO = """syntax = "proto3"; package t;
 service S { rpc Read(Asked) returns (Asked); }
-message Asked { string request_id = 1; string key = 2; bool fresh = 3; }"""
+message Asked { string request_id = 1; string key = 2; bool fresh = 3;
+  map<string, string> labels = 4; }"""
 
 
 @contextlib.contextmanager
@@ -146,3 +148,28 @@ def test_no_read_is_older_than_a_write_that_was_acknowledged_before_it(tmp_path)
 
         assert harness.together(is_fresh, [b"key"] * 1000) == [("OK", True)] * 1000
         assert 0 < ferry.metric("ferry_batches_total") < 1000
+
+
+def test_a_herd_becomes_a_few_queries(tmp_path):
+    seen = []
+
+    def read(request, _):
+        seen.append(request)
+        time.sleep(1.5)
+        return request
+
+    with served(tmp_path, grpc.unary_unary_rpc_method_handler(read), keys="") as channel:
+        method = channel.unary_unary("/t.S/Read")
+        calls = [method.future(b"x", timeout=SECONDS) for _ in range(200)]
+        assert {call.result() for call in calls} == {b"x"}
+    assert len(seen) <= 3
+
+
+def test_the_order_of_a_map_keeps_no_calls_apart(tmp_path):
+    (tmp_path / "t.proto").write_text(PROTO)
+    labels = [b"\x22\x06\x0a\x01%c\x12\x01v" % key for key in b"abcd"]
+    orders = itertools.cycle(itertools.permutations(labels))
+    calls = [(b"".join(next(orders)), "a") for _ in range(CALLS)]
+    outcomes, seen = ask(tmp_path, lambda *_: b"", calls, descriptors="descriptors: t.proto")
+    assert outcomes == [("OK", b"")] * CALLS
+    assert seen == [b"".join(labels)] * 2

@@ -88,7 +88,9 @@ pub(super) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
     let oddities = count + changes.max().unwrap_or(0) + selectors.max().unwrap_or(0);
     // A write may be made once more, to see whether it was applied.
     let small = 2 * (CALLS_A_SAMPLE * count + CALLS_AN_ODDITY * oddities + FURTHER_CALLS);
-    let windows = if rule.plan.rules().read {
+    let windows = if rule.plan.rules().merges_equal {
+        0
+    } else if rule.plan.rules().read {
         1
     } else {
         WINDOWS_SENT + REFUSED_WINDOWS + 1

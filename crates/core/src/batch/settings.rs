@@ -113,6 +113,9 @@ pub struct KindSettings {
     /// The estimates with which the default rule starts.
     #[doc(hidden)]
     pub profile: Option<Profile>,
+    /// Whether a batch is one request that all of its callers have made.
+    #[doc(hidden)]
+    pub merges_equal: bool,
 }
 
 impl KindSettings {
@@ -125,6 +128,7 @@ impl KindSettings {
             priority: 0,
             cheap_entries,
             profile: None,
+            merges_equal: false,
         }
     }
 }

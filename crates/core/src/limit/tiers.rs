@@ -37,6 +37,8 @@ pub struct PartitionId {
     partition: u64,
     has_cheap_entries: bool,
     pub(super) profile: Option<Profile>,
+    /// Its batches cost what one call does, so the limit neither counts nor bounds their entries.
+    pub(crate) merges_equal: bool,
 }
 
 impl PartitionId {
@@ -49,6 +51,7 @@ impl PartitionId {
             partition,
             has_cheap_entries: false,
             profile: None,
+            merges_equal: false,
         }
     }
 
@@ -61,6 +64,13 @@ impl PartitionId {
 
     pub(crate) const fn with_profile(self, profile: Option<Profile>) -> Self {
         Self { profile, ..self }
+    }
+
+    pub(crate) const fn with_merges_equal(self, merges_equal: bool) -> Self {
+        Self {
+            merges_equal,
+            ..self
+        }
     }
 
     pub(crate) const fn partition(self) -> u64 {

@@ -8,9 +8,12 @@ use crate::yaml::{Found, Key, Keys, Section, Takes::*, key, names, show_duration
 
 const CLOSES: [(&str, Close); 2] = [("adaptive", Close::Adaptive), ("fixed", Close::Fixed)];
 
+const MAX_ENTRIES: u32 = 100_000;
+
 pub(super) static WINDOW: Keys = Keys::new(&[
-    key("max_entries", Count(100_000))
+    key("max_entries", Count(MAX_ENTRIES as u64))
         .default("500")
+        .unset("{}; for equal reads, 100000")
         .example("128")
         .help("The most entries in a batch."),
     key("max_bytes", Size("1KiB", "256MiB"))
@@ -100,12 +103,16 @@ pub(crate) struct MethodBounds {
 /// the comparisons after it still make sense.
 pub(super) fn read(
     method: &Section<'_>,
+    merges_equal: bool,
     defaults: super::Defaults,
     found: &mut Found,
 ) -> MethodBounds {
     let window = method.part("window", found);
     let queue = method.part("queue", found);
-    let max_entries = window.count("max_entries", found);
+    let mut max_entries = window.count("max_entries", found);
+    if merges_equal && window.node("max_entries").is_none() {
+        max_entries = MAX_ENTRIES;
+    }
     let window_bytes = window.size("max_bytes", found);
     let mut bounds = self::queue(&queue, found);
     let remedy = "for no wait at all leave the key out: with close: adaptive, calls leave at once \

@@ -350,9 +350,10 @@ pub(super) fn read(
     }
     let mode = method.chosen("mode", &Mode::ALL, found);
     let (on_error, rejections) = on_error::read(method, batch_timeout, found);
-    let bounds = bounds::read(method, defaults, found);
+    let bounds = bounds::read(method, merges_equal, defaults, found);
     let mut kind = KindSettings::new(bounds.wait, method.flag("cheap_entries", found));
     kind.priority = bounds.priority;
+    kind.merges_equal = merges_equal;
     kind.profile = profile::read(method, found);
     Some(MethodFile {
         path: method.path.clone(),

@@ -189,6 +189,7 @@ impl Queue {
         limit::PartitionId::new(self.kinds[kind].number, partition)
             .with_cheap_entries(self.settings_of(kind).cheap_entries)
             .with_profile(self.settings_of(kind).profile)
+            .with_merges_equal(self.settings_of(kind).merges_equal)
     }
 
     pub(crate) fn largest(&self, id: limit::PartitionId) -> LargestBatch {

@@ -182,6 +182,7 @@ impl Plan {
         })?;
         // A partition with messages around the entries is no sequence of whole records.
         let maps = match takes {
+            Takes::Whole if rules.merges_equal => Maps::of(&messages, request, None),
             Takes::Whole | Takes::Nested => None,
             Takes::Entries => Maps::of(&messages, request, Some(shape.batched_field)),
             Takes::Fields | Takes::WholeAndShared => Maps::of(&messages, request, None),

@@ -20,7 +20,7 @@ impl Plan {
         }
         Ok(Scan::Merge(Piece {
             message: message.clone(),
-            partition: message.clone(),
+            partition: self.with_sorted_maps(message),
             shared_at: 0,
             merged_len: 0,
             lifted_len: 0,
@@ -30,5 +30,16 @@ impl Plan {
             apart: None,
             learned: None,
         }))
+    }
+
+    /// A message that does not fit its descriptor stays as it is.
+    fn with_sorted_maps(&self, message: &Bytes) -> Bytes {
+        let mut tally = Tally::default();
+        match &self.maps {
+            Some(maps) if self.whole(message, &mut tally).is_ok() && tally.alone.is_none() => {
+                maps.sorted(message.clone())
+            }
+            _ => message.clone(),
+        }
     }
 }
