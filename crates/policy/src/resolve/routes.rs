@@ -38,6 +38,8 @@ pub struct RouteSpec {
     pub oversized: Fallback,
     /// Sending a call singly does all that a batch of one would.
     pub may_skip_window: bool,
+    /// The queue of the calls of an equal read that skip their window.
+    pub distinct: Option<Limited>,
     /// Its calls merge although no descriptor says that they are unary.
     pub may_stream: bool,
     /// Its batches are compressed as their calls were.
@@ -176,6 +178,12 @@ impl Routes {
                 spec.may_skip_window = !spec.is_ordered
                     && compression != Compression::Gzip
                     && may_skip_window(policy, method);
+                spec.distinct =
+                    (spec.may_skip_window && method.plan.rules().merges_equal).then(|| Limited {
+                        path: method.path.clone(),
+                        queue: method.queue,
+                        kind: resolved.state_of(method).kind,
+                    });
                 let is_bound =
                     spec.may_skip_window && matches!(resolved.timeout, Timeout::Always(_));
                 spec.timeout = is_bound.then_some(policy.batch_timeout);

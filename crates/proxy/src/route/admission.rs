@@ -3,6 +3,7 @@
 //! A call takes a free permit at once if nobody waits. Otherwise a call of a limited method queues
 //! a ticket, which waits in its place as a batch of one, and a call of a batched method goes to its
 //! window. That keeps the fair shares, and lets the worker notice when calls merge again.
+//! Distinct calls of an equal read queue tickets too, since each would need a window of its own.
 
 use std::{
     future::poll_fn,
@@ -14,8 +15,8 @@ use std::{
 
 use ferry_layers::{
     batch::{
-        Batch, BatchError, BatchLayer, Batcher, Coalesce, Queue, QueueSettings, Waiter, Weight,
-        WindowSettings,
+        Batch, BatchError, BatchLayer, Batcher, Coalesce, Queue, QueueSettings, Skip, Waiter,
+        Weight, WindowSettings,
     },
     clock::now,
     limit::{LimitLayer, Load, PartitionId, Patience},
@@ -89,6 +90,13 @@ impl Ticket {
     }
 }
 
+/// A call that may skip its window.
+#[allow(clippy::large_enum_variant)] // It is matched at once, and never stored.
+pub(crate) enum Skipping {
+    Now(Turn),
+    WithoutPermit(Skip),
+}
+
 /// A call as the limit sees it: its entries, its deadline and its partition.
 struct Lone(u32, Option<Instant>, PartitionId);
 
@@ -101,7 +109,9 @@ impl Admission {
         timeout: Duration,
         counter: &IntCounterVec,
     ) -> Self {
-        let limited = routes.iter().filter_map(|(_, spec)| spec.admit.clone());
+        let limited = routes
+            .iter()
+            .flat_map(|(_, spec)| spec.admit.iter().chain(&spec.distinct).cloned());
         let counted = limited.map(|method| {
             let of = |outcome| counter.with_label_values(&[&method.path[1..], outcome]);
             let counts = Counts {
@@ -142,12 +152,12 @@ impl Admission {
         }
     }
 
-    /// The place of the method with this path among the limited ones.
-    pub(super) fn place_of(&self, path: &str) -> Option<usize> {
+    /// The place of the method with this path among the limited ones, or among the equal reads.
+    pub(super) fn place_of(&self, path: &str, merges_equal: bool) -> Option<usize> {
         self.methods
             .0
             .iter()
-            .position(|(method, _)| method.path == path)
+            .position(|(method, _)| method.path == path && method.kind.merges_equal == merges_equal)
     }
 
     /// Whether the calls of this batched `method` find no company in the windows.
@@ -160,22 +170,25 @@ impl Admission {
         self.methods.0[method].1.passed.inc();
     }
 
-    /// A permit for a call of a batched `method`, if one is free and the call has no company.
-    pub(crate) fn take(
+    /// Lets a call of a batched `method` skip its window, unless it has company.
+    pub(super) fn skip(
         &self,
         method: usize,
         (piece, caller): &(Piece, Caller),
         deadline: Option<Instant>,
-    ) -> Option<Turn> {
+    ) -> Option<Skipping> {
         let (identity, host) = (caller.identity.as_deref(), caller.authority.clone());
         let partition = Partition::of(method, 0, identity, host, piece.partition().clone());
         let id = self.queue.partition_id(method, &partition);
         let skip = self.queue.skip(method, id)?;
-        let turn = self.take_free(&Lone(piece.entries(), deadline, id), &self.queue, method)?;
-        Some(turn.holding(skip))
+        let turn = self.take_free(&Lone(piece.entries(), deadline, id), &self.queue, method);
+        Some(match turn {
+            Some(turn) => Skipping::Now(turn.holding(skip)),
+            None => Skipping::WithoutPermit(skip),
+        })
     }
 
-    /// The same for a call of a limited method.
+    /// A permit for a call of a limited method, if one is free and nobody waits.
     pub(super) fn take_for(&self, ticket: &Ticket) -> Option<Turn> {
         let partition = self.methods.partition(ticket);
         let id = self.tickets.queue().partition_id(ticket.method, &partition);
@@ -330,7 +343,15 @@ impl Coalesce<Ticket> for Methods {
     }
 
     fn kinds(&self) -> Vec<String> {
-        let name = |(method, _): &(Limited, _)| format!("{} unbatched", method.path);
+        let name = |(method, _): &(Limited, _)| {
+            // Under one name, tickets and batches share their limit and their queue's bound.
+            let suffix = if method.kind.merges_equal {
+                ""
+            } else {
+                " unbatched"
+            };
+            [&method.path, suffix].concat()
+        };
         self.0.iter().map(name).collect()
     }
 

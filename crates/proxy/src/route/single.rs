@@ -4,13 +4,18 @@
 use std::{error::Error, sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, clock::now};
+use ferry_layers::{
+    batch::{BatchError, Skip},
+    clock::now,
+    wire::Piece,
+};
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body::Body;
 use tonic::Status;
 
-use super::{admission::Ticket, table::MethodRoute, turn::Turn};
+pub(crate) use super::admission::Skipping;
+use super::{admission::Ticket, caller::Caller, table::MethodRoute, turn::Turn};
 use crate::{
     clients::ClientConnection,
     forward::{ForwardedBody, OnLost, Sending},
@@ -40,7 +45,18 @@ impl MethodRoute {
         self.spec.waits_for_ready.then(|| self.to.remote())?
     }
 
-    /// How a call of this method is admitted, unless it skips its window. `size` gives the flow and
+    /// Lets a `call` of this batched `method` skip its window, if it gets a permit or can queue for one.
+    pub(crate) fn skip(
+        &self,
+        method: usize,
+        call: &(Piece, Caller),
+        deadline: Option<Instant>,
+    ) -> Option<Skipping> {
+        let skipping = self.admission.as_ref()?.skip(method, call, deadline)?;
+        (self.distinct.is_some() || matches!(skipping, Skipping::Now(_))).then_some(skipping)
+    }
+
+    /// How a call of this method is admitted. It `is_distinct` if it skips its window. `size` gives the flow and
     /// the bytes of a whole unary call; any other call takes no permit.
     ///
     /// # Errors
@@ -48,29 +64,37 @@ impl MethodRoute {
     pub(crate) fn admit(
         &self,
         deadline: Option<Instant>,
+        is_distinct: bool,
         size: Option<impl FnOnce() -> (u8, usize)>,
     ) -> Result<Admit, Ticket> {
-        let Some((admission, method)) = self.admission.as_ref().zip(self.limited) else {
+        let place = if is_distinct {
+            self.distinct
+        } else {
+            self.limited
+        };
+        let Some((admission, method)) = self.admission.as_ref().zip(place) else {
             return Ok(Admit::Free);
         };
         let Some(size) = size else {
             admission.on_passed(method);
             return Ok(Admit::Free);
         };
-        let is_due = deadline.is_none_or(|at| now() < at) && !self.is_in_outage();
+        // A distinct call has just been denied a permit.
+        let is_due = !is_distinct && deadline.is_none_or(|at| now() < at) && !self.is_in_outage();
         let ticket = Ticket::new(method, size(), deadline);
         let turn = is_due.then(|| admission.take_for(&ticket)).flatten();
         turn.map(Admit::Limited).ok_or(ticket)
     }
 
     /// Waits for a permit. No call holds one through an outage, and none is shed for an outage.
-    pub(crate) fn queue(self: Arc<Self>, ticket: Ticket) -> Queued {
+    pub(crate) fn queue(self: Arc<Self>, ticket: Ticket, skip: Option<Skip>) -> Queued {
         Box::pin(async move {
             let admission = self.admission.as_ref().expect("it gave the ticket");
-            admission
-                .wait(&ticket, self.awaited())
-                .await
-                .map(Admit::Limited)
+            let turn = admission.wait(&ticket, self.awaited()).await?;
+            Ok(match skip {
+                Some(skip) => Admit::Unmerged(turn.holding(skip)),
+                None => Admit::Limited(turn),
+            })
         })
     }
 

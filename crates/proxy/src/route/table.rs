@@ -23,6 +23,8 @@ pub(crate) struct MethodRoute {
     /// Where they take permits, and its place among the limited methods.
     pub(crate) admission: Option<Admission>,
     pub(super) limited: Option<usize>,
+    /// The same for the distinct calls of an equal read.
+    pub(super) distinct: Option<usize>,
     /// That of the single calls which take a permit.
     pub(super) usual_time: Arc<UsualTime>,
     /// Whether its calls may merge now, and what audits them if they are observed.
@@ -90,7 +92,14 @@ impl Table {
                 spec: spec.clone(),
                 to: Arc::new(to),
                 admission: router.admission.clone(),
-                limited: router.admission.as_ref().and_then(|it| it.place_of(key)),
+                limited: router
+                    .admission
+                    .as_ref()
+                    .and_then(|it| it.place_of(key, false)),
+                distinct: router
+                    .admission
+                    .as_ref()
+                    .and_then(|it| it.place_of(key, true)),
                 missed: MissedBatches::default(),
                 streaming: Streaming::default(),
                 usual_time: Arc::default(),

@@ -362,7 +362,9 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         let why_not = match sealed.entries.len() {
             2.. => None,
             _ if class.discipline.sends_at_once() => Some(NotMerging::NoQueue),
-            _ if window.full_entries() <= sealed.count => Some(NotMerging::Bounded),
+            _ if window.full_entries() <= sealed.count && !id.merges_equal => {
+                Some(NotMerging::Bounded)
+            }
             _ => Some(NotMerging::NoCompany),
         };
         let oldest = sealed.entries.first().map_or(now, |held| held.arrived);

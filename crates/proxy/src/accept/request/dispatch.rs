@@ -44,7 +44,7 @@ use crate::{
         inspect::{self, Inspected},
         missed::Missed,
         router::Router,
-        single::Admit,
+        single::{Admit, Skipping},
         table::{self, MethodRoute, Table},
     },
     telemetry::{
@@ -265,10 +265,11 @@ impl<S: Submit> Dispatcher<S> {
             Merge::Batch(method) => Some((method, &self.methods[method])),
             Merge::No | Merge::Observe(_) => None,
         };
-        let (mut decision, mut turn) = (decide(&route.spec, finding, windows), None);
+        let (mut decision, mut skipping) = (decide(&route.spec, finding, windows), None);
         if decision == Decision::Single(Some(Reason::Unmerged)) {
-            turn = idle.and_then(|it| it.take(method?.0, inspected.call.as_ref()?, deadline));
-            if turn.is_none() {
+            skipping = method
+                .and_then(|(method, _)| route.skip(method, inspected.call.as_ref()?, deadline));
+            if skipping.is_none() {
                 decision = decide(&route.spec, finding, Windows::InUse);
             }
         }
@@ -306,7 +307,7 @@ impl<S: Submit> Dispatcher<S> {
                 {
                     route.missed.count(call.head.uri.path(), Missed::WriteId);
                 }
-                self.single(*call, lifted().or(whole), reason, turn.map(Admit::Unmerged))
+                self.single(*call, lifted().or(whole), reason, skipping)
             }
             _ => Step::refused(match inspected.refusal {
                 None => response::not_grpc(&call.head),
@@ -385,22 +386,31 @@ impl<S: Submit> Dispatcher<S> {
         call: Arrived,
         whole: Option<Bytes>,
         reason: Option<Reason>,
-        admit: Option<Admit>,
+        skipping: Option<Skipping>,
     ) -> Step<S::Answer> {
+        let skip = match skipping {
+            Some(Skipping::Now(turn)) => {
+                return self.send(call, whole, reason, Admit::Unmerged(turn), true);
+            }
+            Some(Skipping::WithoutPermit(skip)) => Some(skip),
+            None => None,
+        };
         let (route, head) = (&call.route, &call.head);
         let identity = || caller::identity(&self.metadata, head);
-        let admit = admit.map(Ok).unwrap_or_else(|| {
-            let unary = whole
-                .as_ref()
-                .filter(|it| route.spec.admit.is_some() && frame::unary(it).is_ok());
-            let size = |it: &Bytes| {
-                (
-                    identity().map_or(0, |it| it.flow()),
-                    it.len() + header_bytes(&head.headers),
-                )
-            };
-            route.admit(call.body.deadline, unary.map(|it| move || size(it)))
-        });
+        let unary = whole
+            .as_ref()
+            .filter(|it| skip.is_some() || route.spec.admit.is_some() && frame::unary(it).is_ok());
+        let size = |it: &Bytes| {
+            (
+                identity().map_or(0, |it| it.flow()),
+                it.len() + header_bytes(&head.headers),
+            )
+        };
+        let admit = route.admit(
+            call.body.deadline,
+            skip.is_some(),
+            unary.map(|it| move || size(it)),
+        );
         let ticket = match admit {
             Ok(admit) => return self.send(call, whole, reason, admit, true),
             Err(ticket) => ticket,
@@ -416,7 +426,7 @@ impl<S: Submit> Dispatcher<S> {
         }
         let identity = identity().map(Identity::shared);
         Step::Queued {
-            admit: Arc::clone(route).queue(ticket),
+            admit: Arc::clone(route).queue(ticket, skip),
             reason: reason.map(Box::new),
             charge: call.body.from().charge_message(whole.len()),
             kept: Some(Box::new(Kept::of(call, whole, identity))),
