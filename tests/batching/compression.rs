@@ -25,7 +25,7 @@ use crate::support::{
     client::{CREATE, Line, batch_form, is_cut_short, with},
     policies,
     process::Sidecar,
-    upstream::reply,
+    upstream::{Upstream, reply},
 };
 
 const PLAIN: &str = "identity";
@@ -82,6 +82,7 @@ async fn answer(server: Server, request: Request<Incoming>, handled: &Mutex<Hand
 }
 
 /// Makes one call in each of these `encodings` at once, and expects `code` for all. Returns what was handled.
+/// Calls after "then" wait for the answers to those before it.
 async fn run(server: Server, version: u8, setting: &str, encodings: &[&str], code: Code) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, handled) = (
@@ -121,21 +122,23 @@ async fn run(server: Server, version: u8, setting: &str, encodings: &[&str], cod
         Line::open(ferry.address).await,
         batch_form(&[("a", &SESSION)]),
     );
-    join_all(encodings.iter().map(async |&name| {
-        let (mut from, mut message) = (&plain[HEADER..], Vec::new());
-        match name {
-            PLAIN => from.read_to_end(&mut message),
-            "gzip" => GzEncoder::new(from, Compression::fast()).read_to_end(&mut message),
-            _ => ZlibEncoder::new(from, Compression::fast()).read_to_end(&mut message),
-        }
-        .unwrap();
-        let body = [&[u8::from(name != PLAIN)], &framed(&message)[1..]].concat();
-        let answer = line
-            .ask(with(CREATE, &[("grpc-encoding", name)]), body.into())
-            .await;
-        assert_eq!(answer.status().code(), code);
-    }))
-    .await;
+    for round in encodings.split(|name| *name == "then") {
+        join_all(round.iter().map(async |&name| {
+            let (mut from, mut message) = (&plain[HEADER..], Vec::new());
+            match name {
+                PLAIN => from.read_to_end(&mut message),
+                "gzip" => GzEncoder::new(from, Compression::fast()).read_to_end(&mut message),
+                _ => ZlibEncoder::new(from, Compression::fast()).read_to_end(&mut message),
+            }
+            .unwrap();
+            let body = [&[u8::from(name != PLAIN)], &framed(&message)[1..]].concat();
+            let answer = line
+                .ask(with(CREATE, &[("grpc-encoding", name)]), body.into())
+                .await;
+            assert_eq!(answer.status().code(), code);
+        }))
+        .await;
+    }
     let mut all: Vec<_> = handled
         .lock()
         .unwrap()
@@ -187,5 +190,35 @@ async fn a_handler_that_speaks_of_an_encoding_is_not_called_twice() {
             run(server, 2, "", &["gzip"; 3], Code::Unimplemented).await,
             "3 gzip"
         );
+    }
+}
+
+#[tokio::test]
+async fn plain_calls_join_gzip_once_that_has_succeeded() {
+    let calls = [
+        "gzip", "then", PLAIN, "gzip", PLAIN, "deflate", "then", PLAIN,
+    ];
+    assert_eq!(
+        run(Server::Decodes, 2, "", &calls, Code::Ok).await,
+        "1 deflate, 1 gzip, 1 identity, 3 gzip"
+    );
+}
+
+#[tokio::test]
+async fn a_reply_may_be_compressed_as_its_callers_accept() {
+    let upstream = Upstream::answering().await;
+    let policy = format!(
+        "upstream: {}\nmethods: [{{selector: {}, batched_field: sessions}}]",
+        upstream.address,
+        &CREATE[1..]
+    );
+    let ferry = Sidecar::with_policy(&policies::newest(&policy)).await;
+    let line = Line::open(ferry.address).await;
+    for (accepted, told) in [("identity, deflate, gzip", Some("gzip")), ("zstd", None)] {
+        let head = with(CREATE, &[("grpc-accept-encoding", accepted)]);
+        line.ask(head, batch_form(&[("a", b"s")])).await;
+        let batch = upstream.batches().pop().unwrap();
+        let header = batch.headers.get("grpc-accept-encoding");
+        assert_eq!(header.map(|value| value.to_str().unwrap()), told);
     }
 }

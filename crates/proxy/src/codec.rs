@@ -9,6 +9,7 @@ use flate2::{
     bufread::{GzEncoder, ZlibEncoder},
 };
 
+pub(crate) const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
 /// A frame of up to this size is within any server's bound.
 const ALWAYS_BYTES: usize = 1 << 10;
 
@@ -25,6 +26,13 @@ impl Codec {
             Self::Gzip => "gzip",
             Self::Deflate => "deflate",
         }
+    }
+
+    /// The one to use for a peer whose `grpc-accept-encoding` is this `list`.
+    pub(crate) fn accepted_in(list: &[u8]) -> Option<Self> {
+        let names = list.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
+        let is_listed = |codec: &Self| names.clone().any(|name| name == codec.name().as_bytes());
+        [Self::Gzip, Self::Deflate].into_iter().find(is_listed)
     }
 
     /// The compressed frame for a `plain` one. A large one stays plain if it would grow, perhaps past the upstream's bound.

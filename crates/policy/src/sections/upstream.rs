@@ -80,8 +80,8 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
         .unset("callers; in version 1, none")
         .example("gzip")
         .help(
-            "How batches are compressed. callers: as their calls were, with gzip or deflate; calls of \
-             different encodings then share no batch. A server that lacks the encoding gets plain batches.",
+            "How batches are compressed. callers: with gzip or deflate, if any of their calls was. \
+             A server that lacks the encoding gets plain batches.",
         ),
     key("http1", Flag)
         .default("false")

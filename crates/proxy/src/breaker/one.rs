@@ -138,6 +138,8 @@ pub(crate) struct Breaker {
     has_conflicts: AtomicBool,
     /// The batch method has succeeded, so the failure of a batch of one is its caller's own.
     has_worked: AtomicBool,
+    /// A request with gzip has succeeded, and none has been refused since.
+    takes_gzip: AtomicBool,
     permitted: Permitted,
     lacks_own_method: AtomicBool,
     own_method_has_worked: AtomicBool,
@@ -168,6 +170,7 @@ impl Breaker {
             is_clear: false.into(),
             has_conflicts: false.into(),
             has_worked: false.into(),
+            takes_gzip: false.into(),
             permitted: Permitted::default(),
             lacks_own_method: false.into(),
             own_method_has_worked: false.into(),
@@ -320,6 +323,14 @@ impl Breaker {
 
     pub(crate) fn has_worked(&self) -> bool {
         self.has_worked.load(Relaxed)
+    }
+
+    pub(crate) fn takes_gzip(&self) -> bool {
+        self.takes_gzip.load(Relaxed)
+    }
+
+    pub(crate) fn set_takes_gzip(&self, takes: bool) {
+        self.takes_gzip.store(takes, Relaxed);
     }
 
     pub(crate) fn on_batch_success(&self, is_trial: bool) {

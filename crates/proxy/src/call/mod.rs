@@ -86,6 +86,14 @@ impl Call {
         self.record.as_ref()?.codec
     }
 
+    /// The encoding that keeps it apart from plain calls. They must not fail for an encoding that they did not choose.
+    pub(crate) fn separating_codec(&self) -> Option<Codec> {
+        match self.codec()? {
+            Codec::Gzip if self.breaker().is_some_and(|breaker| breaker.takes_gzip()) => None,
+            codec => Some(codec),
+        }
+    }
+
     /// Whether it was in a conflict before, and so shares no batch.
     pub(crate) fn is_retry(&self) -> bool {
         self.record.as_ref().is_some_and(|it| it.common.is_retry)

@@ -13,11 +13,10 @@ use tonic::{Code, Status};
 use super::received::Received;
 use crate::{
     call::{Call, DECODERS, inflate::GRPC_ENCODING},
-    codec::Codec,
+    codec::{ACCEPT_ENCODING, Codec},
     memory::Charge,
 };
 
-const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
 /// The most bytes that are compressed while the thread's other tasks wait: about half a millisecond.
 const SHORT_BYTES: usize = 16 << 10;
 /// The longest that a batch waits for the compression of an earlier one.
@@ -42,14 +41,23 @@ impl Compressor {
         }
     }
 
-    /// The encoding of a batch that holds `call`.
-    pub(super) fn codec_for(&self, call: &Call) -> Option<Codec> {
+    /// The encoding of a batch that holds these `calls`.
+    pub(super) fn codec_for(&self, calls: &[Call]) -> Option<Codec> {
         let codec = match self.setting {
             Compression::Gzip => Codec::Gzip,
-            _ => call.codec()?,
+            _ => calls.iter().find_map(Call::codec)?,
         };
         let until = lock(&self.refused_until).get(&codec).copied();
         (until <= Some(Instant::now())).then_some(codec)
+    }
+
+    /// Allows the reply to a plain request to be compressed, if all its `calls` do.
+    pub(super) fn accept(&self, calls: &[Call], headers: &mut HeaderMap) {
+        if self.setting != Compression::None
+            && let Some(codec) = accepted_by(calls)
+        {
+            headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(codec.name()));
+        }
     }
 
     pub(super) async fn compress(&self, codec: Codec, plain: &[u8]) -> Bytes {
@@ -80,6 +88,23 @@ impl Compressor {
                 "the upstream seems to lack this encoding, so batches are sent uncompressed"
             );
         }
+    }
+}
+
+/// The encoding that all `calls` accept.
+pub(super) fn accepted_by(calls: &[Call]) -> Option<Codec> {
+    let mut accepted = calls.iter().map(|call| call.record.as_ref()?.accepts);
+    let first = accepted.next()??;
+    accepted.all(|codec| codec == Some(first)).then_some(first)
+}
+
+/// Notes what the `reply` to a request with gzip shows, whose first `call` this is.
+pub(super) fn learn_gzip(call: &Call, reply: &Received) {
+    let is_refused = refusal_in(reply, Codec::Gzip).is_some();
+    if let Some(breaker) = call.breaker()
+        && (is_refused || reply.failure.is_none())
+    {
+        breaker.set_takes_gzip(!is_refused);
     }
 }
 

@@ -291,7 +291,7 @@ async fn send(
     all: Delivery<'_>,
     deadline: Option<Instant>,
 ) -> Result<BatchReply, Status> {
-    let mut codec = all.compressor.codec_for(&all.batch.requests[0]);
+    let mut codec = all.compressor.codec_for(&all.batch.requests);
     loop {
         if let Some(reply) = send_once(client, all, codec.take(), deadline).await? {
             return Ok(reply);
@@ -334,6 +334,9 @@ async fn send_once(
         compress::add_headers(codec, request.headers_mut());
         // Boxed: every batch pays for the size of its future.
         body = Box::pin(all.compressor.compress(codec, &body)).await;
+    } else {
+        all.compressor
+            .accept(&batch.requests, request.headers_mut());
     }
     if deadline.is_some() {
         // A placeholder: the client writes the time that remains each time it sends the call.
@@ -371,6 +374,9 @@ async fn send_once(
             .filter(|_| all.sending.unchanged.is_none()),
     );
     let reply = received::read(&mut response, bound, stream, method.plan.rules().may_stream).await;
+    if let (Some(Codec::Gzip), Ok(reply)) = (codec, &reply) {
+        compress::learn_gzip(&batch.requests[0], reply);
+    }
     if let (Some(codec), Ok(reply)) = (codec, &reply)
         && let Some(status) = compress::refusal_in(reply, codec)
     {

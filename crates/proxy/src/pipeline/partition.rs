@@ -127,7 +127,7 @@ impl Coalesce<Call> for CallRules {
         let (identity, host) = (call.identity.as_deref(), call.authority.clone());
         Partition {
             overflow: call.is_retry(),
-            codec: call.codec(),
+            codec: call.separating_codec(),
             ..Partition::of(call.method, call.group, identity, host, other)
         }
     }

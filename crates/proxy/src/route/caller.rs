@@ -16,7 +16,7 @@ use tonic::Status;
 use super::decide::Reason;
 use crate::{
     call::{Identity, timeout},
-    codec::Codec,
+    codec::{ACCEPT_ENCODING, Codec},
     http2::escaped_authority,
     telemetry::{self, EXPLAIN, OwnMetadata, TRACEPARENT},
 };
@@ -98,6 +98,8 @@ pub(crate) struct Caller {
     pub(crate) own: OwnMetadata,
     /// How its message was compressed, if its batch is to keep that.
     pub(crate) codec: Option<Codec>,
+    /// How its reply may be compressed.
+    pub(crate) accepts: Option<Codec>,
 }
 
 /// Reads the metadata in one pass.
@@ -105,6 +107,7 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
     let authority = head.uri.authority().filter(|_| rules.by_authority());
     let (mut identity, mut own) = (None::<HeaderMap>, OwnMetadata::new());
     let (mut wants_explain, mut trace, mut is_unrecorded) = (false, None, false);
+    let mut accepts = None;
     for (name, value) in &head.headers {
         let role = rules.role(name.as_str());
         match role {
@@ -122,6 +125,7 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
             }
         }
         match name.as_str() {
+            ACCEPT_ENCODING => accepts = accepts.or(Codec::accepted_in(value.as_bytes())),
             EXPLAIN => wants_explain = true,
             TRACEPARENT => {
                 trace = TraceContext::sampled(value.as_bytes());
@@ -153,6 +157,7 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
         is_unrecorded,
         own,
         codec: None,
+        accepts,
     })
 }
 

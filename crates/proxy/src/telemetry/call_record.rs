@@ -159,6 +159,8 @@ pub struct CallRecord {
     pub(crate) client: Option<Arc<Connected>>,
     /// How its message was compressed, if its batch is to keep that.
     pub(crate) codec: Option<Codec>,
+    /// How its reply may be compressed.
+    pub(crate) accepts: Option<Codec>,
     unbatched: OnceLock<Unbatched>,
     metadata: OnceLock<Arc<ReplyMetadata>>,
 }
@@ -206,6 +208,7 @@ impl CallRecord {
             common,
             client: None,
             codec: None,
+            accepts: None,
             unbatched: OnceLock::new(),
             metadata: OnceLock::new(),
         }
@@ -216,6 +219,7 @@ impl CallRecord {
         Self {
             client: self.client.clone(),
             codec: self.codec,
+            accepts: self.accepts,
             ..Self::of(Arc::clone(&self.common))
         }
     }
@@ -227,6 +231,11 @@ impl CallRecord {
 
     pub(crate) const fn with_codec(mut self, codec: Option<Codec>) -> Self {
         self.codec = codec;
+        self
+    }
+
+    pub(crate) const fn accepting(mut self, accepts: Option<Codec>) -> Self {
+        self.accepts = accepts;
         self
     }
 

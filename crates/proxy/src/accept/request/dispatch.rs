@@ -351,6 +351,7 @@ impl<S: Submit> Dispatcher<S> {
             caller.trace,
             CallRecord::unasked(caller.own, inspected.breaker, is_retry)
                 .with_codec(caller.codec)
+                .accepting(caller.accepts)
                 .with_client(&call.body.from().connected),
             access.as_deref(),
         );

@@ -209,7 +209,11 @@ impl Observer {
             caller.authority,
             other,
         )
-        .with_codec(caller.codec);
+        .with_codec(
+            caller
+                .codec
+                .filter(|codec| *codec != crate::codec::Codec::Gzip),
+        );
         let call = ShadowCall {
             weight,
             deadline,
