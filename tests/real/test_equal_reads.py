@@ -173,3 +173,35 @@ def test_the_order_of_a_map_keeps_no_calls_apart(tmp_path):
     outcomes, seen = ask(tmp_path, lambda *_: b"", calls, descriptors="descriptors: t.proto")
     assert outcomes == [("OK", b"")] * CALLS
     assert seen == [b"".join(labels)] * 2
+
+
+def test_a_reply_long_after_its_headers_is_asked_for_once(tmp_path):
+    def answer(request, context):
+        context.send_initial_metadata([("x-query", "q")])
+        time.sleep(1.5)
+        return request
+
+    outcomes, seen = ask(tmp_path, answer, [(b"x", "a")] * CALLS)
+    assert outcomes == [("OK", b"x")] * CALLS
+    assert len(seen) == 2
+
+
+def test_a_slow_reader_of_a_late_stream_holds_up_no_other(tmp_path):
+    messages = [bytes([n]) * (1 << 20) for n in range(20)]
+
+    def stream(_, context):
+        context.send_initial_metadata([])
+        time.sleep(1.5)
+        yield from messages
+
+    with served(tmp_path, grpc.unary_stream_rpc_method_handler(stream)) as channel:
+        calls = [channel.unary_stream("/t.S/Read")(b"x", timeout=SECONDS) for _ in range(3)]
+        assert all(list(call) == messages for call in calls)
+
+
+def test_a_reply_beyond_the_memory_budget_is_streamed(tmp_path, monkeypatch):
+    monkeypatch.setenv("FERRY_MEMORY_LIMIT", "128MiB")
+    reply = bytes(range(256)) * (200 << 10)
+    outcomes, seen = ask(tmp_path, lambda *_: reply, [(b"x", "a")] * 2)
+    assert outcomes.count(("OK", reply)) == 2
+    assert len(seen) == 2

@@ -8,7 +8,10 @@ use std::{error::Error as _, sync::Arc};
 use ferry_layers::batch::BatchError;
 use tonic::{Code, Status, metadata::MetadataValue};
 
-use super::codes::{Topic, is_too_large};
+use super::{
+    codes::{Topic, is_too_large},
+    tee::Tee,
+};
 use crate::telemetry::ReplyMetadata;
 
 /// What is behind a status. One without a cause describes what ferry saw of the upstream, and
@@ -40,6 +43,9 @@ pub(crate) enum Cause {
     /// The method, of which no descriptor is known, answers with a stream.
     #[error("the reply is a stream")]
     Streams,
+    /// The reply of an equal read is slow or large. Callers take it from here, or else are forwarded.
+    #[error("the reply is passed on as it comes")]
+    PassedOn(Tee),
     /// The reply exceeds ferry's bound.
     #[error("the reply is too large")]
     ReplyTooLarge,

@@ -12,6 +12,7 @@ mod reply;
 pub(crate) mod rpc_status;
 pub mod status;
 mod submit;
+pub(crate) mod tee;
 pub(crate) mod usual_time;
 
 use std::{

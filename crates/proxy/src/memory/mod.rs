@@ -26,7 +26,7 @@ use self::rule::{Shortage, allowance, floor, is_near, reserve};
 pub use self::system::cgroup_limit;
 pub(crate) use self::{
     account::{Account, Charge, SMALL_MESSAGE},
-    replies::{Reading, room_for_replies},
+    replies::{Reading, room_for_replies, room_to_hold},
     rule::{HOLD, Intake},
 };
 

@@ -18,19 +18,34 @@ const LARGE: usize = 64 << 10;
 /// then stall the one whose turn it is.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// Replies that could be streamed are held only while all charges are within this part of the budget.
+const HELD_IN_BUDGET: usize = 3;
+
 static TURN: Semaphore = Semaphore::const_new(1);
 
 /// One reply that is being read.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
     _charge: Charge,
+    /// The charge for all of it, if it is held by choice.
+    reserved: Charge,
     turn: Option<SemaphorePermit<'static>>,
 }
 
 impl Reading {
+    /// Returns whether a reply of this number of `bytes`, which could also be streamed, may be held.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> bool {
+        let more = bytes.saturating_sub(self.reserved.bytes());
+        let fits = more <= room_to_hold();
+        if fits {
+            self.reserved.grow(more);
+        }
+        fits
+    }
+
     /// Waits until more may be read of a reply of at least so many `bytes`, of which some are `here`.
     pub(crate) async fn proceed(&mut self, here: usize, bytes: usize) {
-        if bytes < LARGE {
+        if bytes < LARGE || bytes <= self.reserved.bytes() {
             return;
         }
         self._charge = Charge::of(2 * here);
@@ -47,6 +62,14 @@ impl Reading {
             }
         }
     }
+}
+
+/// The largest reply to hold now, if it could also be streamed.
+pub(crate) fn room_to_hold() -> usize {
+    BUDGET.get().map_or(usize::MAX, |budget| {
+        let room = (budget.limit / HELD_IN_BUDGET).saturating_sub(budget.held.load(Relaxed));
+        room.max(LARGE)
+    })
 }
 
 /// Waits until a batch of so many `calls` may be sent. Returns whether it has waited.

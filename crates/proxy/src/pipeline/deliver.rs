@@ -23,7 +23,7 @@ use crate::{
     breaker::{Breaker, Company, Passage},
     call::{
         self, Asked, BatchMethod, BatchReply, Call, Cause, codes::is_too_large, of_entry, of_split,
-        own_metadata::is_echo, status::PUSHBACK,
+        own_metadata::is_echo, status::PUSHBACK, tee::Tee,
     },
     telemetry::{ReplyMetadata, Unbatched},
     upstream::pool::status_in,
@@ -127,7 +127,7 @@ impl Delivery<'_> {
                 };
                 return Err(cause.of(status));
             }
-            Err(Unread::Streams) => {
+            Err(Unread::Streams | Unread::Unfinished(_)) => {
                 return Err(
                     Cause::Streams.of(Status::internal("the upstream answers with a stream"))
                 );
@@ -315,7 +315,12 @@ impl Delivery<'_> {
     fn too_large(&self, bytes: usize) -> Status {
         self.learn(bytes);
         let bound = reply_bound(self.method, &self.batch.requests);
-        Cause::ReplyTooLarge.of(Status::unknown(format!(
+        let cause = if self.method.plan.rules().merges_equal {
+            Cause::PassedOn(Tee::default())
+        } else {
+            Cause::ReplyTooLarge
+        };
+        cause.of(Status::unknown(format!(
             "the upstream's reply is larger than {bound} bytes, the policy's reply.max_bytes; the \
              batch may have taken effect"
         )))

@@ -24,9 +24,10 @@ use super::{
     compress::{self, Compressor},
     deliver::{Delivery, Sending, reply_bound},
     model_config,
+    pass_on::pass_on,
     probe::{self, Probe, Suspect},
     prune::Pruned,
-    received,
+    received::{self, Unread},
     record_calls::traceparent,
     relay::DroppedKeys,
     retry::RetryLayer,
@@ -373,7 +374,15 @@ async fn send_once(
             .stream
             .filter(|_| all.sending.unchanged.is_none()),
     );
-    let reply = received::read(&mut response, bound, stream, method.plan.rules().may_stream).await;
+    let reply = received::read(&mut response, bound, stream, method.plan.rules()).await;
+    if let Err(Unread::Unfinished(unfinished)) = reply {
+        return Err(pass_on(
+            Delivery { batch: sent, ..all },
+            response,
+            unfinished,
+            deadline,
+        ));
+    }
     if let (Some(Codec::Gzip), Ok(reply)) = (codec, &reply) {
         compress::learn_gzip(&batch.requests[0], reply);
     }

@@ -9,6 +9,7 @@ mod direct;
 mod grpc;
 mod model_config;
 mod partition;
+mod pass_on;
 mod probe;
 mod prune;
 mod received;

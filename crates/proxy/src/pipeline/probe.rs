@@ -6,7 +6,7 @@
 use std::{sync::Mutex, time::Duration};
 
 use bytes::Bytes;
-use ferry_layers::lock::lock;
+use ferry_layers::{lock::lock, wire::rules::Rules};
 use http::Request;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -48,11 +48,15 @@ impl Probe<'_> {
                 .clone()
                 .send(head.map(|()| Bytes::from_static(&NO_MESSAGE)))
                 .await?;
-            match received::read(&mut response, 0, None, false).await {
+            match received::read(&mut response, 0, None, &Rules::default()).await {
                 Ok(received) => received.failure,
                 Err(Unread::Refused(status)) => Some(status),
                 Err(
-                    Unread::Broken(_) | Unread::Cut(..) | Unread::TooLarge(_) | Unread::Streams,
+                    Unread::Broken(_)
+                    | Unread::Cut(..)
+                    | Unread::TooLarge(_)
+                    | Unread::Streams
+                    | Unread::Unfinished(_),
                 ) => None,
             }
         };

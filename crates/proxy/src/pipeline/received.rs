@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use ferry_layers::wire::{
     frame::{self, HEADER, Unary},
-    rules::Stream,
+    rules::{Rules, Stream},
 };
 use http::{HeaderMap, Response};
 use http_body::Body;
@@ -20,7 +20,7 @@ use crate::{
         DECODERS,
         inflate::{Encoding, InflateError},
     },
-    memory::Reading,
+    memory::{self, Reading},
     telemetry::ReplyMetadata,
     upstream::pool::{is_connection_lost, not_grpc, status_in, unless_lost, unless_marked},
 };
@@ -28,7 +28,7 @@ use crate::{
 /// The most compressed bytes that are decoded while the thread's other tasks wait.
 const SHORT_BYTES: usize = 8 << 10;
 
-/// A reply counts as a stream if its message follows its headers later than this, or its status that message.
+/// A reply that may be a stream is passed on if its message follows its headers later than this, or its status that message.
 const MESSAGE_WITHIN: Duration = Duration::from_secs(1);
 const STATUS_WITHIN: Duration = Duration::from_millis(100);
 
@@ -51,9 +51,19 @@ pub(super) enum Unread {
     Refused(Status),
     /// It is not one message, of a method that may stream.
     Streams,
+    /// It is that of an equal read, and is not awaited. Its response still has the headers and the rest.
+    Unfinished(Unfinished),
     Broken(Status),
     /// The same, after this metadata had come.
     Cut(Status, Box<ReplyMetadata>),
+}
+
+#[derive(Debug)]
+pub(super) struct Unfinished {
+    /// What has been read of its body.
+    pub(super) begun: Bytes,
+    /// Whether it is too large to hold. Otherwise it is slow, and may be a stream.
+    pub(super) is_large: bool,
 }
 
 impl From<Status> for Unread {
@@ -64,12 +74,12 @@ impl From<Status> for Unread {
 
 /// Reads an answer whose messages may have `bound` bytes together. The status is in the trailers,
 /// or in the headers of an answer that has nothing else; there it counts more than HTTP's own, if
-/// no proxy lost the batch. If the method `may_stream` although one message is expected, that is looked out for.
+/// no proxy lost the batch. If the method may stream although one message is expected, that is looked out for.
 pub(super) async fn read<B>(
     response: &mut Response<B>,
     bound: usize,
     stream: Option<Stream>,
-    may_stream: bool,
+    rules: &Rules,
 ) -> Result<Received, Unread>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
@@ -93,7 +103,10 @@ where
             return Err(not_grpc(response.status()).into());
         }
         None => {
-            let collected = collect(response.body_mut(), bound, may_stream).await;
+            let collected = collect(response.body_mut(), bound, rules).await;
+            if let Err(unfinished @ Unread::Unfinished(_)) = collected {
+                return Err(unfinished);
+            }
             let headers = std::mem::take(response.headers_mut());
             let (body, trailers) = match collected {
                 Err(Unread::Broken(status)) => {
@@ -120,11 +133,14 @@ where
         }
     };
     let failure = (status.code() != Code::Ok).then_some(status);
-    if may_stream && body.is_empty() == failure.is_none() {
+    if rules.may_stream && body.is_empty() == failure.is_none() {
         return Err(Unread::Streams);
     }
     let message = match (stream, &failure) {
         (None, Some(_)) => Bytes::new(),
+        (None, None) if rules.merges_equal => {
+            message(&body, encoding, bound.min(memory::room_to_hold())).await?
+        }
         (None, None) => message(&body, encoding, bound).await?,
         (Some(stream), _) => joined(body, encoding, bound, stream).await?,
     };
@@ -135,22 +151,18 @@ where
     })
 }
 
-async fn collect<B>(
-    body: &mut B,
-    bound: usize,
-    may_stream: bool,
-) -> Result<(Bytes, HeaderMap), Unread>
+async fn collect<B>(body: &mut B, bound: usize, rules: &Rules) -> Result<(Bytes, HeaderMap), Unread>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
 {
     let (mut first, mut all) = (Bytes::new(), BytesMut::new());
     let (mut trailers, mut reading) = (HeaderMap::new(), Reading::default());
-    let mut patience = may_stream.then_some(MESSAGE_WITHIN);
+    let mut patience = rules.may_stream.then_some(MESSAGE_WITHIN);
     while let Some(frame) = match patience {
         // Boxed: every batch pays for the size of its future.
         Some(time) => Box::pin(timeout(time, body.frame()))
             .await
-            .map_err(|_| Unread::Streams)?,
+            .map_err(|_| unfinished(&first, &all, false))?,
         None => body.frame().await,
     } {
         let frame = frame.map_err(|error| match error.into().downcast() {
@@ -168,18 +180,32 @@ where
         }
         let here = if all.is_empty() { &first[..] } else { &all[..] };
         let bytes = framed_len(here).unwrap_or(0).max(here.len());
+        if rules.merges_equal && here.len() < bytes && (bytes > bound || !reading.reserve(bytes)) {
+            return Err(unfinished(&first, &all, true));
+        }
         if bytes > bound.saturating_add(HEADER) {
             return Err(Unread::TooLarge(bytes - HEADER));
         }
-        if may_stream && let Some(len) = framed_len(here) {
+        if rules.may_stream
+            && let Some(len) = framed_len(here)
+        {
             if here.len() > len {
                 return Err(Unread::Streams);
             }
             patience = (here.len() == len).then_some(STATUS_WITHIN);
         }
         reading.proceed(here.len(), bytes).await;
+        if rules.merges_equal && here.len() < bytes {
+            // Growing step by step would take more than was reserved.
+            all.reserve(bytes - all.len());
+        }
     }
     Ok((if all.is_empty() { first } else { all.freeze() }, trailers))
+}
+
+fn unfinished(first: &[u8], rest: &[u8], is_large: bool) -> Unread {
+    let begun = [first, rest].concat().into();
+    Unread::Unfinished(Unfinished { begun, is_large })
 }
 
 fn broken_off(why: &dyn std::fmt::Display) -> Status {
@@ -255,7 +281,8 @@ mod tests {
             let body = Empty::<Bytes>::new().with_trailers(std::future::ready(Some(Ok(trailers))));
             let mut response = Response::new(body);
             *response.headers_mut() = headers;
-            let Err(Unread::Cut(lost, _)) = read(&mut response, 0, None, false).await else {
+            let Err(Unread::Cut(lost, _)) = read(&mut response, 0, None, &Rules::default()).await
+            else {
                 panic!("status in block {status}, marker in block {marker}");
             };
             assert!(matches!(cause(&lost), Some(Cause::LostBeyond(_))));

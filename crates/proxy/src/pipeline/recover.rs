@@ -89,7 +89,7 @@ pub(super) fn recover(
         && let Some(why) = method.sends_singly(failure, is_shared)
     {
         Recovery::Singly(why)
-    } else if failure.lacks_part() {
+    } else if failure.lacks_part() || matches!(failure.cause, Some(Cause::PassedOn(_))) {
         Recovery::Answer
     } else if failure.asked() == Some(Asked::Unchanged)
         && attempts.may_convert

@@ -73,7 +73,7 @@ pin_project! {
             entries: u32,
             record: Option<Arc<CallRecord>>,
             charge: Charge,
-            // The call as it came, if its method may turn out to stream.
+            // The call as it came, if it is an equal read, whose reply may be a stream or too large to hold.
             kept: Option<Box<Kept>>,
             #[pin]
             answer: A,
@@ -140,10 +140,11 @@ impl<S: Submit> Future for CallFuture<S> {
                     let outcome = ready!(answer.poll(cx));
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
                     let failure = outcome.as_ref().err().and_then(Failure::of_part);
-                    if let Some(Cause::Streams) = failure.and_then(|failure| failure.cause)
+                    if let Some(cause @ (Cause::Streams | Cause::PassedOn(_))) =
+                        failure.and_then(|failure| failure.cause)
                         && let Some(kept) = kept.take()
                     {
-                        let step = dispatcher.forward_stream(*kept);
+                        let step = dispatcher.stream(*kept, cause);
                         this.step.set(step);
                         continue;
                     }

@@ -283,7 +283,7 @@ impl<S: Submit> Dispatcher<S> {
         match (decision, method) {
             (Decision::Batch, Some((method, _))) => {
                 let mut step = self.submit(method, &call, inspected, access);
-                if route.spec.may_stream
+                if self.methods[method].plan.rules().merges_equal
                     && let (Step::Waiting { kept, .. }, Some(whole)) = (&mut step, whole)
                 {
                     let identity =
@@ -457,10 +457,21 @@ impl<S: Submit> Dispatcher<S> {
         Step::refused(response)
     }
 
-    /// Forwards a call whose batch was answered with a stream. It is a read, and its caller has seen nothing yet.
-    pub(super) fn forward_stream(&self, kept: Kept) -> Step<S::Answer> {
+    /// Streams the reply to an equal read that was not held for this `cause`. If that reply is gone, the
+    /// call is forwarded: its caller has seen nothing yet.
+    pub(super) fn stream(&self, kept: Kept, cause: &Cause) -> Step<S::Answer> {
+        if let Cause::PassedOn(tee) = cause
+            && let Some(response) = tee.take()
+        {
+            let response = response.map(|body| ResponseBody::Local(body.into()));
+            return Step::Forwarding {
+                response: std::future::ready(response).boxed(),
+            };
+        }
         let (call, whole) = kept.restore(self.table());
-        call.route.streaming.on_seen(call.head.uri.path());
+        if matches!(cause, Cause::Streams) {
+            call.route.streaming.on_seen(call.head.uri.path());
+        }
         self.send(call, whole, None, Admit::Free, false)
     }
 

@@ -41,7 +41,7 @@ where
         batch: &batch(&["client".into()]),
         dropped: &DroppedKeys::default(),
     };
-    match delivery.of(received::read(response, bound, None, false).await)? {
+    match delivery.of(received::read(response, bound, None, delivery.method.plan.rules()).await)? {
         BatchReply::Same(reply) => Ok(reply),
         parts => panic!("{parts:?}"),
     }
