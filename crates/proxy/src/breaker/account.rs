@@ -21,6 +21,8 @@ const MAX_HOLD: Duration = Duration::from_secs(32);
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// Merging was not why batches failed if so many single calls fail too, and at least one in so many.
 const FAILED_SINGLES: u64 = 3;
+/// Bisecting large batches takes more requests than single calls once one call in this number fails.
+const BREAK_EVEN: u64 = 6;
 
 /// Batches also fail in an outage. Only a single call that succeeds between two of them blames merging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,20 @@ impl Suspension {
             singles: 0,
             failed_singles: 0,
         }
+    }
+
+    /// In its second half, begins another `hold` if single calls show that bisection would still not pay.
+    /// A batch could show that only by overloading the upstream again.
+    fn renew(&mut self, now: Instant, hold: Duration) -> bool {
+        let is_renewed = self.evidence.trigger == Trigger::Bisection
+            && self.until.is_some_and(|until| until <= now + hold / 2)
+            && self.failed_singles * BREAK_EVEN >= self.singles;
+        if is_renewed {
+            self.until = Some(now + hold);
+            self.singles /= 2;
+            self.failed_singles /= 2;
+        }
+        is_renewed
     }
 }
 
@@ -204,6 +220,11 @@ impl Account {
                 && failed * FAILED_SINGLES >= suspension.singles
             {
                 *self = Self::new(now, self.parts.is_some());
+            } else if let Some((_, hold)) = self.hold
+                && suspension.renew(now, hold)
+            {
+                self.hold = Some((now + hold, hold));
+                self.last = now + hold;
             }
         }
     }

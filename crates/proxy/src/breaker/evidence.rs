@@ -28,6 +28,8 @@ pub(crate) enum Trigger {
     Conflict,
     /// Recovery takes more calls than merging saves.
     Cost,
+    /// The same, because one failing call makes the upstream refuse its whole batch.
+    Bisection,
     Audit,
     Model,
 }
@@ -39,7 +41,7 @@ impl Trigger {
             Self::Guess => "guess",
             Self::Failures | Self::Unimplemented | Self::Stub => "failures",
             Self::Conflict => "conflict",
-            Self::Cost => "cost",
+            Self::Cost | Self::Bisection => "cost",
             Self::Audit => "audit",
             Self::Model => "model",
         }

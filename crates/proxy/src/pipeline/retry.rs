@@ -192,6 +192,7 @@ where
             sent: now.into_std(),
             upstream_calls: AtomicU64::new(1),
             was_in_doubt: AtomicBool::default(),
+            was_bisected: AtomicBool::default(),
         };
         let share = Share {
             places: all,
@@ -237,6 +238,7 @@ struct Recovering<S> {
     /// What it has cost: itself, and the halves and single calls that have been sent for it.
     upstream_calls: AtomicU64,
     was_in_doubt: AtomicBool,
+    was_bisected: AtomicBool,
 }
 
 impl<S: Below> Recovering<S> {

@@ -241,3 +241,26 @@ fn a_backlog_ends_a_hold_but_a_slow_server_does_not() {
         }
     }
 }
+
+#[test]
+fn costly_bisection_stays_suspended_while_many_calls_fail() {
+    for (trigger, one_in, merges) in [
+        (Trigger::Bisection, 3, false),
+        (Trigger::Bisection, 20, true),
+        (Trigger::Cost, 3, true),
+    ] {
+        let (mut books, own) = (Books::new(), scope(1, 1));
+        for _ in 0..3 {
+            books.fail(own, trigger);
+        }
+        for call in 0..1_000 {
+            let has_failed = call % one_in == 0;
+            books.book(own, &Verdict::Single { has_failed });
+        }
+        assert_eq!(books.merges(own), merges, "{trigger:?} {one_in}");
+        for _ in 0..50 {
+            books.book(own, &Verdict::Single { has_failed: false });
+        }
+        assert!(books.merges(own));
+    }
+}

@@ -9,8 +9,8 @@ use tonic::Status;
 
 use super::{Below, Parts, Recovering, attempt::Share};
 use crate::{
-    call::Call,
     call::rpc_status::Throttle,
+    call::{Call, codes::Topic},
     pipeline::{
         prune::{split_reply, subset},
         record_calls::answer_early,
@@ -30,6 +30,7 @@ impl<S: Below> Recovering<S> {
         if places.len() == self.batch.requests.len() {
             share.end -= share.remains() / SPARED;
         }
+        self.was_bisected.store(true, Relaxed);
         self.report_refused(&share);
         obey(status, &share).await;
         let middle = places.start + places.len() / 2;
@@ -76,6 +77,8 @@ impl<S: Below> Recovering<S> {
             self.send(&share).await
         };
         let Some(made) = made else {
+            // These calls have no answer, so merging has not saved them.
+            self.upstream_calls.fetch_add(count as u64, Relaxed);
             // What was said of the whole batch may be true of other callers alone.
             let status = share.unknown.unwrap_or_else(not_sent_again);
             return vec![Err(BatchError::Upstream(status)); count];
@@ -83,7 +86,12 @@ impl<S: Below> Recovering<S> {
         self.upstream_calls.fetch_add(1, Relaxed);
         let parts: Vec<Result<Bytes, _>> = match self.settle(share.clone(), made).await {
             Ok(reply) => split_reply(reply, count),
-            Err(status) => vec![Err(BatchError::Upstream(status)); count],
+            Err(status) => {
+                if Topic::of(status.code()) == Topic::Time {
+                    self.upstream_calls.fetch_add(count as u64 - 1, Relaxed);
+                }
+                vec![Err(BatchError::Upstream(status)); count]
+            }
         };
         if is_half && matches!(parts[..], [Err(_)]) {
             self.report_refused(&share);

@@ -25,10 +25,15 @@ impl<S: Below> Recovering<S> {
         let (calls, made) = (calls as u64, self.upstream_calls.load(Relaxed));
         if made > calls {
             let what = "resending calls of its batches takes more calls than forwarding them";
+            let trigger = if self.was_bisected.load(Relaxed) {
+                Trigger::Bisection
+            } else {
+                Trigger::Cost
+            };
             self.book(&Verdict::Lost {
                 calls: made - calls,
                 sent: self.sent,
-                evidence: Evidence::new(Trigger::Cost, what),
+                evidence: Evidence::new(trigger, what),
             });
         } else if made < calls && !self.was_in_doubt.load(Relaxed) && is_answered(reply) {
             self.book(&Verdict::Saved(calls - made));
