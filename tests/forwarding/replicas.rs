@@ -23,11 +23,12 @@ use crate::support::{
 const BATCHED: &str = "/records.Records/Put";
 const LIMITED: &str = "/records.Records/Create";
 const FORWARDED: &str = "/records.Records/Get";
+const HANGING: &str = "/records.Records/Wait";
 const REPLICA: &str = "x-replica";
 const RECORD: &[u8] = b"\x0a\x03\x0a\x01k";
 
 /// ferry before an upstream whose replies name their connection, and which rejects shared batches.
-/// The receiver has the connection of each such batch.
+/// The receiver has the connection of each such batch, and of each call that hangs.
 async fn before_replicas(upstream: &str, method: &str) -> (Sidecar, watch::Receiver<Vec<u32>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -42,6 +43,9 @@ async fn before_replicas(upstream: &str, method: &str) -> (Sidecar, watch::Recei
                     let mut response = reply(Some(b""), &Status::ok(""));
                     if request.uri().path().starts_with("/grpc.health") {
                         response = reply(None, &Status::unimplemented("no health service"));
+                    } else if request.uri().path() == HANGING {
+                        shared.send_modify(|all| all.push(replica));
+                        std::future::pending::<()>().await;
                     } else if request.uri().path().ends_with("PutAll")
                         && request.collect().await.unwrap().to_bytes().len() > framed(RECORD).len()
                     {
@@ -52,7 +56,8 @@ async fn before_replicas(upstream: &str, method: &str) -> (Sidecar, watch::Recei
                     Ok::<_, Infallible>(response)
                 }
             });
-            let server = http2::Builder::new(TokioExecutor::new());
+            let mut server = http2::Builder::new(TokioExecutor::new());
+            server.max_concurrent_streams(None);
             tokio::spawn(server.serve_connection(TokioIo::new(socket), service));
         }
     });
@@ -128,4 +133,20 @@ async fn one_connection_keeps_batches_with_their_callers() {
     join_all(lines.iter().map(|line| replica(line, BATCHED))).await;
     assert_eq!(replicas, ["0", "0"]);
     assert_eq!(*shared.borrow(), [0]);
+}
+
+#[tokio::test]
+async fn a_busy_client_stays_with_its_replica() {
+    let (ferry, hanging) = before_replicas("", "").await;
+    let line = Line::open(ferry.address).await;
+    replica(&line, FORWARDED).await;
+    let mut calls = Vec::new();
+    for _ in 0..600 {
+        calls.push(line.send(grpc(HANGING), framed(RECORD)).await);
+    }
+    until("all have arrived", async || {
+        hanging.borrow().len() == calls.len()
+    })
+    .await;
+    assert_eq!(BTreeSet::from_iter(hanging.borrow().iter()).len(), 1);
 }

@@ -70,6 +70,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Machine for h2::server::Connection<IO, 
 pub(crate) struct Windows {
     /// The first windows of a stream and of the connection.
     first: (u32, u32),
+    is_doubled: bool,
     /// The stream window that the path needs, and the one that the peer was told last.
     path: u32,
     told: u32,
@@ -88,6 +89,7 @@ impl Windows {
     pub(crate) fn new(stream: u32, connection: u32, pings: PingPong, unread: Unread) -> Self {
         Self {
             first: (stream, connection),
+            is_doubled: false,
             path: stream,
             told: stream,
             unread,
@@ -143,6 +145,14 @@ impl Windows {
         });
         if more > 0 {
             self.path += more;
+            machine.set_connection_window(self.first.1 + self.granted());
+        }
+    }
+
+    /// Doubles the connection's first window, once.
+    pub(crate) fn double_connection(&mut self, machine: &mut impl Machine) {
+        if !std::mem::replace(&mut self.is_doubled, true) {
+            self.first.1 *= 2;
             machine.set_connection_window(self.first.1 + self.granted());
         }
     }

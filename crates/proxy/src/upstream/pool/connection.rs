@@ -80,6 +80,8 @@ pub(crate) struct ConnectionState {
     pub(super) carried: AtomicUsize,
     /// Whether a call has begun since its task last looked.
     pub(super) has_new_call: AtomicBool,
+    /// Whether its clients have had more than [`ROOM`] calls on it, which doubles its window.
+    pub(super) is_busy: AtomicBool,
     /// Why ferry has closed it, if it has.
     pub(super) closed_for: OnceLock<&'static str>,
     is_closed: AtomicBool,
@@ -196,6 +198,7 @@ impl Connection {
             received,
             carried: AtomicUsize::new(0),
             has_new_call: AtomicBool::new(false),
+            is_busy: AtomicBool::new(false),
             closed_for: OnceLock::new(),
             is_closed: AtomicBool::new(false),
             closing: Notify::new(),
@@ -261,6 +264,15 @@ impl Connection {
     /// read.
     pub(crate) fn has_room(&self) -> bool {
         self.carried() < ROOM && self.has_stream()
+    }
+
+    /// Makes room for another call of a client that is pinned to it. Fails at the upstream's limit of
+    /// streams, or if unread replies have nearly used up even the doubled window.
+    pub(super) fn make_room(&self) -> bool {
+        if self.carried() >= ROOM {
+            self.state.is_busy.store(true, Ordering::Relaxed);
+        }
+        self.has_stream() && self.state.unread.bytes() < 2 * ROOM * STREAM_WINDOW as usize
     }
 
     /// Whether an upload waits for flow control, so that another request might too.

@@ -166,6 +166,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
         if ended.is_ready() {
             return ended;
         }
+        if this.state.is_busy.load(Relaxed) {
+            this.windows.double_connection(&mut this.machine);
+        }
         this.windows.follow(cx, &mut this.machine, data_bytes);
         let (windows, machine) = (&mut this.windows, &mut this.machine);
         let ask = || {

@@ -84,7 +84,7 @@ impl ConnectionPool {
         let own = client.find(open, |one| &one.clients)?;
         // Directly, a stalled upload would block only its own client.
         let is_stalled = own.clients.count() > 1 && own.state.backpressure.is_stalled();
-        if is_stalled || !own.has_room() {
+        if is_stalled || !own.make_room() {
             return Some(Affinity::Any);
         }
         Some(Affinity::Pinned(Arc::clone(own)))
