@@ -1,6 +1,7 @@
 //! Logs why calls fail: the first time at once, and then now and then, with how many there were.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -11,8 +12,15 @@ use tokio::runtime::Handle;
 /// How often the failures of one method are logged.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// Failed entries that have not been logged yet.
-#[derive(Debug, Default)]
+/// Failures of different kinds are counted apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Kind {
+    pub(super) code: Option<i32>,
+    pub(super) may_be_applied: bool,
+}
+
+/// Failed entries of one kind that have not been logged yet.
+#[derive(Debug)]
 struct Held {
     entries: u64,
     /// What the first of them was told.
@@ -24,7 +32,7 @@ struct Held {
 pub(super) struct FailureLog {
     method: Arc<str>,
     /// `None` unless one was logged lately.
-    held: Arc<Mutex<Option<Held>>>,
+    held: Arc<Mutex<Option<BTreeMap<Kind, Held>>>>,
 }
 
 impl FailureLog {
@@ -36,18 +44,19 @@ impl FailureLog {
     }
 
     /// So many `entries` have failed. `told` is what their callers were told.
-    pub(super) fn on_failed(&self, entries: u32, told: impl FnOnce() -> String) {
+    pub(super) fn on_failed(&self, kind: Kind, entries: u32, told: impl FnOnce() -> String) {
         let mut held = lock(&self.held);
         if let Some(held) = &mut *held {
-            if held.entries == 0 {
-                held.told = told();
-            }
+            let held = held.entry(kind).or_insert_with(|| Held {
+                entries: 0,
+                told: told(),
+            });
             held.entries += u64::from(entries);
             return;
         }
         self.log(u64::from(entries), &told());
         if let Ok(runtime) = Handle::try_current() {
-            *held = Some(Held::default());
+            *held = Some(BTreeMap::new());
             runtime.spawn(self.clone().log_held());
         }
     }
@@ -58,9 +67,11 @@ impl FailureLog {
             tokio::time::sleep(LOG_EVERY).await;
             let mut held = lock(&self.held);
             match held.take() {
-                Some(Held { entries, told }) if entries > 0 => {
-                    self.log(entries, &told);
-                    *held = Some(Held::default());
+                Some(kinds) if !kinds.is_empty() => {
+                    for Held { entries, told } in kinds.into_values() {
+                        self.log(entries, &told);
+                    }
+                    *held = Some(BTreeMap::new());
                 }
                 _ => return,
             }
@@ -76,14 +87,37 @@ impl FailureLog {
 mod tests {
     use super::*;
 
+    const LOST: Kind = Kind {
+        code: Some(14),
+        may_be_applied: true,
+    };
+    const UNSENT: Kind = Kind {
+        may_be_applied: false,
+        ..LOST
+    };
+
+    #[tokio::test]
+    async fn unsent_calls_do_not_count_as_lost() {
+        let log = FailureLog::of("/s.S/M");
+        for (kind, entries) in [(LOST, 1), (LOST, 2), (UNSENT, 200)] {
+            log.on_failed(kind, entries, String::new);
+        }
+        let held = lock(&log.held).take().unwrap();
+        assert_eq!([held[&LOST].entries, held[&UNSENT].entries], [2, 200]);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn what_fails_while_the_log_is_quiet_is_held_until_it_speaks_again() {
         let log = FailureLog::of("/s.S/M");
-        let held = || lock(&log.held).as_ref().map(|held| held.entries);
-        log.on_failed(1, || "reset".into());
+        let held = || {
+            lock(&log.held)
+                .as_ref()
+                .map(|kinds| kinds.values().map(|held| held.entries).sum::<u64>())
+        };
+        log.on_failed(LOST, 1, || "reset".into());
         assert_eq!(held(), Some(0), "the first was logged at once");
         for _ in 0..3 {
-            log.on_failed(2, || "refused".into());
+            log.on_failed(UNSENT, 2, || "refused".into());
         }
         assert_eq!(held(), Some(6));
         tokio::time::sleep(LOG_EVERY * 3 / 2).await;

@@ -375,7 +375,14 @@ impl MethodMetrics {
         counted.inc_by(u64::from(entries));
         if matches!(outcome, "refused" | "unknown") {
             // The counters do not say what is wrong, and otherwise only the callers would know.
-            self.failures.on_failed(entries, || told(error));
+            let kind = super::failure_log::Kind {
+                code: match error {
+                    BatchError::Upstream(status) => Some(status.code().into()),
+                    _ => None,
+                },
+                may_be_applied: !definitely_not_applied,
+            };
+            self.failures.on_failed(kind, entries, || told(error));
         }
     }
 

@@ -635,7 +635,6 @@ impl<S: Submit> Dispatcher<S> {
                 let refused =
                     matches!(&error, BatchError::Upstream(status) if status::is_refusal(status));
                 let metrics = &self.methods[method].metrics;
-                metrics.on_error(&error, refused, entries);
                 if Failure::of_part(&error).is_some_and(Failure::suggests_quota) {
                     metrics.on_quota_error();
                 }
@@ -656,6 +655,7 @@ impl<S: Submit> Dispatcher<S> {
                     }
                     error => error,
                 };
+                metrics.on_error(&error, refused, entries);
                 (relayed::failure(error, shed, metadata, to), outcome, reason)
             }
         };
