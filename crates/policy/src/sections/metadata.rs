@@ -134,7 +134,7 @@ const BUILT_IN: [(&str, Role); 33] = [
     ("x-request-id", Role::Id),
 ];
 /// The same from version 2 on. Baggage, such as `uberctx-*`, is the application's and stays identity.
-const MORE_BUILT_IN: [(&str, Role); 43] = [
+const MORE_BUILT_IN: [(&str, Role); 44] = [
     // Conventions, and Envoy's.
     ("correlation-id", Role::Id),
     ("x-correlation-id", Role::Id),
@@ -175,6 +175,7 @@ const MORE_BUILT_IN: [(&str, Role); 43] = [
     // The SDKs of AWS, Azure and Google.
     ("amz-sdk-invocation-id", Role::Id),
     ("amz-sdk-request", Role::Own),
+    ("x-amz-request-id", Role::Id),
     ("x-amzn-requestid", Role::Id),
     ("client-request-id", Role::Id),
     ("x-ms-client-request-id", Role::Id),
@@ -332,6 +333,24 @@ impl MetadataRules {
         let is_whole = |name: &String| !self.prefixes.iter().any(|it| name.starts_with(&it.0));
         let whole = self.names(|role| role.class() == Classify::Ignore);
         sorted(whole.filter(is_whole).chain(prefixes))
+    }
+
+    /// The keys to which the policy itself gives this `role`, sorted.
+    #[doc(hidden)]
+    pub fn written(&self, role: Role) -> Vec<String> {
+        let prefixes = self.prefixes.iter().filter(|(_, own)| *own == role);
+        let prefixes = prefixes.map(|(prefix, _)| format!("{prefix}*"));
+        let is_written = |name: &String| {
+            let key = (name.as_str(), role);
+            let is_known =
+                self.extensions.defaults.knows_more_headers && MORE_BUILT_IN.contains(&key);
+            !is_known && !BUILT_IN.contains(&key)
+        };
+        sorted(
+            self.names(|own| own == role)
+                .chain(prefixes)
+                .filter(is_written),
+        )
     }
 
     fn names(&self, has: impl Fn(Role) -> bool) -> impl Iterator<Item = String> {

@@ -30,6 +30,9 @@ const NEEDED: [&str; 10] = [
     "auth", "token", "key", "secret", "cookie", "session", "password", "tenant", "cert", "user",
 ];
 
+/// How the names of call ids end. A server may require such a key, so batches should carry one.
+const ID_ENDINGS: [&str; 3] = ["id", "id-bin", "ref"];
+
 /// Watches the metadata of the calls of batched and observed methods.
 #[derive(Debug)]
 pub struct SeparatingKeys {
@@ -166,7 +169,11 @@ impl SeparatingKeys {
             () => return None,
         };
         let is_needed = NEEDED.iter().any(|word| name.contains(word));
-        let ignore = || format!("metadata: {{ignore: [{name}]}}");
+        let extended = |key: &str, role| {
+            let written = self.rules.written(role).into_iter();
+            let written = String::from_iter(written.map(|other| format!("{other:?}, ")));
+            format!("metadata: {{{key}: [{written}{name}]}}")
+        };
         let identity = || {
             let keys = self.rules.identity().join(", ");
             format!("metadata: {{identity: [{keys}, {name}]}}")
@@ -179,14 +186,23 @@ impl SeparatingKeys {
             ),
             () if is_needed && seen.is_per_call => (
                 "It looks like a credential or an idempotency key, which no batch can stand in for. \
-                 Only clients that reuse its value will batch.",
+                 Only clients that reuse its value will batch. If it only names a call, list it under \
+                 metadata.call_ids.",
                 None,
             ),
             () if is_needed => (
                 "It seems to say who is calling. To confirm that, write:",
                 Some(identity()),
             ),
-            () => ("If the upstream does not need it, add:", Some(ignore())),
+            () if ID_ENDINGS.iter().any(|ending| name.ends_with(ending)) => (
+                "If it only names a call, and not a caller, set this key of the metadata section:",
+                Some(extended("call_ids", Role::Id)),
+            ),
+            () => (
+                "If it only names a call, list it under metadata.call_ids. If the upstream does not \
+                 need it, set this key of the metadata section:",
+                Some(extended("ignore", Role::Ignored)),
+            ),
         };
         Some(SeparatingKey {
             key: name.to_owned(),
@@ -266,6 +282,29 @@ mod tests {
         assert!(keys.per_call_key("/t.S/Other").is_none());
         keys.on_call("/t.S/One", &HeaderMap::new());
         assert!(keys.per_call_key("/t.S/One").is_none());
+    }
+
+    #[test]
+    fn advice_names_the_key_and_keeps_its_list() {
+        for (name, yaml) in [
+            ("x-operation-id", "metadata: {call_ids: [x-operation-id]}"),
+            (
+                "x-sent-at",
+                r#"metadata: {ignore: [":authority", x-sent-at]}"#,
+            ),
+        ] {
+            let keys = SeparatingKeys::new(MetadataRules::new(
+                &[],
+                &[":authority"],
+                OtherMetadata::Identity,
+            ));
+            for n in 0..100 {
+                let mut headers = HeaderMap::new();
+                headers.insert(name, (n / 3).into());
+                keys.on_call("/t.S/One", &headers);
+            }
+            assert_eq!(keys.found()[0].yaml.as_deref(), Some(yaml));
+        }
     }
 
     #[test]
