@@ -12,6 +12,8 @@ pub(super) const GROUP_COMMIT: &str = "upstream.group_commit";
 
 /// A written concurrency does little harm while it is within this factor of the real one.
 const TOLERANCE: u16 = 4;
+/// From this concurrency, the further batches of `upstream.group_commit` make no long queue.
+const WIDE: u16 = 32;
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Capacity {
@@ -29,6 +31,10 @@ impl Capacity {
             group_commit: measured.group_commit,
             profile,
         })
+    }
+
+    pub(super) const fn bears_group_commit(self) -> bool {
+        self.group_commit || self.concurrency >= WIDE
     }
 
     pub(super) fn setting(&self) -> Setting {

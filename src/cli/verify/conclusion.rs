@@ -5,18 +5,15 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use ferry_layers::batch::KindSettings;
 use ferry_layers::wire::{
     KeyUse,
     frame::STATUS_NAMES,
-    rules::{Matching, Missing},
+    rules::{Matching, Missing, ValueType},
 };
 use ferry_policy::{Effect, Method};
 use tonic::Code;
 
 use super::{
-    capacity::{Capacity, PROFILE},
-    cost::Cost,
     draft::Draft,
     judge::{self, Flaw, Judgement, Order, Stores},
     keys::Keys,
@@ -29,7 +26,6 @@ use super::{
 
 const MATCH: &str = "reply.match";
 const MISSING: &str = "reply.missing";
-const CHEAP_ENTRIES: &str = "cheap_entries";
 const POSITION: &str = "position";
 /// Statuses that may also follow a commit. One batch that stored nothing does not show that none does.
 const MAY_FOLLOW_COMMIT: [Code; 2] = [Code::Internal, Code::DataLoss];
@@ -70,8 +66,6 @@ pub(super) struct Case<'a> {
     pub(super) lab: Lab<'a>,
     pub(super) evidence: Evidence,
     pub(super) keys: Keys,
-    pub(super) cost: Option<Cost>,
-    pub(super) capacity: Option<Capacity>,
 }
 
 /// A value for `reply.match`, and the policy with it.
@@ -173,7 +167,6 @@ impl Case<'_> {
         inquiry.conclusion.flaws = inquiry.judgement.flaws.clone();
         inquiry.equal_requests().await?;
         if self.lab.rule.plan.rules().merges_equal {
-            inquiry.capacity().await?;
             return Ok(inquiry.conclusion);
         }
         if inquiry.has_batches() {
@@ -183,8 +176,6 @@ impl Case<'_> {
             inquiry.refused_batch().await?;
             inquiry.largest_batch().await?;
             inquiry.stored_whole();
-            inquiry.entry_cost().await?;
-            inquiry.capacity().await?;
         }
         Ok(inquiry.finish())
     }
@@ -220,12 +211,6 @@ struct Inquiry<'c, 'd> {
 impl<'d> Inquiry<'_, 'd> {
     fn rule(&self) -> &Method {
         self.draft.rule(self.case.selector())
-    }
-
-    fn kind(&self) -> KindSettings {
-        let mut states = self.draft.policy.resolve().methods.into_iter();
-        let own = states.find(|state| state.path == self.rule().path);
-        own.map(|state| state.kind).unwrap_or_default()
     }
 
     fn has(&self, path: &str) -> bool {
@@ -353,7 +338,14 @@ impl<'d> Inquiry<'_, 'd> {
                     Need::Required
                 };
                 let why = "with this, each caller gets its own part".to_owned();
-                return self.propose(why, need, settings).await;
+                let matching = lines(&settings[..1]);
+                self.propose(why, need, settings).await?;
+                if is_open && self.fails_aliases() {
+                    self.obstruct(format!(
+                        "its parts do not line up with its entries, so a call that uses an alias of a key would be applied and then fail; if keys have no aliases, write {matching} and verify again"
+                    ));
+                }
+                return Ok(());
             }
         }
         let is_by_position = matches!(self.rule().plan.rules().matching, Matching::Position(_));
@@ -365,6 +357,21 @@ impl<'d> Inquiry<'_, 'd> {
             self.ask(text, is_open);
         }
         Ok(())
+    }
+
+    /// Whether only the key finds the part of a write that names an existing record. No trial can
+    /// guess that record's other names, such as `users/me`.
+    fn fails_aliases(&self) -> bool {
+        let rules = self.rule().plan.rules();
+        let Matching::Key(key) = &rules.matching else {
+            return false;
+        };
+        let effect = self.case.lab.templates[0].sample.effect;
+        matches!(effect, Effect::Update | Effect::Delete)
+            && !rules.is_in_order
+            && key
+                .iter()
+                .any(|pair| matches!(pair.entry.value, ValueType::Text))
     }
 
     /// The settings with which a `match` gives each caller its own part, if any do.
@@ -568,37 +575,6 @@ impl<'d> Inquiry<'_, 'd> {
         }
     }
 
-    /// What does an entry cost? The profile or this key records either answer, so that noise cannot change it in a later run.
-    async fn entry_cost(&mut self) -> Result<()> {
-        let Some(cost) = self.case.cost.as_ref() else {
-            return Ok(());
-        };
-        let is_set = self.kind().cheap_entries;
-        if self.judgement.flaws.is_empty() {
-            self.conclusion.advice.extend(cost.advice(is_set));
-        }
-        if self.has(PROFILE) || !cost.is_cheap && self.case.capacity.is_some() {
-            return Ok(());
-        }
-        let evidence = format!(
-            "An entry added {:.1} % to the time of a call.",
-            100.0 * cost.share()
-        );
-        let settings = vec![setting(CHEAP_ENTRIES, cost.is_cheap.to_string(), &evidence)];
-        self.propose(String::new(), Need::Record, settings).await
-    }
-
-    /// How parallel is the server?
-    async fn capacity(&mut self) -> Result<()> {
-        let Some(capacity) = self.case.capacity else {
-            return Ok(());
-        };
-        let advice = capacity.advice(self.kind().profile);
-        self.conclusion.advice.extend(advice);
-        self.propose(String::new(), Need::Record, vec![capacity.setting()])
-            .await
-    }
-
     fn finish(mut self) -> Conclusion {
         let flaws = &self.judgement.flaws;
         let worst = flaws.iter().find(|flaw| flaw.is_wrong).or(flaws.first());
@@ -606,10 +582,7 @@ impl<'d> Inquiry<'_, 'd> {
             self.conclusion.obstacles.insert(0, flaw.reason());
         }
         if !self.conclusion.obstacles.is_empty() {
-            // Times hold whatever the answers were, and the forecast of observe mode uses them.
-            self.conclusion
-                .settings
-                .retain(|setting| [PROFILE, CHEAP_ENTRIES].contains(&setting.path));
+            self.conclusion.settings.clear();
         }
         self.conclusion
     }

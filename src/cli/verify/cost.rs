@@ -5,7 +5,9 @@ use std::fmt;
 use ferry_layers::limit::Measured;
 use serde::Serialize;
 
-use super::report::Advice;
+use super::{policy_file::Setting, report::Advice};
+
+pub(super) const CHEAP_ENTRIES: &str = "cheap_entries";
 
 /// Entries are costly if each adds over this fraction of a call's time. Below it, noise could decide the advice.
 const COSTLY: f64 = 0.2;
@@ -37,8 +39,19 @@ impl Cost {
     }
 
     /// What each further entry adds, as a fraction of a single call's time.
-    pub(super) fn share(&self) -> f64 {
+    fn share(&self) -> f64 {
         self.entry_ms / self.call_ms
+    }
+
+    pub(super) fn setting(&self) -> Setting {
+        Setting {
+            path: CHEAP_ENTRIES,
+            value: self.is_cheap.to_string(),
+            evidence: format!(
+                "An entry added {:.1} % to the time of a call.",
+                100.0 * self.share()
+            ),
+        }
     }
 
     /// What to change in a method for which `cheap_entries` `is_set` or not.

@@ -23,6 +23,7 @@ mod run;
 mod samples;
 mod server;
 mod session;
+mod speed;
 mod summary;
 mod template;
 mod timing;

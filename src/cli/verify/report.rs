@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
+use ferry_layers::batch::KindSettings;
 use ferry_layers::wire::rules::Audit;
 use ferry_policy::compare::Difference;
 use serde::Serialize;
@@ -144,9 +145,23 @@ impl Findings {
         self.advice.extend(conclusion.advice.iter().cloned());
         self.open
             .extend(conclusion.open.iter().map(|it| it.text.clone()));
-        self.cost = case.cost.clone();
-        self.capacity = case.capacity;
         self.is_timed &= !case.lab.rule.plan.rules().merges_equal;
+    }
+
+    /// The policy has the `written` settings.
+    pub(super) fn on_timed(
+        &mut self,
+        cost: Option<Cost>,
+        capacity: Option<Capacity>,
+        written: KindSettings,
+    ) {
+        if let Some(cost) = cost.as_ref().filter(|_| self.trials.is_empty()) {
+            self.advice.extend(cost.advice(written.cheap_entries));
+        }
+        self.advice
+            .extend(capacity.and_then(|capacity| capacity.advice(written.profile)));
+        self.cost = cost;
+        self.capacity = capacity;
     }
 
     fn count(&mut self, single: &Answer, batched: &Answer) {

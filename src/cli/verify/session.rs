@@ -8,9 +8,7 @@ use ferry_policy::{Descriptors, Limited, Method, Policy};
 
 use super::{
     Verify,
-    capacity::Capacity,
     conclusion::{self, Case, Conclusion},
-    cost::Cost,
     draft::Draft,
     keys::Keys,
     lab::Lab,
@@ -21,8 +19,8 @@ use super::{
     rule_of,
     samples::{Sample, Samples},
     server::{Proxy, Server},
+    speed,
     template::Needs,
-    timing,
     trials::{self, Evidence},
     write,
 };
@@ -93,17 +91,24 @@ impl<'a> Session<'a> {
         }
         let answers = self.passes(false).single().await?;
         self.report_refusals(&answers);
+        let mut cases = Vec::new();
         if has_batches && self.flags.write {
-            outcome = write::run(self, &answers).await?;
+            (outcome, cases) = write::run(self, &answers).await?;
         } else if has_batches {
-            self.check(&mut outcome.findings).await?;
+            cases = self.check(&mut outcome.findings).await?;
             let fails = |it: &Findings| it.fails() || self.flags.strict && it.lacks_shared_answer();
             outcome.is_ok = !outcome.findings.iter().any(fails);
+        }
+        for case in cases.iter().filter(|_| !self.flags.skip_timing) {
+            speed::measure(self, case, &mut outcome).await?;
         }
         for method in limited {
             let timing = limited::run(self, method, &answers, &mut outcome.draft).await?;
             outcome.is_ok |= !has_batches && timing.capacity.is_some();
             outcome.limited.push(timing);
+        }
+        if self.flags.write {
+            speed::declare_group_commit(self.original, &mut outcome);
         }
         if let records @ 1.. = self.server.records.get() {
             say(format_args!("ferry verify: sent {records} records"));
@@ -111,23 +116,27 @@ impl<'a> Session<'a> {
         Ok(outcome)
     }
 
-    /// Verifies the policy as it is.
-    async fn check(&self, findings: &mut [Findings]) -> Result<()> {
+    /// Verifies the policy as it is. Returns the methods that were tried.
+    async fn check(&self, findings: &mut [Findings]) -> Result<Vec<Case<'a>>> {
         let proxy = Proxy::start(&self.original.policy, &[]).await?;
         self.passes(self.flags.strict)
             .compare(&proxy, findings)
             .await?;
         let count = findings.len();
+        let mut cases = Vec::new();
         for (place, found) in findings.iter_mut().enumerate() {
             if proxy.has_merged(&found.method) {
                 progress(&found.method, place, count);
                 match self.try_method(&found.method, self.original).await? {
-                    Some((case, conclusion)) => found.on_trials(&case, &conclusion),
+                    Some((case, conclusion)) => {
+                        found.on_trials(&case, &conclusion);
+                        cases.push(case);
+                    }
                     None => found.open.push(NO_VALID_SAMPLE.into()),
                 }
             }
         }
-        Ok(())
+        Ok(cases)
     }
 
     /// One for each method of the policy that has samples, in their order.
@@ -202,19 +211,10 @@ impl<'a> Session<'a> {
         let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
         let rules = Vec::from_iter([rule].into_iter().chain(others));
         evidence.complete(&lab, &rules).await?;
-        let measured = if self.flags.skip_timing {
-            None
-        } else if rule.plan.rules().merges_equal {
-            timing::of_calls(self.server, self.samples, lab.templates[0].sample).await?
-        } else {
-            timing::of_batches(&lab, &evidence).await?
-        };
         let case = Case {
             lab,
             evidence,
             keys,
-            cost: measured.as_ref().and_then(Cost::of),
-            capacity: measured.as_ref().and_then(Capacity::of),
         };
         let conclusion = case.conclude(draft, matches).await?;
         Ok(Some((case, conclusion)))

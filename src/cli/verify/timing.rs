@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ferry_layers::limit::{Measured, Step, Survey};
 use ferry_policy::Effect;
 use futures_util::future::try_join_all;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     lab::{Lab, PREPARED_AT_ONCE},
@@ -20,6 +20,9 @@ use super::{
     trials::Evidence,
 };
 use crate::cli::stderr::say;
+
+/// The pause after a survey that the server has ended, in which a rate limit or a queue can recover.
+const RECOVERY: Duration = Duration::from_secs(2);
 
 /// A message that is ready to be sent, so that its encoding is not timed.
 struct Request<'a> {
@@ -131,6 +134,9 @@ async fn run<'a>(
     timeout_at(began + Survey::TIME, steps)
         .await
         .unwrap_or(Ok(()))?;
+    if survey.step().is_some_and(|failed| failed.callers > 1) {
+        sleep(RECOVERY).await;
+    }
     Ok(survey.measured())
 }
 

@@ -7,7 +7,6 @@ use anyhow::Result;
 use ferry_policy::{Mode, Policy};
 
 use super::{
-    capacity::{GROUP_COMMIT, PROFILE},
     conclusion::{Case, Conclusion, sentence},
     draft::Draft,
     judge::Judgement,
@@ -32,8 +31,11 @@ struct Subject<'a> {
     obstacle: Option<String>,
 }
 
-/// `answers` are those of a direct pass.
-pub(super) async fn run<'a>(session: &Session<'a>, answers: &Answers) -> Result<Outcome<'a>> {
+/// `answers` are those of a direct pass. Also returns the methods that were tried.
+pub(super) async fn run<'a>(
+    session: &Session<'a>,
+    answers: &Answers,
+) -> Result<(Outcome<'a>, Vec<Case<'a>>)> {
     let succeeds = |selector: &str| {
         let mut lines = session.samples.of(selector).map(|sample| sample.line);
         lines.any(|line| matches!(answers.get(&line), Some(Ok(answer)) if answer.is_ok()))
@@ -78,41 +80,17 @@ pub(super) async fn run<'a>(session: &Session<'a>, answers: &Answers) -> Result<
             }
         }
     }
-    declare_group_commit(session.original, &findings, &mut draft);
     let has_notes = findings
         .iter()
         .any(|it| it.observed.is_none() && it.has_differences());
-    Ok(Outcome {
+    let outcome = Outcome {
         is_ok: are_samples_valid && is_written && !(session.flags.strict && has_notes),
         findings,
         limited: Vec::new(),
         draft,
-    })
-}
-
-/// That key holds for all methods, so each enforced write must have shown it. Only the run that writes
-/// their profiles decides, so that noise cannot change a later one.
-fn declare_group_commit(original: &Draft<'_>, findings: &[Findings], draft: &mut Draft<'_>) {
-    let enforced = draft
-        .policy
-        .methods
-        .iter()
-        .filter(|rule| rule.mode == Mode::Enforce);
-    let writes = Vec::from_iter(enforced.filter(|rule| !rule.plan.rules().read));
-    let is_shown = writes.iter().all(|rule| {
-        let selector = &rule.path[1..];
-        let found = findings.iter().find(|found| found.method == selector);
-        let capacity = found.and_then(|found| found.capacity);
-        !original.has(selector, PROFILE) && capacity.is_some_and(|own| own.group_commit)
-    });
-    if is_shown && !writes.is_empty() && !draft.has("", GROUP_COMMIT) {
-        let setting = Setting {
-            path: GROUP_COMMIT,
-            value: "true".into(),
-            evidence: "Many concurrent writes waited no longer than a few.".into(),
-        };
-        draft.add_optional("", setting);
-    }
+    };
+    let tried = subjects.into_values().filter_map(|subject| subject.tried);
+    Ok((outcome, tried.map(|(case, _)| case).collect()))
 }
 
 /// Runs the trials of a method, and adds keys to `draft` until they call for no more.
