@@ -100,3 +100,39 @@ fn a_small_staging_server_does_not_cap_production() {
         assert!(seen.failed < 0.01 && seen.p50_ms < 200.0, "{calls}: {seen}");
     }
 }
+
+#[test]
+fn production_may_carry_more_than_one_worker_could() {
+    for (staged, load) in [
+        (
+            "fixed_ms: 60, entry_ms: 40",
+            "rate: 60, fixed_ms: 60, entry_ms: 40, deadline_s: 1",
+        ),
+        (
+            "fixed_ms: 60, entry_ms: 10",
+            "rate: 200, fixed_ms: 60, entry_ms: 10, deadline_s: 1",
+        ),
+        (
+            "limited: true, fixed_ms: 300",
+            "limited: true, rate: 30, fixed_ms: 1000, deadline_s: 3",
+        ),
+    ] {
+        let seen = seen(
+            &format!("upstream: {{workers: 1}}, loads: [{{{staged}}}]"),
+            &format!("seconds: 25, upstream: {{workers: 64}}, loads: [{{{load}}}]"),
+        );
+        assert!(seen.failed < 0.01, "{load}: {seen}");
+    }
+}
+
+#[test]
+fn a_fleet_does_not_multiply_the_concurrency() {
+    for (workers, ferries, rate) in [(6, 12, 100), (20, 20, 400)] {
+        let both = format!(
+            "seconds: 25, ferries: {ferries}, upstream: {{workers: {workers}, finishes: true}}, \
+             loads: [{{rate: {rate}, fixed_ms: 300, deadline_s: 2}}]"
+        );
+        let seen = seen(&both, &both);
+        assert!(seen.failed < 0.01, "{both}: {seen}");
+    }
+}

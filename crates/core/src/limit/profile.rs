@@ -5,7 +5,11 @@ use std::{num::NonZeroU16, time::Duration};
 /// Fractions are kept in these parts, so that profiles compare exactly.
 const PARTS: f64 = 10_000.0;
 /// From this cost of an entry, merging saves a serial server little, and would slow a parallel one a lot.
-const COSTLY: f64 = 0.5;
+const COSTLY: f64 = 0.25;
+/// A few sidecars can flood a server of at most this concurrency, so they start with care.
+pub(super) const NARROW: u16 = 8;
+/// In front of a wider one, a sidecar starts as one of a fleet of this size.
+const FLEET: f64 = 16.0;
 
 /// The estimates with which the default rule starts. A [`Survey`](super::Survey) measures them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,9 +57,24 @@ impl Profile {
         f64::from(self.jitter_parts) / PARTS
     }
 
-    /// Whether the rule need not look for parallel workers.
+    /// What each further entry adds to a batch, in seconds.
+    pub(super) fn entry_seconds(self) -> f64 {
+        self.entry_cost() * self.latency().as_secs_f64()
+    }
+
+    pub(super) fn is_costly(self) -> bool {
+        self.entry_cost() >= COSTLY
+    }
+
+    /// Whether large batches serve better than a search for parallel workers. A method without
+    /// batches has no entry cost.
     pub(super) fn is_serial(self) -> bool {
-        self.concurrency() == 1 && self.entry_cost() < COSTLY
+        self.concurrency() == 1 && self.entry_cost_parts > 0 && !self.is_costly()
+    }
+
+    /// The limit before the first reply, unless the server is narrow.
+    pub(super) fn first_limit(self) -> Option<f64> {
+        (self.concurrency() > NARROW).then(|| f64::from(self.concurrency()) / FLEET)
     }
 
     /// Two requests in flight may be one at a single worker, and one on the network.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::Profile;
+use super::{Profile, profile::NARROW};
 
 /// How often single calls and a batch are timed in turn, and the time for all of that.
 const ROUNDS: usize = 7;
@@ -41,8 +41,6 @@ const GROUP_GROWTH: f64 = 1.4;
 
 /// Entries are cheap if each adds at most this fraction of a single call's time.
 const CHEAP: f64 = 0.03;
-/// `cheap_entries` also asks for a cautious start, which would slow a server of a higher concurrency than this.
-const NARROW: u16 = 4;
 /// The highest of several noisy estimates of the concurrency is too high by about this.
 const BIAS_OF_MAXIMUM: f64 = 0.1;
 
@@ -269,6 +267,7 @@ impl Survey {
         let entry_cost = batch.map(|batch| batch.entry_cost);
         let concurrency = self.concurrency();
         let group_commit = self.has_group_commit();
+        // `cheap_entries` also asks for a cautious start, which would slow a wide server.
         let is_wide = !group_commit && concurrency.is_some_and(|busy| busy > NARROW);
         let profile = |busy| Profile::new(busy, call, entry_cost.unwrap_or(0.0), self.jitter());
         Some(Measured {
