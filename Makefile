@@ -355,6 +355,7 @@ test-real-quick: debug-binary setup-working setup-java $(REAL)-working/.done $(R
 	    tests/real/test_verify_etcd.py || failed=1; \
 	  wait $$! && exit $$failed
 	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py tests/real/test_verify_java.py
+	$(call real-test,etcd) tests/real/test_mixed.py
 
 # The first two commands test the judge: with planted faults, and with calls that are not merged.
 # The third forces merging, since batches under the default limit depend on timing.
