@@ -242,7 +242,7 @@ impl<'d> Inquiry<'_, 'd> {
         let mut settings = settings;
         settings.retain(|setting| {
             let written = self.draft.file.get(selector, setting.path);
-            written.is_none_or(|value| value.to_string() != setting.value)
+            written.map(|value| value.to_string()).as_ref() != Some(&setting.value)
         });
         let is_taken = |setting: &&Setting| {
             self.has(setting.path)
