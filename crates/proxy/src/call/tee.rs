@@ -1,31 +1,34 @@
 //! Gives one reply to several callers while it arrives.
 //!
 //! The quickest reader sets the pace. The others read from a buffer, so none holds up another.
+//! If the first message is too large for that, one reader keeps the reply, and the others make their own calls.
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    convert::Infallible,
     fmt,
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll, Wake, Waker, ready},
 };
 
-use bytes::Bytes;
-use ferry_layers::lock::lock;
-use http::{HeaderMap, Response};
+use bytes::{Buf as _, Bytes};
+use ferry_layers::{lock::lock, wire::frame::HEADER};
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body as _, Frame};
+use http_body_util::{BodyStream, StreamBody};
 use tonic::{Status, body::Body};
 
-use crate::memory::{self, Charge};
+use crate::memory::{self, Charge, Reading};
 
-/// A reader loses its call if it falls this far behind, or by this part of the memory budget.
+/// The reader of a stream loses its call if it falls this far behind, or the second while memory is short.
 const MAX_LAG_BYTES: usize = 256 << 20;
-const MAX_LAG_IN_BUDGET: usize = 4;
+const SHORT_LAG_BYTES: usize = 1 << 20;
+const ENCODING: &str = "grpc-encoding";
 
 /// The responses that callers have yet to take.
 #[derive(Default)]
-pub(crate) struct Tee(Mutex<Vec<Response<Body>>>);
+pub(crate) struct Tee(Mutex<Vec<Response<Reader>>>);
 
 struct Source {
     body: Body,
@@ -37,6 +40,21 @@ struct Source {
     /// By reader: the number of its next chunk.
     cursors: BTreeMap<usize, usize>,
     waiting: Arc<Waiting>,
+    extent: Extent,
+    /// The one reader of a reply that is too large to share.
+    sole: Option<usize>,
+    on_stream: Option<Box<dyn FnOnce() + Send>>,
+}
+
+/// How much of the reply has come.
+enum Extent {
+    Headers,
+    /// The first message lacks this number of bytes. Memory for all of it is reserved.
+    Message {
+        missing: usize,
+        _reserved: Reading,
+    },
+    Stream,
 }
 
 /// By reader.
@@ -46,6 +64,8 @@ struct Waiting(Mutex<BTreeMap<usize, Waker>>);
 struct Reader {
     source: Arc<Mutex<Source>>,
     id: usize,
+    /// The reply to the caller's own call, which is sent when this is polled.
+    own: Option<Body>,
 }
 
 impl Tee {
@@ -59,19 +79,63 @@ impl Tee {
             trailers: None,
             cursors: (0..readers).map(|id| (id, 0)).collect(),
             waiting: Arc::default(),
+            extent: Extent::Headers,
+            sole: None,
+            on_stream: None,
         }));
         let response = |id| {
             let source = Arc::clone(&source);
-            let mut response = Response::new(Body::new(Reader { source, id }));
+            let mut response = Response::new(Reader {
+                source,
+                id,
+                own: None,
+            });
             response.headers_mut().clone_from(headers);
             response
         };
         Self(Mutex::new((0..readers).map(response).collect()))
     }
 
-    pub(crate) fn take(&self) -> Option<Response<Body>> {
-        lock(&self.0).pop()
+    /// One caller's response. Its `own` call is made only if it cannot have the shared reply.
+    /// `on_stream` is called if a second message comes.
+    pub(crate) fn take<F>(
+        &self,
+        own: F,
+        on_stream: Box<dyn FnOnce() + Send>,
+    ) -> impl Future<Output = Response<Body>> + use<F>
+    where
+        F: Future<Output = Response<Body>> + Send + 'static,
+    {
+        let shared = lock(&self.0).pop();
+        async move {
+            let Some(mut response) = shared else {
+                return own.await;
+            };
+            let encoding = response.headers().get(ENCODING).cloned();
+            let own = stream::once(async { BodyStream::new(after_headers(own.await, encoding)) });
+            response.body_mut().own = Some(Body::new(StreamBody::new(own.flatten())));
+            lock(&response.body().source).on_stream = Some(on_stream);
+            response.map(Body::new)
+        }
     }
+}
+
+/// The rest of `response`, for a caller who has already got headers with this `encoding`.
+fn after_headers(response: Response<Body>, encoding: Option<HeaderValue>) -> Body {
+    let (head, body) = response.into_parts();
+    let own = head.headers.get(ENCODING);
+    let is_readable = own.is_none_or(|own| own == "identity") || own == encoding.as_ref();
+    let trailers = if head.headers.contains_key(Status::GRPC_STATUS) {
+        head.headers
+    } else if head.status.is_success() && is_readable {
+        return body;
+    } else {
+        trailers_of(&Status::unavailable(
+            "the reply is too large to share; call again",
+        ))
+    };
+    let end = Ok::<_, Status>(Frame::<Bytes>::trailers(trailers));
+    Body::new(StreamBody::new(stream::iter([end])))
 }
 
 impl fmt::Debug for Tee {
@@ -105,29 +169,70 @@ impl Source {
                 break trailers.clone();
             }
             lock(&self.waiting.0).insert(reader, waker.clone());
-            ready!(self.poll_upstream());
+            ready!(self.poll_upstream(reader));
         };
         self.cursors.remove(&reader);
         Poll::Ready(Some(Frame::trailers(trailers)))
     }
 
-    fn poll_upstream(&mut self) -> Poll<()> {
+    fn poll_upstream(&mut self, reader: usize) -> Poll<()> {
         let all = Waker::from(Arc::clone(&self.waiting));
         let frame = ready!(Pin::new(&mut self.body).poll_frame(&mut Context::from_waker(&all)));
         let frame = frame
             .unwrap_or_else(|| Err(Status::unknown("the upstream's reply has no grpc-status")));
         match frame.map(Frame::into_data) {
             Ok(Ok(chunk)) => {
+                self.extend(&chunk, reader);
                 self.trim();
+                let unreserved = if self.is_stream() { chunk.len() } else { 0 };
                 self.bytes += chunk.len();
                 // A slice would keep a whole read buffer in memory.
                 self.chunks
-                    .push_back((Bytes::copy_from_slice(&chunk), Charge::of(chunk.len())));
+                    .push_back((Bytes::copy_from_slice(&chunk), Charge::of(unreserved)));
             }
             Ok(Err(frame)) => self.trailers = frame.into_trailers().ok(),
             Err(status) => self.trailers = Some(trailers_of(&status)),
         }
         Poll::Ready(())
+    }
+
+    const fn is_stream(&self) -> bool {
+        matches!(self.extent, Extent::Stream)
+    }
+
+    /// `reader` has fetched this `chunk`.
+    fn extend(&mut self, chunk: &[u8], reader: usize) {
+        if matches!(self.extent, Extent::Headers) && !chunk.is_empty() {
+            let Some(mut length) = chunk.get(1..HEADER) else {
+                // Without a length, only the bounds of a stream protect the memory.
+                self.extent = Extent::Stream;
+                return;
+            };
+            let missing = HEADER + length.get_u32() as usize;
+            let mut reserved = Reading::default();
+            if self.cursors.len() > 1 && (missing > MAX_LAG_BYTES || !reserved.reserve(missing)) {
+                self.sole = Some(reader);
+                self.cursors.retain(|id, _| *id == reader);
+                self.waiting.wake_by_ref();
+            }
+            self.extent = Extent::Message {
+                missing,
+                _reserved: reserved,
+            };
+        }
+        match &mut self.extent {
+            Extent::Message { missing, .. } if chunk.len() <= *missing => *missing -= chunk.len(),
+            Extent::Message { .. } => {
+                self.extent = Extent::Stream;
+                for (chunk, charge) in &mut self.chunks {
+                    charge.grow(chunk.len());
+                }
+                if let Some(on_stream) = self.on_stream.take() {
+                    on_stream();
+                }
+            }
+            Extent::Headers | Extent::Stream => {}
+        }
     }
 
     /// Drops what all have read, and what exceeds the bound.
@@ -138,8 +243,13 @@ impl Source {
             .copied()
             .filter(|cursor| *cursor >= self.first);
         let slowest = served.min().unwrap_or(usize::MAX);
-        let bound = memory::limit().map_or(MAX_LAG_BYTES, |limit| limit / MAX_LAG_IN_BUDGET);
-        while (self.first < slowest || self.bytes > bound.min(MAX_LAG_BYTES))
+        let is_short = self.is_stream() && memory::room_to_hold() < SHORT_LAG_BYTES;
+        let bound = if is_short {
+            SHORT_LAG_BYTES
+        } else {
+            MAX_LAG_BYTES
+        };
+        while (self.first < slowest || self.bytes > bound)
             && let Some((chunk, _)) = self.chunks.pop_front()
         {
             self.bytes -= chunk.len();
@@ -156,14 +266,25 @@ fn trailers_of(status: &Status) -> HeaderMap {
 
 impl http_body::Body for Reader {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = Status;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let frame = lock(&self.source).poll_for(self.id, cx.waker());
-        frame.map(|frame| frame.map(Ok))
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Self { source, id, own } = self.get_mut();
+        let mut source = lock(source);
+        if source.sole.is_some_and(|sole| sole != *id)
+            && let Some(own) = own
+        {
+            drop(source);
+            return Pin::new(own).poll_frame(cx);
+        }
+        let frame = ready!(source.poll_for(*id, cx.waker()));
+        if !matches!(source.extent, Extent::Headers) {
+            *own = None;
+        }
+        Poll::Ready(frame.map(Ok))
     }
 }
 
@@ -175,30 +296,39 @@ impl Drop for Reader {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::stream;
-    use http_body_util::{BodyExt as _, StreamBody};
+    use std::sync::mpsc;
+
+    use http_body_util::BodyExt as _;
 
     use super::*;
 
     #[tokio::test]
     async fn a_slow_reader_holds_up_no_other() {
         const CHUNK: usize = 1 << 20;
-        for (bytes, of_slow) in [
-            (3 * CHUNK, (3 * CHUNK, "0")),
-            (MAX_LAG_BYTES + 2 * CHUNK, (0, "14")),
+        const HUGE: usize = MAX_LAG_BYTES + 2 * CHUNK;
+        for (message, bytes, of_slow) in [
+            (3 * CHUNK, 3 * CHUNK, (3 * CHUNK, "0")),
+            (CHUNK, 3 * CHUNK, (3 * CHUNK, "0")),
+            (CHUNK, HUGE, (0, "14")),
+            (HUGE, HUGE, (0, "5")),
         ] {
-            let chunks = std::iter::repeat_n(Bytes::from(vec![7; CHUNK]), bytes / CHUNK);
-            let frames = chunks
+            let mut chunk = vec![0; CHUNK];
+            chunk[1..HEADER].copy_from_slice(&((message - HEADER) as u32).to_be_bytes());
+            let frames = std::iter::repeat_n(Bytes::from(chunk), bytes / CHUNK)
                 .map(Frame::data)
                 .chain([Frame::trailers(trailers_of(&Status::ok("")))]);
             let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Status>)));
             let tee = Tee::new(&HeaderMap::new(), Body::new(body), 2);
+            let (told, streams) = mpsc::channel();
             for (bytes, status) in [(bytes, "0"), of_slow] {
-                let read = tee.take().unwrap().collect().await.unwrap();
+                let own = async { Status::not_found("its own call").into_http() };
+                let told = told.clone();
+                let response = tee.take(own, Box::new(move || told.send(()).unwrap()));
+                let read = response.await.collect().await.unwrap();
                 assert_eq!(read.trailers().unwrap()["grpc-status"], status);
-                assert_eq!(bytes::Buf::remaining(&read.aggregate()), bytes);
+                assert_eq!(read.aggregate().remaining(), bytes);
             }
-            assert!(tee.take().is_none());
+            assert_eq!(streams.try_recv().is_ok(), message < bytes);
         }
     }
 }

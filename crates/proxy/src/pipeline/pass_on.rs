@@ -26,11 +26,12 @@ pub(super) fn pass_on(
     let calls = &all.batch.requests;
     let status = Status::internal("the upstream's reply is slow or large, and was not passed on");
     // The policy's batch_timeout must not end what may be a stream.
-    let is_cut_short = deadline.is_some_and(|told| {
-        calls
-            .iter()
-            .any(|call| call.deadline.is_none_or(|own| own > told.into_std()))
-    });
+    let is_cut_short = unfinished.trailers.is_none()
+        && deadline.is_some_and(|told| {
+            calls
+                .iter()
+                .any(|call| call.deadline.is_none_or(|own| own > told.into_std()))
+        });
     if is_cut_short && !unfinished.is_large {
         return Cause::Streams.of(status);
     }
@@ -44,7 +45,9 @@ pub(super) fn pass_on(
     let keep_own = metadata_filter(all);
     let (mut head, rest) = response.into_parts();
     keep_own(&mut head.headers);
-    let rest = BodyStream::new(rest)
+    let trailers = unfinished.trailers.map(|all| Ok(Frame::trailers(*all)));
+    let rest = stream::iter(trailers)
+        .chain(BodyStream::new(rest))
         .map_err(as_read)
         .map_ok(move |mut frame: Frame<Bytes>| {
             frame.trailers_mut().into_iter().for_each(&keep_own);

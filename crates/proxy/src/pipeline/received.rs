@@ -64,6 +64,8 @@ pub(super) struct Unfinished {
     pub(super) begun: Bytes,
     /// Whether it is too large to hold. Otherwise it is slow, and may be a stream.
     pub(super) is_large: bool,
+    /// Set if all of it has come, but is too large to decompress.
+    pub(super) trailers: Option<Box<HeaderMap>>,
 }
 
 impl From<Status> for Unread {
@@ -139,7 +141,16 @@ where
     let message = match (stream, &failure) {
         (None, Some(_)) => Bytes::new(),
         (None, None) if rules.merges_equal => {
-            message(&body, encoding, bound.min(memory::room_to_hold())).await?
+            let message = message(&body, encoding, bound.min(memory::room_to_hold())).await;
+            if matches!(message, Err(Unread::TooLarge(_))) {
+                *response.headers_mut() = metadata.headers.unwrap_or_default();
+                return Err(Unread::Unfinished(Unfinished {
+                    begun: body,
+                    is_large: false,
+                    trailers: Some(Box::new(metadata.trailers)),
+                }));
+            }
+            message?
         }
         (None, None) => message(&body, encoding, bound).await?,
         (Some(stream), _) => joined(body, encoding, bound, stream).await?,
@@ -205,7 +216,11 @@ where
 
 fn unfinished(first: &[u8], rest: &[u8], is_large: bool) -> Unread {
     let begun = [first, rest].concat().into();
-    Unread::Unfinished(Unfinished { begun, is_large })
+    Unread::Unfinished(Unfinished {
+        begun,
+        is_large,
+        trailers: None,
+    })
 }
 
 fn broken_off(why: &dyn std::fmt::Display) -> Status {

@@ -460,19 +460,27 @@ impl<S: Submit> Dispatcher<S> {
     /// Streams the reply to an equal read that was not held for this `cause`. If that reply is gone, the
     /// call is forwarded: its caller has seen nothing yet.
     pub(super) fn stream(&self, kept: Kept, cause: &Cause) -> Step<S::Answer> {
-        if let Cause::PassedOn(tee) = cause
-            && let Some(response) = tee.take()
-        {
-            let response = response.map(|body| ResponseBody::Local(body.into()));
-            return Step::Forwarding {
-                response: std::future::ready(response).boxed(),
-            };
-        }
         let (call, whole) = kept.restore(self.table());
-        if matches!(cause, Cause::Streams) {
-            call.route.streaming.on_seen(call.head.uri.path());
+        let (route, uri) = (Arc::downgrade(&call.route), call.head.uri.clone());
+        let on_stream = move || {
+            if let Some(route) = route.upgrade() {
+                route.streaming.on_seen(uri.path());
+            }
+        };
+        match (cause, self.send(call, whole, None, Admit::Free, false)) {
+            (Cause::PassedOn(tee), Step::Forwarding { response }) => {
+                let own = response.map(|response| response.map(Body::new));
+                let response = tee.take(own, Box::new(on_stream));
+                let local = |body: Body| ResponseBody::Local(body.into());
+                Step::Forwarding {
+                    response: response.map(move |response| response.map(local)).boxed(),
+                }
+            }
+            (_, forwarded) => {
+                on_stream();
+                forwarded
+            }
         }
-        self.send(call, whole, None, Admit::Free, false)
     }
 
     fn observer_of(&self, route: &MethodRoute) -> Option<(Arc<Observer>, usize)> {
