@@ -359,15 +359,15 @@ impl<'d> Inquiry<'_, 'd> {
         Ok(())
     }
 
-    /// Whether only the key finds the part of a write that names an existing record. No trial can
-    /// guess that record's other names, such as `users/me`.
+    /// Whether only the key finds the part of an update. No trial can guess a record's other names, such as
+    /// `users/me`. A create names its record itself, and a delete can be repeated.
     fn fails_aliases(&self) -> bool {
         let rules = self.rule().plan.rules();
         let Matching::Key(key) = &rules.matching else {
             return false;
         };
         let effect = self.case.lab.templates[0].sample.effect;
-        matches!(effect, Effect::Update | Effect::Delete)
+        effect == Effect::Update
             && !rules.is_in_order
             && key
                 .iter()
