@@ -190,6 +190,9 @@ fn the_documented_defaults_of_a_policy_are_the_real_ones() {
     let mut audited = remote.clone();
     audited["methods"][0]["read"] = json!(true);
     audited["methods"][0]["audit"] = json!({"ignore": ["header"]});
+    for list in ["methods", "limited"] {
+        audited[list][0]["profile"] = json!({"concurrency": 4, "latency": "20ms"});
+    }
     let mut keyed = remote.clone();
     keyed["methods"][0] = json!({
         "selector": "build.bazel.remote.execution.v2.ContentAddressableStorage/BatchUpdateBlobs",
