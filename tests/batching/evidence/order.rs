@@ -163,7 +163,7 @@ async fn a_resent_read_tests_the_key() {
 
 #[tokio::test]
 async fn a_key_in_order_allows_aliases_and_follows_moved_parts() {
-    let reply = "reply: {subresponse_field: records, match: {key: {id: id}, in_order: true}}";
+    let reply = "reply: {subresponse_field: records, match: {key: {.: id}, in_order: true}}";
     let canonical = |id: &str, is_batch| echo(&id.replace("alias", "user"), is_batch);
     for (server, prefix) in [
         (Server::of_each(canonical, |_| {}).await, "alias"),
