@@ -5,7 +5,7 @@ use std::{fs, process::Stdio};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::support::soon;
+use crate::support::WITHIN;
 
 /// A directory in which ferry is run.
 pub(super) struct Desk(pub(super) TempDir);
@@ -35,7 +35,9 @@ impl Desk {
             .args(line.split_whitespace())
             .envs(variables.iter().copied());
         ferry.current_dir(self.0.path()).stdin(Stdio::null());
-        let ran = soon(line, ferry.kill_on_drop(true).output()).await.unwrap();
+        // An unoptimised `verify` makes thousands of calls, beside other tests that do the same.
+        let ran = tokio::time::timeout(5 * WITHIN, ferry.kill_on_drop(true).output());
+        let ran = ran.await.expect(line).unwrap();
         Ran {
             code: ran.status.code().unwrap(),
             out: String::from_utf8(ran.stdout).unwrap(),
