@@ -140,6 +140,13 @@ async fn verify_keeps_to_its_own_records_and_its_bound() {
 async fn reordered_parts_are_matched_by_key() {
     let staging = Staging::with(Quirk::Sorts).await;
     let ran = staging.write().await;
+    assert_eq!(
+        staging.modes(),
+        ["enforce", "enforce", "observe", "enforce"]
+    );
+    assert!(ran.out.contains("if keys have no aliases"), "{}", ran.out);
+    staging.edit(", inferred: true", "");
+    let ran = staging.write().await;
     assert_eq!(staging.modes(), ["enforce"; 4], "{}", ran.out);
     assert_eq!(
         staging.rule("UpdateNote")["reply"]["match"],
