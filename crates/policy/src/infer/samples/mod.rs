@@ -31,7 +31,8 @@ const NO_CREATE: &str = "no method seems to create what this one needs. Add a sa
 
 const NO_KEY: &str = "this may overwrite a record, since no field seems to be its key. Put {{run}} \
     or {{number}} into the key, and remove this note";
-const NEEDS_TODO: &str = "this uses a sample that has a todo. Fill that in, and remove this note";
+const NEEDS_UNFILLED: &str =
+    "this uses a sample that has a todo. Fill that in, and remove this note";
 /// Verbs that store a record without replacing any.
 const ADDS: [&str; 2] = ["append", "publish"];
 
@@ -237,7 +238,7 @@ impl<'a> Drafter<'a> {
         for line in &mut self.lines {
             let request = line.request.to_string();
             if skipped.iter().any(|reference| request.contains(reference)) {
-                line.todo.get_or_insert(NEEDS_TODO);
+                line.todo.get_or_insert(NEEDS_UNFILLED);
             }
             if let (Some(name), Some(_)) = (&line.name, line.todo) {
                 skipped.push(["{{", name, "."].concat());
