@@ -187,13 +187,21 @@ async fn accept<F, Fut>(
     tls: Option<ServerTls>,
     guards: Arc<ArcSwap<Guards>>,
     refusals: Arc<Refusals>,
-    drain: watch::Receiver<bool>,
+    stop: watch::Receiver<bool>,
     answer: F,
 ) -> Stopped
 where
     F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
 {
+    // A client reconnects as soon as it gets GOAWAY. An inherited socket must have stopped accepting
+    // by then, or the new connection would be drained too.
+    let (stopped, after_accepting) = watch::channel(false);
+    let drain = if listener.is_inherited() {
+        after_accepting
+    } else {
+        stop.clone()
+    };
     let clients = Clients::new(Arc::clone(&refusals), drain.clone());
     clients.set_inherited(listener.is_inherited());
     let mut pulse = interval(Duration::from_secs(1));
@@ -223,7 +231,7 @@ where
             connection::serve_on(&http1, socket, certificate, client, drain, answer).await;
         });
     };
-    let mut closes = pin!(listener_closes(drain.clone(), listener.is_inherited()));
+    let mut closes = pin!(listener_closes(stop, listener.is_inherited()));
     loop {
         tokio::select! {
             biased;
@@ -241,6 +249,7 @@ where
         }
     }
     if listener.is_inherited() {
+        stopped.send_replace(true);
         let reopen =
             move || Server::with_http1(listener, tls, guards, refusals, answer, speaks_http1);
         return Stopped {
