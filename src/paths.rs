@@ -46,10 +46,13 @@ pub mod upstream {
 #[cfg(feature = "proxy")]
 pub mod telemetry {
     pub use ferry_base::telemetry::{Refusal, Refusals, log, names};
-    pub use ferry_proxy::telemetry::{
-        AccessLine, AccessLog, BatchSpan, CallRecord, CallRecords, EXPLAIN, EndpointMetrics,
-        ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics, ObservedCounts, ObservedMetrics,
-        Recent, RecentBatch, Sent, TRACEPARENT, Traces, TracesError, explained, outcome_name,
+    pub use ferry_proxy::{
+        call::{AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, TRACEPARENT, explained},
+        telemetry::{
+            BatchSpan, EndpointMetrics, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
+            ObservedCounts, ObservedMetrics, Recent, RecentBatch, Sent, Traces, TracesError,
+            outcome_name,
+        },
     };
 }
 

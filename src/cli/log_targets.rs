@@ -26,7 +26,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("raft::network::tls", "ferry_store::network::tls"),
     ("raft::snapshot", "ferry_store::snapshot"),
     ("raft::state_machine", "ferry_store::state_machine"),
-    ("telemetry::access_log", "ferry_proxy::telemetry::access_log"),
+    ("telemetry::access_log", "ferry_proxy::call::access_log"),
     ("telemetry::exporter", "ferry_proxy::telemetry::exporter"),
     ("telemetry::failure_log", "ferry_proxy::telemetry::failure_log"),
     ("telemetry::recent", "ferry_proxy::telemetry::recent"),

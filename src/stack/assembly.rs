@@ -22,7 +22,7 @@ use ferry_policy::{
 };
 use ferry_proxy::{
     accept::request::{DispatchMethod, Dispatcher, Observer},
-    call::{BarrierRule, Barriers, ByStatus, Call},
+    call::{AccessLog, BarrierRule, Barriers, ByStatus, Call, CallRecords},
     forward::{Broadcast, Forward, Forwarder},
     health,
     pipeline::{
@@ -34,8 +34,8 @@ use ferry_proxy::{
         router::{Guarded, Router},
     },
     telemetry::{
-        AccessLog, CallRecords, ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics,
-        ObservedMetrics, Recent, SeparatingKey, SeparatingKeys, Traces,
+        ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics, ObservedMetrics, Recent,
+        SeparatingKey, SeparatingKeys, Traces,
     },
 };
 use prometheus::IntCounterVec;

@@ -9,10 +9,7 @@ use std::{
 use ferry_base::transport::Endpoint;
 use ferry_layers::lock::lock;
 use ferry_policy::{MethodState, Mode, Policy, Resolved, Upstream};
-use ferry_proxy::{
-    breaker::{BreakerMetrics, Breakers},
-    forward::Forward,
-};
+use ferry_proxy::{breaker::Breakers, forward::Forward, telemetry::BreakerMetrics};
 
 pub(super) struct Evidence {
     metrics: BreakerMetrics,

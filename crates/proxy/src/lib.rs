@@ -1,7 +1,7 @@
 //! ferry's proxy. Its modules follow a call, and imports run one way:
 //!
 //! ```text
-//! accept ─► route ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► telemetry ─► {breaker, memory}
+//! accept ─► route ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► breaker ─► telemetry ─► memory
 //! ```
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.

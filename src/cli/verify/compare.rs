@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ferry_layers::wire::{frame::STATUS_NAMES, rules::Audit};
 use ferry_policy::compare::{Difference, differences, in_json};
-use ferry_proxy::{telemetry::EXPLAIN, upstream::Replies};
+use ferry_proxy::{call::EXPLAIN, upstream::Replies};
 use http::HeaderMap;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};

@@ -10,7 +10,8 @@ use ferry_layers::{
 };
 use ferry_policy::{Listen, Mode, Policy};
 use ferry_proxy::{
-    telemetry::{EXPLAIN, Metrics},
+    call::EXPLAIN,
+    telemetry::Metrics,
     upstream::{RemoteClient, Replies},
 };
 use http::{HeaderMap, HeaderValue};

@@ -7,10 +7,11 @@ use ferry_base::command::WRITE_ID;
 use ferry_policy::{Guards, Listen, MetadataRules, NodeAdmin, OtherMetadata, Policy};
 use ferry_proxy::{
     accept::request::Dispatcher,
+    call::CallRecords,
     forward::Forwarder,
     pipeline::{Direct, Sharded},
     route::router::Router,
-    telemetry::{CallRecords, Metrics},
+    telemetry::Metrics,
 };
 use ferry_store::{Groups, meta::MetaService};
 

@@ -18,6 +18,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use crate::telemetry::BreakerMetrics;
 use ferry_layers::{
     batch::Close,
     limit::Algorithm,
@@ -25,7 +26,7 @@ use ferry_layers::{
     wire::{Piece, Plan, rules::Guess},
 };
 use ferry_policy::{MethodState, Mode, OnError, Policy, kserve};
-use prometheus::{IntCounter, IntCounterVec};
+use prometheus::IntCounter;
 use prost_reflect::MessageDescriptor;
 use tonic::Code;
 
@@ -39,22 +40,6 @@ pub(crate) use self::{
 const MAX_MODELS: usize = 1_024;
 /// The most of them that a description names.
 const MAX_NAMED: usize = 16;
-
-/// The counters of all breakers.
-#[derive(Clone, Debug)]
-pub struct BreakerMetrics {
-    pub(crate) suspended: IntCounterVec,
-    pub(crate) audits: IntCounterVec,
-}
-
-impl BreakerMetrics {
-    /// Exports the series of the method with this `path` at zero, so that a first increase shows.
-    pub fn start_at_zero(&self, path: &str) {
-        self.suspended
-            .with_label_values(&[path, Trigger::Doubt.label()]);
-        self.audits.with_label_values(&[path, "different"]);
-    }
-}
 
 /// What the breakers of one method share.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use super::{
     codes::{Topic, is_too_large},
     tee::Tee,
 };
-use crate::telemetry::ReplyMetadata;
+use crate::call::ReplyMetadata;
 
 /// What is behind a status. One without a cause describes what ferry saw of the upstream, and
 /// does not say what was done there.

@@ -1,5 +1,6 @@
 //! A call as the windows hold it, and what every stage needs of it: its status, its compression.
 
+mod access_log;
 mod barrier;
 pub(crate) mod codes;
 mod decoders;
@@ -8,6 +9,7 @@ mod grpc_timeout;
 mod identities;
 pub mod inflate;
 pub(crate) mod own_metadata;
+mod record;
 mod reply;
 pub(crate) mod rpc_status;
 pub mod status;
@@ -35,8 +37,8 @@ use self::codes::{Topic, is_too_large};
 use crate::{
     breaker::{Breaker, Scope},
     codec::Codec,
-    telemetry::{CallRecord, Unbatched},
 };
+pub use access_log::{AccessLine, AccessLog};
 pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
 pub(crate) use decoders::DECODERS;
 pub use failure::from_upstream;
@@ -44,6 +46,8 @@ pub(crate) use failure::{
     Asked, Cause, Failure, OUTCOME_UNKNOWN, as_direct, cause, is_from_upstream,
 };
 pub use grpc_timeout::timeout;
+pub use record::{CallRecord, CallRecords, EXPLAIN, TRACEPARENT, explained};
+pub(crate) use record::{OwnMetadata, ReplyMetadata, Unbatched};
 pub use reply::BatchReply;
 pub(crate) use reply::{of_entry, of_split};
 pub use submit::Submit;

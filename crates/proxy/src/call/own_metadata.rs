@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
 use super::Call;
-use crate::telemetry::{CallRecord, OwnMetadata, TRACEPARENT};
+use crate::call::{CallRecord, OwnMetadata, TRACEPARENT};
 
 /// A shared batch continues no trace whose headers have more bytes. A server takes 8 KiB of metadata by
 /// default, and would refuse all callers of the batch.

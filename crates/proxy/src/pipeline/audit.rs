@@ -24,8 +24,7 @@ use tower::Service as _;
 use super::prune::split_reply;
 use crate::{
     breaker::{Breaker, Evidence, Trigger},
-    call::{BatchReply, Batches, Call, Cause, Failure, cause},
-    telemetry::Unbatched,
+    call::{BatchReply, Batches, Call, Cause, Failure, Unbatched, cause},
 };
 
 /// A flag that writers flip at random passes for a difference in one of 4^ROUNDS audits.

@@ -22,10 +22,9 @@ use super::{
 use crate::{
     breaker::{Breaker, Company, Passage},
     call::{
-        self, Asked, BatchMethod, BatchReply, Call, Cause, codes::is_too_large, of_entry, of_split,
-        own_metadata::is_echo, status::PUSHBACK, tee::Tee,
+        self, Asked, BatchMethod, BatchReply, Call, Cause, ReplyMetadata, Unbatched,
+        codes::is_too_large, of_entry, of_split, own_metadata::is_echo, status::PUSHBACK, tee::Tee,
     },
-    telemetry::{ReplyMetadata, Unbatched},
     upstream::pool::status_in,
 };
 

@@ -36,14 +36,13 @@ use super::{
 use crate::{
     breaker::{Company, Verdict},
     call::{
-        BatchMethod, BatchReply, Batches, Call, Failure,
+        BatchMethod, BatchReply, Batches, Call, Failure, OwnMetadata, TRACEPARENT,
         codes::{Topic, is_denied},
         fingerprint, is_from_upstream, own_metadata,
         usual_time::UsualTime,
     },
     codec::Codec,
     memory,
-    telemetry::{OwnMetadata, TRACEPARENT},
     upstream::{
         GRPC_TIMEOUT, LeaderHint, LeaderTracker, MAX_REDIRECTS, RemoteClient, RequestBody,
         lost_leader, no_leader,

@@ -17,11 +17,10 @@ use tower::BoxError;
 
 use crate::{
     call::{
-        DECODERS,
+        DECODERS, ReplyMetadata,
         inflate::{Encoding, InflateError},
     },
     memory::{self, Reading},
-    telemetry::ReplyMetadata,
     upstream::pool::{is_connection_lost, not_grpc, status_in, unless_lost, unless_marked},
 };
 

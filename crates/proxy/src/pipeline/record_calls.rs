@@ -24,8 +24,8 @@ use tonic::Status;
 use tower::{Layer, Service};
 
 use crate::{
-    call::{Call, own_metadata::request_id_shape},
-    telemetry::{BatchSpan, CallRecord, CallRecords, Sent, Traces},
+    call::{Call, CallRecord, CallRecords, own_metadata::request_id_shape},
+    telemetry::{BatchSpan, Sent, Traces},
 };
 
 /// Adds [`RecordCalls`] to a service: it records what becomes of batches.

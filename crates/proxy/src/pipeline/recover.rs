@@ -6,14 +6,11 @@ use ferry_layers::wire::{Plan, rules::Rules};
 use ferry_policy::{OnError, Retry};
 use tonic::Code;
 
-use crate::call::rpc_status::Throttle;
-use crate::{
-    call::{
-        Asked, Cause, Failure,
-        codes::{Topic, is_too_large},
-    },
-    telemetry::Unbatched,
+use crate::call::{
+    Asked, Cause, Failure,
+    codes::{Topic, is_too_large},
 };
+use crate::call::{Unbatched, rpc_status::Throttle};
 
 /// The longest mean pause between two attempts, unless the policy begins with a longer one.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(1);

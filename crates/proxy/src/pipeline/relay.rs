@@ -8,8 +8,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message as _;
 use tonic::{Status, metadata::MetadataValue};
 
-use crate::call::rpc_status::RpcStatus;
-use crate::telemetry::ReplyMetadata;
+use crate::call::{ReplyMetadata, rpc_status::RpcStatus};
 
 /// gRPC clients accept 8 KiB of trailers by default. The rest is for `:status`, `content-type`
 /// and what proxies add.

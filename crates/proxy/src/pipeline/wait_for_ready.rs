@@ -21,9 +21,8 @@ use tonic::Status;
 
 use super::{barrier::BarrierWait, partition::CallRules};
 use crate::{
-    call::{Call, Cause, Identity, Submit, cause},
+    call::{Call, CallRecord, Cause, Identity, Submit, cause},
     memory::shared::{Last, address, shared},
-    telemetry::CallRecord,
     upstream::RemoteClient,
 };
 

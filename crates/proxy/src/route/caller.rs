@@ -15,10 +15,9 @@ use tonic::Status;
 
 use super::decide::Reason;
 use crate::{
-    call::{Identity, timeout},
+    call::{self, EXPLAIN, Identity, OwnMetadata, TRACEPARENT, timeout},
     codec::{ACCEPT_ENCODING, Codec},
     http2::escaped_authority,
-    telemetry::{self, EXPLAIN, OwnMetadata, TRACEPARENT},
 };
 
 /// The content type of every gRPC call. The name of an encoding may follow it.
@@ -195,7 +194,7 @@ pub(crate) fn explained(
     alone: Option<Reason>,
 ) -> HeaderValue {
     let Some(reason) = alone else {
-        return telemetry::explained("forwarded", None);
+        return call::explained("forwarded", None);
     };
     let keeps = |name: &&HeaderName| rules.classify(name.as_str()) == Classify::Alone;
     match headers
@@ -203,8 +202,8 @@ pub(crate) fn explained(
         .find(keeps)
         .filter(|_| reason == Reason::Metadata)
     {
-        Some(key) => telemetry::explained("alone", Some(&format!("{}, key={key}", reason.label()))),
-        None => telemetry::explained("alone", Some(reason.label())),
+        Some(key) => call::explained("alone", Some(&format!("{}, key={key}", reason.label()))),
+        None => call::explained("alone", Some(reason.label())),
     }
 }
 

@@ -18,6 +18,7 @@ use ferry_layers::{
 use tonic::{Code, Status};
 
 use super::{
+    breakers::BreakerMetrics,
     failure_log::FailureLog,
     last_event::LastEvent,
     observed::by_label,
@@ -25,7 +26,6 @@ use super::{
     quota::QuotaErrors,
     recent::Recent,
 };
-use crate::breaker::BreakerMetrics;
 
 /// The most bytes of the upstream's words that it repeats.
 const REPEATED: usize = 200;

@@ -1,7 +1,6 @@
-//! What ferry shows of itself: metrics, logs, traces, and explanations of single calls.
+//! What ferry shows of itself: metrics, logs and traces.
 
-mod access_log;
-mod call_record;
+mod breakers;
 mod collector;
 mod endpoints;
 mod exporter;
@@ -14,16 +13,16 @@ mod observed;
 mod on_scrape;
 mod quota;
 mod recent;
+mod sent;
 mod separating_keys;
 mod traces;
 
-pub use access_log::{AccessLine, AccessLog};
-pub use call_record::{CallRecord, CallRecords, EXPLAIN, Sent, TRACEPARENT, explained};
-pub(crate) use call_record::{OwnMetadata, ReplyMetadata, Unbatched};
+pub use breakers::BreakerMetrics;
 pub use endpoints::EndpointMetrics;
 pub use limits::LimitMetrics;
 pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};
 pub use observed::{Forecast, LingerForecast, ObservedCounts, ObservedMetrics, reasons};
 pub use recent::{Recent, RecentBatch};
+pub use sent::Sent;
 pub use separating_keys::{SeparatingKey, SeparatingKeys};
 pub use traces::{BatchSpan, Traces, TracesError};

@@ -33,9 +33,9 @@ use opentelemetry_sdk::{
 use tonic::Status;
 
 use super::{
-    call_record::Sent,
     collector::{self, CollectorError, CollectorTls, EXPORT_TIMEOUT},
     exporter::LossLoggingExporter,
+    sent::Sent,
 };
 
 /// The most links of a span, which is OpenTelemetry's own bound. If a batch has more traced

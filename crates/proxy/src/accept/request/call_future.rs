@@ -24,7 +24,7 @@ use super::{
     response::{self, ResponseBody},
 };
 use crate::{
-    call::{Cause, Failure, Submit},
+    call::{AccessLine, CallRecord, Cause, Failure, Submit},
     clients::ClientConnection,
     memory::Charge,
     route::{
@@ -32,7 +32,6 @@ use crate::{
         single::Queued,
         table::MethodRoute,
     },
-    telemetry::{AccessLine, CallRecord},
 };
 
 /// A request that has not ended after this time may be a stream, whose client waits for a reply

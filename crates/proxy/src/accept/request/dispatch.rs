@@ -31,7 +31,8 @@ use super::{
 };
 use crate::{
     call::{
-        Call, Cause, Failure, Identity, Submit, as_direct, fingerprint, scope_of,
+        AccessLine, AccessLog, Call, CallRecord, CallRecords, Cause, EXPLAIN, Failure, Identity,
+        Submit, as_direct, explained, fingerprint, scope_of,
         status::{self, ShedAnswer},
     },
     clients::{ClientConnection, header_bytes},
@@ -47,10 +48,7 @@ use crate::{
         single::{Admit, Skipping},
         table::{self, MethodRoute, Table},
     },
-    telemetry::{
-        AccessLine, AccessLog, CallRecord, CallRecords, EXPLAIN, MethodMetrics, explained,
-        outcome_name,
-    },
+    telemetry::{MethodMetrics, outcome_name},
 };
 
 /// A larger call of a limited method takes no permit: it is more than gRPC servers accept by default.

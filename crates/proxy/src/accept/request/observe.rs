@@ -46,8 +46,7 @@ use super::{
     shadows::{ShadowEvent, Shadows},
 };
 use crate::{
-    call::Call,
-    call::codes::Topic,
+    call::{Call, CallRecord, codes::Topic},
     clients::ReadBudget,
     memory::Charge,
     pipeline::{CallRules, Partition},
@@ -56,7 +55,7 @@ use crate::{
         inspect::{self, Inspected},
         table::MethodRoute,
     },
-    telemetry::{CallRecord, ObservedMetrics},
+    telemetry::ObservedMetrics,
 };
 
 /// How many calls the shadow's task may be behind.

@@ -16,13 +16,12 @@ use tonic::{Status, body::Body};
 use super::response::{self, GRPC, OK, ResponseBody, hold_large};
 use crate::{
     call::{
-        Asked, Cause, cause,
+        Asked, Cause, ReplyMetadata, cause,
         status::{self, PUSHBACK, ShedAnswer},
     },
     clients::ClientConnection,
     memory,
     pipeline::write_status,
-    telemetry::ReplyMetadata,
 };
 
 /// The answer with a caller's `message`, whose batch's reply had this `metadata`.

@@ -13,10 +13,9 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::{Status, body::Body};
 
 use crate::{
-    call::status::excerpt,
+    call::{AccessLine, status::excerpt},
     clients::{ClientConnection, SMALL},
     forward::{ForwardedBody, LocalReply, RemoteBody},
-    telemetry::AccessLine,
 };
 
 pub(super) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");

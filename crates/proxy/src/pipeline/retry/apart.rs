@@ -9,13 +9,11 @@ use tonic::Status;
 
 use super::{Below, Parts, Recovering, attempt::Share};
 use crate::{
-    call::rpc_status::Throttle,
-    call::{Call, codes::Topic},
+    call::{Call, Unbatched, codes::Topic, rpc_status::Throttle},
     pipeline::{
         prune::{split_reply, subset},
         record_calls::answer_early,
     },
-    telemetry::Unbatched,
 };
 
 /// Bisection leaves one part in so many of the callers' time. If a half hangs, those who come after it

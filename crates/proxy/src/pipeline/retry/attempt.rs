@@ -12,13 +12,12 @@ use tonic::Status;
 
 use super::{Below, Recovering};
 use crate::{
-    call::{BatchReply, Call, Cause, Failure},
+    call::{BatchReply, Call, CallRecord, Cause, Failure, Unbatched},
     pipeline::{
         prune::{expand_reply, still_waiting, subset},
         recover::Effect,
         timeout::{given_up, unanswered},
     },
-    telemetry::{CallRecord, Unbatched},
 };
 
 /// How long other batches wait for the result of one that is sent again in turn.

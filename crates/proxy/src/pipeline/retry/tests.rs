@@ -26,8 +26,7 @@ use super::{
     *,
 };
 use crate::{
-    call::{BatchMethod, from_upstream},
-    telemetry::CallRecords,
+    call::{BatchMethod, CallRecords, from_upstream},
     upstream::{
         RemoteClient,
         stub::{Came, Stub},

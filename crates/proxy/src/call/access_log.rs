@@ -9,7 +9,7 @@ use std::{num::NonZeroU32, sync::Arc, time::Instant};
 
 use ferry_layers::clock::now;
 
-use super::call_record::{CallRecord, milliseconds};
+use super::record::{CallRecord, milliseconds};
 
 /// The most ids of a call that its line shows, and the most bytes of each.
 const MAX_IDS: usize = 4;

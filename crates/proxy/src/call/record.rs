@@ -14,10 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry_layers::{
-    batch::{ClosedBy, TraceContext},
-    wire::rules::IdShape,
-};
+use ferry_layers::{batch::TraceContext, wire::rules::IdShape};
 use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -26,6 +23,7 @@ use crate::{
     codec::Codec,
     connected::Connected,
     memory::shared::{Last, address, shared},
+    telemetry::Sent,
 };
 
 /// The header with which a caller asks what became of its call, and in which it gets the
@@ -129,21 +127,6 @@ impl CallRecords {
     pub fn any(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
-}
-
-/// The batch that a call left with, as it was sealed.
-#[derive(Clone, Copy, Debug)]
-pub struct Sent {
-    /// When it was sealed.
-    pub at: Instant,
-    /// The entries that it held.
-    pub entries: u32,
-    /// Why its window was closed.
-    pub closed_by: ClosedBy,
-    /// The limit at that time, in batches.
-    pub limit: u32,
-    /// Batches in flight at that time, itself included.
-    pub in_flight: u32,
 }
 
 /// What became of one call.
@@ -388,6 +371,8 @@ pub(super) fn milliseconds(duration: Duration) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use ferry_layers::batch::ClosedBy;
+
     use super::*;
 
     #[test]
