@@ -276,6 +276,13 @@ impl Stack {
         Ok(Admin::on(socket, view))
     }
 
+    /// Whether a caller of the method with this `path` has got its answer from a shared batch.
+    pub(crate) fn has_shared_answer(&self, path: &str) -> bool {
+        self.sidecar
+            .as_ref()
+            .is_some_and(|sidecar| sidecar.has_shared_answer(path))
+    }
+
     /// The first TCP address that it listens on.
     ///
     /// # Panics

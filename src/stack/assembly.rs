@@ -131,9 +131,7 @@ impl Assembly {
         &self,
         policy: &Policy,
     ) -> Result<Dispatcher<WaitForReady>, StackError> {
-        let mut resolved = policy.resolve();
-        self.evidence.adopt_plans(&mut resolved);
-        let resolved = &resolved;
+        let resolved = &policy.resolve();
         let methods = resolved.in_mode(Mode::Enforce);
         let observed = resolved.in_mode(Mode::Observe);
         let counters = self.counters.methods(&methods)?;

@@ -52,18 +52,6 @@ impl Evidence {
         }
     }
 
-    /// Gives the unchanged methods their present plans, since plans learn too.
-    pub(super) fn adopt_plans(&self, resolved: &mut Resolved<'_>) {
-        let known = lock(&self.known);
-        for state in &mut resolved.methods {
-            if let Some(breakers) = known.holding_for(resolved.policy, state)
-                && state.mode != Mode::Off
-            {
-                state.method.plan = Arc::clone(breakers.plan());
-            }
-        }
-    }
-
     /// Forgets what does not hold for this policy. Returns the breakers that its methods use.
     pub(super) fn keep_for<'a>(
         &self,

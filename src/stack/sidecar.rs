@@ -1,7 +1,7 @@
 //! A sidecar's policy while it runs: put into force, watched for changes, and shown on the
 //! admin pages.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use ferry_base::{telemetry::CertificateExpiry, transport::ServerTls};
@@ -38,6 +38,7 @@ impl Frontend {
 pub(super) struct Sidecar {
     pub(super) assembly: Arc<Assembly>,
     pub(super) live: Arc<ReloadablePolicy>,
+    dispatcher: Weak<ArcSwap<Dispatcher<WaitForReady>>>,
     watch: tokio::task::JoinHandle<()>,
 }
 
@@ -106,10 +107,16 @@ impl Sidecar {
         Ok(Self {
             assembly,
             live,
+            dispatcher: in_force.clone(),
             watch: tokio::spawn(async move {
                 tokio::join!(watched.watch(), keep_reflected(&watched, &in_force));
             }),
         })
+    }
+
+    pub(super) fn has_shared_answer(&self, path: &str) -> bool {
+        let dispatcher = self.dispatcher.upgrade();
+        dispatcher.is_some_and(|dispatcher| dispatcher.load().has_shared_answer(path))
     }
 
     /// Checks a token against the one in the current policy.

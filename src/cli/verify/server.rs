@@ -41,7 +41,7 @@ pub(super) struct Server {
 
 /// The real proxy, started in this process with windows that wait.
 pub(super) struct Proxy {
-    _stack: Stack,
+    stack: Stack,
     client: RemoteClient,
     metrics: Metrics,
     pub(super) policy: Policy,
@@ -163,7 +163,7 @@ impl Proxy {
         let own = service::policy_for(&stack.local_addr().to_string(), "")?;
         Ok(Self {
             client: service::client(&own)?,
-            _stack: stack,
+            stack,
             metrics,
             policy,
         })
@@ -191,6 +191,6 @@ impl Proxy {
     /// Whether such a batch has succeeded.
     pub(super) fn has_shared_answer(&self, selector: &str) -> bool {
         let rule = super::rule_of(&self.policy, selector);
-        rule.is_some_and(|rule| rule.plan.has_shared_answer())
+        rule.is_some_and(|rule| self.stack.has_shared_answer(&rule.path))
     }
 }

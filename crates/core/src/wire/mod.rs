@@ -82,7 +82,7 @@ pub use request::{Form, Piece, Placement, Reason, Scan, group_of};
 pub mod rules {
     pub use super::{
         encoding::{IdShape, Path, Step, ValueType},
-        plan::{LearnedSize, rules::*, table::*},
+        plan::{Learned, LearnedSize, rules::*, table::*},
         reply::{Divided, Doubt, Echoes, Failure, Fields, Findings, Guess, Trust},
     };
 }

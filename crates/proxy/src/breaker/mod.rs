@@ -23,7 +23,10 @@ use ferry_layers::{
     batch::Close,
     limit::Algorithm,
     lock::lock,
-    wire::{Piece, Plan, rules::Guess},
+    wire::{
+        Piece, Plan,
+        rules::{Guess, Learned},
+    },
 };
 use ferry_policy::{MethodState, Mode, OnError, Policy, kserve};
 use prometheus::IntCounter;
@@ -124,6 +127,7 @@ pub struct Breakers {
     own: Arc<Breaker>,
     models: Mutex<HashMap<u64, Arc<Breaker>>>,
     hasher: RandomState,
+    pub(crate) replies: Arc<Learned>,
 }
 
 impl Breakers {
@@ -134,6 +138,7 @@ impl Breakers {
             own: Arc::new(Breaker::new(Arc::new(subject), None)),
             models: Mutex::default(),
             hasher: RandomState::new(),
+            replies: Learned::new(&method.plan),
         }
     }
 
@@ -141,11 +146,6 @@ impl Breakers {
     pub fn hold_for(&self, policy: &Policy, method: &MethodState) -> bool {
         let own = self.subject();
         own.is_like(&Subject::of(policy, method, &own.metrics))
-    }
-
-    /// The method's plan, which also holds what replies have shown.
-    pub fn plan(&self) -> &Arc<Plan> {
-        &self.subject().plan
     }
 
     /// Ends all suspensions, and keeps what is proved.

@@ -147,7 +147,7 @@ impl Delivery<'_> {
             if is_shared
                 && !matches!(&reply, BatchReply::Each(parts) if parts.iter().all(Result::is_err))
             {
-                self.method.plan.on_shared_answer();
+                self.batch.requests[0].piece.learned().on_shared_answer();
             }
             self.record(metadata, &reply);
             return Ok(reply);

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use ferry_layers::{
     batch::{BatchError, Reservation, Wait},
-    wire::Scan,
+    wire::{Scan, rules::Learned},
 };
 use ferry_policy::{MethodState, Mode, Resolved};
 use futures_util::future::{BoxFuture, Either, FutureExt as _, TryFutureExt as _};
@@ -59,6 +59,7 @@ struct Unscanned {
 struct Common {
     waiting: Arc<Waiting>,
     method: usize,
+    learned: Arc<Learned>,
     identity: Option<Arc<Identity>>,
     authority: Option<Authority>,
     is_unrecorded: bool,
@@ -82,6 +83,7 @@ impl Unscanned {
         let common = Common {
             waiting: Arc::clone(waiting),
             method: call.method,
+            learned: Arc::clone(call.piece.learned()),
             identity: call.identity.clone(),
             authority: call.authority.clone(),
             is_unrecorded: call.is_unrecorded,
@@ -99,7 +101,7 @@ impl Unscanned {
         let common = &self.common;
         let Ok(Scan::Merge(piece)) = common.waiting.methods[common.method]
             .plan
-            .scan(&self.message)
+            .scan_with(&self.message, &common.learned)
         else {
             let why = "the call can no longer join a batch, and was not sent; retry it";
             return Err(BatchError::Own(Status::unavailable(why)));

@@ -21,7 +21,7 @@ use super::{
     table::MethodRoute,
 };
 use crate::{
-    breaker::{Breaker, Breakers},
+    breaker::Breaker,
     call::{
         DECODERS,
         inflate::{Encoding, InflateError},
@@ -91,12 +91,13 @@ pub(crate) fn of_head(head: &Parts) -> Option<Finding> {
 /// What is decoded counts towards the `budget` of its client.
 #[inline]
 pub(crate) fn inspect(
-    (route, plan, breakers): (&RouteSpec, &Plan, Option<&Breakers>),
+    route: &MethodRoute,
+    plan: &Plan,
     rules: &MetadataRules,
     (head, body): (&Parts, &Bytes),
     budget: &ReadBudget,
 ) -> (Finding, Inspected) {
-    let bound = route.max_message_bytes;
+    let bound = route.spec.max_message_bytes;
     let apart = |reason| Inspected::only(Finding::Apart(reason), None);
     let message = match message(body, bound, || Encoding::of(&head.headers), budget) {
         Ok(message) => message,
@@ -107,19 +108,19 @@ pub(crate) fn inspect(
     let parts = |check: &Check| {
         check.on_failure == OnFailure::KeepApart && check.examine(&message).is_err()
     };
-    let (reason, form, entries, key) = match plan.scan(&message) {
+    let (reason, form, entries, key) = match plan.scan_with(&message, &route.replies) {
         Err(error) => return Inspected::only(Finding::Unreadable, Some(status::of_scan(&error))),
         Ok(Scan::Alone(reason, form)) => (Reason::Message(plan.label(reason)), form, 1, None),
-        Ok(Scan::Merge(_)) if let Some(check) = route.check.filter(parts) => {
+        Ok(Scan::Merge(_)) if let Some(check) = route.spec.check.filter(parts) => {
             return apart(Reason::Message(check.label()));
         }
         Ok(Scan::Merge(piece)) => match caller::caller(rules, head) {
             Err(AloneKey(key)) => (Reason::Metadata, piece.form(), piece.entries(), Some(key)),
             Ok(mut caller) => {
-                if route.keeps_encoding && frame::is_compressed(body) {
+                if route.spec.keeps_encoding && frame::is_compressed(body) {
                     caller.codec = Encoding::of(&head.headers).codec();
                 }
-                let breaker = breakers.map(|it| it.of(&piece));
+                let breaker = route.breakers.as_ref().map(|it| it.of(&piece));
                 let (entries, call) = (piece.entries(), Some((piece, caller)));
                 return (
                     Finding::Mergeable,

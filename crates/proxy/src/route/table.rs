@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ferry_layers::wire::Plan;
+use ferry_layers::wire::{Plan, rules::Learned};
 use ferry_policy::{Merge, MetadataRules, RouteSpec, Target};
 use prometheus::IntCounter;
 
@@ -30,6 +30,8 @@ pub(crate) struct MethodRoute {
     /// Whether its calls may merge now, and what audits them if they are observed.
     pub(crate) breakers: Option<Arc<Breakers>>,
     pub(crate) sampler: Option<Arc<Sampler>>,
+    /// What its replies have shown.
+    pub(crate) replies: Arc<Learned>,
     pub(crate) missed: MissedBatches,
     pub(crate) streaming: Streaming,
     /// Counts the calls that fail its check.
@@ -86,7 +88,13 @@ impl Table {
                 .iter()
                 .find(|it| Some(it.refuses) == refuses);
             let guarded = router.breakers.iter().find(|it| it.0.subject().path == key);
+            let replies = match (guarded, (parts.plan_of)(spec.merge)) {
+                (Some((kept, _)), _) => Arc::clone(&kept.replies),
+                (None, Some((plan, _))) => Learned::new(plan),
+                (None, None) => Arc::default(),
+            };
             let route = MethodRoute {
+                replies,
                 breakers: guarded.map(|it| Arc::clone(&it.0)),
                 sampler: guarded.and_then(|it| it.1.clone()),
                 spec: spec.clone(),

@@ -1,8 +1,15 @@
-//! What ferry learns about a method while it runs. All else in a plan is fixed once it is checked.
+//! What the upstream's replies have shown of a method. Whoever scans its calls owns this, and each
+//! piece carries it to the reply.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+};
 
-use super::rules::{Clue, Matching};
+use super::{
+    Plan,
+    rules::{Clue, Matching},
+};
 use crate::wire::encoding::ValueType;
 
 /// A reply is meant to fill one part in this many of its bound, since parts vary.
@@ -12,33 +19,53 @@ const GROWTH: u32 = 16;
 
 /// What the upstream's replies have shown of a method.
 #[derive(Debug, Default)]
-pub(crate) struct Learned {
-    pub(crate) size: LearnedSize,
+pub struct Learned {
+    /// `None` unless replies have parts, whose size bounds that of batches.
+    pub(crate) size: Option<LearnedSize>,
     /// Whether parts may come in another order than their entries.
     pub(crate) reorders: AtomicBool,
     /// For how many more replies an entry without a part may have been answered under another key.
     pub(crate) rewrites: AtomicU32,
     /// A bit for each unexplained field that a complete reply has had.
     pub(crate) in_complete: AtomicU64,
+    has_shared: AtomicBool,
 }
 
 impl Learned {
-    pub(super) fn new(matching: &Matching) -> Self {
-        let Matching::Position(clues) = matching else {
-            return Self::default();
-        };
+    /// What is known of a method with this `plan` before its first reply.
+    #[must_use]
+    pub fn new(plan: &Plan) -> Arc<Self> {
         // A key that is a message, such as a digest, exists so that order need not be kept.
         let is_message = |clue: &Clue| matches!(clue.key.entry.value, ValueType::Message(_));
-        let reorders = clues.iter().any(|clue| clue.identifies && is_message(clue));
-        Self {
+        let reorders = match &plan.rules.matching {
+            Matching::Position(clues) => {
+                clues.iter().any(|clue| clue.identifies && is_message(clue))
+            }
+            Matching::Key(_) | Matching::Index(_) => false,
+        };
+        Arc::new(Self {
+            size: plan.has_parts.then(LearnedSize::default),
             reorders: reorders.into(),
             ..Self::default()
-        }
+        })
     }
 
     #[inline]
     pub(crate) fn reorders(&self) -> bool {
         self.reorders.load(Relaxed)
+    }
+
+    /// Notes that a caller has got its answer from a batch of several calls.
+    pub fn on_shared_answer(&self) {
+        if !self.has_shared_answer() {
+            self.has_shared.store(true, Relaxed);
+        }
+    }
+
+    /// Whether any has. Until then, equal answers say nothing about the plan.
+    #[must_use]
+    pub fn has_shared_answer(&self) -> bool {
+        self.has_shared.load(Relaxed)
     }
 }
 

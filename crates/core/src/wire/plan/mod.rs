@@ -15,10 +15,7 @@ pub(super) mod table;
 
 use std::{
     hash::{DefaultHasher, Hasher as _},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, OnceLock},
 };
 
 pub(super) use self::rules::*;
@@ -58,10 +55,10 @@ pub struct Plan {
     pub(super) maps: Option<Maps>,
     pub(super) reply: ReplyShape,
     pub(super) rules: Rules,
-    pub(super) learned: Arc<Learned>,
-    /// Whether replies have parts, whose size bounds that of batches.
-    pub(super) learns_size: bool,
-    has_shared: AtomicBool,
+    pub(super) has_parts: bool,
+    /// Only for programs that call [`Plan::scan`], whose signature has no place for this. The proxy
+    /// passes its own, so its plans never change.
+    pub(super) of_program: OnceLock<Arc<Learned>>,
     fingerprint: u64,
     lift: Option<Lift>,
     key_names: Vec<String>,
@@ -204,10 +201,9 @@ impl Plan {
             remembers,
             maps,
             reply: shape.reply,
-            learned: Arc::new(Learned::new(&rules.matching)),
-            learns_size: has_parts,
+            has_parts,
             rules,
-            has_shared: AtomicBool::default(),
+            of_program: OnceLock::new(),
             fingerprint: fingerprint.finish(),
             lift: shape.lift,
             key_names: marked.key_names,
@@ -307,21 +303,6 @@ impl Plan {
     #[must_use]
     pub fn rules(&self) -> &Rules {
         &self.rules
-    }
-
-    /// Notes that a caller has got its answer from a batch of several calls.
-    #[doc(hidden)]
-    pub fn on_shared_answer(&self) {
-        if !self.has_shared_answer() {
-            self.has_shared.store(true, Relaxed);
-        }
-    }
-
-    /// Whether any has. Until then, equal answers say nothing about the plan.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_shared_answer(&self) -> bool {
-        self.has_shared.load(Relaxed)
     }
 
     /// Whether it was made of the same shape and rules as `other`.

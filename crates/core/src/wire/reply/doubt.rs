@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::fit::Fields;
 use crate::wire::{
     encoding::{Path, ValueType, records},
-    plan::Plan,
+    plan::{Learned, Plan},
 };
 
 /// Why a reply may not give each caller what a direct call would.
@@ -51,20 +51,25 @@ impl Doubt {
     }
 
     /// For a `reply` that `has_gaps`. One that has none shows which fields mean nothing of the kind.
-    pub(super) fn of_silence(plan: &Plan, reply: &[u8], has_gaps: bool) -> Option<Self> {
+    pub(super) fn of_silence(
+        plan: &Plan,
+        learned: &Learned,
+        reply: &[u8],
+        has_gaps: bool,
+    ) -> Option<Self> {
         let is_set = |path: &&Path| match path.value {
             ValueType::Message(_) => path
                 .find(reply)
                 .is_ok_and(|value| value.is_some_and(|it| !it.is_empty())),
             _ => path.key(reply).is_ok_and(|value| !value.is_empty()),
         };
-        let usual = plan.learned.in_complete.load(Relaxed);
+        let usual = learned.in_complete.load(Relaxed);
         let others = (0..u64::BITS)
             .map(|place| 1 << place)
             .zip(&plan.rules.unexplained);
         let mut unusual = others.filter(|(bit, path)| usual & bit == 0 && is_set(path));
         if !has_gaps {
-            unusual.for_each(|(bit, _)| _ = plan.learned.in_complete.fetch_or(bit, Relaxed));
+            unusual.for_each(|(bit, _)| _ = learned.in_complete.fetch_or(bit, Relaxed));
             return None;
         }
         let sign = plan

@@ -63,7 +63,7 @@ impl Plan {
             elements_of(&record, &within, self.rules.part_wire(), &mut parts).ok()?;
         }
         if parts.len() >= piece.entries() as usize {
-            Doubt::of_silence(self, reply, false);
+            Doubt::of_silence(self, &piece.learned, reply, false);
         }
         let is_keyed = matches!(self.rules.matching, Matching::Key(_));
         if is_keyed && parts.is_empty() && self.rules.missing == Some(Missing::Alone) {

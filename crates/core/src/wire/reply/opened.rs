@@ -15,7 +15,7 @@ use crate::wire::{
         Malformed, Record, Step, WireType, elements_of, put_len, put_record, put_tag, records,
         unpack,
     },
-    plan::{Clue, Matching, Plan, SplitError, SplitShape, StatusList},
+    plan::{Clue, Learned, Matching, Plan, SplitError, SplitShape, StatusList},
     request::{Entries, Piece},
 };
 
@@ -70,6 +70,8 @@ impl<'a> Opened<'a> {
     ) -> Result<Self, SplitError> {
         let malformed = |why| plan.no_reply(why);
         let mut opened = Self::lists(plan, shape, reply.within)?;
+        let nothing = Learned::default();
+        let learned = pieces.first().map_or(&nothing, |piece| &piece.learned);
         let rebuilt = OnceCell::new();
         let entries = || -> &Entries { rebuilt.get_or_init(|| plan.entries(pieces)) };
         let sent = match plan.rules.deduplicates() {
@@ -116,7 +118,7 @@ impl<'a> Opened<'a> {
                     }
                 };
                 let owned =
-                    by_clues(clues, plan, trust, answered, parts, doubt).map_err(malformed)?;
+                    by_clues(clues, learned, trust, answered, parts, doubt).map_err(malformed)?;
                 match (survivors, owned) {
                     (None, None) if parts.len() != sent => {
                         return Err(SplitError::Count {
@@ -142,9 +144,9 @@ impl<'a> Opened<'a> {
             .as_ref()
             .is_some_and(|it| it.contains(&Owned::Nothing));
         if doubt.is_none() && !has_failed {
-            *doubt = Doubt::of_silence(plan, reply.whole, has_gaps);
+            *doubt = Doubt::of_silence(plan, learned, reply.whole, has_gaps);
         }
-        opened.withhold(plan, doubt);
+        opened.withhold(plan, learned, doubt);
         for statuses in &mut opened.statuses {
             if let (Matching::Position(_), Some(owned)) = (&statuses.list.matching, &opened.owned)
                 && statuses.elements.len() == opened.parts.len()
@@ -231,9 +233,9 @@ impl<'a> Opened<'a> {
     }
 
     /// Withholds each part that may be another entry's.
-    fn withhold(&mut self, plan: &Plan, doubt: &mut Option<Doubt>) {
+    fn withhold(&mut self, plan: &Plan, learned: &Learned, doubt: &mut Option<Doubt>) {
         let Some(owned) = &mut self.owned else { return };
-        let (rewrites, is_read) = (&plan.learned.rewrites, plan.rules.read);
+        let (rewrites, is_read) = (&learned.rewrites, plan.rules.read);
         let is_wary = rewrites
             .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
             .is_ok();
@@ -416,7 +418,7 @@ impl<'a> Opened<'a> {
 /// only if a part has a clue.
 fn by_clues<'a>(
     clues: &[Clue],
-    plan: &Plan,
+    learned: &Learned,
     trust: Trust,
     entries: impl FnOnce() -> Vec<&'a [u8]>,
     parts: &[&[u8]],
@@ -429,10 +431,10 @@ fn by_clues<'a>(
         return Ok(None);
     }
     let entries = entries();
-    let fit = fit(clues, trust, plan.learned.reorders(), &entries, parts)?;
+    let fit = fit(clues, trust, learned.reorders(), &entries, parts)?;
     match fit {
         Fit::InPlace => return Ok(None),
-        Fit::ByKey(_) => plan.learned.reorders.store(true, Relaxed),
+        Fit::ByKey(_) => learned.reorders.store(true, Relaxed),
         Fit::Unclear(_) => {}
     }
     Ok(Some(owned_by(fit, entries.len(), doubt)))

@@ -1,13 +1,13 @@
 //! A field that only names its call. It differs within a batch, which has a name of its own.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 
 use super::{Piece, Scan};
 use crate::wire::{
     encoding::{IdShape, Path, Record, WireType, key_hash, put_record, records},
-    plan::{Plan, ScanError},
+    plan::{Learned, Plan, ScanError},
 };
 
 impl Plan {
@@ -21,11 +21,16 @@ impl Plan {
 
     /// Scans a `message` whose call `id` lies within a field that is part of the partition.
     #[inline(never)]
-    pub(super) fn scan_without(&self, id: &Path, message: &Bytes) -> Result<Scan, ScanError> {
-        if let alone @ Scan::Alone(..) = self.scan_all(message)? {
+    pub(super) fn scan_without(
+        &self,
+        id: &Path,
+        message: &Bytes,
+        learned: &Arc<Learned>,
+    ) -> Result<Scan, ScanError> {
+        if let alone @ Scan::Alone(..) = self.scan_all(message, learned)? {
             return Ok(alone);
         }
-        let mut scan = self.scan_all(&id.replace(message, None).into())?;
+        let mut scan = self.scan_all(&id.replace(message, None).into(), learned)?;
         if let Scan::Merge(piece) = &mut scan {
             piece.message = message.clone();
         }

@@ -121,7 +121,7 @@ impl Plan {
         let (fields, is_guessed): (Vec<_>, _) = match &self.rules.matching {
             Matching::Key(_) if self.rules.generated_id.is_some() => return None,
             Matching::Key(pairs) => (pairs.iter().map(|pair| &pair.entry).collect(), false),
-            Matching::Position(clues) if self.learned.reorders() => {
+            Matching::Position(clues) if piece.learned.reorders() => {
                 let clues = clues.iter().filter(|clue| clue.identifies);
                 let clues = clues.filter(|clue| !clue.is_whole_entry);
                 (clues.map(|clue| &clue.key.entry).collect(), true)

@@ -95,7 +95,7 @@ pub struct Piece {
     pub(crate) keys: Keys,
     /// The hashes that must not occur twice in a batch, if they are not just `keys`.
     pub(crate) apart: Option<Box<Keys>>,
-    pub(crate) learned: Option<Arc<Learned>>,
+    pub(crate) learned: Arc<Learned>,
 }
 
 // Every call moves its piece many times, and a larger one would be moved by calls of memcpy.
@@ -147,7 +147,14 @@ impl Piece {
     #[doc(hidden)]
     #[must_use]
     pub fn learned_size(&self) -> Option<&LearnedSize> {
-        self.learned.as_ref().map(|learned| &learned.size)
+        self.learned.size.as_ref()
+    }
+
+    /// What replies have shown of its method.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn learned(&self) -> &Arc<Learned> {
+        &self.learned
     }
 
     /// How many entries it holds; at least one.

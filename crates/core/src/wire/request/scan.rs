@@ -13,6 +13,8 @@
 mod equal;
 mod forms;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{
@@ -22,8 +24,8 @@ use super::{
 use crate::wire::{
     encoding::{Keys, Kind, MAX_DEPTH, Malformed, Record, WireType, key, record, varint_len},
     plan::{
-        KeyUse, KnownField, NonPortable, Plan, Refusal, Role, SLOTS, ScanError, Takes, missing,
-        not_utf8, too_long, wire_type,
+        KeyUse, KnownField, Learned, NonPortable, Plan, Refusal, Role, SLOTS, ScanError, Takes,
+        missing, not_utf8, too_long, wire_type,
     },
 };
 
@@ -77,13 +79,26 @@ impl Plan {
     /// If the bytes are not a message of the request's type, or hold a value that the plan
     /// refuses.
     pub fn scan(&self, message: &Bytes) -> Result<Scan, ScanError> {
+        self.scan_with(message, self.of_program.get_or_init(|| Learned::new(self)))
+    }
+
+    /// The same with what has been `learned` of the method. The reply to the piece adds to that.
+    ///
+    /// # Errors
+    /// The same.
+    #[doc(hidden)]
+    pub fn scan_with(&self, message: &Bytes, learned: &Arc<Learned>) -> Result<Scan, ScanError> {
         match &self.rules.nested_call_id {
-            None => self.scan_all(message),
-            Some(id) => self.scan_without(&id.request, message),
+            None => self.scan_all(message, learned),
+            Some(id) => self.scan_without(&id.request, message, learned),
         }
     }
 
-    pub(super) fn scan_all(&self, message: &Bytes) -> Result<Scan, ScanError> {
+    pub(super) fn scan_all(
+        &self,
+        message: &Bytes,
+        learned: &Arc<Learned>,
+    ) -> Result<Scan, ScanError> {
         if message.len() > MAX_MESSAGE {
             return Err(ScanError::TooLarge {
                 len: message.len(),
@@ -93,10 +108,10 @@ impl Plan {
         let buf = &message[..];
         let mut tally = Tally::default();
         if let Some(table) = &self.rules.table {
-            return self.rows(table, message, tally);
+            return self.rows(table, message, tally, learned);
         }
         if self.rules.merges_equal {
-            return self.equal(message, tally);
+            return self.equal(message, tally, learned);
         }
         let form = match self.takes {
             Takes::Entries | Takes::Fields => self.top(buf, &mut tally),
@@ -138,9 +153,9 @@ impl Plan {
             form,
             keys: tally.keys,
             apart: None,
-            learned: None,
+            learned: Arc::clone(learned),
         };
-        Ok(match self.learns_size {
+        Ok(match self.has_parts {
             false => Scan::Merge(piece),
             true => self.with_parts(piece),
         })

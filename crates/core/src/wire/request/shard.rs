@@ -6,7 +6,7 @@
 //! written. So the key is found by a second walk over the message, and only if there are
 //! several groups: a lone group costs nothing.
 
-use std::num::NonZeroU32;
+use std::{num::NonZeroU32, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 
@@ -79,7 +79,7 @@ impl Plan {
                     form: Form::Batch,
                     keys,
                     apart: None,
-                    learned: None,
+                    learned: Arc::clone(&piece.learned),
                 };
                 (group, part)
             })

@@ -131,6 +131,12 @@ impl<S: Submit> Dispatcher<S> {
         CallFuture::new(self, from, access, step)
     }
 
+    /// Whether a caller of the method with this `path` has got its answer from a shared batch.
+    #[doc(hidden)]
+    pub fn has_shared_answer(&self, path: &str) -> bool {
+        self.table().get(path).replies.has_shared_answer()
+    }
+
     pub(super) fn table(&self) -> &Table {
         self.router.table.get_or_init(|| {
             let plan_of = |merge| match merge {
@@ -227,12 +233,8 @@ impl<S: Submit> Dispatcher<S> {
         match (call.finding, read, route.spec.merge) {
             _ if refusal.is_some() => Inspected::only(Finding::Invalid, refusal),
             (None, Some(Ok(whole)), Merge::Batch(method)) => {
-                let method = (
-                    &route.spec,
-                    &*self.methods[method].plan,
-                    route.breakers.as_deref(),
-                );
-                inspect::inspect(method, &self.metadata, (&call.head, whole), budget)
+                let plan = &self.methods[method].plan;
+                inspect::inspect(route, plan, &self.metadata, (&call.head, whole), budget)
             }
             (None, Some(Err(error)), _) => Inspected::only(
                 Finding::Oversized,

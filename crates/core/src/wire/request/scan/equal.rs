@@ -1,12 +1,19 @@
 //! Scans a read without a batch form. Its whole request is its partition, and it adds nothing to a batch.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::{Form, MAX_PARTITION, Piece, Plan, Reason, Scan, ScanError, Tally};
+use super::{Form, Learned, MAX_PARTITION, Piece, Plan, Reason, Scan, ScanError, Tally};
 
 impl Plan {
     #[inline(never)]
-    pub(super) fn equal(&self, message: &Bytes, mut tally: Tally) -> Result<Scan, ScanError> {
+    pub(super) fn equal(
+        &self,
+        message: &Bytes,
+        mut tally: Tally,
+        learned: &Arc<Learned>,
+    ) -> Result<Scan, ScanError> {
         // Otherwise the bytes are only compared. If they are invalid, they are so for all of their callers.
         if self.rules.has_call_id() || !self.alone_if().is_empty() {
             self.whole(message, &mut tally)
@@ -28,7 +35,7 @@ impl Plan {
             form: Form::Batch,
             keys: tally.keys,
             apart: None,
-            learned: None,
+            learned: Arc::clone(learned),
         }))
     }
 

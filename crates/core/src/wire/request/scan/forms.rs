@@ -14,7 +14,7 @@ use super::{
 };
 use crate::wire::{
     encoding::{Keys, Kind, elements_of, key},
-    plan::{Field, KeyUse, Level, Made, Role, table::Table},
+    plan::{Field, KeyUse, Learned, Level, Made, Role, table::Table},
     request::{Form, ID_BYTES, Piece, Scan},
 };
 
@@ -40,6 +40,7 @@ impl Plan {
         table: &Table,
         message: &Bytes,
         mut tally: Tally,
+        learned: &Arc<Learned>,
     ) -> Result<Scan, ScanError> {
         self.message(self.request, message, 0, message.len(), 1, &mut tally)
             .map_err(|refusal| *refusal)?;
@@ -65,7 +66,7 @@ impl Plan {
             form: Form::Batch,
             keys: Keys::None,
             apart: None,
-            learned: Some(Arc::clone(&self.learned)),
+            learned: Arc::clone(learned),
         }))
     }
 
@@ -82,7 +83,6 @@ impl Plan {
     /// Adds what a `piece` needs if its caller gets a part of the reply.
     #[inline(never)]
     pub(super) fn with_parts(&self, mut piece: Piece) -> Scan {
-        piece.learned = Some(Arc::clone(&self.learned));
         if self.rules.generated_id.is_some() {
             piece.merged_len += ID_BYTES * piece.entries as usize;
         }
