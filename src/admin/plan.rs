@@ -13,7 +13,7 @@ use axum::{
 use ferry_layers::batch::{NotMerging, Reasons};
 use ferry_policy::{self as policy, Mode};
 use ferry_proxy::{
-    breaker::Breakers,
+    learned::MethodKnowledge,
     telemetry::{Forecast, LingerForecast, ObservedCounts, SeparatingKey, reasons},
 };
 use serde::{Serialize, Serializer};
@@ -26,7 +26,7 @@ pub(crate) struct MethodCounts {
     #[serde(skip)]
     pub(crate) not_merging: Option<NotMerging>,
     #[serde(skip)]
-    pub(crate) breakers: Option<Arc<Breakers>>,
+    pub(crate) knowledge: Option<Arc<MethodKnowledge>>,
     #[serde(skip)]
     pub(crate) last_batch: Option<Reasons>,
     #[serde(skip)]
@@ -176,9 +176,9 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let methods = policy.methods.iter().map(|method| {
         let counts = (controls.counts)(&method.path);
         let why_not_merging = super::not_merging::why(method, &counts);
-        let breakers = counts.breakers.as_ref();
-        let held = breakers.and_then(|it| it.why_not_merging(may_see_data));
-        let may_merge = held.is_none() || breakers.is_some_and(|it| it.may_merge());
+        let knowledge = counts.knowledge.as_ref();
+        let held = knowledge.and_then(|it| it.why_not_merging(may_see_data));
+        let may_merge = held.is_none() || knowledge.is_some_and(|it| it.may_merge());
         MethodPlan {
             method: method.path[1..].to_owned(),
             mode: method.mode.name(),
@@ -186,7 +186,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
             merging: may_merge && method.mode == Mode::Enforce && counts.not_merging.is_none(),
             why_not_merging: held.or(why_not_merging),
             last_batch: counts.last_batch.map(super::last_batch::describe),
-            audits: breakers.and_then(|it| it.audits()),
+            audits: knowledge.and_then(|it| it.audits()),
             counts,
         }
     });

@@ -139,7 +139,7 @@ impl Assembly {
         let exporter = self.exporter(policy)?;
         let (lanes, forward) = (self.upstreams)(resolved)?;
         let broadcast = Broadcast::of(policy, &forward)?;
-        let breakers = self.evidence.keep_for(resolved, &forward);
+        let knowledge = self.evidence.keep_for(resolved, &forward);
         let Lanes { services, keys, .. } = lanes;
         let plain: Vec<_> = methods.iter().map(|state| &state.method).collect();
         let retry = RetryLayer::of_methods(&plain, resolved.into(), self.retries.clone());
@@ -210,14 +210,14 @@ impl Assembly {
         // In front of that: makes calls wait where the policy has barriers.
         let rules = barrier_rules(&methods);
         let batched = BarrierWait::new(batched, rules, Arc::clone(&self.barriers));
-        let with_sampler = |(method, breakers): (&MethodState, _)| -> Guarded {
+        let with_sampler = |(method, knowledge): (&MethodState, _)| -> Guarded {
             let sampler = || upstreams::sampler(resolved, method, &forward, &self.lanes[0].limit);
             (
-                breakers,
+                knowledge,
                 (method.mode == Mode::Observe).then(sampler).flatten(),
             )
         };
-        let guarded = breakers.into_iter().map(with_sampler).collect();
+        let guarded = knowledge.into_iter().map(with_sampler).collect();
         // In front of all: holds calls through an outage, where the policy says so.
         let forward = Forwarder::new(forward, self.forwarded.clone()).broadcasting(broadcast);
         let upstream = forward
@@ -314,7 +314,7 @@ impl Assembly {
         // The group that has most to say stands for all.
         let reason = reasons.min_by_key(|it| it.map(|it| it == NotMerging::NoCalls));
         MethodCounts {
-            breakers: self.evidence.of(path),
+            knowledge: self.evidence.of(path),
             last_batch,
             per_call_key: lock(&self.separating).per_call_key(path),
             ..self.counters.counts(path, reason.flatten())
@@ -423,7 +423,7 @@ impl MethodCounters {
         let observed = lock(&self.observed).get(path).cloned();
         MethodCounts {
             not_merging,
-            breakers: None,
+            knowledge: None,
             last_batch: None,
             per_call_key: None,
             is_over_quota: counters

@@ -9,7 +9,7 @@ use std::{
 use ferry_base::transport::Endpoint;
 use ferry_layers::lock::lock;
 use ferry_policy::{MethodState, Mode, Policy, Resolved, Upstream};
-use ferry_proxy::{breaker::Breakers, forward::Forward, telemetry::BreakerMetrics};
+use ferry_proxy::{forward::Forward, learned::MethodKnowledge, telemetry::BreakerMetrics};
 
 pub(super) struct Evidence {
     metrics: BreakerMetrics,
@@ -20,7 +20,7 @@ pub(super) struct Evidence {
 struct Known {
     endpoints: Vec<Endpoint>,
     /// By the method's path.
-    breakers: HashMap<String, Arc<Breakers>>,
+    knowledge: HashMap<String, Arc<MethodKnowledge>>,
 }
 
 fn endpoints(policy: &Policy) -> &[Endpoint] {
@@ -31,16 +31,16 @@ fn endpoints(policy: &Policy) -> &[Endpoint] {
 }
 
 impl Known {
-    /// The breakers whose evidence holds for this `method` of `policy`. An upstream is the same while
+    /// The knowledge that holds for this `method` of `policy`. An upstream is the same while
     /// any of its endpoints stays.
-    fn holding_for(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<Breakers>> {
+    fn holding_for(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<MethodKnowledge>> {
         let is_same = endpoints(policy)
             .iter()
             .any(|it| self.endpoints.contains(it));
-        let breakers = self.breakers.get(&method.path)?;
-        // A method that is switched off has nothing to add to them.
-        (is_same && (method.mode == Mode::Off || breakers.hold_for(policy, method)))
-            .then_some(breakers)
+        let knowledge = self.knowledge.get(&method.path)?;
+        // A method that is switched off has nothing to add to it.
+        (is_same && (method.mode == Mode::Off || knowledge.holds_for(policy, method)))
+            .then_some(knowledge)
     }
 }
 
@@ -52,12 +52,12 @@ impl Evidence {
         }
     }
 
-    /// Forgets what does not hold for this policy. Returns the breakers that its methods use.
+    /// Forgets what does not hold for this policy. Returns the knowledge that its methods use.
     pub(super) fn keep_for<'a>(
         &self,
         resolved: &'a Resolved<'_>,
         forward: &Forward,
-    ) -> Vec<(&'a MethodState, Arc<Breakers>)> {
+    ) -> Vec<(&'a MethodState, Arc<MethodKnowledge>)> {
         let policy = resolved.policy;
         let sees_replies =
             matches!(forward, Forward::Remote(..)) && !resolved.upstream.always_merges;
@@ -67,29 +67,29 @@ impl Evidence {
             self.metrics.start_at_zero(&method.path);
             let is_audited = method.mode == Mode::Observe && method.plan.rules().audit.is_some();
             let is_used = sees_replies && (is_audited || method.mode == Mode::Enforce);
-            let breakers = match known.holding_for(policy, method) {
-                Some(breakers) => Arc::clone(breakers),
-                None if is_used => Arc::new(Breakers::new(policy, method, &self.metrics)),
+            let knowledge = match known.holding_for(policy, method) {
+                Some(knowledge) => Arc::clone(knowledge),
+                None if is_used => Arc::new(MethodKnowledge::new(policy, method, &self.metrics)),
                 None => continue,
             };
             if is_used {
-                used.push((method, Arc::clone(&breakers)));
+                used.push((method, Arc::clone(&knowledge)));
             }
-            kept.insert(method.path.clone(), breakers);
+            kept.insert(method.path.clone(), knowledge);
         }
         known.endpoints = endpoints(policy).to_vec();
-        known.breakers = kept;
+        known.knowledge = kept;
         used
     }
 
-    pub(super) fn of(&self, path: &str) -> Option<Arc<Breakers>> {
-        lock(&self.known).breakers.get(path).cloned()
+    pub(super) fn of(&self, path: &str) -> Option<Arc<MethodKnowledge>> {
+        lock(&self.known).knowledge.get(path).cloned()
     }
 
     /// Ends all suspensions, and keeps what is proved.
     pub(super) fn resume(&self) {
         lock(&self.known)
-            .breakers
+            .knowledge
             .values()
             .for_each(|it| it.resume());
     }

@@ -19,7 +19,7 @@ pub(crate) mod usual_time;
 
 use std::{
     hash::{BuildHasher, RandomState},
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -34,10 +34,7 @@ use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 
 use self::codes::{Topic, is_too_large};
-use crate::{
-    breaker::{Breaker, Scope},
-    codec::Codec,
-};
+use crate::{breaker::Scope, codec::Codec, learned::Knowledge};
 pub use access_log::{AccessLine, AccessLog};
 pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
 pub(crate) use decoders::DECODERS;
@@ -83,8 +80,8 @@ pub struct Call {
 }
 
 impl Call {
-    pub(crate) fn breaker(&self) -> Option<&Arc<Breaker>> {
-        self.record.as_ref()?.common.breaker.as_ref()
+    pub(crate) fn knowledge(&self) -> Option<&Arc<Knowledge>> {
+        self.record.as_ref()?.common.knowledge.as_ref()
     }
 
     pub(crate) fn codec(&self) -> Option<Codec> {
@@ -93,8 +90,9 @@ impl Call {
 
     /// The encoding that keeps it apart from plain calls. They must not fail for an encoding that they did not choose.
     pub(crate) fn separating_codec(&self) -> Option<Codec> {
+        let takes_gzip = |knowledge: &Arc<Knowledge>| knowledge.takes_gzip.load(Relaxed);
         match self.codec()? {
-            Codec::Gzip if self.breaker().is_some_and(|breaker| breaker.takes_gzip()) => None,
+            Codec::Gzip if self.knowledge().is_some_and(takes_gzip) => None,
             codec => Some(codec),
         }
     }

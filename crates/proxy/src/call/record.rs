@@ -19,9 +19,9 @@ use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::{
-    breaker::Breaker,
     codec::Codec,
     connected::Connected,
+    learned::Knowledge,
     memory::shared::{Last, address, shared},
     telemetry::Sent,
 };
@@ -41,7 +41,7 @@ pub(crate) struct Common {
     /// Mostly just a `user-agent`.
     pub(crate) own: OwnMetadata,
     /// Where its batch reports what the reply shows.
-    pub(crate) breaker: Option<Arc<Breaker>>,
+    pub(crate) knowledge: Option<Arc<Knowledge>>,
     /// It was in a conflict before, and so shares no batch.
     pub(crate) is_retry: bool,
 }
@@ -171,15 +171,19 @@ pub(crate) struct ReplyMetadata {
 
 impl CallRecord {
     /// The record of a call that nobody asks about.
-    pub(crate) fn unasked(own: OwnMetadata, breaker: Option<Arc<Breaker>>, is_retry: bool) -> Self {
+    pub(crate) fn unasked(
+        own: OwnMetadata,
+        knowledge: Option<Arc<Knowledge>>,
+        is_retry: bool,
+    ) -> Self {
         let is_equal = |a: &Common, b: &Common| {
-            address(a.breaker.as_ref()) == address(b.breaker.as_ref())
+            address(a.knowledge.as_ref()) == address(b.knowledge.as_ref())
                 && a.is_retry == b.is_retry
                 && a.own == b.own
         };
         let common = Common {
             own,
-            breaker,
+            knowledge,
             is_retry,
         };
         Self::of(shared(&LAST, common, is_equal))

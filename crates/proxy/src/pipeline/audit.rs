@@ -23,8 +23,9 @@ use tower::Service as _;
 
 use super::prune::split_reply;
 use crate::{
-    breaker::{Breaker, Evidence, Trigger},
+    breaker::{Event, Evidence, Trigger},
     call::{BatchReply, Batches, Call, Cause, Failure, Unbatched, cause},
+    learned::Knowledge,
 };
 
 /// A flag that writers flip at random passes for a difference in one of 4^ROUNDS audits.
@@ -43,11 +44,11 @@ type Answer = Result<Bytes, Code>;
 /// Audits one call of a `batch` that got this `reply`, if an audit is due. `upstream` is behind the limit.
 pub(super) fn sample(batch: &Batch<Call>, reply: &BatchReply, upstream: impl FnOnce() -> Batches) {
     let calls = &batch.requests;
-    if let Some(breaker) = calls[0].breaker()
+    if let Some(knowledge) = calls[0].knowledge()
         && calls.len() > 1
-        && breaker.begin_audit(calls.len())
+        && knowledge.audits.begin(calls.len())
     {
-        let audit = Audit::new(upstream(), batch.handed_over.alike(), breaker, calls);
+        let audit = Audit::new(upstream(), batch.handed_over.alike(), knowledge, calls);
         tokio::spawn(audit.run(Some(reply.clone())));
     }
 }
@@ -76,16 +77,16 @@ impl Sampler {
 
     /// Offers a `call` that was forwarded.
     pub(crate) fn offer(&self, call: Call) {
-        let Some(breaker) = call
-            .breaker()
+        let Some(knowledge) = call
+            .knowledge()
             .filter(|_| call.piece.message().len() <= MAX_BYTES)
         else {
             return;
         };
         let mut next = lock(&self.next);
         match &mut *next {
-            None if breaker.begin_audit(1) => *next = Some((now(), vec![call])),
-            Some((_, calls)) if calls.iter().all(|it| may_share(breaker, it, &call)) => {
+            None if knowledge.audits.begin(1) => *next = Some((now(), vec![call])),
+            Some((_, calls)) if calls.iter().all(|it| may_share(knowledge, it, &call)) => {
                 calls.push(call)
             }
             _ => {}
@@ -94,24 +95,29 @@ impl Sampler {
             calls.len() == SAMPLED_CALLS || now() > *since + SAMPLED_WITHIN
         });
         if let Some((_, calls)) = due
-            && let Some(breaker) = calls[0].breaker().cloned()
+            && let Some(knowledge) = calls[0].knowledge().cloned()
         {
             if calls.len() == 1 {
-                return breaker.end_audit(false);
+                return knowledge.audits.end(false);
             }
-            let audit = Audit::new(self.upstream.clone(), HandedOver::apart(), &breaker, &calls);
+            let audit = Audit::new(
+                self.upstream.clone(),
+                HandedOver::apart(),
+                &knowledge,
+                &calls,
+            );
             tokio::spawn(audit.run(None));
         }
     }
 }
 
-fn may_share(breaker: &Breaker, one: &Call, other: &Call) -> bool {
+fn may_share(knowledge: &Knowledge, one: &Call, other: &Call) -> bool {
     let mut keys = one.piece.key_hashes().iter();
     let repeats_key = keys.any(|it| other.piece.key_hashes().contains(it));
     let identity = |call: &Call| call.identity.as_ref().map(|it| it.key.clone());
     one.piece.partition() == other.piece.partition()
         && (identity(one), &one.authority) == (identity(other), &other.authority)
-        && !(repeats_key && breaker.subject.plan.keys() == KeyUse::Distinct)
+        && !(repeats_key && knowledge.subject.plan.keys() == KeyUse::Distinct)
 }
 
 /// A copy of `call` that holds no barrier, and whose answers do not reach its caller.
@@ -128,17 +134,22 @@ struct Audit {
     upstream: Batches,
     /// Its batches wait under the same limit as this one.
     like: HandedOver,
-    breaker: Arc<Breaker>,
+    knowledge: Arc<Knowledge>,
     calls: Vec<Call>,
     place: usize,
 }
 
 impl Audit {
-    fn new(upstream: Batches, like: HandedOver, breaker: &Arc<Breaker>, calls: &[Call]) -> Self {
+    fn new(
+        upstream: Batches,
+        like: HandedOver,
+        knowledge: &Arc<Knowledge>,
+        calls: &[Call],
+    ) -> Self {
         Self {
             upstream,
             like,
-            breaker: Arc::clone(breaker),
+            knowledge: Arc::clone(knowledge),
             calls: calls.iter().map(copy).collect(),
             place: fastrand::usize(..calls.len()),
         }
@@ -152,16 +163,17 @@ impl Audit {
             Some(fields) => {
                 let fields = Vec::from_iter(fields).join(", ");
                 let what = format!("batched and single answers differ in {fields}");
-                let evidence = Evidence::new(Trigger::Audit, what);
-                self.breaker
-                    .condemn(scope, evidence.see("reply.match or audit.ignore"));
+                let evidence =
+                    Evidence::new(Trigger::Audit, what).see("reply.match or audit.ignore");
+                let event = Event::failed(1, now(), evidence);
+                self.knowledge.breaker.on(|| scope, &event);
                 "different"
             }
         };
-        self.breaker.subject.audits(result).inc();
+        self.knowledge.subject.audits(result).inc();
         drop(self.calls);
         tokio::time::sleep(PAUSE).await;
-        self.breaker.end_audit(result == "different");
+        self.knowledge.audits.end(result == "different");
     }
 
     /// `None` if an answer is lacking, or if writes explain the differences.
@@ -230,7 +242,7 @@ impl Audit {
         let (Ok(single), Ok(other)) = (single.clone(), other) else {
             return Some(["status.code".to_owned()].into());
         };
-        let subject = Arc::clone(&self.breaker.subject);
+        let subject = Arc::clone(&self.knowledge.subject);
         let compare = move || {
             let (kind, allowed) = (
                 subject.audited.as_ref()?,

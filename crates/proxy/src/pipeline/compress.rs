@@ -1,6 +1,10 @@
 //! Compresses the batches of one method, unless the upstream lacks the encoding.
 
-use std::{collections::HashMap, sync::Mutex, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Mutex, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use ferry_layers::lock::lock;
@@ -101,10 +105,10 @@ pub(super) fn accepted_by(calls: &[Call]) -> Option<Codec> {
 /// Notes what the `reply` to a request with gzip shows, whose first `call` this is.
 pub(super) fn learn_gzip(call: &Call, reply: &Received) {
     let is_refused = refusal_in(reply, Codec::Gzip).is_some();
-    if let Some(breaker) = call.breaker()
+    if let Some(knowledge) = call.knowledge()
         && (is_refused || reply.failure.is_none())
     {
-        breaker.set_takes_gzip(!is_refused);
+        knowledge.takes_gzip.store(!is_refused, Relaxed);
     }
 }
 

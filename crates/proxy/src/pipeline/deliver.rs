@@ -1,5 +1,5 @@
 //! Turns the upstream's answer to a batch into its callers' answers, or into a failure with its cause.
-//! It shows the breaker what the reply says of the policy.
+//! It reports what the reply says of the policy.
 
 use std::sync::Arc;
 
@@ -20,11 +20,12 @@ use super::{
     relay::{self, DroppedKeys},
 };
 use crate::{
-    breaker::{Breaker, Company, Passage},
+    breaker::Trigger,
     call::{
         self, Asked, BatchMethod, BatchReply, Call, Cause, ReplyMetadata, Unbatched,
         codes::is_too_large, of_entry, of_split, own_metadata::is_echo, status::PUSHBACK, tee::Tee,
     },
+    learned::{Company, Knowledge, Passage},
     upstream::pool::status_in,
 };
 
@@ -66,14 +67,17 @@ impl<'a> Sending<'a> {
         let [call] = &batch.requests[..] else {
             return Self::default();
         };
-        let (rules, breaker) = (method.plan.rules(), call.breaker());
-        let passage = match breaker {
+        let (rules, knowledge) = (method.plan.rules(), call.knowledge());
+        let passage = match knowledge {
             _ if call.unbatched().is_some() => Passage::Unchanged,
-            Some(breaker) if call.is_retry() => breaker.passage_of_retry(),
-            Some(breaker) => breaker.passage(|| call.scope(), company),
+            Some(_) if call.is_retry() => Passage::Suspended(Trigger::Conflict),
+            Some(knowledge) => knowledge.passage(|| call.scope(), company),
             None => Passage::Usual,
         };
-        if let (Passage::Suspended, Some(record)) = (passage, &call.record) {
+        if let Passage::Suspended(cause) = passage
+            && let Some((knowledge, record)) = knowledge.zip(call.record.as_ref())
+        {
+            knowledge.subject.count_suspended(cause);
             record.set_unbatched(Unbatched::Suspended);
         }
         let unchanged = match passage {
@@ -82,9 +86,9 @@ impl<'a> Sending<'a> {
             // A newer upstream knows only the batch form.
             _ if call.piece.form() == Form::Single => None,
             _ if method.plan.wrap().is_none() => Some(&*method.path),
-            Passage::Unchanged | Passage::Suspended => rules.own_path.as_deref(),
+            Passage::Unchanged | Passage::Suspended(_) => rules.own_path.as_deref(),
         };
-        let is_lacking = breaker.is_some_and(|it| it.lacks_own_method());
+        let is_lacking = knowledge.is_some_and(|it| it.methods.lacks_own());
         Self {
             unchanged: unchanged.filter(|_| !is_lacking),
             passage,
@@ -216,25 +220,34 @@ impl Delivery<'_> {
         }
     }
 
-    fn breaker(&self) -> Option<&Breaker> {
-        let breaker = self.batch.requests[0].breaker()?;
-        self.sending.unchanged.is_none().then_some(&**breaker)
+    fn knowledge(&self) -> Option<&Knowledge> {
+        let knowledge = self.batch.requests[0].knowledge()?;
+        self.sending.unchanged.is_none().then_some(&**knowledge)
     }
 
-    /// Shows the breaker an OK `reply`. Returns `false` if it has rows that must not be split.
+    /// Learns from an OK `reply`. Returns `false` if it has rows that must not be split.
     fn agrees(&self, reply: &[u8]) -> bool {
         let first = &self.batch.requests[0];
-        let Some(breaker) = first.breaker() else {
+        let Some(knowledge) = first.knowledge() else {
             return true;
         };
         if self.sending.unchanged.is_some() {
-            breaker.test_own(&first.piece, reply);
+            if let Some(keys) = &knowledge.keys {
+                keys.test_own(&first.piece, reply);
+            }
             return true;
         }
-        breaker.on_batch_success(self.sending.is_trial());
-        let agrees = breaker.check_rows(&first.piece, self.batch.entries, reply);
-        if matches!(self.sending.passage, Passage::Test | Passage::Trial) && agrees {
-            breaker.test(first.scope(), &first.piece, reply);
+        knowledge.methods.on_batch_success(self.sending.is_trial());
+        let is_test = matches!(self.sending.passage, Passage::Test | Passage::Trial);
+        if is_test && let Some(keys) = &knowledge.keys {
+            keys.test(first.scope(), &first.piece, reply);
+        }
+        let Some(rows) = &knowledge.rows else {
+            return true;
+        };
+        let agrees = rows.check(&first.piece, self.batch.entries, reply);
+        if is_test && agrees {
+            rows.on_agreement(first.scope());
         }
         agrees
     }
@@ -266,8 +279,8 @@ impl Delivery<'_> {
         {
             size.on_too_large(self.batch.entries);
         }
-        if let Some((breaker, doubt)) = self.breaker().zip(doubt.as_ref()) {
-            breaker.on_doubt(self.batch.requests[0].scope(), doubt, concerned, calls);
+        if let Some((knowledge, doubt)) = self.knowledge().zip(doubt.as_ref()) {
+            knowledge.on_doubt(self.batch.requests[0].scope(), doubt, concerned, calls);
         }
     }
 
@@ -359,8 +372,8 @@ impl Delivery<'_> {
         }
         let pieces: Vec<_> = calls.iter().map(|call| &call.piece).collect();
         let mut findings = Findings::default();
-        let trust = match self.breaker() {
-            Some(breaker) => breaker.trust(),
+        let trust = match self.knowledge() {
+            Some(knowledge) => knowledge.trust(),
             None => Trust::by_names(rules),
         };
         let divided = plan.examine(reply, &pieces, ended.is_none(), trust, &mut findings);
@@ -405,11 +418,11 @@ impl Delivery<'_> {
         parts: &mut [Result<Bytes, BatchError<Status>>],
         errors: &[(usize, i32)],
     ) {
-        let Some(breaker) = self.breaker().filter(|_| parts.len() > 1) else {
+        let Some(knowledge) = self.knowledge().filter(|_| parts.len() > 1) else {
             return;
         };
         for &(place, code) in errors {
-            if !breaker.is_reliable(code) {
+            if !knowledge.absences.is_reliable(code) {
                 let status = Status::internal("the reply has an error that may be another call's");
                 parts[place] = Err(BatchError::Upstream(Cause::Unconfirmed(code).of(status)));
             }

@@ -34,7 +34,7 @@ use super::{
     timeout::{BatchTimeout, unanswered},
 };
 use crate::{
-    breaker::{Company, Verdict},
+    breaker::{Answer, Event},
     call::{
         BatchMethod, BatchReply, Batches, Call, Failure, OwnMetadata, TRACEPARENT,
         codes::{Topic, is_denied},
@@ -42,6 +42,7 @@ use crate::{
         usual_time::UsualTime,
     },
     codec::Codec,
+    learned::Company,
     memory,
     upstream::{
         GRPC_TIMEOUT, LeaderHint, LeaderTracker, MAX_REDIRECTS, RemoteClient, RequestBody,
@@ -152,14 +153,16 @@ impl RemoteBatches {
             own.usual.unless_abandoned(&batch, timeout, sent).await
         };
         if sending.is_trial()
-            && let Some(breaker) = first.breaker()
+            && let Some(knowledge) = first.knowledge()
         {
-            breaker.end_trial();
+            knowledge.methods.end_trial();
         }
         if batch.requests.len() == 1
-            && let Some((breaker, sent)) = first.breaker().zip(batch.handed_over.last())
+            && let Some((knowledge, sent)) = first.knowledge().zip(batch.handed_over.last())
         {
-            breaker.on_single_ended(sent);
+            knowledge
+                .breaker
+                .on(|| first.scope(), &Event::Latency(now() - sent));
         }
         if sending.unchanged.is_some() || batch.requests.len() == 1 && method.plan.wrap().is_none()
         {
@@ -234,13 +237,13 @@ fn holds_barrier(method: &BatchMethod, batch: &Batch<Call>) -> bool {
 
 /// Shows the breaker whether the batch method accepts the identity of `call`.
 fn report_access(call: &Call, answer: &Result<BatchReply, Status>) {
-    let Some(breaker) = call.breaker() else {
+    let Some(knowledge) = call.knowledge() else {
         return;
     };
     match answer {
-        Ok(_) => breaker.on_permitted(call.scope()),
+        Ok(_) => knowledge.methods.on_permitted(call.scope()),
         Err(status) if is_denied(status) && is_from_upstream(status) => {
-            breaker.on_denied(call.scope(), status)
+            knowledge.methods.on_denied(call.scope(), status)
         }
         Err(_) => {}
     }
@@ -248,30 +251,30 @@ fn report_access(call: &Call, answer: &Result<BatchReply, Status>) {
 
 /// Shows the breaker the `answer` to a caller's own `call`.
 fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
-    let Some(breaker) = call.breaker() else {
+    let Some(knowledge) = call.knowledge() else {
         return;
     };
-    let has_failed = match answer.as_ref().map_err(Failure::of) {
-        Ok(_) => false,
-        Err(failure) if failure.asked().is_some() && !failure.topic().is_transient() => true,
-        Err(_) => return,
+    let own = match answer.as_ref().map_err(Failure::of) {
+        Ok(_) => Answer::Ok,
+        Err(failure) if failure.asked().is_none() || failure.topic().is_transient() => return,
+        Err(failure) if is_denied(failure.status) => Answer::Denied,
+        Err(_) => Answer::Failed,
     };
     if answer
         .as_ref()
         .err()
         .is_none_or(|status| Topic::of(status.code()) == Topic::Record)
     {
-        breaker.on_own_success();
+        knowledge.methods.on_own_success();
     }
-    breaker.on_own_access(|| call.scope(), answer.as_ref().is_err_and(is_denied));
-    if call.is_retry() && !has_failed {
-        breaker.forget_conflict(fingerprint(
+    if call.is_retry() && own == Answer::Ok {
+        knowledge.conflicts.forget(fingerprint(
             call.scope(),
-            &breaker.subject.plan,
+            &knowledge.subject.plan,
             &call.piece,
         ));
     }
-    breaker.book(|| call.scope(), &Verdict::Single { has_failed });
+    knowledge.breaker.on(|| call.scope(), &Event::Single(own));
 }
 
 /// The `status` of a failed batch, unless it only says that the batch's time is up. Servers in

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use ferry_policy::kserve;
 
 use crate::{
-    breaker::ConfigAnswer,
     call::{Call, Cause, Failure, codes::Topic},
+    learned::ConfigAnswer,
     upstream::RemoteClient,
 };
 
@@ -16,11 +16,18 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Asks for the model of a `call` that has succeeded, with its credentials, unless that is known.
 pub(super) fn ask_once(client: &RemoteClient, call: &Call) {
-    let Some(breaker) = call.breaker().filter(|it| it.takes_config()) else {
+    let Some(knowledge) = call.knowledge() else {
         return;
     };
-    let (breaker, client, request) = (
-        Arc::clone(breaker),
+    if !knowledge
+        .rows
+        .as_ref()
+        .is_some_and(|rows| rows.takes_config())
+    {
+        return;
+    }
+    let (knowledge, client, request) = (
+        Arc::clone(knowledge),
         client.clone(),
         call.piece.message().clone(),
     );
@@ -30,7 +37,7 @@ pub(super) fn ask_once(client: &RemoteClient, call: &Call) {
         .map(|it| it.headers.clone())
         .unwrap_or_default();
     tokio::spawn(async move {
-        let (service, _) = breaker.subject.path.rsplit_once('/').unwrap_or_default();
+        let (service, _) = knowledge.subject.path.rsplit_once('/').unwrap_or_default();
         let path = format!("{service}/{}", kserve::CONFIG_METHOD);
         let answer = client.exchange(
             &path,
@@ -46,7 +53,9 @@ pub(super) fn ask_once(client: &RemoteClient, call: &Call) {
         if matches!(answer, ConfigAnswer::Refused | ConfigAnswer::Lost) {
             tokio::time::sleep(RETRY_AFTER).await;
         }
-        breaker.on_config(answer);
+        if let Some(rows) = &knowledge.rows {
+            rows.on_config(answer);
+        }
     });
 }
 

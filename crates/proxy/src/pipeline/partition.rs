@@ -179,8 +179,8 @@ impl Coalesce<Call> for CallRules {
     fn max_entries_after(&self, call: &Call, waited: Duration) -> u32 {
         // The linger is the policy's choice, and no sign of a backlog.
         let waited = waited.saturating_sub(self.0[call.method].window.linger);
-        let allowed = call.breaker().map_or(u32::MAX, |breaker| {
-            breaker.max_entries(|| call.scope(), waited)
+        let allowed = call.knowledge().map_or(u32::MAX, |knowledge| {
+            knowledge.max_entries(|| call.scope(), waited)
         });
         let size = call.piece.learned_size();
         size.map_or(allowed, |size| size.max_entries().min(allowed))

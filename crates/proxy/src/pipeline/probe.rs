@@ -15,7 +15,7 @@ use super::{
     deliver::Delivery,
     received::{self, Unread},
 };
-use crate::{call::Cause, upstream::Origin};
+use crate::{call::Cause, learned::Refusal, upstream::Origin};
 
 /// How much longer than its batch a probe may take. Some servers never answer a call without a message,
 /// and the batch's callers wait meanwhile.
@@ -86,7 +86,7 @@ pub(super) async fn examined(
 ) -> Status {
     let first = &delivery.batch.requests[0];
     let has_served = probe.origin.has_served(&delivery.method.path);
-    let Some(breaker) = first.breaker() else {
+    let Some(knowledge) = first.knowledge() else {
         let is_absent = has_served == Some(false) && probe.confirms(head, &status).await;
         return if is_absent {
             Cause::NoBatchMethod.of(status)
@@ -95,17 +95,22 @@ pub(super) async fn examined(
         };
     };
     // If the caller's own method has refused it too, there is nothing to fall back on.
-    let has_own = !breaker.lacks_own_method();
+    let has_own = !knowledge.methods.lacks_own();
     let is_read = delivery.method.plan.rules().read;
     if !is_read {
-        breaker.on_refusal(&status);
+        knowledge.methods.remember_text(&status);
     }
+    let report = |refusal| {
+        knowledge
+            .methods
+            .on_refusal(first.scope(), refusal, &status)
+    };
     let is_alone = delivery.batch.requests.len() == 1;
-    let is_trial = is_alone && (delivery.sending.is_trial() || !breaker.has_worked());
-    if has_served.unwrap_or_else(|| breaker.has_worked()) {
+    let is_trial = is_alone && (delivery.sending.is_trial() || !knowledge.methods.has_worked());
+    if has_served.unwrap_or_else(|| knowledge.methods.has_worked()) {
         // The method has run here, so a step after its commit may be what fails.
         if has_own && !is_read {
-            breaker.on_unimplemented_where_served(first.scope(), is_trial, &status);
+            report(Refusal::WhereServed { is_trial });
         }
         return status;
     }
@@ -113,12 +118,12 @@ pub(super) async fn examined(
         *lock(suspect) = Some(probe.origin.clone());
     }
     if has_own && (is_read || is_trial) {
-        breaker.on_stub(&status);
+        report(Refusal::Stub);
     } else if probe.confirms(head, &status).await {
-        breaker.on_absent(&status);
+        report(Refusal::Absent);
     } else {
         if has_own {
-            breaker.on_unexplained();
+            report(Refusal::Unexplained);
         }
         return status;
     }
@@ -131,9 +136,9 @@ pub(super) fn denied(delivery: Delivery<'_>, status: Status) -> Status {
     let first = &delivery.batch.requests[0];
     let is_diverted =
         delivery.sending.is_trial() && delivery.method.plan.rules().lone_path.is_some();
-    match first.breaker() {
-        Some(breaker) if is_diverted && !breaker.has_worked() => {
-            breaker.on_denied(first.scope(), &status);
+    match first.knowledge() {
+        Some(knowledge) if is_diverted && !knowledge.methods.has_worked() => {
+            knowledge.methods.on_denied(first.scope(), &status);
             Cause::NoBatchMethod.of(status)
         }
         _ => status,

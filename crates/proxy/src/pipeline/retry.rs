@@ -277,10 +277,12 @@ impl<S: Below> Recovering<S> {
     fn recovery(&self, failure: Failure<'_>, share: &Share, calls: usize, made: u32) -> Recovery {
         let call = &self.batch.requests[share.places.start];
         let may_convert = share.unbatched.is_none()
-            && call.breaker().is_some_and(|breaker| {
+            && call.knowledge().is_some_and(|knowledge| {
                 calls == 1
-                    && breaker.may_lack_own_method()
-                    && !breaker.would_refuse_too(call.scope(), failure.status)
+                    && knowledge.methods.may_lack_own()
+                    && !knowledge
+                        .methods
+                        .would_refuse_too(call.scope(), failure.status)
             });
         let attempts = Attempts {
             calls,
@@ -351,12 +353,12 @@ impl<S: Below> Recovering<S> {
     /// Sends the one call of `share` to the batch method, after UNIMPLEMENTED from its own. `None` if
     /// that status stands.
     async fn convert(&self, share: &Share) -> Option<Attempt> {
-        let breaker = self.batch.requests[0].breaker()?;
-        breaker.set_lacks_own_method(true);
+        let knowledge = self.batch.requests[0].knowledge()?;
+        knowledge.methods.set_lacks_own(true);
         let made = self.send(share).await?;
         match &made.answer {
             Err(status) if status.code() == Code::Unimplemented => {
-                breaker.set_lacks_own_method(false);
+                knowledge.methods.set_lacks_own(false);
                 None
             }
             _ => Some(made),

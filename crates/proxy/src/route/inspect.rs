@@ -21,13 +21,13 @@ use super::{
     table::MethodRoute,
 };
 use crate::{
-    breaker::Breaker,
     call::{
         DECODERS,
         inflate::{Encoding, InflateError},
         status,
     },
     clients::ReadBudget,
+    learned::Knowledge,
 };
 
 /// The most compressed bytes that are decoded while the thread's other tasks wait: about ten
@@ -39,7 +39,7 @@ const SHORT: usize = 8 << 10;
 pub(crate) struct Inspected {
     /// Its scanned message and its caller, if it is mergeable.
     pub(crate) call: Option<(Piece, Caller)>,
-    pub(crate) breaker: Option<Arc<Breaker>>,
+    pub(crate) knowledge: Option<Arc<Knowledge>>,
     /// Its message, if that has the single form and it is not mergeable.
     pub(crate) single_form: Option<Bytes>,
     /// How many entries it has; one if they were not read.
@@ -120,12 +120,12 @@ pub(crate) fn inspect(
                 if route.spec.keeps_encoding && frame::is_compressed(body) {
                     caller.codec = Encoding::of(&head.headers).codec();
                 }
-                let breaker = route.breakers.as_ref().map(|it| it.of(&piece));
+                let knowledge = route.knowledge.as_ref().map(|it| it.of(&piece));
                 let (entries, call) = (piece.entries(), Some((piece, caller)));
                 return (
                     Finding::Mergeable,
                     Inspected {
-                        breaker,
+                        knowledge,
                         call,
                         entries,
                         ..Inspected::default()

@@ -6,10 +6,10 @@ use ferry_policy::{Merge, Routes};
 use prometheus::{IntCounter, IntCounterVec};
 
 use super::{Admission, table::Table};
-use crate::{breaker::Breakers, pipeline::Sampler, telemetry::SeparatingKeys};
+use crate::{learned::MethodKnowledge, pipeline::Sampler, telemetry::SeparatingKeys};
 
-/// The breakers of a method, and what audits it in observe mode.
-pub type Guarded = (Arc<Breakers>, Option<Arc<Sampler>>);
+/// What is known of a method, and what audits it in observe mode.
+pub type Guarded = (Arc<MethodKnowledge>, Option<Arc<Sampler>>);
 
 /// Where a call goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Router {
     pub(super) routes: Routes,
     pub(super) validators: Vec<Validator>,
     pub(super) admission: Option<Admission>,
-    pub(super) breakers: Vec<Guarded>,
+    pub(super) knowledge: Vec<Guarded>,
     pub(crate) separating: Option<Arc<SeparatingKeys>>,
     /// Made for the first call, when the dispatcher is complete.
     pub(crate) table: OnceLock<Table>,
@@ -48,7 +48,7 @@ impl Clone for Router {
             routes: self.routes.clone(),
             validators: self.validators.clone(),
             admission: self.admission.clone(),
-            breakers: self.breakers.clone(),
+            knowledge: self.knowledge.clone(),
             separating: self.separating.clone(),
             table: OnceLock::new(),
         }
@@ -110,10 +110,10 @@ impl Router {
         Self { separating, ..self }
     }
 
-    /// Has methods merge only while their `breakers` allow it.
+    /// Has methods merge only while this `knowledge` allows it.
     #[doc(hidden)]
-    pub fn guarded(self, breakers: Vec<Guarded>) -> Self {
-        Self { breakers, ..self }
+    pub fn guarded(self, knowledge: Vec<Guarded>) -> Self {
+        Self { knowledge, ..self }
     }
 
     /// Whether HTTP/1 is passed on.

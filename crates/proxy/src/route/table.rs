@@ -8,9 +8,9 @@ use prometheus::IntCounter;
 
 use super::{Admission, inspect, missed::MissedBatches, router::Router, streaming::Streaming};
 use crate::{
-    breaker::Breakers,
     call::{status::ShedAnswer, usual_time::UsualTime},
     forward::Forwarder,
+    learned::MethodKnowledge,
     pipeline::Sampler,
 };
 
@@ -28,7 +28,7 @@ pub(crate) struct MethodRoute {
     /// That of the single calls which take a permit.
     pub(super) usual_time: Arc<UsualTime>,
     /// Whether its calls may merge now, and what audits them if they are observed.
-    pub(crate) breakers: Option<Arc<Breakers>>,
+    pub(crate) knowledge: Option<Arc<MethodKnowledge>>,
     pub(crate) sampler: Option<Arc<Sampler>>,
     /// What its replies have shown.
     pub(crate) replies: Arc<Learned>,
@@ -87,7 +87,10 @@ impl Table {
                 .validators
                 .iter()
                 .find(|it| Some(it.refuses) == refuses);
-            let guarded = router.breakers.iter().find(|it| it.0.subject().path == key);
+            let guarded = router
+                .knowledge
+                .iter()
+                .find(|it| it.0.subject().path == key);
             let replies = match (guarded, (parts.plan_of)(spec.merge)) {
                 (Some((kept, _)), _) => Arc::clone(&kept.replies),
                 (None, Some((plan, _))) => Learned::new(plan),
@@ -95,7 +98,7 @@ impl Table {
             };
             let route = MethodRoute {
                 replies,
-                breakers: guarded.map(|it| Arc::clone(&it.0)),
+                knowledge: guarded.map(|it| Arc::clone(&it.0)),
                 sampler: guarded.and_then(|it| it.1.clone()),
                 spec: spec.clone(),
                 to: Arc::new(to),

@@ -30,6 +30,7 @@ use super::{
     response::{self, HTTP_1, ResponseBody},
 };
 use crate::{
+    breaker::{Event, Scope},
     call::{
         AccessLine, AccessLog, Call, CallRecord, CallRecords, Cause, EXPLAIN, Failure, Identity,
         Submit, as_direct, explained, fingerprint, scope_of,
@@ -256,8 +257,8 @@ impl<S: Submit> Dispatcher<S> {
         let (route, deadline, whole) = (&call.route, call.body.deadline, read.and_then(Result::ok));
         let idle = route.admission.as_ref().filter(|admission| matches!(route.spec.merge, Merge::Batch(method) if admission.is_futile(method)));
         let may_skip = || {
-            let breaker = inspected.breaker.as_ref();
-            !route.is_in_outage() && breaker.is_none_or(|it| !it.may_lack_own_method())
+            let knowledge = inspected.knowledge.as_ref();
+            !route.is_in_outage() && knowledge.is_none_or(|it| !it.methods.may_lack_own())
         };
         let idle = idle.filter(|_| may_skip());
         let windows = idle.map_or(Windows::InUse, |_| Windows::Idle);
@@ -336,20 +337,20 @@ impl<S: Submit> Dispatcher<S> {
         access: &mut Option<Box<AccessLine>>,
     ) -> Step<S::Answer> {
         let (piece, caller) = inspected.call.expect("a mergeable call has been scanned");
-        let is_retry = inspected.breaker.as_ref().is_some_and(|breaker| {
-            breaker.was_in_conflict(|| {
+        let is_retry = inspected.knowledge.as_ref().is_some_and(|knowledge| {
+            knowledge.conflicts.contains(|| {
                 let scope = scope_of(
                     caller.identity.as_deref(),
                     caller.authority.as_ref(),
                     &piece,
                 );
-                fingerprint(scope, &breaker.subject.plan, &piece)
+                fingerprint(scope, &knowledge.subject.plan, &piece)
             })
         });
         let record = self.record(
             caller.wants_explain,
             caller.trace,
-            CallRecord::unasked(caller.own, inspected.breaker, is_retry)
+            CallRecord::unasked(caller.own, inspected.knowledge, is_retry)
                 .with_codec(caller.codec)
                 .accepting(caller.accepts)
                 .with_client(&call.body.from().connected),
@@ -651,9 +652,10 @@ impl<S: Submit> Dispatcher<S> {
                     metrics.on_unmatched(entries);
                 }
                 if matches!(error, BatchError::Shed { .. })
-                    && let Some(breaker) = record.and_then(|record| record.common.breaker.as_ref())
+                    && let Some(knowledge) =
+                        record.and_then(|record| record.common.knowledge.as_ref())
                 {
-                    breaker.on_shed();
+                    knowledge.breaker.on(Scope::default, &Event::Shed);
                 }
                 let outcome = outcome_name(&error, refused);
                 let (reason, shed) = (shed_reason(&error), &self.table().shed);

@@ -177,7 +177,7 @@ impl Observer {
                 deadline: None,
                 record: Some(Arc::new(CallRecord::unasked(
                     Vec::new(),
-                    inspected.breaker,
+                    inspected.knowledge,
                     false,
                 ))),
                 is_unrecorded: false,

@@ -1,6 +1,7 @@
 //! How wide a retreat is, and how long.
 
 use super::*;
+use crate::breaker::{Answer, Evidence, Trigger};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -24,21 +25,36 @@ impl Books {
         }
     }
 
-    fn book(&mut self, scope: Scope, verdict: &Verdict) {
+    fn book(&mut self, scope: Scope, event: &Event) {
         self.now += SECOND / 10;
-        self.ledger.sweep(self.now);
-        self.ledger.book(self.now, scope, verdict);
+        self.ledger.on(self.now, scope, event);
     }
 
     fn fail(&mut self, scope: Scope, trigger: Trigger) {
         self.book(
             scope,
-            &Verdict::failed(10, self.now, Evidence::new(trigger, "")),
+            &Event::failed(10, self.now, Evidence::new(trigger, "")),
         );
     }
 
-    fn merges(&self, scope: Scope) -> bool {
-        self.ledger.suspended(self.now, scope).is_none()
+    /// Books an event at once.
+    fn note(&mut self, scope: Scope, event: &Event) {
+        self.ledger.on(self.now, scope, event);
+    }
+
+    fn strike(&mut self, scope: Scope, trigger: Trigger) {
+        self.note(
+            scope,
+            &Event::failed(1, self.now, Evidence::new(trigger, "")),
+        );
+    }
+
+    fn admit(&mut self, scope: Scope) -> Admission {
+        self.ledger.admit(self.now, scope, Duration::ZERO)
+    }
+
+    fn merges(&mut self, scope: Scope) -> bool {
+        !matches!(self.admit(scope), Admission::Suspended(_))
     }
 }
 
@@ -47,15 +63,16 @@ fn an_outage_suspends_nothing() {
     let (mut books, own) = (Books::new(), scope(1, 1));
     for _ in 0..100 {
         books.fail(own, Trigger::Failures);
-        if books.ledger.wants_probe(own) {
-            assert!(books.ledger.on_lone(own));
-            books.book(own, &Verdict::Single { has_failed: true });
+        if books.admit(own) == Admission::Probe {
+            books.note(own, &Event::Probing);
+            assert_eq!(books.admit(own), Admission::InDebt);
+            books.book(own, &Event::Single(Answer::Failed));
         }
         assert!(books.merges(own));
     }
     // It ends during a probe, and another follows.
-    books.book(own, &Verdict::Single { has_failed: false });
-    books.book(own, &Verdict::Saved(9));
+    books.book(own, &Event::Single(Answer::Ok));
+    books.book(own, &Event::Saved(9));
     books.fail(own, Trigger::Failures);
     assert!(books.merges(own));
 }
@@ -65,12 +82,12 @@ fn batches_that_fail_around_a_success_are_suspended_until_singles_fail() {
     let (mut books, own) = (Books::new(), scope(1, 1));
     books.fail(own, Trigger::Failures);
     books.fail(own, Trigger::Failures);
-    assert!(books.ledger.wants_probe(own));
-    books.book(own, &Verdict::Single { has_failed: false });
+    assert!(books.admit(own) == Admission::Probe);
+    books.book(own, &Event::Single(Answer::Ok));
     books.fail(own, Trigger::Failures);
     assert!(!books.merges(own) && books.merges(scope(1, 2)));
     for _ in 0..3 {
-        books.book(own, &Verdict::Single { has_failed: true });
+        books.book(own, &Event::Single(Answer::Failed));
     }
     assert!(books.merges(own));
 }
@@ -81,7 +98,7 @@ fn rare_harm_is_paid_off() {
     for batch in 0..100 {
         match batch % 6 {
             0 => books.fail(own, Trigger::Doubt),
-            _ => books.book(own, &Verdict::Saved(9)),
+            _ => books.book(own, &Event::Saved(9)),
         }
         assert!(books.merges(own));
     }
@@ -101,7 +118,7 @@ fn a_retreat_widens_only_while_all_agree() {
         for batch in 0..30 {
             books.fail(scope(1 + batch % identities, batch % 10), trigger);
             if is_disputed && batch % 10 == 0 {
-                books.book(scope(1, 50), &Verdict::Saved(1));
+                books.book(scope(1, 50), &Event::Saved(1));
             }
         }
         let merge = [scope(1, 60), scope(20, 1)].map(|it| books.merges(it));
@@ -129,35 +146,33 @@ fn suspensions_back_off_and_end() {
 #[test]
 fn wrong_answers_outlast_a_flood_of_partitions() {
     let mut books = Books::new();
-    let wrong = || Evidence::new(Trigger::Audit, "");
-    books.ledger.condemn(books.now, scope(1, 1), wrong());
+    books.strike(scope(1, 1), Trigger::Audit);
     for partition in 0..5_000 {
-        let lost = Verdict::failed(1, books.now, Evidence::new(Trigger::Conflict, ""));
-        books.ledger.book(books.now, scope(2, partition), &lost);
+        let lost = Event::failed(1, books.now, Evidence::new(Trigger::Conflict, ""));
+        books.ledger.on(books.now, scope(2, partition), &lost);
     }
-    assert!(books.ledger.accounts.len() <= MAX_ACCOUNTS);
+    let lasting = 1;
+    assert_eq!(books.ledger.backoffs.len(), MAX_BACKOFFS + lasting);
     books.now += 1_000 * SECOND;
     assert!(!books.merges(scope(1, 1)) && books.merges(scope(1, 2)));
-    books.ledger.condemn(books.now, scope(1, 2), wrong());
+    books.strike(scope(1, 2), Trigger::Audit);
     assert!(!books.merges(scope(3, 1)));
 }
 
 impl Books {
     fn doubt_writes(&mut self, scope: Scope) {
-        let evidence = Evidence::new(Trigger::Doubt, "");
-        self.ledger.on_writes_in_doubt(self.now, scope, evidence);
+        self.strike(scope, Trigger::WritesInDoubt);
     }
 
     fn deny(&mut self, scope: Scope) {
-        let evidence = Evidence::new(Trigger::Failures, "");
-        self.ledger.on_denied(self.now, scope, evidence);
+        self.strike(scope, Trigger::Denied);
     }
 
     /// Waits until `scope` merges again, and returns the seconds.
     fn sit_out(&mut self, scope: Scope) -> u64 {
         let began = self.now;
         while !self.merges(scope) {
-            self.book(scope, &Verdict::Saved(100));
+            self.book(scope, &Event::Saved(100));
         }
         (self.now - began).as_secs()
     }
@@ -168,7 +183,7 @@ fn writes_in_doubt_are_not_paid_off() {
     let (mut books, own) = (Books::new(), scope(1, 1));
     for (after, held) in [(0, 0), (601, 0), (590, 600), (1, 1_200), (601, 0), (1, 600)] {
         books.now += after * SECOND;
-        books.book(own, &Verdict::Saved(1_000));
+        books.book(own, &Event::Saved(1_000));
         books.doubt_writes(own);
         assert!(books.merges(scope(1, 2)));
         assert_eq!(books.sit_out(own), held);
@@ -182,7 +197,7 @@ fn shedding_ends_a_hold_for_doubt_only() {
         books.doubt_writes(own);
         books.deny(denied);
     }
-    books.ledger.on_shed(books.now);
+    books.note(own, &Event::Shed);
     books.doubt_writes(own);
     assert!(books.merges(own) && !books.merges(denied));
     books.now += 30 * SECOND;
@@ -195,13 +210,13 @@ fn a_denied_identity_is_held_unless_its_own_calls_were_denied_too() {
     let (mut books, own) = (Books::new(), scope(1, 1));
     for held in [0, 60, 120] {
         books.deny(own);
-        books.ledger.on_own_access(own, false);
+        books.note(own, &Event::Single(Answer::Ok));
         assert!(books.merges(scope(2, 1)));
         assert_eq!(books.sit_out(scope(1, 2)), held);
     }
     books.deny(own);
-    for is_denied in [true, true, true, false] {
-        books.ledger.on_own_access(own, is_denied);
+    for answer in [Answer::Denied, Answer::Denied, Answer::Denied, Answer::Ok] {
+        books.note(own, &Event::Single(answer));
     }
     assert!(books.merges(own));
 }
@@ -230,12 +245,10 @@ fn a_backlog_ends_a_hold_but_a_slow_server_does_not() {
             let mut books = Books::new();
             books.doubt_writes(own);
             books.doubt_writes(second);
+            books.note(own, &Event::Latency(Duration::from_millis(latency_ms)));
             books
                 .ledger
-                .on_single_latency(Duration::from_millis(latency_ms));
-            books
-                .ledger
-                .on_wait(books.now, own, Duration::from_millis(waited_ms));
+                .admit(books.now, own, Duration::from_millis(waited_ms));
             books.doubt_writes(own);
             assert_eq!(books.merges(own), ends, "{latency_ms} {waited_ms}");
         }
@@ -254,12 +267,16 @@ fn costly_bisection_stays_suspended_while_many_calls_fail() {
             books.fail(own, trigger);
         }
         for call in 0..1_000 {
-            let has_failed = call % one_in == 0;
-            books.book(own, &Verdict::Single { has_failed });
+            let answer = if call % one_in == 0 {
+                Answer::Failed
+            } else {
+                Answer::Ok
+            };
+            books.book(own, &Event::Single(answer));
         }
         assert_eq!(books.merges(own), merges, "{trigger:?} {one_in}");
         for _ in 0..50 {
-            books.book(own, &Verdict::Single { has_failed: false });
+            books.book(own, &Event::Single(Answer::Ok));
         }
         assert!(books.merges(own));
     }

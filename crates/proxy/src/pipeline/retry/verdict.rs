@@ -8,15 +8,15 @@ use tonic::Status;
 
 use super::{Below, Recovering, attempt::Share};
 use crate::{
-    breaker::{Evidence, Trigger, Verdict},
+    breaker::{Event, Evidence, Harm, Trigger},
     call::{BatchReply, Call, Cause, Failure, cause, fingerprint},
 };
 
 impl<S: Below> Recovering<S> {
-    pub(super) fn book(&self, verdict: &Verdict) {
+    pub(super) fn book(&self, event: &Event) {
         let first = &self.batch.requests[0];
-        if let Some(breaker) = first.breaker() {
-            breaker.book(|| first.scope(), verdict);
+        if let Some(knowledge) = first.knowledge() {
+            knowledge.breaker.on(|| first.scope(), event);
         }
     }
 
@@ -30,23 +30,24 @@ impl<S: Below> Recovering<S> {
             } else {
                 Trigger::Cost
             };
-            self.book(&Verdict::Lost {
-                calls: made - calls,
+            self.book(&Event::Harm(Harm {
+                cost: made - calls,
                 sent: self.sent,
                 evidence: Evidence::new(trigger, what),
-            });
+            }));
         } else if made < calls && !self.was_in_doubt.load(Relaxed) && is_answered(reply) {
-            self.book(&Verdict::Saved(calls - made));
+            self.book(&Event::Saved(calls - made));
         }
     }
 
     /// So many `calls` get this `failure` of their batch.
     pub(super) fn book_failure(&self, failure: Failure<'_>, calls: usize) {
-        let Some(breaker) = self.batch.requests[0].breaker() else {
+        let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return;
         };
         let is_transient = failure.topic().is_transient();
-        if failure.asked().is_none() || is_transient || calls == 1 && breaker.has_worked() {
+        if failure.asked().is_none() || is_transient || calls == 1 && knowledge.methods.has_worked()
+        {
             return;
         }
         let key = match calls {
@@ -55,15 +56,15 @@ impl<S: Below> Recovering<S> {
         };
         let evidence = Evidence::new(Trigger::Failures, "batches keep failing");
         let evidence = evidence.with_status(failure.status).see(key);
-        self.book(&Verdict::failed(calls, self.sent, evidence));
+        self.book(&Event::failed(calls, self.sent, evidence));
     }
 
     /// The upstream has refused a batch with `status`, and its calls are sent singly.
     pub(super) fn book_unbatching(&self, status: &Status) {
-        let Some(breaker) = self.batch.requests[0].breaker() else {
+        let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return;
         };
-        let rules = breaker.subject.plan.rules();
+        let rules = knowledge.subject.plan.rules();
         let mut unbatch_on = rules.unbatch_on.iter();
         let rule = unbatch_on.find(|rule| status.message().contains(&rule.message));
         if rule.is_some_and(|rule| rule.lower.is_some()) && self.batch.requests.len() > 1 {
@@ -71,22 +72,24 @@ impl<S: Below> Recovering<S> {
             self.upstream_calls.fetch_sub(1, Relaxed);
         }
         if matches!(cause(status), Some(Cause::NoBatchMethod)) {
-            breaker.set_lacks_own_method(false);
+            knowledge.methods.set_lacks_own(false);
         }
     }
 
     /// Returns what the callers of `share` get, whose batch failed with `status` over one of its records.
     pub(super) fn book_conflict(&self, share: &Share, status: Status) -> Status {
         let calls = &self.batch.requests[share.places.clone()];
-        let Some(breaker) = calls[0].breaker() else {
+        let Some(knowledge) = calls[0].knowledge() else {
             return status;
         };
-        let (scope, plan) = (calls[0].scope(), &breaker.subject.plan);
+        let (scope, plan) = (calls[0].scope(), &knowledge.subject.plan);
         let of_call = |call: &Call| fingerprint(scope, plan, &call.piece);
-        breaker.remember_conflict(&Vec::from_iter(calls.iter().map(of_call)));
+        knowledge
+            .conflicts
+            .remember(&Vec::from_iter(calls.iter().map(of_call)));
         let evidence = Evidence::new(Trigger::Conflict, "a shared batch failed");
         let evidence = evidence.with_status(&status).see("on_error.bisect");
-        self.book(&Verdict::failed(calls.len(), self.sent, evidence));
+        self.book(&Event::failed(calls.len(), self.sent, evidence));
         // Clients take the status for an answer about their own record, and often for success.
         Status::unknown(
             "the upstream refused this call's batch because of one of its records, which may be \
@@ -103,14 +106,20 @@ impl<S: Below> Recovering<S> {
         had_company: bool,
     ) {
         let call = &self.batch.requests[place];
-        let Some(breaker) = call.breaker() else {
+        let Some(knowledge) = call.knowledge() else {
             return;
         };
-        let plan = &breaker.subject.plan;
+        let plan = &knowledge.subject.plan;
         let own_code = match own.as_ref().map_err(Failure::of_part) {
             Ok(reply) if plan.is_direct(&[&call.piece]) => {
                 let mut findings = Findings::default();
-                _ = plan.examine(reply, &[&call.piece], true, breaker.trust(), &mut findings);
+                _ = plan.examine(
+                    reply,
+                    &[&call.piece],
+                    true,
+                    knowledge.trust(),
+                    &mut findings,
+                );
                 findings.errors.first().map(|(_, code)| *code)
             }
             Ok(_) => None,
@@ -122,7 +131,7 @@ impl<S: Below> Recovering<S> {
         let agrees = own_code == Some(code);
         // Only an error among others could have been a neighbour's.
         if had_company || !agrees {
-            breaker.on_confirmation(code, agrees);
+            knowledge.absences.on_confirmation(code, agrees);
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{evidence::Scope, ledger::Level};
+use crate::breaker::{Level, Scope};
 
 /// A trial that has not ended after this time no longer keeps the next one from starting. It may hang.
 const TRIAL_HOLDS: Duration = Duration::from_secs(2);

@@ -1,6 +1,7 @@
 //! How far single calls have proved a guess that one disagreement refutes. PURE.
 
-use super::evidence::Evidence;
+use super::guesses::Progress;
+use crate::breaker::Evidence;
 
 /// So many agreeing replies in a row prove a guess. Each refutation doubles that, up to the second.
 const REPLIES: u32 = 32;
@@ -30,9 +31,11 @@ impl Proof {
         self.streak >= self.needed
     }
 
-    /// How far it has come, such as "3 of 32".
-    pub(super) fn progress(&self) -> String {
-        format!("{} of {}", self.streak.min(self.needed), self.needed)
+    pub(super) const fn progress(&self) -> Progress {
+        Progress {
+            tests: self.streak,
+            needed: self.needed,
+        }
     }
 
     /// Whether the latest reply agreed.

@@ -5,6 +5,8 @@
 
 use ferry_layers::wire::rules::{Echoes, Fields, Trust};
 
+use super::guesses::Progress;
+
 /// This many tests decide what can be decided. A trial remembers as many.
 const TESTS: u32 = u32::BITS;
 /// Urgent writes merge after this many tests, even if none has shown a key.
@@ -162,9 +164,11 @@ impl Trials {
         }
     }
 
-    /// How far the tests have come, such as "3 of 32".
-    pub(super) fn progress(&self) -> String {
-        format!("{} of {TESTS}", self.tests.min(TESTS))
+    pub(super) const fn progress(&self) -> Progress {
+        Progress {
+            tests: self.tests,
+            needed: TESTS,
+        }
     }
 
     /// Notes the batch method's reply to a single call.

@@ -1,0 +1,57 @@
+//! Whether NOT_FOUND in a shared reply is its caller's own, as single calls have confirmed.
+
+use std::sync::{Arc, Mutex};
+
+use ferry_layers::{lock::lock, wire::rules::Matching};
+use tonic::Code;
+
+use super::{proof::Proof, subject::Subject};
+
+const MATCH_BY_KEY: &str = "reads that get NOT_FOUND in a shared reply are resent singly to confirm it; \
+                            to save these calls, match parts by key with reply.match in the policy";
+
+#[derive(Debug)]
+pub(crate) struct Absences {
+    subject: Arc<Subject>,
+    proof: Mutex<Proof>,
+}
+
+impl Absences {
+    pub(super) fn new(subject: &Arc<Subject>) -> Self {
+        Self {
+            subject: Arc::clone(subject),
+            proof: Mutex::default(),
+        }
+    }
+
+    fn is_keyed(&self) -> bool {
+        matches!(self.subject.plan.rules().matching, Matching::Key(_))
+    }
+
+    /// A part that names its key and says NOT_FOUND is about that key. Any other error may spread to
+    /// neighbours, however many were their callers' own before.
+    pub(crate) fn is_reliable(&self, code: i32) -> bool {
+        code == Code::NotFound as i32 && self.is_keyed() && lock(&self.proof).holds()
+    }
+
+    /// A single call has confirmed an error with this `code`, or has not.
+    pub(crate) fn on_confirmation(&self, code: i32, agrees: bool) {
+        if code != Code::NotFound as i32 {
+            return;
+        }
+        let mut proof = lock(&self.proof);
+        if !agrees {
+            return proof.refute();
+        }
+        let was_proven = proof.holds();
+        proof.agree();
+        if !was_proven && proof.holds() && !self.is_keyed() {
+            tracing::warn!("{}: {MATCH_BY_KEY}", &self.subject.path[1..]);
+        }
+    }
+
+    /// What to do if only the lack of a key keeps NOT_FOUND from being trusted.
+    pub(super) fn advice(&self) -> Option<&'static str> {
+        (!self.is_keyed() && lock(&self.proof).holds()).then_some(MATCH_BY_KEY)
+    }
+}

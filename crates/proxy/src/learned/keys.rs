@@ -1,0 +1,130 @@
+//! Runs the trials of a method's guessed keys on its replies.
+
+use std::{sync::Arc, time::Duration};
+
+use ferry_layers::wire::{
+    Piece,
+    rules::{Fields, Guess, Trust},
+};
+
+use super::{
+    guesses::Standing,
+    subject::Subject,
+    trials::{Trials, Urgency},
+};
+use crate::{
+    breaker::{Backlog, Breaker, Event, Evidence, Scope, Trigger},
+    gated::Gated,
+};
+
+#[derive(Debug)]
+pub(crate) struct GuessedKeys {
+    subject: Arc<Subject>,
+    breaker: Arc<Breaker>,
+    state: Gated<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    trials: Trials,
+    backlog: Backlog,
+}
+
+impl GuessedKeys {
+    /// `None` if no key is guessed.
+    pub(super) fn new(subject: &Arc<Subject>, breaker: &Arc<Breaker>) -> Option<Self> {
+        let is_inferred = match subject.guess? {
+            Guess::Rows => return None,
+            Guess::Clues => false,
+            Guess::Key => true,
+        };
+        let plan = &subject.plan;
+        let state = State {
+            trials: Trials::new(plan.guessed_fields(), plan.rules().read, is_inferred),
+            backlog: Backlog::default(),
+        };
+        Some(Self {
+            subject: Arc::clone(subject),
+            breaker: Arc::clone(breaker),
+            state: Gated::new(state, |state| state.trials.is_settled()),
+        })
+    }
+
+    /// For a batch whose first call has `waited`. Each reply checks the keys, so calls may merge early.
+    pub(super) fn standing(&self, waited: Duration) -> Standing {
+        if self.state.is_clear() {
+            return Standing::PROVEN;
+        }
+        self.state.with(|State { trials, backlog }, now| {
+            let urgency = if backlog.on_wait(now, waited) {
+                Urgency::Backlog
+            } else if self.subject.is_fixed {
+                Urgency::FixedBatching
+            } else {
+                Urgency::None
+            };
+            let what = "the reply to a single call does not repeat its key";
+            let objection = || Evidence::new(Trigger::Guess, what).see("reply.match");
+            let may_merge = trials.is_settled() || trials.allow_early(urgency);
+            Standing {
+                max_entries: may_merge.then_some(u32::MAX),
+                is_proven: trials.is_settled(),
+                is_disputed: trials.is_disputed(),
+                objection: trials.is_refuted().then(objection),
+                progress: trials.progress(),
+            }
+        })
+    }
+
+    pub(super) fn trust(&self) -> Trust {
+        self.state.with(|state, _| state.trials.trust())
+    }
+
+    /// Tests the keys against the batch method's `reply` to one call of this `scope` with this `piece`.
+    pub(crate) fn test(&self, scope: Scope, piece: &Piece, reply: &[u8]) {
+        let Some(echoes) = self.subject.plan.echoes(reply, piece) else {
+            return;
+        };
+        let is_refuted = self.state.with(|state, _| {
+            state.trials.on_test(&echoes);
+            state.trials.is_refuted()
+        });
+        if is_refuted && echoes.contains(&Some(false)) {
+            let standing = self.standing(Duration::ZERO);
+            self.breaker.notices.warn(|_| standing.describe(""));
+        } else {
+            self.breaker.on(|| scope, &Event::Agreed);
+        }
+    }
+
+    /// The same for the `reply` of the caller's own method. So a resent read settles its dispute, and fixed
+    /// batching merges its first burst of writes. Only the batch method can confirm an inferred key.
+    pub(crate) fn test_own(&self, piece: &Piece, reply: &[u8]) {
+        let plan = &self.subject.plan;
+        if self.subject.guess == Some(Guess::Clues)
+            && (plan.rules().read || self.subject.is_fixed)
+            && !self.state.is_clear()
+            && let Some(echoes) = plan.own_echoes(reply, piece)
+        {
+            self.state
+                .with(|state, _| state.trials.on_own_reply(&echoes));
+        }
+    }
+
+    /// A shared reply seemed reordered by these `fields`. Returns whether more tests may settle that.
+    pub(super) fn dispute(&self, fields: Fields, evidence: &Evidence) -> bool {
+        if fields.is_empty() {
+            return false;
+        }
+        if !self.subject.plan.rules().read {
+            self.breaker
+                .notices
+                .warn(|with_data| Some(evidence.describe(with_data)));
+        }
+        self.state.with(|state, _| {
+            let was_complete = state.trials.is_complete();
+            state.trials.on_dispute(fields);
+            !was_complete
+        })
+    }
+}

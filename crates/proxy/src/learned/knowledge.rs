@@ -1,0 +1,121 @@
+//! All that is known of one method or model. The pipeline reports to its parts directly.
+
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use ferry_layers::{
+    clock::now,
+    wire::rules::{Doubt, Trust},
+};
+
+use super::{
+    absences::Absences, audits::AuditSchedule, conflicts::Conflicts, guesses::Standing,
+    keys::GuessedKeys, methods::Methods, rows::ModelRows, subject::Subject,
+};
+use crate::breaker::{Breaker, Event, Evidence, Notices, Scope, Trigger};
+
+/// Reads in doubt are resent. While they are less than one in this number of a batch, merging still pays.
+const FEW_IN_DOUBT: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct Knowledge {
+    pub(crate) subject: Arc<Subject>,
+    pub(crate) breaker: Arc<Breaker>,
+    pub(crate) methods: Methods,
+    pub(crate) keys: Option<GuessedKeys>,
+    pub(crate) rows: Option<ModelRows>,
+    pub(crate) absences: Absences,
+    pub(crate) conflicts: Conflicts,
+    pub(crate) audits: AuditSchedule,
+    /// A request with gzip has succeeded, and none has been refused since.
+    pub(crate) takes_gzip: AtomicBool,
+}
+
+impl Knowledge {
+    pub(super) fn new(subject: Arc<Subject>, model: Option<&str>) -> Self {
+        let breaker = Arc::new(Breaker::new(Notices::new(&subject.path, model)));
+        Self {
+            methods: Methods::new(&subject, &breaker),
+            keys: GuessedKeys::new(&subject, &breaker),
+            rows: ModelRows::new(&subject, &breaker, model.is_some()),
+            absences: Absences::new(&subject),
+            conflicts: Conflicts::new(),
+            audits: AuditSchedule::new(subject.audited.is_some()),
+            takes_gzip: false.into(),
+            breaker,
+            subject,
+        }
+    }
+
+    /// That of its guess, for a batch whose first call has `waited`.
+    pub(super) fn standing(&self, waited: Duration) -> Standing {
+        match (&self.keys, &self.rows) {
+            (Some(keys), _) => keys.standing(waited),
+            (None, Some(rows)) => rows.standing(),
+            (None, None) => Standing::PROVEN,
+        }
+    }
+
+    /// What single calls have shown of the guessed keys.
+    pub(crate) fn trust(&self) -> Trust {
+        match &self.keys {
+            Some(keys) => keys.trust(),
+            None => Trust::by_names(self.subject.plan.rules()),
+        }
+    }
+
+    /// A reply to this number of `calls` of `scope` is in `doubt` for those that are `concerned`.
+    pub(crate) fn on_doubt(&self, scope: Scope, doubt: &Doubt, concerned: usize, calls: usize) {
+        let evidence = |trigger| Evidence::new(trigger, doubt.to_string()).see(doubt.key());
+        let report = |trigger| {
+            let event = Event::failed(concerned.max(1), now(), evidence(trigger));
+            self.breaker.on(|| scope, &event);
+        };
+        let is_read = self.subject.plan.rules().read;
+        match (doubt, &self.keys) {
+            (Doubt::Reordered(fields), Some(keys))
+                if keys.dispute(*fields, &evidence(Trigger::Doubt)) => {}
+            // A write cannot be resent.
+            (Doubt::UnknownField(_), _) if !is_read => report(Trigger::LostField),
+            _ if is_read && concerned * FEW_IN_DOUBT < calls => {}
+            _ => {
+                report(Trigger::Doubt);
+                if !is_read && concerned > 1 {
+                    report(Trigger::WritesInDoubt);
+                }
+            }
+        }
+    }
+
+    /// Ends all suspensions, and keeps what is proved.
+    pub(super) fn resume(&self) {
+        self.methods.set_lacks_own(false);
+        self.breaker.resume();
+        self.conflicts.forget_all();
+    }
+
+    /// Whether nothing is lost if this model is forgotten.
+    pub(super) fn is_empty(&self) -> bool {
+        !self.breaker.has_evidence()
+            && self.conflicts.is_empty()
+            && self.rows.as_ref().is_none_or(ModelRows::is_untested)
+    }
+
+    /// Whether nothing keeps all of its calls from merging.
+    pub(super) fn may_merge(&self) -> bool {
+        !self.breaker.suspends_all() && self.standing(Duration::ZERO).max_entries.is_some()
+    }
+
+    /// Why some or all of its calls may not merge now.
+    pub(super) fn why_not_merging(&self, may_see_data: bool) -> Option<String> {
+        let unproven = || {
+            self.standing(Duration::ZERO)
+                .describe(&self.breaker.notices.prefix)
+        };
+        let mut reasons = Vec::from_iter(self.breaker.describe(may_see_data).or_else(unproven));
+        reasons.extend(self.absences.advice().map(str::to_owned));
+        (!reasons.is_empty()).then(|| reasons.join("; "))
+    }
+}

@@ -1,0 +1,90 @@
+//! Decides from all that is known how large a batch may be, and how a batch of one leaves.
+
+use std::time::Duration;
+
+use ferry_layers::wire::rules::Guess;
+
+use super::{guesses::Standing, knowledge::Knowledge};
+use crate::breaker::{Admission, Event, Scope, Trigger};
+
+/// How a batch of one call leaves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Passage {
+    /// As the policy says.
+    #[default]
+    Usual,
+    /// In the batch form, so that its reply tests a guess.
+    Test,
+    /// The same, and it also shows whether the batch method is implemented.
+    Trial,
+    /// As the caller's own call.
+    Unchanged,
+    /// The same, because it may not merge.
+    Suspended(Trigger),
+}
+
+/// What other calls of its method there are when a batch of one leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Company {
+    None,
+    InFlight,
+    Waiting,
+}
+
+impl Knowledge {
+    /// The most entries of a batch of this `scope`, whose first call has `waited`.
+    pub(crate) fn max_entries(&self, scope: impl Fn() -> Scope, waited: Duration) -> u32 {
+        let standing = self.standing(waited);
+        match self.breaker.admit(&scope, waited) {
+            Admission::Probe | Admission::Suspended(_) => 1,
+            _ if self.methods.needs_trial(scope) => 1,
+            Admission::Free | Admission::InDebt | Admission::Waived(_) => {
+                standing.max_entries.unwrap_or(1)
+            }
+        }
+    }
+
+    /// How a batch of one call of this `scope` leaves now. The caller must end a trial.
+    pub(crate) fn passage(&self, scope: impl Fn() -> Scope, company: Company) -> Passage {
+        let otherwise = match self.breaker.admit(&scope, Duration::ZERO) {
+            Admission::Suspended(cause) | Admission::Waived(cause) => {
+                return Passage::Suspended(cause);
+            }
+            Admission::Probe => {
+                self.breaker.on(scope, &Event::Probing);
+                return Passage::Unchanged;
+            }
+            Admission::InDebt => Passage::Unchanged,
+            Admission::Free => Passage::Usual,
+        };
+        let standing = self.standing(Duration::ZERO);
+        let has_lone_path = self.subject.plan.rules().lone_path.is_some();
+        let keeps_lone_path = has_lone_path && self.may_skip_test(&standing, company);
+        let is_test = !standing.is_proven && !keeps_lone_path;
+        let needs_batches = is_test || company == Company::Waiting || !has_lone_path;
+        if self.methods.needs_trial(scope)
+            && let Some(is_trial) = self.methods.begin_trial(needs_batches)
+        {
+            return if is_trial {
+                Passage::Trial
+            } else {
+                Passage::Unchanged
+            };
+        }
+        if !is_test {
+            return otherwise;
+        }
+        if let Some(objection) = standing.objection {
+            self.subject.count_suspended(objection.trigger);
+        }
+        Passage::Test
+    }
+
+    /// Clues need their proof only for calls that could merge, or once parts seem reordered.
+    fn may_skip_test(&self, standing: &Standing, company: Company) -> bool {
+        let needs_no_test = self.subject.is_fixed || self.subject.plan.rules().read;
+        self.subject.guess == Some(Guess::Clues)
+            && (company == Company::None || needs_no_test && standing.max_entries.is_some())
+            && !standing.is_disputed
+    }
+}

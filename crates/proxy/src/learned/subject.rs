@@ -1,0 +1,90 @@
+//! The parts of a method's policy on which all that is learned of it depends.
+
+use std::sync::Arc;
+
+use ferry_layers::{
+    batch::Close,
+    limit::Algorithm,
+    wire::{Plan, rules::Guess},
+};
+use ferry_policy::{MethodState, Mode, OnError, Policy};
+use prometheus::IntCounter;
+use prost_reflect::MessageDescriptor;
+use tonic::Code;
+
+use crate::{breaker::Trigger, telemetry::BreakerMetrics};
+
+#[derive(Debug)]
+pub(crate) struct Subject {
+    /// The method that clients call.
+    pub(crate) path: String,
+    pub(crate) plan: Arc<Plan>,
+    /// The type of its reply, if it is audited.
+    pub(crate) audited: Option<MessageDescriptor>,
+    pub(super) guess: Option<Guess>,
+    /// The policy asks for batches from the first call on.
+    pub(super) is_fixed: bool,
+    /// What else the evidence depends on.
+    target: String,
+    on_error: OnError,
+    is_observed: bool,
+    pub(super) metrics: BreakerMetrics,
+}
+
+impl Subject {
+    pub(super) fn of(policy: &Policy, method: &MethodState, metrics: &BreakerMetrics) -> Self {
+        let is_observed = method.mode == Mode::Observe;
+        let guess = if is_observed {
+            None
+        } else {
+            method.plan.guess()
+        };
+        let is_fixed =
+            method.window.close == Close::Fixed || policy.limit.algorithm == Algorithm::Fixed;
+        Self {
+            path: method.path.clone(),
+            plan: Arc::clone(&method.plan),
+            audited: method.audited.clone(),
+            guess,
+            is_fixed,
+            target: method.target.clone(),
+            on_error: method.on_error.clone(),
+            is_observed,
+            metrics: metrics.clone(),
+        }
+    }
+
+    /// Whether it writes through another method than its callers' own, which one call tries first.
+    pub(super) fn tries_first(&self) -> bool {
+        let rules = self.plan.rules();
+        rules.own_path.is_some() && !rules.read && !self.is_fixed && !self.is_observed
+    }
+
+    /// Whether the policy says that an entry may cause UNIMPLEMENTED.
+    pub(super) fn bisects_unimplemented(&self) -> bool {
+        self.on_error.bisect.contains(&Code::Unimplemented)
+    }
+
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let audited = [self, other].map(|it| it.audited.as_ref().map(|it| it.descriptor_proto()));
+        self.plan.is_like(&other.plan)
+            && audited[0] == audited[1]
+            && self.guess == other.guess
+            && (&self.target, &self.on_error) == (&other.target, &other.on_error)
+            && self.is_observed == other.is_observed
+            && (self.is_fixed == other.is_fixed || self.guess != Some(Guess::Clues))
+    }
+
+    pub(crate) fn audits(&self, result: &str) -> IntCounter {
+        self.metrics
+            .audits
+            .with_label_values(&[&*self.path, result])
+    }
+
+    pub(crate) fn count_suspended(&self, trigger: Trigger) {
+        self.metrics
+            .suspended
+            .with_label_values(&[&*self.path, trigger.label()])
+            .inc();
+    }
+}
