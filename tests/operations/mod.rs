@@ -1,6 +1,7 @@
 //! Running ferry: its command line, start and shutdown, telemetry and deployment files.
 
 mod command_line;
+mod debug_log;
 mod deploy;
 mod explain;
 mod log;

@@ -410,7 +410,7 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
 
     /// Called when a batch leaves.
     #[doc(hidden)]
-    fn departs(&self, _partition: &Self::Partition, _reasons: &Reasons) {}
+    fn departs(&self, _partition: &Self::Partition, _requests: &[Req], _reasons: &Reasons) {}
 
     /// Called when a batch has been answered.
     fn answered(&self, _partition: &Self::Partition, _answering: &Answering<'_>) {}

@@ -336,7 +336,6 @@ where
             self.sealed = sealed;
             return;
         }
-        catch_panic(|| self.rules.departs(partition, &departure.reasons));
         let timeout = self.queue.settings_of(self.rules.kind(partition)).timeout;
         let deadlines = sealed.entries.iter().map(|held| held.deadline);
         let given_up = match timeout.or_else(|| self.rules.timeout(partition).map(self.timeout_of))
@@ -357,6 +356,10 @@ where
                 .sort_by_cached_key(|held| key(&held.entry.request));
         }
         let (mut batch, replies) = unzip(&mut sealed, closed_by);
+        catch_panic(|| {
+            self.rules
+                .departs(partition, &batch.requests, &departure.reasons)
+        });
         batch.patience = patience;
         batch.deadline = earlier(batch.deadline, given_up);
         batch.backlog = departure.backlog;

@@ -24,6 +24,16 @@ pub(crate) enum Level {
     Partition(u64),
 }
 
+impl Level {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Method => "method",
+            Self::Identity(_) => "identity",
+            Self::Partition(_) => "partition",
+        }
+    }
+}
+
 /// A reason not to merge.
 #[derive(Clone, Debug)]
 pub(crate) struct Evidence {

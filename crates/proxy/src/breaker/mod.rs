@@ -59,7 +59,14 @@ impl Breaker {
         let Event::Harm(Harm { evidence, .. }) = event else {
             return;
         };
-        if suspended.is_some() {
+        if let Some(level) = suspended {
+            tracing::debug!(
+                method = self.notices.method,
+                scope = level.name(),
+                cause = evidence.trigger.label(),
+                reason = evidence.describe(false),
+                "suspended merging"
+            );
             self.notices.warn(|with_data| self.describe(with_data));
         } else if matches!(evidence.trigger, Trigger::Doubt | Trigger::Conflict)
             && !matches!(

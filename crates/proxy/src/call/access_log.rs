@@ -67,10 +67,7 @@ impl AccessLine {
 
     /// Records the values of the headers that name the call.
     pub(crate) fn set_call_ids<'a>(&mut self, ids: impl Iterator<Item = &'a [u8]>) {
-        let ids = ids.take(MAX_IDS);
-        let ids = ids.map(|id| id[..id.len().min(MAX_ID_BYTES)].escape_ascii().to_string());
-        let ids = Vec::from_iter(ids).join(" ");
-        self.call_id = (!ids.is_empty()).then_some(ids);
+        self.call_id = joined_ids(ids);
     }
 
     /// Records that the call was in a batch, or was meant to be.
@@ -87,6 +84,14 @@ impl AccessLine {
     pub fn on_status(&mut self, status: u32) {
         self.status = Some(status);
     }
+}
+
+/// The values of the headers that name a call, as logs show them.
+pub(crate) fn joined_ids<'a>(ids: impl Iterator<Item = &'a [u8]>) -> Option<String> {
+    let ids = ids.take(MAX_IDS);
+    let ids = ids.map(|id| id[..id.len().min(MAX_ID_BYTES)].escape_ascii().to_string());
+    let ids = Vec::from_iter(ids).join(" ");
+    (!ids.is_empty()).then_some(ids)
 }
 
 impl Drop for AccessLine {

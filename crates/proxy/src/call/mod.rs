@@ -8,6 +8,7 @@ mod failure;
 mod grpc_timeout;
 mod identities;
 pub mod inflate;
+mod log_id;
 pub(crate) mod own_metadata;
 mod record;
 mod reply;
@@ -35,6 +36,7 @@ use tower::util::BoxCloneSyncService;
 
 use self::codes::{Topic, is_too_large};
 use crate::{breaker::Scope, codec::Codec, learned::Knowledge};
+pub(crate) use access_log::joined_ids;
 pub use access_log::{AccessLine, AccessLog};
 pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
 pub(crate) use decoders::DECODERS;
@@ -43,6 +45,7 @@ pub(crate) use failure::{
     Asked, Cause, Failure, OUTCOME_UNKNOWN, as_direct, cause, is_from_upstream,
 };
 pub use grpc_timeout::timeout;
+pub(crate) use log_id::{LogId, batch_span};
 pub use record::{CallRecord, CallRecords, EXPLAIN, TRACEPARENT, explained};
 pub(crate) use record::{OwnMetadata, ReplyMetadata, Unbatched};
 pub use reply::BatchReply;

@@ -19,6 +19,7 @@ use ferry_policy::Role;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::{
+    call::LogId,
     codec::Codec,
     connected::Connected,
     learned::Knowledge,
@@ -113,6 +114,7 @@ impl CallRecords {
                 wants_explain,
                 trace,
                 is_logged: false,
+                log_id: None,
                 batch_id: OnceLock::new(),
                 sent: OnceLock::new(),
                 upstream: OnceLock::new(),
@@ -155,6 +157,7 @@ struct Asked {
     trace: Option<TraceContext>,
     /// Whether the access log has a line for it.
     is_logged: bool,
+    log_id: Option<LogId>,
     batch_id: OnceLock<(Arc<IdShape>, u64)>,
     sent: OnceLock<Sent>,
     upstream: OnceLock<Duration>,
@@ -246,11 +249,16 @@ impl CallRecord {
     }
 
     /// The same record, for a call that has a line in the access log if `is_logged`.
-    pub(crate) fn logged(mut self, is_logged: bool) -> Self {
+    pub(crate) fn logged(mut self, is_logged: bool, log_id: Option<LogId>) -> Self {
         if let Some(asked) = &mut self.asked {
             asked.is_logged = is_logged;
+            asked.log_id = log_id;
         }
         self
+    }
+
+    pub(super) fn log_id(&self) -> Option<LogId> {
+        self.asked.as_ref()?.log_id
     }
 
     pub(crate) fn set_batch_id(&self, shape: &Arc<IdShape>, seed: u64) {

@@ -74,6 +74,7 @@ impl<'a> Sending<'a> {
             Some(knowledge) => knowledge.passage(|| call.scope(), company),
             None => Passage::Usual,
         };
+        log_passage(call, passage);
         if let Passage::Suspended(cause) = passage
             && let Some((knowledge, record)) = knowledge.zip(call.record.as_ref())
         {
@@ -99,6 +100,21 @@ impl<'a> Sending<'a> {
     pub(super) fn is_trial(&self) -> bool {
         self.passage == Passage::Trial
     }
+}
+
+fn log_passage(call: &Call, passage: Passage) {
+    let (reason, cause) = match passage {
+        Passage::Usual => return,
+        Passage::Test => ("tests a guess", None),
+        Passage::Trial => ("tries the batch method", None),
+        Passage::Unchanged => (
+            call.unbatched()
+                .map_or("batches are in doubt", Unbatched::label),
+            None,
+        ),
+        Passage::Suspended(cause) => (Unbatched::Suspended.label(), Some(cause.label())),
+    };
+    tracing::debug!(reason, cause, "a call leaves unbatched");
 }
 
 /// The calls that were sent as one batch.

@@ -19,6 +19,7 @@ use http_body_util::Full;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use tower::{Layer as _, service_fn};
+use tracing::Instrument as _;
 
 use super::{
     compress::{self, Compressor},
@@ -36,7 +37,7 @@ use super::{
 use crate::{
     breaker::{Answer, Event},
     call::{
-        BatchMethod, BatchReply, Batches, Call, Failure, OwnMetadata, TRACEPARENT,
+        BatchMethod, BatchReply, Batches, Call, Failure, OwnMetadata, TRACEPARENT, batch_span,
         codes::{Topic, is_denied},
         fingerprint, is_from_upstream, own_metadata,
         usual_time::UsualTime,
@@ -126,7 +127,8 @@ impl RemoteBatches {
         // Always ready: the limiter decides how much may be in flight.
         Batches::new(service_fn(move |batch: Batch<Call>| {
             let own = Arc::clone(&remote.methods[batch.requests[0].method]);
-            Arc::clone(&remote).answer(batch, own)
+            let span = batch_span(&batch.requests);
+            Arc::clone(&remote).answer(batch, own).instrument(span)
         }))
     }
 
@@ -400,6 +402,7 @@ async fn send_once(
         let mut request = head(path, batch);
         compress::add_headers(codec, request.headers_mut());
         if Box::pin(probe.confirms(request, status)).await {
+            tracing::debug!(reason = "the upstream lacks the encoding", "resending");
             return Ok(None);
         }
     }
@@ -462,7 +465,9 @@ async fn send_to_leader(
             .filter(|status| is_from_upstream(status));
         match said.and_then(|status| leader_call.learn(status)) {
             None => return answer,
-            Some(LeaderHint::Known) => {}
+            Some(LeaderHint::Known) => {
+                tracing::debug!(reason = "another endpoint leads", "resending")
+            }
             Some(LeaderHint::NoLeader) => break,
             Some(LeaderHint::LostLead) => return Err(lost_leader()),
         }

@@ -21,7 +21,7 @@ use ferry_layers::{
 use http::uri::Authority;
 
 use crate::{
-    call::{Call, Identity},
+    call::{Call, Identity, batch_span},
     codec::Codec,
     telemetry::MethodMetrics,
 };
@@ -244,7 +244,8 @@ impl Coalesce<Call> for CallRules {
         self.0[partition.method].metrics.on_sealed(sealing);
     }
 
-    fn departs(&self, partition: &Partition, reasons: &Reasons) {
+    fn departs(&self, partition: &Partition, calls: &[Call], reasons: &Reasons) {
+        let _entered = batch_span(calls).entered();
         tracing::debug!(
             method = self.0[partition.method].path,
             calls = reasons.calls,

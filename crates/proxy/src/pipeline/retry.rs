@@ -43,7 +43,9 @@ use super::{
     timeout::BatchTimeout,
     write_session::WriteSession,
 };
-use crate::call::{Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure, codes::Topic};
+use crate::call::{
+    Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure, batch_span, codes::Topic,
+};
 
 /// Adds [`RetryService`] to a service: it sends failed batches again where the policy allows that.
 #[derive(Clone, Debug)]
@@ -293,6 +295,7 @@ impl<S: Below> Recovering<S> {
             jitter: fastrand::f64(),
         };
         let recovery = recover(self.errors(), failure, &attempts);
+        let _entered = batch_span(&self.batch.requests[share.places.clone()]).entered();
         tracing::debug!(
             code = ?failure.status.code(),
             cause = failure.cause.map(tracing::field::display),
@@ -418,7 +421,8 @@ impl<S: Below> Recovering<S> {
                 }
                 _ => {}
             }
-            if let Recovery::Singly(why) = self.recovery(failure, share, calls, 1) {
+            let own = share.part(place..place + 1);
+            if let Recovery::Singly(why) = self.recovery(failure, &own, calls, 1) {
                 open.push((place, why));
             }
         }

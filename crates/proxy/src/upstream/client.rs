@@ -323,6 +323,7 @@ impl RemoteClient {
                 if !body.is_here() {
                     return Err(status);
                 }
+                tracing::debug!(reason = ?status.code(), ?pause, "resending");
                 Box::pin(tokio::time::sleep(pause)).await;
                 continue;
             }
@@ -338,8 +339,10 @@ impl RemoteClient {
                     rest.map(|rest| tokio::spawn(read_late_end(rest)));
                     return Err(error.status);
                 }
-                _ => attempt += 1,
+                Ok(_) => tracing::debug!(reason = "another endpoint leads", "resending"),
+                Err(error) => tracing::debug!(reason = error.status.message(), "resending"),
             }
+            attempt += 1;
         }
     }
 
@@ -414,6 +417,7 @@ impl RemoteClient {
         let mut closed = 0;
         loop {
             let asked = head.extensions.get::<Origin>().and_then(Origin::ready);
+            let is_trial = asked.is_some();
             let ready = asked.or_else(|| self.latest().ready(head.uri.path()));
             let mut waits = ready.is_none();
             let (picked, mut connection) = match ready {
@@ -433,6 +437,7 @@ impl RemoteClient {
                     affinity = Box::pin(pool.until_pinned(client, deadline)).await;
                 }
             }
+            let is_pinned = matches!(affinity, Affinity::Pinned(_));
             if let Affinity::Pinned(own) = affinity {
                 connection = own;
             } else if body.rest.is_some() {
@@ -444,6 +449,18 @@ impl RemoteClient {
             };
             before_send(waits, body)?;
             let request = addressed(head, pool, deadline)?;
+            tracing::debug!(
+                endpoint = &*pool.target.name,
+                address = pool.target.socket_address().map(tracing::field::display),
+                method = head.uri.path(),
+                reason = if is_trial {
+                    "it refused the batch method"
+                } else {
+                    self.latest().reason()
+                },
+                is_pinned,
+                "chose an endpoint"
+            );
             match calls.send_request(request, body.is_empty()) {
                 Ok(sent) => return Ok((picked, connection, carried, sent)),
                 Err(error) => {

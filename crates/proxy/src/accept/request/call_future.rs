@@ -16,6 +16,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use http::{Response, request::Parts};
 use pin_project_lite::pin_project;
 use tokio::time::{Sleep, sleep};
+use tracing::Span;
 
 use super::{
     dispatch::Dispatcher,
@@ -54,6 +55,7 @@ pin_project! {
         from: Arc<ClientConnection>,
         // Boxed: few calls have such a line, and every call pays for the size of this field.
         access: Option<Box<AccessLine>>,
+        span: Option<Box<Span>>,
         #[pin]
         step: Step<S::Answer>,
     }
@@ -110,12 +112,14 @@ impl<S: Submit> CallFuture<S> {
         dispatcher: Arc<Dispatcher<S>>,
         from: Arc<ClientConnection>,
         access: Option<Box<AccessLine>>,
+        span: Option<Box<Span>>,
         step: Step<S::Answer>,
     ) -> Self {
         Self {
             dispatcher: Some(dispatcher),
             from,
             access,
+            span,
             step,
         }
     }
@@ -126,6 +130,7 @@ impl<S: Submit> Future for CallFuture<S> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
+        let _entered = this.span.as_deref().map(Span::enter);
         loop {
             let mut response = match this.step.as_mut().project() {
                 StepProjection::Waiting {

@@ -17,8 +17,9 @@ use ferry_layers::{
 };
 use ferry_policy::{Fallback, Merge, MetadataRules};
 use futures_util::FutureExt;
-use http::{HeaderMap, Request, Response, StatusCode, Version};
+use http::{HeaderMap, Request, Response, StatusCode, Version, request::Parts};
 use tonic::{Code, Status, body::Body};
+use tracing::Span;
 
 use super::{
     call_future::{Arrived, CallFuture, Step},
@@ -33,7 +34,7 @@ use crate::{
     breaker::{Event, Scope},
     call::{
         AccessLine, AccessLog, Call, CallRecord, CallRecords, Cause, EXPLAIN, Failure, Identity,
-        Submit, as_direct, explained, fingerprint, scope_of,
+        LogId, Submit, as_direct, explained, fingerprint, joined_ids, scope_of,
         status::{self, ShedAnswer},
     },
     clients::{ClientConnection, header_bytes},
@@ -104,6 +105,11 @@ impl<S: Submit> Dispatcher<S> {
         if !is_http1 {
             caller::take_host(&mut request);
         }
+        let (log_id, span) = LogId::with_span().unzip();
+        if let Some(log_id) = log_id {
+            request.extensions_mut().insert(log_id);
+        }
+        let entered = span.as_deref().map(Span::enter);
         let path = request.uri().path();
         let route = self.table().get(path);
         let access = self.access.as_ref();
@@ -120,7 +126,16 @@ impl<S: Submit> Dispatcher<S> {
         let is_probe = || path.starts_with(health::PREFIX);
         let refused = refused.filter(|status| !(memory::is_refusal(status) && is_probe()));
         let refused = refused.or_else(|| is_http1.then(memory::refusal)?);
-        let step = match refused.or_else(|| caller::malformed(request.uri())) {
+        let refused = refused.or_else(|| caller::malformed(request.uri()));
+        if let Some(status) = &refused {
+            tracing::debug!(
+                method = path,
+                call_id = joined_ids(caller::ids(&self.metadata, request.headers())),
+                reason = status.message(),
+                "refused a call"
+            );
+        }
+        let step = match refused {
             refused if is_http1 => self.pass_http1(route, request, refused),
             Some(status) => Step::refused(
                 request
@@ -129,7 +144,8 @@ impl<S: Submit> Dispatcher<S> {
             ),
             None => self.begin(route, request, &mut access),
         };
-        CallFuture::new(self, from, access, step)
+        drop(entered);
+        CallFuture::new(self, from, access, span, step)
     }
 
     /// Whether a caller of the method with this `path` has got its answer from a shared batch.
@@ -209,6 +225,7 @@ impl<S: Submit> Dispatcher<S> {
                     decide(spec, it, Windows::InUse) == Decision::Single(None)
                 }) =>
             {
+                self.log_route(&call.head, Decision::Single(None), None);
                 self.send(call, None, None, Admit::Free, true)
             }
             false => self.next(Box::new(call), None, access),
@@ -274,12 +291,7 @@ impl<S: Submit> Dispatcher<S> {
                 decision = decide(&route.spec, finding, Windows::InUse);
             }
         }
-        tracing::debug!(
-            method = call.head.uri.path(),
-            ?finding,
-            ?decision,
-            "routed a call"
-        );
+        self.log_route(&call.head, decision, Some(&inspected));
         let lifted = || inspected.lifted(&method?.1.plan);
         match (decision, method) {
             (Decision::Batch, Some((method, _))) => {
@@ -327,6 +339,27 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
+    #[inline]
+    fn log_route(&self, head: &Parts, decision: Decision, inspected: Option<&Inspected>) {
+        let describe = || match decision {
+            Decision::Batch => ("batch", "mergeable"),
+            Decision::Single(Some(reason)) => ("unbatched", reason.label()),
+            Decision::Single(None) => ("forward", "its method does not batch"),
+            Decision::Refuse => {
+                let refusal = inspected.and_then(|found| found.refusal.as_deref());
+                ("refuse", refusal.map_or("not gRPC", Status::message))
+            }
+        };
+        tracing::debug!(
+            method = head.uri.path(),
+            call_id = joined_ids(caller::ids(&self.metadata, &head.headers)),
+            route = describe().0,
+            reason = describe().1,
+            key = inspected.and_then(|found| Some(found.key.as_ref()?.as_str())),
+            "routed a call"
+        );
+    }
+
     /// Submits a mergeable call.
     #[inline]
     fn submit(
@@ -355,6 +388,7 @@ impl<S: Submit> Dispatcher<S> {
                 .accepting(caller.accepts)
                 .with_client(&call.body.from().connected),
             access.as_deref(),
+            call.head.extensions.get().copied(),
         );
         if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {
             line.on_batch(Arc::clone(record));
@@ -448,7 +482,7 @@ impl<S: Submit> Dispatcher<S> {
             Ok(admit) => return self.send(call, whole, reason, admit, false),
             Err(error) => error,
         };
-        let (outcome, reason) = (outcome_name(&error, false), shed_reason(&error));
+        let (outcome, reason) = (outcome_name(&error, false), log_if_shed(&error));
         let mut response = relayed::failure(error, &self.table().shed, None, to);
         if self.wants_explain(&call.head.headers) {
             response
@@ -598,24 +632,25 @@ impl<S: Submit> Dispatcher<S> {
     }
 
     /// Starts a record of the call if anything needs one: a caller that asks what became of its
-    /// call, the span of a traced batch, the access log, or a remote upstream's metadata.
+    /// call, the span of a traced batch, a log, or a remote upstream's metadata.
     fn record(
         &self,
         wants_explain: bool,
         trace: Option<TraceContext>,
         record: CallRecord,
         access: Option<&AccessLine>,
+        log_id: Option<LogId>,
     ) -> Option<Arc<CallRecord>> {
         let wants_explain = wants_explain && self.explain;
         let trace = trace.filter(|_| self.traced);
-        if !wants_explain && trace.is_none() && access.is_none() {
+        if !wants_explain && trace.is_none() && access.is_none() && log_id.is_none() {
             return self.forward.remote().map(|_| Arc::new(record));
         }
         let arrived = access.map_or_else(now, AccessLine::started);
         let record = self
             .records
             .start_with(arrived, wants_explain, trace, record);
-        Some(Arc::new(record.logged(access.is_some())))
+        Some(Arc::new(record.logged(access.is_some(), log_id)))
     }
 
     fn wants_explain(&self, headers: &HeaderMap) -> bool {
@@ -658,7 +693,7 @@ impl<S: Submit> Dispatcher<S> {
                     knowledge.breaker.on(Scope::default, &Event::Shed);
                 }
                 let outcome = outcome_name(&error, refused);
-                let (reason, shed) = (shed_reason(&error), &self.table().shed);
+                let (reason, shed) = (log_if_shed(&error), &self.table().shed);
                 let error = match error {
                     BatchError::Upstream(status) if self.table().reports_lost => {
                         BatchError::Upstream(as_direct(status))
@@ -684,9 +719,11 @@ impl<S: Submit> Dispatcher<S> {
     }
 }
 
-fn shed_reason(error: &BatchError<Status>) -> Option<&'static str> {
-    match error {
-        BatchError::Shed { reason, .. } => Some(reason.name()),
-        _ => None,
-    }
+/// Returns the reason for which the call was shed.
+fn log_if_shed(error: &BatchError<Status>) -> Option<&'static str> {
+    let BatchError::Shed { reason, .. } = error else {
+        return None;
+    };
+    tracing::debug!(reason = reason.name(), "shed a call");
+    Some(reason.name())
 }

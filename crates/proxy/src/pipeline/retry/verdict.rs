@@ -9,13 +9,14 @@ use tonic::Status;
 use super::{Below, Recovering, attempt::Share};
 use crate::{
     breaker::{Event, Evidence, Harm, Trigger},
-    call::{BatchReply, Call, Cause, Failure, cause, fingerprint},
+    call::{BatchReply, Call, Cause, Failure, batch_span, cause, fingerprint},
 };
 
 impl<S: Below> Recovering<S> {
     pub(super) fn book(&self, event: &Event) {
         let first = &self.batch.requests[0];
         if let Some(knowledge) = first.knowledge() {
+            let _entered = batch_span(&self.batch.requests).entered();
             knowledge.breaker.on(|| first.scope(), event);
         }
     }

@@ -73,6 +73,13 @@ impl fmt::Display for Target {
 }
 
 impl Target {
+    pub(crate) const fn socket_address(&self) -> Option<SocketAddr> {
+        match self.address {
+            Address::Tcp(address) => Some(address),
+            Address::Unix(_) | Address::Name(..) | Address::Tunnel(_) => None,
+        }
+    }
+
     /// Where `endpoint` is. `secured` is the TLS configuration for endpoints of
     /// `https`.
     ///

@@ -154,6 +154,15 @@ impl EndpointPicker {
         self.next(at, |set| set.is_open() && !set.refuses(""))
     }
 
+    /// Why a call goes where it does, for the log.
+    pub(crate) fn reason(&self) -> &'static str {
+        match &*self.address_sets {
+            [only] if only.all_pools().len() == 1 => "only address",
+            [_] => "healthier or less loaded",
+            _ => "presumed leader",
+        }
+    }
+
     /// Those of all addresses.
     pub(crate) fn pools(&self) -> Vec<Arc<ConnectionPool>> {
         self.address_sets

@@ -1,0 +1,167 @@
+//! With debug logging, one search finds each decision about a call.
+
+use ferry::wire::frame::framed;
+use tonic::{Code, Status};
+
+use crate::support::{
+    admin,
+    client::{CREATE, Call, Line, acknowledged, old_form, with},
+    process::Sidecar,
+    served::{ANY, one_at_a_time, policy_file},
+    until,
+    upstream::Upstream,
+};
+
+struct Logged {
+    sidecar: Sidecar,
+    line: Line,
+}
+
+impl Logged {
+    async fn start(upstream: &Upstream, change: fn(String) -> String) -> Self {
+        let policy = change(policy_file(ANY, ANY, &one_at_a_time(upstream.address)));
+        let sidecar = Sidecar::with_policy(&policy).await;
+        let (code, _) = admin::post(sidecar.admin, "/log-level", "warn,ferry_proxy=debug").await;
+        assert_eq!(code, 200);
+        let line = Line::open(sidecar.address).await;
+        Self { sidecar, line }
+    }
+
+    async fn create(&self, name: &'static str) -> Call {
+        let request = with(CREATE, &[("x-request-id", name)]);
+        self.line.send(request, old_form(name, b"s")).await
+    }
+
+    /// The lines of the call with this `name`, once one of them has the `last` words.
+    async fn lines_of(&self, name: &str, last: &str) -> Vec<String> {
+        let named = format!("call_id={name:?}");
+        self.sidecar.until_said(&named).await;
+        let log = self.sidecar.said();
+        let first = log.lines().find(|line| line.contains(&named)).unwrap();
+        let id = first.split(['=', '}']).nth(1).unwrap();
+        let mut lines = Vec::new();
+        until("the call's last line is logged", async || {
+            let log = self.sidecar.said();
+            lines = log
+                .lines()
+                .filter(|line| line.contains(id))
+                .map(str::to_owned)
+                .collect();
+            lines.iter().any(|line| line.contains(last))
+        })
+        .await;
+        lines
+    }
+
+    async fn expect(&self, name: &str, expected: &[&str]) {
+        let mut lines = self.lines_of(name, expected.last().unwrap()).await;
+        lines.retain(|line| line.contains("DEBUG"));
+        assert_eq!(lines.len(), expected.len(), "{lines:#?}");
+        for (line, words) in lines.iter().zip(expected) {
+            assert!(line.contains(words), "{words}: {lines:#?}");
+        }
+    }
+
+    async fn until_queued(&self, entries: f64) {
+        let name = ferry::telemetry::names::QUEUED_ENTRIES;
+        until("calls wait", async || {
+            admin::metric(self.sidecar.admin, name, "").await == entries
+        })
+        .await;
+    }
+}
+
+const BATCHED: &str = r#"route="batch""#;
+const SENT: &str = r#"reason="only address""#;
+
+#[tokio::test]
+async fn each_call_of_a_batch_has_its_lines() {
+    let upstream = Upstream::holding().await;
+    let logged = Logged::start(&upstream, |policy| policy).await;
+    let first = logged.create("first").await;
+    upstream.until_batches(1).await;
+    let calls = [first, logged.create("a").await, logged.create("b").await];
+    logged.until_queued(2.0).await;
+    upstream.answer_all();
+    for call in calls {
+        acknowledged(call).await;
+    }
+    for (name, sealed) in [
+        ("first", "calls=1 closed_by="),
+        ("a", "calls=2 closed_by="),
+        ("b", "calls=2 closed_by="),
+    ] {
+        logged.expect(name, &[BATCHED, sealed, SENT]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_call_outside_batches_has_its_reason() {
+    let upstream = Upstream::answering().await;
+    let logged = Logged::start(&upstream, |policy| policy).await;
+    let other = with("/test.Streams/Sum", &[("x-request-id", "other")]);
+    logged.line.ask(other, framed(b"1")).await;
+    logged.expect("other", &[r#"route="forward""#, SENT]).await;
+    let apart = with(CREATE, &[("x-request-id", "apart"), ("x-tenant", "a")]);
+    logged.line.ask(apart, old_form("apart", b"s")).await;
+    logged
+        .expect(
+            "apart",
+            &[
+                r#"route="unbatched" reason="metadata" key="x-tenant""#,
+                SENT,
+            ],
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn a_shed_call_has_its_reason() {
+    let upstream = Upstream::holding().await;
+    let logged = Logged::start(&upstream, |policy| {
+        policy.replace("max_wait: 50s", "max_wait: 2s")
+    })
+    .await;
+    let _first = logged.create("first").await;
+    upstream.until_batches(1).await;
+    let _late = logged.create("late").await;
+    logged
+        .expect("late", &[BATCHED, "shed a call reason="])
+        .await;
+}
+
+#[tokio::test]
+async fn a_suspension_and_its_calls_are_logged() {
+    let upstream = Upstream::answering().await;
+    for _ in 0..4 {
+        upstream.refuse(Status::already_exists("one of them"));
+    }
+    let in_pairs = |policy: String| {
+        policy.replace(
+            "    queue: ",
+            "    window: {max_entries: 2, linger: 20s}\n    queue: ",
+        )
+    };
+    let logged = Logged::start(&upstream, in_pairs).await;
+    for (one, other) in [("a", "b"), ("c", "d"), ("e", "f")] {
+        for call in [logged.create(one).await, logged.create(other).await] {
+            assert_eq!(call.answer().await.unwrap().status().code(), Code::Unknown);
+        }
+    }
+    let suspended = r#"scope="partition" cause="conflict""#;
+    logged
+        .expect(
+            "f",
+            &[BATCHED, "calls=2", SENT, "recovery=Conflict", suspended],
+        )
+        .await;
+    let again = with(CREATE, &[("x-request-id", "again")]);
+    logged.line.ask(again, old_form("f", b"s")).await;
+    let unbatched = r#"reason="suspended" cause="conflict""#;
+    logged
+        .expect(
+            "again",
+            &[BATCHED, "calls=1", unbatched, SENT, "recovery=Answer"],
+        )
+        .await;
+}
