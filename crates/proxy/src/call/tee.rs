@@ -2,6 +2,9 @@
 //!
 //! The quickest reader sets the pace. The others read from a buffer, so none holds up another.
 //! If the first message is too large for that, one reader keeps the reply, and the others make their own calls.
+//! So does a reader that falls behind the buffer.
+
+mod resume;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,15 +16,17 @@ use std::{
 
 use bytes::{Buf as _, Bytes};
 use ferry_layers::{lock::lock, wire::frame::HEADER};
+use flate2::Crc;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyStream, StreamBody};
 use tonic::{Status, body::Body};
 
+use self::resume::{Prefix, resume};
 use crate::memory::{self, Charge, Reading};
 
-/// The reader of a stream loses its call if it falls this far behind, or the second while memory is short.
+/// The reader of a stream stops sharing it if it falls this far behind, or the second while memory is short.
 const MAX_LAG_BYTES: usize = 256 << 20;
 const SHORT_LAG_BYTES: usize = 1 << 20;
 const ENCODING: &str = "grpc-encoding";
@@ -41,8 +46,11 @@ struct Source {
     cursors: BTreeMap<usize, usize>,
     waiting: Arc<Waiting>,
     extent: Extent,
-    /// The one reader of a reply that is too large to share.
-    sole: Option<usize>,
+    /// The data before the first chunk. It is kept up only while several readers share the reply.
+    dropped: Crc,
+    dropped_bytes: usize,
+    /// The readers that are to make their own calls, and what each has read.
+    detached: BTreeMap<usize, Prefix>,
     on_stream: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -65,7 +73,8 @@ struct Reader {
     source: Arc<Mutex<Source>>,
     id: usize,
     /// The reply to the caller's own call, which is sent when this is polled.
-    own: Option<Body>,
+    own: Body,
+    is_detached: bool,
 }
 
 impl Tee {
@@ -80,7 +89,9 @@ impl Tee {
             cursors: (0..readers).map(|id| (id, 0)).collect(),
             waiting: Arc::default(),
             extent: Extent::Headers,
-            sole: None,
+            dropped: Crc::new(),
+            dropped_bytes: 0,
+            detached: BTreeMap::new(),
             on_stream: None,
         }));
         let response = |id| {
@@ -88,7 +99,8 @@ impl Tee {
             let mut response = Response::new(Reader {
                 source,
                 id,
-                own: None,
+                own: Body::empty(),
+                is_detached: false,
             });
             response.headers_mut().clone_from(headers);
             response
@@ -113,7 +125,7 @@ impl Tee {
             };
             let encoding = response.headers().get(ENCODING).cloned();
             let own = stream::once(async { BodyStream::new(after_headers(own.await, encoding)) });
-            response.body_mut().own = Some(Body::new(StreamBody::new(own.flatten())));
+            response.body_mut().own = Body::new(StreamBody::new(own.flatten()));
             lock(&response.body().source).on_stream = Some(on_stream);
             response.map(Body::new)
         }
@@ -134,6 +146,10 @@ fn after_headers(response: Response<Body>, encoding: Option<HeaderValue>) -> Bod
             "the reply is too large to share; call again",
         ))
     };
+    ended_with(trailers)
+}
+
+fn ended_with(trailers: HeaderMap) -> Body {
     let end = Ok::<_, Status>(Frame::<Bytes>::trailers(trailers));
     Body::new(StreamBody::new(stream::iter([end])))
 }
@@ -157,11 +173,7 @@ impl Source {
             let Some(cursor) = self.cursors.get_mut(&reader) else {
                 return Poll::Ready(None);
             };
-            let Some(place) = cursor.checked_sub(self.first) else {
-                let why = "the client reads far more slowly than others that share this reply; call again";
-                break trailers_of(&Status::unavailable(why));
-            };
-            if let Some((chunk, _)) = self.chunks.get(place) {
+            if let Some((chunk, _)) = self.chunks.get(*cursor - self.first) {
                 *cursor += 1;
                 return Poll::Ready(Some(Frame::data(chunk.clone())));
             }
@@ -211,9 +223,7 @@ impl Source {
             let missing = HEADER + length.get_u32() as usize;
             let mut reserved = Reading::default();
             if self.cursors.len() > 1 && (missing > MAX_LAG_BYTES || !reserved.reserve(missing)) {
-                self.sole = Some(reader);
-                self.cursors.retain(|id, _| *id == reader);
-                self.waiting.wake_by_ref();
+                self.detach(|id, _| id != reader);
             }
             self.extent = Extent::Message {
                 missing,
@@ -237,23 +247,39 @@ impl Source {
 
     /// Drops what all have read, and what exceeds the bound.
     fn trim(&mut self) {
-        let served = self
-            .cursors
-            .values()
-            .copied()
-            .filter(|cursor| *cursor >= self.first);
-        let slowest = served.min().unwrap_or(usize::MAX);
+        let slowest = |source: &Self| source.cursors.values().copied().min().unwrap_or(usize::MAX);
         let is_short = self.is_stream() && memory::room_to_hold() < SHORT_LAG_BYTES;
         let bound = if is_short {
             SHORT_LAG_BYTES
         } else {
             MAX_LAG_BYTES
         };
-        while (self.first < slowest || self.bytes > bound)
+        while (self.first < slowest(self) || self.bytes > bound)
             && let Some((chunk, _)) = self.chunks.pop_front()
         {
+            let first = self.first;
+            self.detach(|_, cursor| cursor == first);
+            if self.cursors.len() > 1 {
+                self.dropped.update(&chunk);
+                self.dropped_bytes += chunk.len();
+            }
             self.bytes -= chunk.len();
             self.first += 1;
+        }
+    }
+
+    /// Has some readers make their own calls. They must have read exactly what is dropped.
+    fn detach(&mut self, is_meant: impl Fn(usize, usize) -> bool) {
+        let read = Prefix {
+            bytes: self.dropped_bytes,
+            checksum: self.dropped.sum(),
+        };
+        for (id, _) in self
+            .cursors
+            .extract_if(.., |id, cursor| is_meant(*id, *cursor))
+        {
+            self.detached.insert(id, read);
+            self.waiting.wake_by_ref();
         }
     }
 }
@@ -272,25 +298,30 @@ impl http_body::Body for Reader {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Self { source, id, own } = self.get_mut();
-        let mut source = lock(source);
-        if source.sole.is_some_and(|sole| sole != *id)
-            && let Some(own) = own
-        {
-            drop(source);
-            return Pin::new(own).poll_frame(cx);
+        let this = self.get_mut();
+        if !this.is_detached {
+            let mut source = lock(&this.source);
+            let Some(read) = source.detached.remove(&this.id) else {
+                return source
+                    .poll_for(this.id, cx.waker())
+                    .map(|frame| frame.map(Ok));
+            };
+            this.own = resume(std::mem::take(&mut this.own), read);
+            this.is_detached = true;
         }
-        let frame = ready!(source.poll_for(*id, cx.waker()));
-        if !matches!(source.extent, Extent::Headers) {
-            *own = None;
-        }
-        Poll::Ready(frame.map(Ok))
+        Pin::new(&mut this.own).poll_frame(cx)
     }
 }
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        lock(&self.source).cursors.remove(&self.id);
+        let mut source = lock(&self.source);
+        source.cursors.remove(&self.id);
+        if source.cursors.is_empty() {
+            // Detached readers must not keep the shared call and its buffer.
+            source.body = Body::empty();
+            source.chunks.clear();
+        }
     }
 }
 
@@ -309,7 +340,7 @@ mod tests {
         for (message, bytes, of_slow) in [
             (3 * CHUNK, 3 * CHUNK, (3 * CHUNK, "0")),
             (CHUNK, 3 * CHUNK, (3 * CHUNK, "0")),
-            (CHUNK, HUGE, (0, "14")),
+            (CHUNK, HUGE, (0, "5")),
             (HUGE, HUGE, (0, "5")),
         ] {
             let mut chunk = vec![0; CHUNK];
@@ -329,6 +360,35 @@ mod tests {
                 assert_eq!(read.aggregate().remaining(), bytes);
             }
             assert_eq!(streams.try_recv().is_ok(), message < bytes);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reader_far_behind_goes_on_with_an_equal_reply() {
+        const BYTES: usize = MAX_LAG_BYTES + (4 << 20);
+        let reply = |byte: u8, chunk: usize| {
+            let frames = std::iter::repeat_n(Bytes::from(vec![byte; chunk]), BYTES / chunk)
+                .map(Frame::data)
+                .chain([Frame::trailers(trailers_of(&Status::ok("")))]);
+            Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>))))
+        };
+        let tee = Tee::new(&HeaderMap::new(), reply(0, 1 << 20), 3);
+        let mut readers = Vec::new();
+        for byte in [0, 0, 1] {
+            let own = std::future::ready(Response::new(reply(byte, 4 << 20)));
+            let mut body = tee.take(own, Box::new(|| {})).await.into_body();
+            body.frame().await.unwrap().unwrap();
+            readers.push(body);
+        }
+        let rest = BYTES - (1 << 20);
+        for (body, (bytes, status)) in
+            readers
+                .into_iter()
+                .zip([(rest, "0"), (rest, "0"), (0, "14")])
+        {
+            let read = body.collect().await.unwrap();
+            assert_eq!(read.trailers().unwrap()["grpc-status"], status);
+            assert_eq!(read.aggregate().remaining(), bytes);
         }
     }
 }
