@@ -145,17 +145,6 @@ bench-unbatched: setup-bench $(REAL)-etcd/.done $(VENV)/.bench
 	FERRY="$(CARGO_TARGET_DIR)/release/ferry" FERRY_ENVOY="$(VENV)/bin/envoy" \
 	  "$(REAL)-etcd/bin/python" -B tests/real/bench_unbatched.py $(BENCH_ARGS)
 
-##: bench-cost   what one call costs ferry, part by part, beside HAProxy and bare h2; needs perf and llvm-symbolizer
-PROFILED := $(CACHE)/target-profiled
-.PHONY: bench-cost
-bench-cost: setup-proxies
-	scripts/dev build $(CARGO_FLAGS) --bin ferry
-	export CARGO_TARGET_DIR="$(PROFILED)" CARGO_PROFILE_RELEASE_DEBUG=line-tables-only RUSTFLAGS=-Cforce-frame-pointers; \
-	  cargo build $(CARGO_FLAGS) $(SIDECAR) && cargo build $(CARGO_FLAGS) -p ferry-floor --example floor
-	FERRY="$(CARGO_TARGET_DIR)/release/ferry" FERRY_PROFILED="$(PROFILED)/release/ferry" \
-	  FERRY_FLOOR="$(PROFILED)/release/examples/floor" FERRY_HAPROXY="$$(PATH=$$PATH:/usr/sbin command -v haproxy)" \
-	  python3 -B tests/real/bench_cost.py $(BENCH_ARGS)
-
 ##: bench-direct  upstreams that batching cannot help, and one that it can: directly and through ferry
 .PHONY: bench-direct
 bench-direct: $(REAL)-etcd/.done
@@ -242,11 +231,6 @@ bench-overload: setup-build
 bench-guards: setup-test
 	scripts/dev test $(CARGO_FLAGS) --test main what_each_attack_costs_other_callers -- --ignored --nocapture
 
-##: bench-etcd   single puts to etcd, directly and through ferry (BENCH_ARGS='--rounds 5')
-.PHONY: bench-etcd
-bench-etcd: setup-bench
-	$(SUITE) etcd $(BENCH_ARGS)
-
 ##: bench-store  ten million sessions: this build, the first release and RocksDB alone; 20 minutes after the builds
 .PHONY: bench-store
 bench-store: setup-build $(CACHE)/ferry-$(RELEASE)-release
@@ -259,14 +243,6 @@ bench-proxies: setup-proxies $(VENV)/.bench
 	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
 	cp "$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" "$(CACHE)/ferry-sidecar"
 	FERRY_SIDECAR="$(CACHE)/ferry-sidecar" FERRY_ENVOY="$(VENV)/bin/envoy" $(SUITE) proxies $(BENCH_ARGS)
-
-# Benchmarks that others have replaced.
-.PHONY: bench-raft bench-fixed bench-fleet bench-metrics bench-batch-layer
-bench-raft: SUCCESSOR := bench-store
-bench-fixed bench-fleet: SUCCESSOR := bench-limiter
-bench-metrics bench-batch-layer: SUCCESSOR := bench-proxies
-bench-raft bench-fixed bench-fleet bench-metrics bench-batch-layer:
-	$(error make $(SUCCESSOR) replaces make $@)
 
 ##: fuzz         hostile bytes through the wire code and the header filter, guided by coverage (SECONDS=60 each)
 .PHONY: fuzz

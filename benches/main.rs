@@ -6,7 +6,6 @@
 use anyhow::Result;
 use clap::{CommandFactory, Parser, Subcommand};
 
-mod etcd;
 mod harness;
 mod overload;
 mod proxies;
@@ -30,8 +29,6 @@ enum Benchmark {
     Proxies(proxies::Arguments),
     /// Ten million sessions into the store, beside a release and RocksDB used by hand
     Store(store::Arguments),
-    /// Single puts to etcd, directly and through ferry
-    Etcd(etcd::Arguments),
     /// What an upstream still gets done at three times the load that it can carry
     Overload(overload::Arguments),
     /// Scanning and merging messages, without sockets
@@ -45,7 +42,6 @@ fn main() -> Result<()> {
     match Arguments::parse().benchmark {
         Some(Benchmark::Proxies(arguments)) => proxies::run(&arguments),
         Some(Benchmark::Store(arguments)) => store::run(&arguments),
-        Some(Benchmark::Etcd(arguments)) => etcd::run(&arguments),
         Some(Benchmark::Overload(arguments)) => overload::run(&arguments),
         Some(Benchmark::Wire(arguments)) => wire::run(&arguments),
         Some(Benchmark::Serve(serve)) => serve.run(),

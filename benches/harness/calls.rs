@@ -21,24 +21,16 @@ pub(crate) struct Calls {
     pub(crate) value_bytes: usize,
 }
 
-/// When a load ends.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Until {
-    /// After this many sessions.
-    Count(u64),
-    Elapsed(Duration),
-}
-
 impl Calls {
     /// [`Calls::attempt`], which fails unless every call was answered OK.
     pub(crate) fn run(
         &self,
         server: SocketAddr,
         prefix: &str,
-        until: Until,
+        count: u64,
         progress: &Progress,
     ) -> Result<Report> {
-        let report = self.attempt(server, prefix, until, progress)?;
+        let report = self.attempt(server, prefix, count, progress)?;
         ensure!(
             report.failed + report.timeout == 0 && report.success > 0,
             "of {} calls {} failed and {} timed out: {:?}; no figure is taken from this run",
@@ -50,18 +42,14 @@ impl Calls {
         Ok(report)
     }
 
-    /// Runs the load. Blocks, so it must not be called on a runtime's thread.
+    /// Writes `count` sessions. Blocks, so it must not be called on a runtime's thread.
     pub(crate) fn attempt(
         &self,
         server: SocketAddr,
         prefix: &str,
-        until: Until,
+        count: u64,
         progress: &Progress,
     ) -> Result<Report> {
-        let (count, duration) = match until {
-            Until::Count(count) => (Some(count), None),
-            Until::Elapsed(duration) => (None, Some(duration)),
-        };
         let some = |n| NonZeroU32::new(n).expect("somebody calls");
         let plan = LoadPlan {
             target: server,
@@ -70,8 +58,8 @@ impl Calls {
             connections: some(self.connections.min(self.callers)),
             concurrency: some(self.callers),
             rate: None,
-            count,
-            duration,
+            count: Some(count),
+            duration: None,
             timeout: PATIENCE,
             after_timeout: AfterTimeout::NextSession,
             deadline: Deadline::Kept,

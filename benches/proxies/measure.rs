@@ -21,7 +21,7 @@ use super::{
     upstream::{Counted, Kind, Upstream},
 };
 use crate::harness::{
-    calls::{Calls, Until},
+    calls::Calls,
     child::cpu_of,
     flags::median,
     h2load::{H2load, Loaded},
@@ -151,7 +151,7 @@ fn with_keys(address: SocketAddr, cell: Cell, count: u64, core: usize) -> Result
     let before = cpu_of(process::id())?;
     let load = || {
         pin(&[core])?;
-        calls.run(address, "bench-", Until::Count(count), &Progress::default())
+        calls.run(address, "bench-", count, &Progress::default())
     };
     let report =
         thread::scope(|scope| scope.spawn(load).join()).expect("the load does not panic")?;

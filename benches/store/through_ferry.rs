@@ -13,7 +13,7 @@ use super::{
     figures::{Figures, Latency, watch},
     sessions,
 };
-use crate::harness::{calls::Until, flags::median, served::Served};
+use crate::harness::{flags::median, served::Served};
 
 /// Sessions that are read back, one after the other.
 const READS: u32 = 10_000;
@@ -24,9 +24,7 @@ pub(super) fn measure(program: &Path, shape: Shape, count: u64, home: &Path) -> 
     let (address, progress) = (ferry.address, Progress::default());
     let mut failed = 0;
     let load = || {
-        let report = shape
-            .calls()
-            .attempt(address, PREFIX, Until::Count(count), &progress)?;
+        let report = shape.calls().attempt(address, PREFIX, count, &progress)?;
         // A store that stalls for longer than `queue.max_wait` sheds calls.
         failed = report.failed + report.timeout;
         ensure!(failed < count / 100, "calls failed: {:?}", report.errors);
