@@ -7,6 +7,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
+MAKEFLAGS += --no-print-directory
 
 # The build cache is outside the checkout, so that a fresh clone finds it warm. scripts/setup
 # sees to it that no checkout runs the ferry of another one.
@@ -38,7 +39,6 @@ SECONDS ?= 60
 
 # Flags for the programs themselves: `make demo DEMO_ARGS='--count 100000'`.
 DEMO_ARGS ?=
-BENCH_ARGS ?=
 
 # The environment of the tests: their clients, and cargo-nextest.
 TEST_ENV := FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" \
@@ -50,7 +50,6 @@ SIDECAR_CRATES := --workspace --exclude ferry-store --no-default-features --feat
 
 # Each real server of tests/real has a virtual environment of its own: their pins conflict.
 REAL := $(CACHE)/venv-real
-REAL_SERVERS := buildgrid etcd milvus kserve
 real-test = FERRY="$(CARGO_TARGET_DIR)/debug/ferry" "$(REAL)-$(1)/bin/python" -B -m pytest
 # For servers that listen on every interface: a network that has only a loopback.
 ISOLATED := unshare -rn sh -c 'PATH=$$PATH:/usr/sbin && ip link set lo up && exec env "$$@"' sh
@@ -129,64 +128,6 @@ test-kubernetes: $(REAL)-etcd/.done
 	$(if $(KUBE_CONTEXT),,$(error name a cluster with KUBE_CONTEXT=name; the test creates and deletes a namespace there))
 	$(call real-test,etcd) -p no:cacheprovider tests/real/test_kubernetes.py
 
-##: bench-real   those servers directly, through ferry and batched by hand (BENCH_ARGS='--rounds 5')
-.PHONY: bench-real
-bench-real: setup-test $(REAL_SERVERS:%=$(REAL)-%/.done)
-	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
-	for server in $(REAL_SERVERS); do \
-	  FERRY="$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" "$(REAL)-$$server/bin/python" -B \
-	    tests/real/bench.py $$server $(BENCH_ARGS); \
-	done
-
-##: bench-unbatched  calls that share no batch: through ferry, forwarded, and under overload beside Envoy
-.PHONY: bench-unbatched
-bench-unbatched: setup-bench $(REAL)-etcd/.done $(VENV)/.bench
-	cargo build $(CARGO_FLAGS) $(SIDECAR)
-	FERRY="$(CARGO_TARGET_DIR)/release/ferry" FERRY_ENVOY="$(VENV)/bin/envoy" \
-	  "$(REAL)-etcd/bin/python" -B tests/real/bench_unbatched.py $(BENCH_ARGS)
-
-##: bench-direct  upstreams that batching cannot help, and one that it can: directly and through ferry
-.PHONY: bench-direct
-bench-direct: $(REAL)-etcd/.done
-	cargo build $(CARGO_FLAGS) $(SIDECAR)
-	FERRY="$(CARGO_TARGET_DIR)/release/ferry" "$(REAL)-etcd/bin/python" -B tests/real/bench_direct.py $(BENCH_ARGS)
-
-##: bench-working  PostgreSQL, a Python model and a fleet: direct, default and fixed limits; three minutes (FERRY=binary skips the build)
-.PHONY: bench-working
-bench-working: setup-working $(REAL)-working/.done
-	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
-	FERRY="$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" \
-	  "$(REAL)-working/bin/python" -B tests/real/bench_working.py $(BENCH_ARGS)
-
-##: bench-equal  equal and distinct reads of etcd: direct, limited and merged; one minute (FERRY=binary skips the build)
-.PHONY: bench-equal
-bench-equal: setup-test $(REAL)-etcd/.done
-	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
-	FERRY="$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" \
-	  "$(REAL)-etcd/bin/python" -B tests/real/bench_equal.py $(BENCH_ARGS)
-
-SUITE := scripts/dev bench --locked --bench suite --
-
-##: bench        what scanning and merging a message cost (BENCH_ARGS='…' goes to each benchmark)
-.PHONY: bench
-bench: setup-build
-	$(SUITE) wire $(BENCH_ARGS)
-
-##: bench-library  the batch builder beside tower-batch-control
-.PHONY: bench-library
-bench-library:
-	cargo bench --locked --package ferry-layers --bench batcher
-
-##: bench-limiter  the limit against modelled upstreams, beside known rules (BENCH_ARGS='--seeds 20')
-.PHONY: bench-limiter
-bench-limiter:
-	cargo bench --locked --package ferry-simulator -- $(BENCH_ARGS)
-
-##: bench-limiter-docs  the scoreboard of the limit; writes the tables of docs/dev/limiter.md and benches/limiter/results.md
-.PHONY: bench-limiter-docs
-bench-limiter-docs:
-	cargo bench --locked --package ferry-simulator -- --write-docs $(BENCH_ARGS)
-
 ##: chaos        kills and cuts off nodes of a real cluster (FERRY_CHAOS_ROUNDS=N, FERRY_CHAOS_SEED=N)
 .PHONY: chaos
 chaos:
@@ -220,29 +161,6 @@ $(CACHE)/ferry-%:
 	  $(if $(filter release,$(PROFILE)),--release) -- -C "link-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR"
 	mv "$@.source/target/$(PROFILE)/ferry" "$@"
 	rm -rf -- "$@.source"
-
-##: bench-overload  what an upstream still gets done at three times the load that it can carry
-.PHONY: bench-overload
-bench-overload: setup-build
-	$(SUITE) overload $(BENCH_ARGS)
-
-##: bench-guards what attacks cost other callers, as a table for docs/security.md; two minutes
-.PHONY: bench-guards
-bench-guards: setup-test
-	scripts/dev test $(CARGO_FLAGS) --test main what_each_attack_costs_other_callers -- --ignored --nocapture
-
-##: bench-store  ten million sessions: this build, the first release and RocksDB alone; 20 minutes after the builds
-.PHONY: bench-store
-bench-store: setup-build $(CACHE)/ferry-$(RELEASE)-release
-	$(if $(FERRY),FERRY_BUILD="$(FERRY)") FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-release" \
-	  FERRY_PLOT="$(CACHE)/store.svg" $(SUITE) store $(BENCH_ARGS)
-
-##: bench-proxies  the sidecar compared with nginx, HAProxy and Envoy; 10 minutes after its build
-.PHONY: bench-proxies
-bench-proxies: setup-proxies $(VENV)/.bench
-	$(if $(FERRY),,cargo build $(CARGO_FLAGS) $(SIDECAR))
-	cp "$(or $(FERRY),$(CARGO_TARGET_DIR)/release/ferry)" "$(CACHE)/ferry-sidecar"
-	FERRY_SIDECAR="$(CACHE)/ferry-sidecar" FERRY_ENVOY="$(VENV)/bin/envoy" $(SUITE) proxies $(BENCH_ARGS)
 
 ##: fuzz         hostile bytes through the wire code and the header filter, guided by coverage (SECONDS=60 each)
 .PHONY: fuzz
@@ -357,6 +275,8 @@ test-readme: debug-binary
 .PHONY: lint-files
 lint-files: setup-lint $(VENV)/.lint $(ESLINT)/.done
 	NODE_PATH="$(ESLINT)/node_modules" scripts/lint "$(VENV)/bin"
+
+include benches/benches.mk
 
 # ---- set-up
 

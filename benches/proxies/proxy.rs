@@ -134,7 +134,7 @@ impl Proxy {
             .stderr(fs::File::create(folder.join("proxy.log"))?)
             .spawn()
             .with_context(|| {
-                format!("{program} does not start; `make bench-proxies` installs it")
+                format!("{program} does not start; `make bench NAME=proxies` installs it")
             })?;
         let mut proxy = Self {
             process: Process(process),

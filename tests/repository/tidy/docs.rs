@@ -95,7 +95,10 @@ fn tests_in(file: &File) -> Vec<(&str, Run)> {
 /// the command would run. cargo would then run none, and succeed.
 pub(super) fn asked_tests(files: &[File]) -> Vec<String> {
     let integration = files.iter().filter_map(|file| {
-        let module = file.path.strip_prefix("tests/")?.strip_suffix(".rs")?;
+        let within = |folder| file.path.strip_prefix(folder);
+        let module = within("tests/")
+            .or_else(|| within("benches/"))?
+            .strip_suffix(".rs")?;
         Some((module.replace('/', "::"), tests_in(file)))
     });
     let tests: Vec<(String, Run)> = integration
@@ -104,8 +107,9 @@ pub(super) fn asked_tests(files: &[File]) -> Vec<String> {
             tests.into_iter().map(full)
         })
         .collect();
-    let makefile = files.iter().find(|file| file.path == "Makefile");
-    let commands = makefile.map_or("", |file| &file.text).replace("\\\n", " ");
+    let is_makefile = |file: &&File| file.path == "Makefile" || file.path.ends_with(".mk");
+    let texts = files.iter().filter(is_makefile).map(|file| &*file.text);
+    let commands = texts.collect::<String>().replace("\\\n", " ");
     let commands = commands.replace("scripts/dev test ", "cargo test ");
     let mut faults = Vec::new();
     for (_, command) in commands.lines().filter_map(|l| l.split_once("cargo test ")) {

@@ -1,4 +1,4 @@
-//! How RocksDB is tuned for a state database. `make bench-store` measures it.
+//! How RocksDB is tuned for a state database. `make bench NAME=store` measures it.
 
 use rocksdb::{BlockBasedOptions, Cache, DBCompactionStyle, Options, UniversalCompactOptions};
 
