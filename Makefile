@@ -29,14 +29,6 @@ CARGO_FLAGS := --release --locked
 CORE := --no-default-features
 SIDECAR := --no-default-features --features proxy
 
-# The coverage that guides libFuzzer, as codegen flags that a stable compiler accepts. That build
-# has a folder of its own, so these flags affect no other.
-COVERAGE := -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
-	-Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
-	-Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares
-HOST = $(shell rustc -vV | sed -n 's/^host: //p')
-SECONDS ?= 60
-
 # Flags for the programs themselves: `make demo DEMO_ARGS='--count 100000'`.
 DEMO_ARGS ?=
 
@@ -61,19 +53,20 @@ demo:
 
 ##: check        formatting, clippy and the sidecar's tests, without RocksDB (FILTER=batching::)
 .PHONY: check
-check: setup-check $(VENV)/.test $(NODE)/.done
+check: setup-check test-clients
 	cargo fmt --all --check
 	cargo clippy --locked $(SIDECAR_CRATES) --all-targets -- -D warnings
 	$(TEST_ENV) cargo nextest run --locked $(SIDECAR_CRATES) $(TEST_TARGETS) $(FILTER)
 
-##: test         every check and every test, with real Python clients
+##: test         the unit, integration and documentation tests (FILTER=store:: for only some)
 .PHONY: test
-test: lint-files lint-rust deny-fixed doc test-full test-real-quick test-drawn test-readme
-
-##: test-only    the tests whose names contain FILTER, such as FILTER=batching::
-.PHONY: test-only
-test-only: setup-test $(VENV)/.test $(NODE)/.done
+test: test-build
 	$(TEST_ENV) scripts/dev nextest run --locked --workspace $(TEST_TARGETS) $(FILTER)
+ifndef FILTER
+	scripts/dev test --locked --workspace --examples
+	scripts/dev test --locked --workspace --doc
+	"$(CARGO_TARGET_DIR)/debug/ferry" demo --seconds 1
+endif
 
 ##: install      the binary, units, manual pages, completions and policies (PREFIX=/usr/local, DESTDIR=)
 PREFIX ?= /usr/local
@@ -91,22 +84,7 @@ dist: setup-dist $(CARGO_DEB)
 $(CARGO_DEB):
 	cargo install --locked --debug --root "$(@D)/.." cargo-deb@3.8.0
 
-##: test-install  installs from dist/ and from this checkout's git URL, and batches calls to etcd with each
-.PHONY: test-install
-test-install: setup-bench $(REAL)-etcd/.done $(if $(wildcard dist/SHA256SUMS-*),,dist)
-	$(call real-test,etcd) tests/real/test_install.py
-
-##: test-deploy  the units under systemd and the images under podman (FERRY_DIST=dist); needs root, debootstrap, podman and runc
-.PHONY: test-deploy
-test-deploy: debug-binary $(REAL)-etcd/.done
-	FERRY="$(CARGO_TARGET_DIR)/debug/ferry" scripts/test-deploy "$(REAL)-etcd/bin/python"
-
-##: test-etcd    etcdctl's own performance check through ferry; a minute
-.PHONY: test-etcd
-test-etcd: setup-test
-	scripts/dev test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
-
-##: test-real    BuildGrid, etcd, Milvus, MLServer, Triton, Cerbos, SeaweedFS, Feast, Temporal, ML Metadata, Optuna and gRPC's interop suite; installs several GB
+##: test-real    real servers with their own clients, such as etcd, PostgreSQL, Milvus and Triton; installs several GB
 .PHONY: test-real
 test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done mlmd/.done optuna/.done)
 	$(ISOLATED) $(call real-test,etcd) tests/real/test_interop.py
@@ -122,63 +100,6 @@ test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-s
 	for tool in cerbos temporal weed; do scripts/tool $$tool >/dev/null; done
 	$(ISOLATED) $(call real-test,init) tests/real/test_init_*.py
 
-##: test-kubernetes  the chart and the manual's pod under load; needs kubectl, helm, KUBE_CONTEXT=name and IMAGE_REPOSITORY=name
-.PHONY: test-kubernetes
-test-kubernetes: $(REAL)-etcd/.done
-	$(if $(KUBE_CONTEXT),,$(error name a cluster with KUBE_CONTEXT=name; the test creates and deletes a namespace there))
-	$(call real-test,etcd) -p no:cacheprovider tests/real/test_kubernetes.py
-
-##: chaos        kills and cuts off nodes of a real cluster (FERRY_CHAOS_ROUNDS=N, FERRY_CHAOS_SEED=N)
-.PHONY: chaos
-chaos:
-	scripts/dev test --locked --test main kills_and_cuts -- --ignored --nocapture
-
-##: linearizable  200 histories of a cluster under faults and operators' procedures (FERRY_HISTORIES=N, FERRY_HISTORY_SEED=N)
-.PHONY: linearizable
-linearizable:
-	scripts/dev test --locked --test main many_histories -- --ignored --nocapture
-
-##: test-upgrade  builds each release from git's history, and upgrades its cluster under load
-RELEASE := 07af60c6
-RELEASES := $(RELEASE) 05fc8066 1a4f3e68 1712c2e0 760e0fb8
-.PHONY: test-upgrade
-test-upgrade: setup-build $(RELEASES:%=$(CACHE)/ferry-%-debug)
-	for release in $(RELEASES); do $(MAKE) test-upgrade-from FROM=$$release; done
-
-.PHONY: test-upgrade-from
-test-upgrade-from:
-	FERRY_RELEASE=$(FROM) FERRY_RELEASED="$(CACHE)/ferry-$(FROM)-debug" \
-	  scripts/dev test --locked --test main a_released_cluster -- --ignored
-
-# A release, as ferry-COMMIT-debug or ferry-COMMIT-release.
-$(CACHE)/ferry-%: PROFILE = $(lastword $(subst -, ,$*))
-$(CACHE)/ferry-%:
-	mkdir -p "$@.source"
-	git archive $(firstword $(subst -, ,$*)) | tar -x -C "$@.source"
-	export ROCKSDB_LIB_DIR=$$(scripts/rocksdb); \
-	  [[ -e "$$ROCKSDB_LIB_DIR/librocksdb.so" ]] || export ROCKSDB_STATIC=1; \
-	  cd "$@.source" && CARGO_TARGET_DIR=target cargo rustc --locked --bin ferry \
-	  $(if $(filter release,$(PROFILE)),--release) -- -C "link-arg=-Wl,-rpath,$$ROCKSDB_LIB_DIR"
-	mv "$@.source/target/$(PROFILE)/ferry" "$@"
-	rm -rf -- "$@.source"
-
-##: fuzz         hostile bytes through the wire code and the header filter, guided by coverage (SECONDS=60 each)
-.PHONY: fuzz
-fuzz: setup-build
-	mkdir -p "$(CACHE)/fuzz/corpus" "$(CACHE)/fuzz/headers"
-	CARGO_TARGET_DIR="$(CACHE)/fuzz/target" RUSTFLAGS='$(COVERAGE)' cargo build --release --locked \
-		--manifest-path fuzz/Cargo.toml --examples --target "$(HOST)"
-	cd "$(CACHE)/fuzz" && "target/$(HOST)/release/examples/wire" -max_total_time=$(SECONDS) -max_len=4096 corpus
-	cd "$(CACHE)/fuzz" && "target/$(HOST)/release/examples/headers" -max_total_time=$(SECONDS) -max_len=4096 headers
-
-##: crash        kill -9 under load, again and again (CYCLES=200; SEED=… repeats a run)
-CYCLES ?= 200
-SEED ?=
-.PHONY: crash
-crash: setup-test
-	FERRY_CRASH_CYCLES=$(CYCLES) $(if $(SEED),FERRY_CRASH_SEED=$(SEED)) \
-	  scripts/dev test --locked --test main -- --nocapture crash::
-
 ##: drawn        drawn services behind ferry, judged by direct calls (SEEDS=0..2000, DRAWN_ARGS=--help; FERRY=binary skips the build)
 SEEDS ?= 0..2000
 DRAWN_ARGS ?=
@@ -188,19 +109,9 @@ DRAWN_NEEDS := $(if $(FERRY),,debug-binary) $(REAL)-etcd/.done
 drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds $(SEEDS) $(DRAWN_ARGS)
 
-##: drawn-known  rewrites tests/drawn/known_faults.txt, from the seeds of `make test` and 300 more
-.PHONY: drawn-known
-drawn-known: $(DRAWN_NEEDS)
-	$(DRAWN) --seeds 0..400 --limit permit,window --write-known $(DRAWN_ARGS)
-
-##: lint         formatting, clippy, shell, container, YAML and unit files
+##: lint         all linters, cargo-deny and rustdoc
 .PHONY: lint
-lint: lint-rust lint-files
-
-##: deny         licences, banned and duplicate crates, sources, advisories
-.PHONY: deny
-deny: setup-build $(VENV)/.deny
-	scripts/deny "$(VENV)/bin/cargo-deny"
+lint: lint-files lint-rust deny-fixed doc
 
 ##: clean        deletes the build cache and the virtual environments
 .PHONY: clean
@@ -211,11 +122,12 @@ clean:
 help:
 	@echo 'make TARGET, where TARGET is one of'
 	@sed -n 's/^##: /  /p' $(MAKEFILE_LIST)
+	@echo 'docs/dev/testing.md lists the long checks.'
 
-# ---- the parts of `make test`, cheapest first
+# ---- the parts of those
 
 .PHONY: lint-rust
-lint-rust: setup-test
+lint-rust: setup-check
 	cargo fmt --all --check
 	cargo fmt --check --manifest-path fuzz/Cargo.toml
 	scripts/dev clippy --locked --workspace --all-targets -- -D warnings
@@ -229,21 +141,15 @@ lint-rust: setup-test
 
 # Takes about a second. Advisories are left out: a new one must not fail an old commit's tests.
 .PHONY: deny-fixed
-deny-fixed: setup-test $(VENV)/.deny
+deny-fixed: setup-build $(VENV)/.deny
 	scripts/deny "$(VENV)/bin/cargo-deny" --without-advisories
 
 .PHONY: doc
-doc: setup-test
+doc:
 	RUSTDOCFLAGS='-D warnings' scripts/dev doc --locked --workspace --no-deps
 
-.PHONY: test-full
-test-full: setup-test $(VENV)/.test $(NODE)/.done
-	$(TEST_ENV) scripts/dev nextest run --locked --workspace $(TEST_TARGETS)
-	scripts/dev test --locked --workspace --examples
-	scripts/dev test --locked --workspace --doc
-
 .PHONY: test-real-quick
-test-real-quick: debug-binary setup-working setup-java $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
+test-real-quick: debug-binary setup-clients setup-working setup-java $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
 	$(call real-test,buildgrid) tests/real/test_buildgrid.py tests/real/test_verify_buildgrid.py & failed=0; \
 	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_equal_reads.py tests/real/test_helm.py \
 	    tests/real/test_verify_etcd.py || failed=1; \
@@ -262,21 +168,22 @@ test-drawn: $(DRAWN_NEEDS)
 
 # With the tests' features, so that nothing is compiled twice.
 .PHONY: debug-binary
-debug-binary: setup-test
+debug-binary:
 	scripts/dev test --locked --workspace --no-run
 
-# Parts of `make test` under their own names.
-.PHONY: test-core test-readme
-test-core:
-	cargo test --locked --package ferry-layers
-test-readme: debug-binary
-	"$(CARGO_TARGET_DIR)/debug/ferry" demo $(or $(DEMO_ARGS),--seconds 1)
+# Downloads run beside the compiler.
+.PHONY: test-build test-clients
+test-build: setup-build
+	$(MAKE) test-clients & failed=0; $(MAKE) debug-binary || failed=1; wait $$! && exit $$failed
+
+test-clients: setup-clients $(VENV)/.test $(NODE)/.done
+	@scripts/tool cargo-nextest >/dev/null
 
 .PHONY: lint-files
 lint-files: setup-lint $(VENV)/.lint $(ESLINT)/.done
 	NODE_PATH="$(ESLINT)/node_modules" scripts/lint "$(VENV)/bin"
 
-include benches/benches.mk
+include tests/long.mk benches/benches.mk
 
 # ---- set-up
 

@@ -8,7 +8,7 @@ from .trial import run_case
 
 KNOWN_FILE = Path(__file__).with_name("known_faults.txt")
 KNOWN_HEADER = """\
-# Kinds of fault that `make test` tolerates. `make drawn-known` rewrites this file.
+# Kinds of fault that CI tolerates. `make drawn-known` rewrites this file.
 # policy, read or write, symptom, and the odd choices without which the symptom goes away
 """
 

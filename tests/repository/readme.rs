@@ -94,12 +94,12 @@ async fn every_command_of_the_readme_is_one_that_works() {
         match words.as_slice() {
             ["ferry", "proxy", ..] => serve(&words[1..]).await,
             ["ferry", "check", ..] => run(FERRY, &words[1..]).await,
-            ["make", "test"] => assert!(read(".ci/run").contains("\nexec make test\n")),
+            ["make", "test"] => assert!(read(".ci/run").contains("\nmake test\n")),
             ["make", "demo"] => {
                 let makefile = read("Makefile");
-                let test = makefile.lines().find(|line| line.starts_with("test: "));
-                assert!(test.unwrap().ends_with(" test-readme"));
-                assert!(makefile.contains("/debug/ferry\" demo "));
+                let (_, rule) = makefile.split_once("\ntest: ").unwrap();
+                let (recipe, _) = rule.split_once("\n\n").unwrap();
+                assert!(recipe.contains("/debug/ferry\" demo "));
             }
             // `make test-install` tries it.
             ["cargo", "install", "--path", ".", "--locked", ..] => {}
