@@ -355,7 +355,9 @@ impl Init {
         let (found, skipped) = (inferred.methods.len(), inferred.skipped.len());
         let next = match found {
             0 => "To put methods under the concurrency limit alone, list them under `limited`.",
-            _ => "Save the policy, then run `ferry verify --write` and `ferry proxy`.",
+            _ => {
+                "Save the policy, then run `ferry verify --write --allow-writes --policy FILE SAMPLES` against a staging server."
+            }
         };
         say(format_args!(
             "{found} of {} methods can batch. {next}",

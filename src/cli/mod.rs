@@ -61,9 +61,9 @@ const USAGE: u8 = 2;
 pub(crate) const INTERRUPTED: u8 = 130;
 
 const EXAMPLE: &str = "\
-Example, for a gRPC service with server reflection:
-  ferry init --upstream http://127.0.0.1:50051 > policy.yaml
-  ferry verify --policy policy.yaml samples.jsonl
+Example, for a staging server with gRPC reflection:
+  ferry init --upstream http://127.0.0.1:50051 --samples samples.jsonl > policy.yaml
+  ferry verify --policy policy.yaml --allow-writes --write samples.jsonl
   ferry proxy --policy policy.yaml
 Then point clients at 127.0.0.1:1229, and open http://127.0.0.1:9901/";
 

@@ -266,7 +266,7 @@ async fn the_summary_names_what_was_not_verified() {
     );
     assert!(
         ran.out
-            .contains("Open for UpdateNote: whether a refused batch stores anything"),
+            .contains("Not yet known for UpdateNote: whether a refused batch stores anything"),
         "{}",
         ran.out
     );

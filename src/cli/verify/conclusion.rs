@@ -404,7 +404,7 @@ impl<'d> Inquiry<'_, 'd> {
         let checked = setting(
             MATCH,
             value,
-            "The parts repeated this key, and kept every order.",
+            "The parts repeated this key, and always kept their sequence.",
         );
         let Ok(draft) = self
             .draft

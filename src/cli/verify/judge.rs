@@ -279,7 +279,8 @@ impl Judgement {
             }
         }
         if flaw.is_none() && resent > 0 && trial.purpose == Purpose::Valid {
-            let batched = "no part that is known to be its own";
+            let batched =
+                "no part of its own; if its record does not exist, create it in an earlier sample";
             flaw = Some(Flaw::of_status(trial, "OK", batched));
         }
         self.flaws.extend(flaw);

@@ -81,7 +81,7 @@ impl fmt::Display for Summary {
             )?;
         }
         for Open { method, question } in &self.open {
-            writeln!(to, "Open for {}: {question}", self.name(method))?;
+            writeln!(to, "Not yet known for {}: {question}", self.name(method))?;
         }
         if !self.unfinished.is_empty() {
             let lines = Vec::from_iter(self.unfinished.iter().map(ToString::to_string));

@@ -49,8 +49,8 @@ impl Draft {
             return self.comment(why).key("read", "true").key("audit", "true");
         }
         let why = "By its name it is a read, so ferry resends calls that a batch did not answer.";
-        let next = "Rate limiters and sequences have such names too. If it changes nothing, remove this \
-                    line and switch `audit` on; if it does, remove `read`.";
+        let next = "ferry guessed from the name that this method changes nothing. If so, remove the next \
+                    line, so that identical calls are sent once. If not, remove `read`.";
         self.comment(why)
             .key("read", "true")
             .comment(next)

@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// Why a method is left out if nothing suggests that it batches.
-const NO_BATCH_FORM: &str = "no list and no batch form";
+const NO_BATCH_FORM: &str = "no list field and no batch method";
 const STREAM: &str = "streaming";
 /// Services that every server may have.
 const INFRASTRUCTURE: [&str; 4] = [
@@ -291,7 +291,7 @@ fn reviewed(
     for warning in &plan.rules().warnings {
         // The remedy stays a comment: it is a promise that only the service's owner can make.
         notes.push(format!(
-            "Warning, unless `ferry verify --write` settles it: {warning}"
+            "About the first draft (`ferry check` warns if it still holds): {warning}"
         ));
     }
     Accepted { draft, notes }
