@@ -9,6 +9,7 @@ use ferry_layers::{
     wire::{
         Form, Piece, Plan, Scan,
         frame::{self, HEADER, Unary},
+        rules::Learned,
     },
 };
 use ferry_policy::{Check, MetadataRules, OnFailure, RouteSpec};
@@ -27,7 +28,7 @@ use crate::{
         status,
     },
     clients::ReadBudget,
-    learned::Knowledge,
+    learned::{Knowledge, MethodKnowledge},
 };
 
 /// The most compressed bytes that are decoded while the thread's other tasks wait: about ten
@@ -87,17 +88,30 @@ pub(crate) fn of_head(head: &Parts) -> Option<Finding> {
     }
 }
 
-/// Inspects the whole `body` of a gRPC call in protobuf, whose method has this `route` and `plan`.
+/// What it takes to scan the calls of one method.
+pub(crate) struct Scanning<'a> {
+    pub(crate) route: &'a RouteSpec,
+    pub(crate) plan: &'a Plan,
+    pub(crate) replies: &'a Arc<Learned>,
+    pub(crate) knowledge: Option<&'a MethodKnowledge>,
+}
+
+/// Inspects the whole `body` of a gRPC call in protobuf of this `method`.
 /// What is decoded counts towards the `budget` of its client.
 #[inline]
 pub(crate) fn inspect(
-    route: &MethodRoute,
-    plan: &Plan,
+    method: Scanning<'_>,
     rules: &MetadataRules,
     (head, body): (&Parts, &Bytes),
     budget: &ReadBudget,
 ) -> (Finding, Inspected) {
-    let bound = route.spec.max_message_bytes;
+    let Scanning {
+        route,
+        plan,
+        replies,
+        knowledge,
+    } = method;
+    let bound = route.max_message_bytes;
     let apart = |reason| Inspected::only(Finding::Apart(reason), None);
     let message = match message(body, bound, || Encoding::of(&head.headers), budget) {
         Ok(message) => message,
@@ -108,19 +122,19 @@ pub(crate) fn inspect(
     let parts = |check: &Check| {
         check.on_failure == OnFailure::KeepApart && check.examine(&message).is_err()
     };
-    let (reason, form, entries, key) = match plan.scan_with(&message, &route.replies) {
+    let (reason, form, entries, key) = match plan.scan_with(&message, replies) {
         Err(error) => return Inspected::only(Finding::Unreadable, Some(status::of_scan(&error))),
         Ok(Scan::Alone(reason, form)) => (Reason::Message(plan.label(reason)), form, 1, None),
-        Ok(Scan::Merge(_)) if let Some(check) = route.spec.check.filter(parts) => {
+        Ok(Scan::Merge(_)) if let Some(check) = route.check.filter(parts) => {
             return apart(Reason::Message(check.label()));
         }
         Ok(Scan::Merge(piece)) => match caller::caller(rules, head) {
             Err(AloneKey(key)) => (Reason::Metadata, piece.form(), piece.entries(), Some(key)),
             Ok(mut caller) => {
-                if route.spec.keeps_encoding && frame::is_compressed(body) {
+                if route.keeps_encoding && frame::is_compressed(body) {
                     caller.codec = Encoding::of(&head.headers).codec();
                 }
-                let knowledge = route.knowledge.as_ref().map(|it| it.of(&piece));
+                let knowledge = knowledge.map(|it| it.of(&piece));
                 let (entries, call) = (piece.entries(), Some((piece, caller)));
                 return (
                     Finding::Mergeable,
@@ -155,6 +169,15 @@ pub(crate) fn validation(route: &RouteSpec) -> Option<(Check, bool)> {
 }
 
 impl MethodRoute {
+    pub(crate) fn scanning<'a>(&'a self, plan: &'a Plan) -> Scanning<'a> {
+        Scanning {
+            route: &self.spec,
+            plan,
+            replies: &self.replies,
+            knowledge: self.knowledge.as_deref(),
+        }
+    }
+
     /// Checks the whole `body` of a call, whatever its content type says: the server does not look
     /// at that. Returns the status to refuse it with. A body that cannot be read fails too.
     pub(crate) fn validate(

@@ -20,7 +20,10 @@ use super::*;
 use crate::{
     accept::request::{BodyReader, response},
     clients::Clients,
-    route::{decide::Finding, inspect::inspect},
+    route::{
+        decide::Finding,
+        inspect::{Scanning, inspect},
+    },
 };
 
 /// What each message decodes to: more than may be decoded in one turn.
@@ -164,7 +167,12 @@ async fn of_many_small_messages_that_stand_for_large_ones_a_turn_decodes_one() {
             let whole = poll_fn(|cx| reading.poll_whole(cx, &head.headers)).await;
             let whole = whole.expect("it comes whole");
             let (routes, method) = (policy.resolve().routes, &policy.methods[0]);
-            let route = (routes.get(&method.path), &*method.plan, None);
+            let route = Scanning {
+                route: routes.get(&method.path),
+                plan: &method.plan,
+                replies: &Arc::default(),
+                knowledge: None,
+            };
             let (found, _) = inspect(route, &policy.metadata, (&head, &whole), reading.budget());
             assert_eq!(found, Finding::Unreadable, "zeros are no message");
             let mut seen = seen.lock().expect("no holder panics");

@@ -252,7 +252,12 @@ impl<S: Submit> Dispatcher<S> {
             _ if refusal.is_some() => Inspected::only(Finding::Invalid, refusal),
             (None, Some(Ok(whole)), Merge::Batch(method)) => {
                 let plan = &self.methods[method].plan;
-                inspect::inspect(route, plan, &self.metadata, (&call.head, whole), budget)
+                inspect::inspect(
+                    route.scanning(plan),
+                    &self.metadata,
+                    (&call.head, whole),
+                    budget,
+                )
             }
             (None, Some(Err(error)), _) => Inspected::only(
                 Finding::Oversized,

@@ -152,7 +152,7 @@ impl Observer {
             None if frame::is_compressed(whole) && !budget.may_decode() => {
                 return metrics.on_unseen();
             }
-            None => inspect::inspect(route, plan, &self.metadata, (head, whole), budget),
+            None => inspect::inspect(route.scanning(plan), &self.metadata, (head, whole), budget),
         };
         let (piece, caller) = match (decide(&route.spec, finding, Windows::InUse), inspected.call) {
             (Decision::Batch, Some(call)) => call,
