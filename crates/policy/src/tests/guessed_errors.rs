@@ -85,6 +85,16 @@ fn a_failing_code_or_a_lone_text_fails_every_call() {
             "header {error_message: 'commit failed: disk full'}",
         ),
         ("Coded", "header {error_message: 'rolled back'}"),
+        ("Coded", "header {error_message: 'database is locked'}"),
+        (
+            "Coded",
+            "header {error_message: 'row 0: value out of range'}",
+        ),
+        (
+            "Coded",
+            "header {error_message: 'null value in created_at'}",
+        ),
+        ("Coded", "header {error_message: 'already stored'}"),
         ("Flat", "code: 500"),
         ("Flat", "status: 'NotFound'"),
         ("Flat", "status: 'TransferError'"),

@@ -16,7 +16,11 @@ const FAILURE_STEMS: [&str; 8] = [
 /// Parts of words that contain such a stem by chance, as "transferred" and "notified" do.
 const HARMLESS_STEMS: [&str; 4] = ["ferr", "notif", "noted", "overrid"];
 /// Further words by which a text reports a failure.
-const TROUBLE_WORDS: [&str; 12] = [
+const TROUBLE_WORDS: [&str; 16] = [
+    "already",
+    "only",
+    "none",
+    "too",
     "rolled",
     "rollback",
     "aborted",
@@ -45,7 +49,24 @@ const SUCCESS_WORDS: [&str; 13] = [
     "200",
     "成功",
 ];
-/// Words that may stand beside those.
+/// Further words by which a text reports that the work is done.
+const DONE_WORDS: [&str; 14] = [
+    "accepted",
+    "applied",
+    "committed",
+    "completed",
+    "created",
+    "deleted",
+    "fine",
+    "good",
+    "inserted",
+    "processed",
+    "saved",
+    "stored",
+    "updated",
+    "written",
+];
+/// Words that may stand beside those of success.
 const NEUTRAL_WORDS: [&str; 13] = [
     "all",
     "the",
@@ -102,8 +123,21 @@ fn says_trouble(text: &[u8]) -> bool {
             .any(|word| TROUBLE_WORDS.contains(&&**word))
 }
 
+/// Whether `text` is empty or reports work that is done. No list of words covers all errors of a database.
+fn is_harmless(text: &[u8]) -> bool {
+    let is_good = |word: &String| {
+        let is_number = word.starts_with(char::is_numeric);
+        DONE_WORDS.contains(&&**word) || SUCCESS_WORDS.contains(&&**word) && !is_number
+    };
+    // A name such as `created_at` reports nothing.
+    let prose = Vec::from_iter(text.iter().copied().filter(|byte| *byte != b'_'));
+    text.is_empty()
+        || says_success(text)
+        || words(&prose).iter().any(is_good) && !says_trouble(text)
+}
+
 impl SuccessCode {
-    /// A code of 0 may just be unset, so it does not overrule a `text` that reports a failure.
+    /// A code of 0 may just be unset, so it overrules only a harmless `text`.
     fn overrules(&self, holder: &[u8], text: &[u8]) -> Result<bool, Malformed> {
         Ok(match self.at.value {
             ValueType::Text => self
@@ -112,7 +146,7 @@ impl SuccessCode {
                 .is_some_and(|text| says_success(&text)),
             _ => {
                 let code = self.at.number(holder)?;
-                self.ok.contains(&code) && (code != 0 || !says_trouble(text))
+                self.ok.contains(&code) && (code != 0 || is_harmless(text))
             }
         })
     }
