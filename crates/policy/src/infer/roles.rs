@@ -60,6 +60,8 @@ const OF_THE_MOMENT: &[&str] = &[
     "region",
     "zone",
 ];
+/// Words by which such a value may be that of one record.
+const OF_A_RECORD: &[&str] = &["version", "new", "next"];
 /// Words of a time that is such a value.
 const MOMENTS: &[&str] = &[
     "time", "server", "read", "write", "commit", "snapshot", "current",
@@ -227,13 +229,18 @@ fn without_role(
     let (rules, words) = (plan.rules(), name(field));
     let is_summary = rules.summaries.iter().any(|it| it.error.name == path);
     let is_read_status = rules.errors.iter().any(|it| is_within(&path, &it.name));
+    // Without parts, the reply is the write's own result. Its status may be about one entry, and its
+    // version that of the record which all entries have changed.
+    let is_result = !rules.read && plan.reply().split.is_none() && reaches_callers(&path, plan);
+    let is_new_version = is_result && words.has(OF_A_RECORD);
     // Callers read a status that they get. The code and the text of one that ferry reads may lie side by side.
-    let is_known = !rules.errors.is_empty() || reaches_callers(&path, plan);
+    let is_known = !rules.errors.is_empty() || reaches_callers(&path, plan) && !is_result;
     let completes_status = is_known && is_of_status(field);
     // A read that gets no part is sent again.
     let lists_misses =
         rules.read && plan.wrap().is_some() && field.is_list() && words.has(NOT_FOUND);
     if !is_summary
+        && !is_new_version
         && (is_read_status || completes_status || lists_misses || is_of_the_moment(field))
     {
         return;

@@ -201,3 +201,20 @@ fn an_etag_keeps_only_its_own_call_unbatched() {
         "{keys}"
     );
 }
+
+#[test]
+fn a_write_without_parts_shares_no_status_and_no_version() {
+    for methods in [
+        "rpc PutUser(User) returns (Out); rpc BatchPutUsers(Users) returns (Out);",
+        "rpc BatchPutUsers(Users) returns (Out);",
+    ] {
+        for (fields, mode) in [
+            ("int32 code = 1; string message = 2;", "mode: observe"),
+            ("int64 new_version = 1;", "mode: observe"),
+            ("int64 server_time = 1;", "mode: enforce"),
+        ] {
+            let keys = first(methods, &format!("message Out {{ {fields} }}")).unwrap();
+            assert!(keys.starts_with(mode), "{methods} {fields}: {keys}");
+        }
+    }
+}
