@@ -1,7 +1,7 @@
 //! Names and shapes which suggest that the items of a list are not independent calls. No field shows these,
 //! so `roles.rs` cannot find them.
 
-use prost_reflect::{FieldDescriptor, MethodDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
     entries::Entries,
@@ -20,8 +20,40 @@ const TRANSACTION: [&str; 8] = [
     "nothing",
 ];
 const REPLACES: [&str; 3] = ["replace", "sync", "prune"];
+/// Words of options by which one entry's result depends on the others.
+const RELATES: [&str; 10] = [
+    "stop",
+    "abort",
+    "halt",
+    "fast",
+    "circuit",
+    "ordered",
+    "sequential",
+    "rollback",
+    "distinct",
+    "dedupe",
+];
+/// Words of flags without which it does.
+const SEPARATES: [&str; 2] = ["continue", "unordered"];
 /// Brokers often allow only one of these in a request.
 const DESTINATIONS: [&str; 2] = ["topic", "queue"];
+
+fn relates(words: &Name) -> bool {
+    words.has(&RELATES) || words.has(&TRANSACTION) || words.has(&REPLACES)
+}
+
+/// Whether an `option` that is not set may stop a batch at its first bad entry. An enum's unspecified value may mean any of its others.
+fn relates_by_default(option: &FieldDescriptor) -> bool {
+    let Kind::Enum(choices) = option.kind() else {
+        return option.kind() == Kind::Bool && name(option).has(&SEPARATES);
+    };
+    let default = Name::of(choices.default_value().name());
+    relates(&default)
+        || default.has(&["unspecified"])
+            && choices
+                .values()
+                .any(|choice| relates(&Name::of(choice.name())))
+}
 
 /// Why a person should look before calls of `single` are joined in these `entries` of `batch`.
 pub(super) fn hazards(
@@ -56,6 +88,15 @@ pub(super) fn hazards(
         found.push(format!(
             "by its {clue}, {} may replace all {items}",
             batch.name()
+        ));
+    }
+    let options = two_levels(&Kind::Message(batch.input()));
+    if single != batch
+        && let Some(option) = options.into_iter().find(relates_by_default)
+    {
+        found.push(format!(
+            "unless {} is set, one bad entry may stop the others",
+            option.name()
         ));
     }
     if single == batch && own.has(&["start"]) && own.has(&["operation", "job"]) {
