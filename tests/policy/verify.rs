@@ -406,3 +406,56 @@ limited:
     staging.desk.succeeds(&timed).await;
     assert_eq!(staging.desk.read("policy.yaml"), written);
 }
+
+#[tokio::test]
+async fn a_field_that_no_sample_exercises_keeps_its_method_observed() {
+    let staging = Staging::with(Quirk::None).await;
+    let proto = std::fs::read_to_string(notes::proto()).unwrap();
+    let proto = proto.replace(
+        "CreateNotes(NoteList) returns (NoteList)",
+        "CreateNotes(In) returns (Out)",
+    ) + "message In { repeated Note notes = 1; bool replace_all = 2; }
+           message Out { repeated Note notes = 1; int64 total_price = 2; }";
+    staging.desk.write("notes.proto", &proto);
+    let address = staging.notes.address;
+    staging
+        .desk
+        .init(&format!("--upstream {address} --descriptors notes.proto"))
+        .await;
+    let samples = ["a", "b"].map(|name| {
+        let id = "{{run}}-".to_owned() + name;
+        let create = json!({"method": "BatchCreateNotes", "request": {"notes": [{"id": id}]}});
+        [create, json!({"method": "GetNote", "request": {"id": id}})]
+    });
+    let [[create_a, get_a], [create_b, get_b]] = samples;
+    staging.desk.write(
+        "samples.jsonl",
+        &format!("{create_a}\n{create_b}\n{get_a}\n{get_b}\n"),
+    );
+    staging.edit(
+        "mode: observe\n",
+        "mode: observe\n    window: {max_entries: 8}\n",
+    );
+    let out = staging.write().await.out;
+    assert_eq!(staging.rule("BatchCreateNotes")["mode"], "observe");
+    assert!(
+        out.contains("its own total_price") && out.contains("calls that set replace_all"),
+        "{out}"
+    );
+
+    let head = "selector: notes.Notes/BatchCreateNotes\n";
+    staging.edit(
+        head,
+        &format!("{head}    unbatchable_if: [{{field: replace_all, is: present}}]\n"),
+    );
+    let ran = staging
+        .desk
+        .succeeds(&format!("{VERIFY} --write --ignore total_price"))
+        .await;
+    assert_eq!(
+        staging.rule("BatchCreateNotes")["mode"],
+        "enforce",
+        "{}",
+        ran.out
+    );
+}

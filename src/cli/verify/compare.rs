@@ -173,6 +173,17 @@ impl Comparison {
         fields.filter(|field| field.starts_with("reply"))
     }
 
+    /// Whether the user has said that this field of the reply may differ.
+    pub(super) fn ignores(&self, path: &str) -> bool {
+        let with = |value: bool| {
+            let reply = path
+                .rsplit('.')
+                .fold(json!(value), |inner, step| json!({step: inner}));
+            json!({"reply": reply})
+        };
+        differences(&with(false), &with(true), &self.allowed).is_empty()
+    }
+
     pub(super) fn varies(&self, field: &str) -> bool {
         self.varying.contains_key(&plain(field))
     }

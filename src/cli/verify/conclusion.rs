@@ -10,7 +10,7 @@ use ferry_layers::wire::{
     frame::STATUS_NAMES,
     rules::{Matching, Missing, ValueType},
 };
-use ferry_policy::{Effect, Method};
+use ferry_policy::{Effect, Method, Mode, Unaccounted};
 use tonic::Code;
 
 use super::{
@@ -176,6 +176,7 @@ impl Case<'_> {
             inquiry.refused_batch().await?;
             inquiry.largest_batch().await?;
             inquiry.stored_whole();
+            inquiry.untested_fields();
         }
         Ok(inquiry.finish())
     }
@@ -291,7 +292,6 @@ impl<'d> Inquiry<'_, 'd> {
             let settings = vec![setting("read", "false", "")];
             return self.propose(why, Need::Urgent, settings).await;
         }
-        let is_clock = |field: &&str| field.split(['.', '_']).any(|word| CLOCKS.contains(&word));
         let answers = lab.answers.borrow().clone();
         let fields = Vec::from_iter(answers.varying().filter(|field| !is_clock(field))).join(", ");
         if !lab.is_read() || fields.is_empty() {
@@ -575,6 +575,34 @@ impl<'d> Inquiry<'_, 'd> {
         }
     }
 
+    /// Has each field without a role been compared? Whoever has enforced the method vouches for them.
+    fn untested_fields(&mut self) {
+        let lab = &self.case.lab;
+        if lab.rule.mode == Mode::Enforce {
+            return;
+        }
+        let fields = Unaccounted::of(&lab.templates[0].sample.method, &self.rule().plan);
+        let comparison = lab.answers.borrow();
+        for field in fields.in_reply {
+            let pointer = format!("/{}", field.replace('.', "/"));
+            let mut answers = lab.templates.iter().flat_map(|template| &template.answer);
+            let was_compared = answers.any(|answer| answer.reply().pointer(&pointer).is_some())
+                && !comparison.varies(&format!("reply.{field}"));
+            if !was_compared && !is_clock(&field) && !comparison.ignores(&field) {
+                let text = format!(
+                    "whether each caller gets its own {field}; add samples that give it a fixed value, or pass --ignore {field} if callers do not read it"
+                );
+                self.ask(&text, true);
+            }
+        }
+        for field in fields.in_request {
+            let text = format!(
+                "whether calls that set {field} affect each other; add {{field: {field}, is: present}} to unbatchable_if"
+            );
+            self.ask(&text, true);
+        }
+    }
+
     fn finish(mut self) -> Conclusion {
         let flaws = &self.judgement.flaws;
         let worst = flaws.iter().find(|flaw| flaw.is_wrong).or(flaws.first());
@@ -586,6 +614,10 @@ impl<'d> Inquiry<'_, 'd> {
         }
         self.conclusion
     }
+}
+
+fn is_clock(field: &str) -> bool {
+    field.split(['.', '_']).any(|word| CLOCKS.contains(&word))
 }
 
 fn not_found() -> Setting {

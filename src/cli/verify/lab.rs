@@ -35,7 +35,7 @@ pub(super) struct Template<'a> {
     /// Whether each of its calls has other keys.
     pub(super) is_fresh: bool,
     /// Its answer to a direct call, with placeholders.
-    answer: Option<Answer>,
+    pub(super) answer: Option<Answer>,
 }
 
 /// A call whose records exist, and which has not been sent.

@@ -38,7 +38,7 @@ const SEPARATES: [&str; 2] = ["continue", "unordered"];
 /// Brokers often allow only one of these in a request.
 const DESTINATIONS: [&str; 2] = ["topic", "queue"];
 
-fn relates(words: &Name) -> bool {
+pub(super) fn relates(words: &Name) -> bool {
     words.has(&RELATES) || words.has(&TRANSACTION) || words.has(&REPLACES)
 }
 

@@ -30,7 +30,9 @@ use self::{
     names::{Likeness, Name, Verb},
     replies::Pairing,
 };
-pub use self::{effect::Effect, fields::has_no_side_effects, samples::draft_samples};
+pub use self::{
+    effect::Effect, fields::has_no_side_effects, roles::Unaccounted, samples::draft_samples,
+};
 use crate::{
     method::{self, Descriptors},
     sections::{File, Method},

@@ -8,6 +8,7 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
     fields::{is_call_id, is_required, is_single, name},
+    hazards::relates,
     names::Name,
 };
 
@@ -120,10 +121,7 @@ pub(super) fn doubts(
             "ferry would drop the batch's {fields} (enforce it if that says nothing about the calls' results)"
         )
     });
-    // Such a field is empty whenever a call succeeds.
-    let is_of_failures = |field: &&String| Name::of(field).has(&["error", "not"]);
-    let lacks = plan.reply().lacks.iter().filter(|it| !is_of_failures(it));
-    doubt(lacks.cloned().collect(), |fields| {
+    doubt(lacking(plan), |fields| {
         format!(
             "callers would not get {fields} (fill it with reply.fill, or enforce it if they do not read that)"
         )
@@ -132,6 +130,60 @@ pub(super) fn doubts(
         format!("{fields} may report failures (name it under reply.errors or reply.status_field)")
     });
     doubts
+}
+
+/// The fields of a single reply that no batch fills.
+fn lacking(plan: &Plan) -> Vec<String> {
+    // Such a field is empty whenever a call succeeds.
+    let is_of_failures = |field: &&String| Name::of(field).has(&["error", "not"]);
+    let lacks = plan.reply().lacks.iter().filter(|it| !is_of_failures(it));
+    lacks.cloned().collect()
+}
+
+/// Fields without a role. A test of a method says nothing of those that its samples leave at their defaults.
+#[derive(Debug)]
+pub struct Unaccounted {
+    /// Values of a caller's reply that it would not get, or that would be the whole batch's.
+    pub in_reply: Vec<String>,
+    /// Options of a list method that would relate the entries of different callers.
+    pub in_request: Vec<String>,
+}
+
+impl Unaccounted {
+    /// Those of a `method` that has this `plan`.
+    pub fn of(method: &MethodDescriptor, plan: &Plan) -> Self {
+        let rules = plan.rules();
+        // Trials with invalid and absent entries test statuses, summaries and pages.
+        let is_value = |path: &String| {
+            let is_list = method
+                .output()
+                .get_field_by_name(path)
+                .is_some_and(|field| !is_single(&field));
+            let is_summary = rules
+                .summaries
+                .iter()
+                .any(|summary| summary.error.name == *path);
+            let is_page = rules.more.iter().any(|sign| sign.name == *path);
+            !is_list && !is_summary && !is_page && !Name::of(path).has(OF_A_STATUS)
+        };
+        let mut in_reply = beside_the_parts(method, plan);
+        in_reply.retain(|path| reaches_callers(path, plan) && is_value(path));
+        in_reply.extend(lacking(plan));
+        let mut in_request = Vec::new();
+        if plan.wrap().is_none() && !rules.read {
+            let list = plan.batched_name();
+            let options = selectors(&method.input(), list, plan);
+            for (path, field) in beside(&method.input(), list) {
+                if field.kind() == Kind::Bool && options.contains(&path) && relates(&name(&field)) {
+                    in_request.push(path);
+                }
+            }
+        }
+        Self {
+            in_reply,
+            in_request,
+        }
+    }
 }
 
 /// The fields of `message` that do not lead to `path`, and those of the messages that do, by their paths.
