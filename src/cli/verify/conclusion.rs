@@ -510,7 +510,7 @@ impl<'d> Inquiry<'_, 'd> {
             setting(
                 "on_error.atomic",
                 "true",
-                "Refused batches stored nothing, wherever the bad entry stood.",
+                "Rejected batches stored nothing. Confirm that a batch is one transaction.",
             ),
             setting(
                 "on_error.bisect",
