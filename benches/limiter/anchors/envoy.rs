@@ -5,9 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use ferry_layers::limit::{Outcome, Rule, Sample};
-
-use super::clamp;
+use ferry_layers::limit::{LimitSettings, Outcome, Rule, Sample};
 
 const UPDATE: Duration = Duration::from_millis(100);
 const PROBE: Duration = Duration::from_secs(60);
@@ -86,20 +84,62 @@ impl Rule for Gradient {
     }
 }
 
+fn clamp(limit: f64) -> f64 {
+    let bounds = LimitSettings::default();
+    limit.clamp(f64::from(bounds.min), f64::from(bounds.max))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{super::tests::Serial, *};
+    use ferry_layers::limit::HeldBack;
+
+    use super::*;
+
+    /// A serial server behind a network path. Callers always use the limit in full. By
+    /// Little's law, with L batches in flight each takes `max(way + service, L·service)`.
+    struct Serial {
+        way: f64,
+        service: f64,
+        now: Instant,
+    }
+
+    impl Serial {
+        fn new(way: f64, service: f64) -> Self {
+            let now = Instant::now() + Duration::from_secs(1);
+            Self { way, service, now }
+        }
+
+        /// Answers batches for this many seconds.
+        fn answer(&mut self, rule: &mut Gradient, seconds: f64) {
+            let end = self.now + Duration::from_secs_f64(seconds);
+            while self.now < end {
+                let limit = rule.limit().floor();
+                let rtt = (self.way + self.service).max(limit * self.service);
+                self.now += Duration::from_secs_f64(rtt / limit);
+                rule.learn(&Sample {
+                    sent: self.now - Duration::from_secs_f64(rtt),
+                    now: self.now,
+                    entries: 100,
+                    in_flight: limit as u32,
+                    held_back: HeldBack::Batch,
+                    backlog: 1_000,
+                    patience: None,
+                    outcome: Outcome::Success,
+                });
+            }
+        }
+    }
 
     #[test]
     fn envoys_rule_is_pinned_to_three_while_it_looks_for_the_least_latency() {
-        let (mut gradient, mut plant) = (Gradient::default(), Serial::new(0.009, 0.001));
-        plant.answer(&mut gradient, 0.1);
+        let (mut gradient, mut server) = (Gradient::default(), Serial::new(0.009, 0.001));
+        server.answer(&mut gradient, 0.1);
         assert_eq!(gradient.limit(), 3.0);
-        plant.answer(&mut gradient, 5.0);
+        server.answer(&mut gradient, 5.0);
         assert!(gradient.limit() > 10.0, "{}", gradient.limit());
         let mut pinned = false;
         for _ in 0..6_000 {
-            plant.answer(&mut gradient, 0.01);
+            server.answer(&mut gradient, 0.01);
             pinned |= gradient.limit() == 3.0;
         }
         assert!(pinned, "it looks again each minute");
@@ -107,8 +147,8 @@ mod tests {
 
     #[test]
     fn envoys_rule_keeps_a_queue_of_its_headroom_on_a_serial_server() {
-        let (mut gradient, mut plant) = (Gradient::default(), Serial::new(0.0003, 0.003));
-        plant.answer(&mut gradient, 20.0);
+        let (mut gradient, mut server) = (Gradient::default(), Serial::new(0.0003, 0.003));
+        server.answer(&mut gradient, 20.0);
         // Two batches in flight are enough for the full throughput.
         assert!(
             (4.0..=9.0).contains(&gradient.limit()),
