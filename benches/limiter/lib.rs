@@ -19,6 +19,7 @@ mod direct;
 mod document;
 mod evaluate;
 mod figures;
+mod jitter;
 mod load;
 mod memory;
 mod oracle;

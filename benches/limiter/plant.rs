@@ -1,12 +1,10 @@
 //! The plant, which is the modelled upstream with its network: a serial proposer, the network
 //! on both sides of it, and what can go wrong. Times are seconds since the start of the run.
 
-use std::f64::consts::TAU;
-
 use ferry_layers::limit::Outcome;
 use serde::{Deserialize, Serialize};
 
-use super::scenario::within;
+use super::{jitter::lognormal, scenario::within};
 
 /// A plant as a scenario file describes it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -394,18 +392,6 @@ impl Plant {
         let stalls = ((end - next) / (stall.every_s - stands)).ceil().max(0.0);
         end + stalls * stands
     }
-}
-
-/// Draws a factor whose mean is 1, whatever `deviation` is.
-pub(crate) fn lognormal(rng: &mut fastrand::Rng, deviation: f64) -> f64 {
-    if deviation <= 0.0 {
-        return 1.0;
-    }
-    let (u, v) = (1.0 - rng.f64(), rng.f64());
-    let normal = (-2.0 * u.ln()).sqrt() * (TAU * v).cos();
-    deviation
-        .mul_add(normal, -deviation * deviation / 2.0)
-        .exp()
 }
 
 /// The end of the pause that `now` falls into, if any. The first pause begins after one whole

@@ -16,10 +16,8 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tower::ServiceBuilder;
 
-use super::{
-    super::plant::lognormal,
-    case::{Case, Load, Upstream},
-};
+use super::case::{Case, Load, Upstream};
+use crate::jitter::lognormal;
 
 /// How long a caller in a closed loop pauses after an error.
 const BACK_OFF: Duration = Duration::from_millis(50);

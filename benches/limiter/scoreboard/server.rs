@@ -48,6 +48,8 @@ pub(super) struct Server {
     held: Moments,
     /// When the last group commit begins and ends.
     commit: (f64, f64),
+    /// When the apply stage is free.
+    applied: f64,
     /// The seconds up to which the quotas of requests and of entries are spent.
     spent: [f64; 2],
 }
@@ -75,6 +77,10 @@ impl Server {
             ready = self.commit.1;
             cost = request.variable;
         }
+        if let Some(contention) = self.shape.contention {
+            let excess = (self.held.after(now) + 1).saturating_sub(contention.beyond);
+            cost *= 1.0 + contention.slowdown * excess as f64;
+        }
         let workers = self.shape.workers.unwrap_or(usize::MAX);
         if self.busy.after(now) >= workers {
             ready = ready.max(self.busy.pop().unwrap_or(now));
@@ -85,10 +91,21 @@ impl Server {
         } else {
             end.min(request.deadline).max(ready)
         });
-        if holds.is_some() {
+        let end = self.apply(end, request.entries);
+        if holds.is_some() || self.shape.contention.is_some() {
             self.held.push(end);
         }
         Some(end)
+    }
+
+    /// When a request leaves the apply stage, if it is `ready` for it then.
+    fn apply(&mut self, ready: f64, entries: usize) -> f64 {
+        let Some(stage) = self.shape.apply else {
+            return ready;
+        };
+        let cost_ms = stage.fixed_ms + stage.entry_ms * entries as f64;
+        self.applied = self.applied.max(ready) + cost_ms / 1e3;
+        self.applied
     }
 
     /// Takes a request from the quotas, if they have room for it.

@@ -1,5 +1,7 @@
 //! Single scenarios in which the default rule must keep its promises.
 
+mod upstreams;
+
 use super::*;
 
 /// What each load of the scenario in this YAML sees.

@@ -1,0 +1,33 @@
+//! A group commit whose sync also writes the entries, so that all of its requests end together.
+
+use std::mem;
+
+use super::server::Request;
+
+/// Holds requests with their numbers.
+#[derive(Debug, Default)]
+pub(super) struct Log {
+    waiting: Vec<(usize, Request)>,
+    syncing: Vec<(usize, Request)>,
+}
+
+impl Log {
+    pub(super) fn push(&mut self, number: usize, request: Request) {
+        self.waiting.push((number, request));
+    }
+
+    /// Starts a sync of all waiting requests, unless one is running. Returns its length in seconds.
+    pub(super) fn start_sync(&mut self) -> Option<f64> {
+        if !self.syncing.is_empty() {
+            return None;
+        }
+        mem::swap(&mut self.syncing, &mut self.waiting);
+        let (_, first) = self.syncing.first()?;
+        let entries = self.syncing.iter().map(|(_, request)| request.variable);
+        Some(first.fixed + entries.sum::<f64>())
+    }
+
+    pub(super) fn end_sync(&mut self) -> Vec<(usize, Request)> {
+        mem::take(&mut self.syncing)
+    }
+}
