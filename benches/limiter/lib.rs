@@ -30,8 +30,6 @@ mod scenario;
 mod scoreboard;
 mod sim;
 mod summary;
-#[cfg(test)]
-mod tests;
 mod trace;
 mod unseen;
 

@@ -55,3 +55,19 @@ pub(crate) fn print(file: &Path, names: &[String], seeds: &[u64]) -> Result<bool
     }
     Ok(held)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn callers_fare_no_worse_than_with_direct_calls() {
+        let file = crate::root().join("benches/limiter/direct/cases.yaml");
+        let mut misses = Vec::new();
+        for (name, case) in read(&file).unwrap() {
+            let missed = compare(&case, 1).into_iter().filter(|(holds, _)| !holds);
+            misses.extend(missed.map(|(_, figures)| format!("{name}: {figures}")));
+        }
+        assert!(misses.is_empty(), "{misses:#?}");
+    }
+}

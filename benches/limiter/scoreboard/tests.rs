@@ -1,5 +1,7 @@
 //! Single scenarios in which the default rule must keep its promises.
 
+mod pipelines;
+mod rows;
 mod upstreams;
 
 use super::*;

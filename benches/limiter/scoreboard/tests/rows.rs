@@ -1,0 +1,36 @@
+//! The grades of a small sample of each row.
+
+use super::*;
+
+/// The documents have the figures for many seeds. These few show a rule that is broken.
+#[test]
+fn most_drawn_fleets_are_good_and_few_collapse() {
+    for (row, good) in [
+        (Row::Plain, 15),
+        (Row::Crowded, 17),
+        (Row::Slow, 10),
+        (Row::Added, 12),
+        (Row::Shared, 12),
+        (Row::Unmerged, 12),
+    ] {
+        let drawn = draw(row, 1..21, 1);
+        let score = score(&drawn, Some(&|| anchors::limiter("little")), 1);
+        assert!(
+            score.good >= good && score.collapsed <= 3,
+            "{row:?}: {score:#?}"
+        );
+    }
+}
+
+#[test]
+fn few_healthy_loads_are_harmed() {
+    let drawn = draw(Row::Healthy, 1..101, 1);
+    let score = score(&drawn, Some(&|| anchors::limiter("little")), 1);
+    assert!(score.good >= 92 && score.collapsed <= 2, "{score:#?}");
+}
+
+#[test]
+fn the_scoreboard_shows_that_direct_calls_collapse_in_a_crowd() {
+    let drawn = draw(Row::Crowded, 1..7, 1);
+    assert!(score(&drawn, None, 1).collapsed >= 3);
+}
