@@ -4,7 +4,7 @@
 mod case;
 mod run;
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, fs, ops::Range, path::Path};
 
 use self::case::{Case, Expect};
 use crate::scoreboard::Seen;
@@ -41,14 +41,14 @@ pub(crate) fn compare(case: &Case, seed: u64) -> Vec<(bool, String)> {
 
 /// Prints the cases with these `names`, or all. Returns whether ferry kept every bound.
 #[allow(clippy::print_stdout)] // the benchmark's result
-pub(crate) fn print(file: &Path, names: &[String], seeds: &[u64]) -> Result<bool, String> {
+pub(crate) fn print(file: &Path, names: &[String], seeds: Range<u64>) -> Result<bool, String> {
     let (mut cases, mut held) = (read(file)?, true);
     cases.retain(|name, _| names.is_empty() || names.contains(name));
     if cases.is_empty() {
         return Err(format!("{}: no case of this name", file.display()));
     }
     for (name, case) in cases {
-        for (holds, line) in seeds.iter().flat_map(|seed| compare(&case, *seed)) {
+        for (holds, line) in seeds.clone().flat_map(|seed| compare(&case, seed)) {
             println!("{} {name:20} {line}", if holds { "ok   " } else { "WORSE" });
             held &= holds;
         }

@@ -34,3 +34,12 @@ fn the_scoreboard_shows_that_direct_calls_collapse_in_a_crowd() {
     let drawn = draw(Row::Crowded, 1..7, 1);
     assert!(score(&drawn, None, 1).collapsed >= 3);
 }
+
+#[test]
+fn threads_do_not_change_the_results() {
+    let misses = |threads| {
+        let drawn = draw(Row::Healthy, 1..9, threads);
+        score(&drawn, Some(&|| anchors::fixed(1)), threads).misses
+    };
+    assert_eq!(misses(1), misses(3));
+}
