@@ -58,10 +58,11 @@ fn measure(
     limiter: Contender<'_>,
     max_wait: Option<Duration>,
     seconds: &Range<f64>,
+    seeds: u64,
 ) -> Figures {
     let scenario = parse(keys, seconds.end);
     let mut mean = Figures::default();
-    for seed in 1..=SEEDS {
+    for seed in 1..=seeds {
         let record = run(&scenario, limiter, max_wait, seed);
         let calls = record.calls.iter().flatten();
         let calls: Vec<_> = calls
@@ -74,22 +75,26 @@ fn measure(
         let [calls, batches] =
             [calls, batches].map(|all| Seen::of(&all, seconds.start, seconds.end));
         assert!(calls.goodput > 0.0, "seed {seed}: no call succeeded");
-        mean.goodput += calls.goodput / SEEDS as f64;
-        mean.p99 += calls.p99_ms / SEEDS as f64;
-        mean.round_trip += batches.p50_ms / SEEDS as f64;
+        mean.goodput += calls.goodput / seeds as f64;
+        mean.p99 += calls.p99_ms / seeds as f64;
+        mean.round_trip += batches.p50_ms / seeds as f64;
     }
     mean
 }
 
 fn default_rule(keys: &str, seconds: &Range<f64>) -> Figures {
-    measure(keys, &|| anchors::limiter("little"), None, seconds)
+    measure(keys, &|| anchors::limiter("little"), None, seconds, SEEDS)
 }
 
 /// The default rule's figures, divided by those of a fixed `limit`.
 fn against_fixed(keys: &str, limit: u32, seconds: Range<f64>) -> Figures {
+    against_fixed_on(SEEDS, keys, limit, seconds)
+}
+
+fn against_fixed_on(seeds: u64, keys: &str, limit: u32, seconds: Range<f64>) -> Figures {
     let max_wait = Some(QueueSettings::default().max_wait);
-    let own = default_rule(keys, &seconds);
-    let fixed = measure(keys, &|| anchors::fixed(limit), max_wait, &seconds);
+    let own = measure(keys, &|| anchors::limiter("little"), None, &seconds, seeds);
+    let fixed = measure(keys, &|| anchors::fixed(limit), max_wait, &seconds, seeds);
     Figures {
         goodput: own.goodput / fixed.goodput,
         p99: own.p99 / fixed.p99,
@@ -201,13 +206,17 @@ fn a_path_that_doubles_is_soon_full_again() {
 
 #[test]
 fn a_distant_new_leader_is_busy_within_two_seconds() {
-    for calls in ["callers: 200, entries: 50", "rate: 2860, entries: 10"] {
+    // In a closed loop, means of three seeds range from 0.90 to 0.98.
+    for (calls, seeds) in [
+        ("callers: 200, entries: 50", 9),
+        ("rate: 2860, entries: 10", SEEDS),
+    ] {
         let keys = format!(
             "max_entries: 200, \
              upstream: {{workers: 1, jitter: 0.3, net_ms: 1, net_jitter: 0.07, failover: {{at_s: 11.4, net_ms: 63}}}}, \
              loads: [{{{calls}, fixed_ms: 0.8, entry_ms: 0.01, {PATIENT}}}]"
         );
-        let ratio = against_fixed(&keys, 26, 13.4..18.0);
+        let ratio = against_fixed_on(seeds, &keys, 26, 13.4..18.0);
         assert!(ratio.goodput > 0.92, "{calls}: {ratio:?}");
     }
 }
