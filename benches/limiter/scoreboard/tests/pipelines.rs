@@ -126,7 +126,7 @@ fn a_server_that_thrashes_is_not_flooded() {
 fn a_pause_is_not_congestion() {
     let keys = format!(
         "upstream: {{workers: 1, jitter: 0.2, net_ms: 3, net_jitter: 0.15, pause: [5, 0.2, 5]}}, \
-         loads: [{{callers: 400, entries: 10, {QUICK}, {PATIENT}}}]"
+         loads: [{{callers: 80, entries: 50, {QUICK}, {PATIENT}}}]"
     );
     let ratio = against_fixed(&keys, 7, 4.0..24.0);
     assert!((0.93..=1.05).contains(&ratio.goodput), "{ratio:?}");
@@ -158,7 +158,7 @@ fn a_light_load_does_not_wait_for_the_next_sync() {
 fn a_full_batch_does_not_miss_a_sync() {
     let keys = format!(
         "upstream: {{log: true, jitter: 0.37}}, \
-         loads: [{{callers: 400, entries: 10, {SYNC}, {PATIENT}}}]"
+         loads: [{{callers: 160, entries: 25, {SYNC}, {PATIENT}}}]"
     );
     let ratio = against_fixed(&keys, 38, 4.0..12.0);
     assert!(ratio.goodput > 0.94, "{ratio:?}");
@@ -280,10 +280,10 @@ fn callers_do_not_pile_up_in_a_crowd_whose_load_swings() {
 fn an_overloaded_fleet_meets_very_short_deadlines() {
     let keys = format!(
         "ferries: 8, upstream: {{workers: 1, jitter: 0.2, net_ms: 3, net_jitter: 0.15}}, \
-         loads: [{{rate: 33300, entries: 10, {QUICK}, deadline_s: 0.02}}]"
+         loads: [{{rate: 13320, entries: 25, {QUICK}, deadline_s: 0.02}}]"
     );
     let goodput = default_rule(&keys, &(6.0..10.0)).goodput;
-    let capacity = 11_100.0;
+    let capacity = 4_440.0;
     assert!(goodput > 0.7 * capacity, "{goodput}");
 }
 
