@@ -65,7 +65,9 @@ impl Server {
             _ => now.max(self.start + millis(self.shape.cold_ms)),
         };
         let end = begins + millis(first.load.fixed_ms * first.scale + entries);
-        busy.push(end);
+        if self.shape.workers.is_some() {
+            busy.push(end);
+        }
         (end + net, true)
     }
 }
@@ -86,8 +88,10 @@ fn serve(
     }
 }
 
-#[derive(Clone)]
-struct Rules;
+#[derive(Clone, Copy)]
+struct Rules {
+    last_method: u8,
+}
 
 impl Coalesce<Call> for Rules {
     /// The method, whether it is limited, and the partition.
@@ -98,7 +102,9 @@ impl Coalesce<Call> for Rules {
     }
 
     fn kinds(&self) -> Vec<String> {
-        (0..=u8::MAX).map(|method| method.to_string()).collect()
+        (0..=self.last_method)
+            .map(|method| method.to_string())
+            .collect()
     }
 
     fn kind(&self, partition: &Self::Partition) -> usize {
@@ -202,14 +208,18 @@ pub(super) fn run(case: &Case, ferries: usize, seconds: f64, seed: u64) -> Vec<V
             pools: BTreeMap::new(),
             spent: 0.0,
         }));
+        let methods = case.loads.values().map(|load| load.method);
+        let rules = Rules {
+            last_method: methods.max().unwrap_or(0),
+        };
         let ferry = |_| {
             let server = Arc::clone(&server);
-            let kinds = (0..=u8::MAX)
+            let kinds = (0..=rules.last_method)
                 .map(|method| KindSettings::new(Wait::Default, case.cheap.contains(&method)));
             ServiceBuilder::new()
-                .layer(BatchLayer::new(Arc::new(Rules)).with_kinds(kinds))
+                .layer(BatchLayer::new(Arc::new(rules)).with_kinds(kinds))
                 .layer(
-                    LimitLayer::classified(LimitSettings::default(), Rules)
+                    LimitLayer::classified(LimitSettings::default(), rules)
                         .aligned(start.into_std()),
                 )
                 .service_fn(move |batch: Batch<Call>| serve(&server, &batch.requests))
