@@ -4,7 +4,8 @@ use super::*;
 
 /// The documents have the figures for many seeds. These few show a rule that is broken.
 #[test]
-fn most_drawn_fleets_are_good_and_few_collapse() {
+#[ignore = "searches the baselines of 120 scenarios, which takes minutes"]
+fn most_of_many_seeds_are_good_and_few_collapse() {
     for (row, good) in [
         (Row::Plain, 15),
         (Row::Crowded, 17),
