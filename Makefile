@@ -166,6 +166,10 @@ test-drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds 0..100 --limit permit,window --check
 	$(DRAWN) --seeds 0..30 --limit permit,window --check --policy verified
 
+.PHONY: test-scoreboard
+test-scoreboard: debug-binary
+	$(TEST_ENV) scripts/dev nextest run --locked --workspace --lib --run-ignored only many_seeds
+
 # With the tests' features, so that nothing is compiled twice.
 .PHONY: debug-binary
 debug-binary:
