@@ -95,6 +95,12 @@ fn a_failing_code_or_a_lone_text_fails_every_call() {
             "header {error_message: 'null value in created_at'}",
         ),
         ("Coded", "header {error_message: 'already stored'}"),
+        (
+            "Coded",
+            "header {error_message: 'folder was updated meanwhile'}",
+        ),
+        ("Coded", "header {error_message: '0 rows inserted'}"),
+        ("Coded", "header {error_message: 'stored 1 of 2'}"),
         ("Flat", "code: 500"),
         ("Flat", "status: 'NotFound'"),
         ("Flat", "status: 'TransferError'"),

@@ -1,5 +1,7 @@
 //! Reads a status that a reply holds, for one entry or for the whole batch.
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 
 use super::split::EntryStatus;
@@ -16,11 +18,7 @@ const FAILURE_STEMS: [&str; 8] = [
 /// Parts of words that contain such a stem by chance, as "transferred" and "notified" do.
 const HARMLESS_STEMS: [&str; 4] = ["ferr", "notif", "noted", "overrid"];
 /// Further words by which a text reports a failure.
-const TROUBLE_WORDS: [&str; 16] = [
-    "already",
-    "only",
-    "none",
-    "too",
+const TROUBLE_WORDS: [&str; 12] = [
     "rolled",
     "rollback",
     "aborted",
@@ -50,13 +48,16 @@ const SUCCESS_WORDS: [&str; 13] = [
     "成功",
 ];
 /// Further words by which a text reports that the work is done.
-const DONE_WORDS: [&str; 14] = [
+const DONE_WORDS: [&str; 17] = [
     "accepted",
     "applied",
     "committed",
     "completed",
     "created",
-    "deleted",
+    "added",
+    "queued",
+    "received",
+    "upserted",
     "fine",
     "good",
     "inserted",
@@ -66,6 +67,8 @@ const DONE_WORDS: [&str; 14] = [
     "updated",
     "written",
 ];
+/// What such a text may be about.
+const PLURALS: [&str; 4] = ["entries", "items", "records", "rows"];
 /// Words that may stand beside those of success.
 const NEUTRAL_WORDS: [&str; 13] = [
     "all",
@@ -123,17 +126,23 @@ fn says_trouble(text: &[u8]) -> bool {
             .any(|word| TROUBLE_WORDS.contains(&&**word))
 }
 
-/// Whether `text` is empty or reports work that is done. No list of words covers all errors of a database.
+/// Whether `text` says at most that the work is done. No list of words covers all errors of a database,
+/// so each word must be known, apart from one count such as "2 letters".
 fn is_harmless(text: &[u8]) -> bool {
-    let is_good = |word: &String| {
-        let is_number = word.starts_with(char::is_numeric);
-        DONE_WORDS.contains(&&**word) || SUCCESS_WORDS.contains(&&**word) && !is_number
+    let is_done = |word: &str| {
+        DONE_WORDS.contains(&word) || SUCCESS_WORDS.contains(&word) && !matches!(word, "0" | "none")
     };
-    // A name such as `created_at` reports nothing.
-    let prose = Vec::from_iter(text.iter().copied().filter(|byte| *byte != b'_'));
-    text.is_empty()
-        || says_success(text)
-        || words(&prose).iter().any(is_good) && !says_trouble(text)
+    let is_known =
+        |word: &str| is_done(word) || NEUTRAL_WORDS.contains(&word) || PLURALS.contains(&word);
+    let mut words = words(text);
+    let reports_work = words.iter().any(|word| is_done(word)) && !says_trouble(text);
+    if let Some(count) = words
+        .iter()
+        .position(|word| word.parse::<NonZeroU64>().is_ok())
+    {
+        words.drain(count..words.len().min(count + 2));
+    }
+    text.is_empty() || says_success(text) || reports_work && words.iter().all(|word| is_known(word))
 }
 
 impl SuccessCode {
