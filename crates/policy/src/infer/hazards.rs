@@ -45,7 +45,9 @@ pub(super) fn relates(words: &Name) -> bool {
 /// Whether an `option` that is not set may stop a batch at its first bad entry. An enum's unspecified value may mean any of its others.
 fn relates_by_default(option: &FieldDescriptor) -> bool {
     let Kind::Enum(choices) = option.kind() else {
-        return option.kind() == Kind::Bool && name(option).has(&SEPARATES);
+        let words = name(option);
+        let skips_errors = words.has(&["ignore", "skip"]) && words.has(&["error", "failure"]);
+        return option.kind() == Kind::Bool && (words.has(&SEPARATES) || skips_errors);
     };
     let default = Name::of(choices.default_value().name());
     relates(&default)

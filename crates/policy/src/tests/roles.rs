@@ -223,6 +223,7 @@ fn a_write_without_parts_shares_no_status_and_no_version() {
 fn an_unset_option_that_stops_the_batch_is_a_doubt() {
     for option in [
         "bool continue_on_error = 2;",
+        "bool ignore_errors = 2;",
         "enum Mode { STOP_ON_ERROR = 0; ALL = 1; } Mode mode = 2;",
     ] {
         assert!(
