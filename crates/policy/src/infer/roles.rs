@@ -284,7 +284,7 @@ fn without_role(
     // Without parts, the reply is the write's own result. Its status may be about one entry, and its
     // version that of the record which all entries have changed.
     let is_result = !rules.read && plan.reply().split.is_none() && reaches_callers(&path, plan);
-    let is_new_version = is_result && words.has(OF_A_RECORD);
+    let is_new_version = is_result && words.has(OF_A_RECORD) && !words.has(SERVED_BY);
     // Callers read a status that they get. The code and the text of one that ferry reads may lie side by side.
     let is_known = !rules.errors.is_empty() || reaches_callers(&path, plan) && !is_result;
     let completes_status = is_known && is_of_status(field);
