@@ -139,7 +139,7 @@ async fn a_suspension_and_its_calls_are_logged() {
     let in_pairs = |policy: String| {
         policy.replace(
             "    queue: ",
-            "    window: {max_entries: 2, linger: 20s}\n    queue: ",
+            "    window: {max_entries: 2, linger: 10s}\n    queue: ",
         )
     };
     let logged = Logged::start(&upstream, in_pairs).await;

@@ -168,7 +168,9 @@ impl Sidecar {
         let said = Arc::clone(&sidecar.said);
         tokio::spawn(async move {
             while let Some(line) = next(&mut told).await {
-                said.lock().expect("nobody panics under it").push_str(&line);
+                said.lock()
+                    .expect("nobody panics under it")
+                    .push_str(&(line + "\n"));
             }
         });
         sidecar.ready().await
