@@ -172,6 +172,40 @@ async fn assigned_ids_are_followed_to_their_records() {
 }
 
 #[tokio::test]
+async fn checks_of_some_fields_show_no_transaction() {
+    for (quirk, mode, atomic) in [
+        (Quirk::Upserts, "enforce", json!(true)),
+        (Quirk::ChecksThenUpserts, "observe", Value::Null),
+    ] {
+        let staging = Staging::with(quirk).await;
+        staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
+        let ran = staging.write().await;
+        assert!(ran.out.contains("a bad forward_to stores"), "{}", ran.out);
+        assert_eq!(staging.rule("CreateNote")["mode"], "observe");
+        assert!(staging.rule("CreateNote")["on_error"].is_null());
+
+        let samples = staging.desk.read("samples.jsonl");
+        let samples = samples.replacen(r#""text""#, r#""forwardTo": "desk", "text""#, 1);
+        staging.desk.write("samples.jsonl", &samples);
+        let ran = staging.write().await;
+        let create = staging.rule("CreateNote");
+        assert_eq!(create["mode"], mode, "{}", ran.out);
+        assert_eq!(create["on_error"]["atomic"], atomic);
+    }
+}
+
+#[tokio::test]
+async fn a_policy_can_vouch_for_the_transaction() {
+    let staging = Staging::with(Quirk::Upserts).await;
+    staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
+    staging.edit_create("    mode: observe\n    on_error: {atomic: true}\n");
+    let ran = staging.write().await;
+    let create = staging.rule("CreateNote");
+    assert_eq!(create["mode"], "enforce", "{}", ran.out);
+    assert_eq!(create["on_error"]["bisect"], json!(["INVALID_ARGUMENT"]));
+}
+
+#[tokio::test]
 async fn a_refusal_that_stores_is_never_bisected() {
     let staging = Staging::with(Quirk::KeepsEarlier).await;
     staging.write().await;

@@ -39,7 +39,10 @@ pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
     describe::{KeyRow, key_rows, other_routes, summary, warnings},
-    infer::{Effect, Inferred, Unaccounted, draft_samples, has_no_side_effects, infer, infer_some},
+    infer::{
+        Effect, Inferred, Unaccounted, draft_samples, has_no_side_effects, infer, infer_some,
+        untried_fields,
+    },
     method::{Descriptors, is_key_name},
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},

@@ -10,7 +10,7 @@ use ferry_layers::wire::{
     frame::STATUS_NAMES,
     rules::{Matching, Missing, ValueType},
 };
-use ferry_policy::{Effect, Method, Mode, Unaccounted};
+use ferry_policy::{Effect, Method, Mode, Unaccounted, untried_fields};
 use tonic::Code;
 
 use super::{
@@ -519,14 +519,32 @@ impl<'d> Inquiry<'_, 'd> {
             ),
         ];
         if stores == Some(Stores::Nothing) {
-            let why = format!("{why}, and the server then stores nothing");
-            return self.propose(why, Need::Required, settings).await;
+            let fields = self.may_fail_late().join(", ");
+            if fields.is_empty() {
+                let why = format!("{why}, and the server then stores nothing");
+                return self.propose(why, Need::Required, settings).await;
+            }
+            let text = format!(
+                "whether a batch that is refused for a bad {fields} stores anything; set each in the method's first sample, or write on_error: {{atomic: true}} if a batch is one transaction"
+            );
+            self.ask(&text, true);
         }
         let why = format!("{why}; bisect if the server then applies nothing");
         self.conclusion
             .advice
             .push(Advice::note(why, Some(lines(&settings))));
         Ok(())
+    }
+
+    /// The fields for which a batch might be refused after a part of it is stored. A server may check
+    /// some fields of all entries first, and then write them one by one without a transaction.
+    fn may_fail_late(&self) -> Vec<String> {
+        let Case { lab, evidence, .. } = self.case;
+        if lab.is_read() || evidence.has_conflict || self.has("on_error.atomic") {
+            return Vec::new();
+        }
+        let method = &lab.templates[0].sample.method;
+        untried_fields(method, &self.rule().plan, &evidence.spoiled)
     }
 
     /// How large may a batch be?

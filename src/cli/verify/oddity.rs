@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{run::Run, samples::Sample, template::Needs};
 
 /// The first so many values of a sample are changed, one at a time.
-const MAX_VALUES: usize = 6;
+const MAX_VALUES: usize = 32;
 /// The variants of `Change`.
 const CHANGES_A_VALUE: usize = 4;
 /// The most fields of a read that are set otherwise for a whole batch.

@@ -12,7 +12,7 @@ use tonic::Status;
 use super::{
     judge::{self, Split},
     lab::{Call, Lab, MAX_SAMPLES},
-    oddity::Oddity,
+    oddity::{Oddity, leaves},
     relations,
     samples::{Sample, Samples},
     server::Proxy,
@@ -36,6 +36,8 @@ const EQUAL_READS: usize = 3;
 const CALLS_A_SAMPLE: usize = 20;
 const CALLS_AN_ODDITY: usize = 14;
 const FURTHER_CALLS: usize = 50;
+/// Statuses that a server can give only after it has looked at its records.
+const CONFLICTS: [&str; 2] = ["NOT_FOUND", "ALREADY_EXISTS"];
 
 /// A refusal of batches above some size.
 pub(super) struct Cap {
@@ -66,6 +68,10 @@ pub(super) struct Evidence {
     pub(super) changing: Option<String>,
     /// Whether some call failed when it was sent directly.
     pub(super) has_failing_call: bool,
+    /// Whether a batch was refused because of what the server had stored. No check of the request alone can do that.
+    pub(super) has_conflict: bool,
+    /// The JSON pointers of the values that the trials have changed, and of those in refused samples.
+    pub(super) spoiled: Vec<String>,
     odd: Vec<Odd>,
 }
 
@@ -263,6 +269,14 @@ impl Evidence {
         let mut codes = BTreeSet::new();
         let mut unused = Vec::new();
         for (template, oddity) in own.chain(derived) {
+            match &oddity {
+                Oddity::Changed(pointer, _) => self.spoiled.push(pointer.clone()),
+                Oddity::None => {
+                    let values = leaves(&lab.templates[template].sample.request).into_iter();
+                    self.spoiled.extend(values.map(|(pointer, _)| pointer));
+                }
+                Oddity::Repeated | Oddity::Selector(..) => {}
+            }
             let Some(odd) = Odd::of(lab, template, oddity).await? else {
                 continue;
             };
@@ -272,6 +286,8 @@ impl Evidence {
             };
             self.has_failing_call |= !answer.is_ok();
             let is_new = !answer.is_ok() && codes.insert(answer.status().0.to_owned());
+            let is_conflict = CONFLICTS.contains(&answer.status().0)
+                || odd.oddity == Oddity::Repeated && !answer.is_ok();
             let places: &[usize] = if is_new { &[1, 0, 2] } else { &[1] };
             for place in places {
                 // With fixed keys, the changed sample's own valid call comes last, if it is needed at all.
@@ -280,6 +296,7 @@ impl Evidence {
                     entries.insert((*place).min(entries.len()), entry);
                     let name = format!("{} among valid ones", odd.name(lab));
                     self.add(lab, (name, Purpose::Odd), entries).await?;
+                    self.has_conflict |= is_conflict && self.was_refused(lab);
                 }
             }
             if is_new && codes.len() <= REFUSED_WINDOWS && lab.is_fresh() && !lab.is_read() {

@@ -31,6 +31,10 @@ pub(super) enum Quirk {
     KeepsEarlier,
     /// It does so only once it has applied five entries.
     CommitsChunks,
+    /// A create replaces a note that exists.
+    Upserts,
+    /// The same, and a batch is no transaction: it checks all ids and texts, and then applies each entry.
+    ChecksThenUpserts,
     /// An invalid write is acknowledged, and then nothing of its batch is stored.
     AnswersFirst,
     /// An id twice in a batch of updates is refused.
@@ -123,6 +127,10 @@ impl State {
                 asked.clone()
             });
         }
+        let fails_check = |entry: &Value| is_invalid(&entry["id"]) || is_invalid(&entry["text"]);
+        if quirk == Quirk::ChecksThenUpserts && entries.iter().any(fails_check) {
+            return Err(Code::InvalidArgument);
+        }
         let before = self.notes.clone();
         let mut parts = Vec::new();
         for entry in entries {
@@ -132,7 +140,9 @@ impl State {
                     if quirk == Quirk::SkipsAbsent && is_batch && verb == "Delete" => {}
                 Err(code) => {
                     let has_committed = quirk == Quirk::CommitsChunks && parts.len() >= 5;
-                    if quirk != Quirk::KeepsEarlier && !has_committed {
+                    if !matches!(quirk, Quirk::KeepsEarlier | Quirk::ChecksThenUpserts)
+                        && !has_committed
+                    {
                         self.notes = before;
                     }
                     return Err(code);
@@ -167,9 +177,10 @@ impl State {
         }
         let id = id_of(&entry);
         entry["changeTime"] = json!(self.clock);
+        let replaces = matches!(quirk, Quirk::Upserts | Quirk::ChecksThenUpserts);
         match (verb, self.notes.get(&id).cloned()) {
-            ("Create", Some(_)) => Err(Code::AlreadyExists),
-            ("Create", None) | ("Update", Some(_)) => {
+            ("Create", Some(_)) if !replaces => Err(Code::AlreadyExists),
+            ("Create", _) | ("Update", Some(_)) => {
                 self.notes.insert(id.clone(), entry.clone());
                 Ok(if assigns { json!({"id": id}) } else { entry })
             }

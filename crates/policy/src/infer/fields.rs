@@ -147,7 +147,11 @@ pub(super) fn is_required(message: &MessageDescriptor, name: &str) -> bool {
 pub(super) fn is_optional(field: &FieldDescriptor) -> bool {
     field.field_descriptor_proto().proto3_optional()
         || has_behavior(field, OPTIONAL)
-        || has_behavior(field, OUTPUT_ONLY)
+        || is_output_only(field)
+}
+
+pub(super) fn is_output_only(field: &FieldDescriptor) -> bool {
+    has_behavior(field, OUTPUT_ONLY)
 }
 
 fn has_behavior(field: &FieldDescriptor, wanted: i32) -> bool {

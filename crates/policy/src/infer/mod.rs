@@ -18,6 +18,7 @@ mod replies;
 mod roles;
 mod samples;
 mod sorting;
+mod untried;
 
 use std::{cmp::Reverse, path::Path};
 
@@ -32,6 +33,7 @@ use self::{
 };
 pub use self::{
     effect::Effect, fields::has_no_side_effects, roles::Unaccounted, samples::draft_samples,
+    untried::untried_fields,
 };
 use crate::{
     method::{self, Descriptors},
