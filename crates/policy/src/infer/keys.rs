@@ -222,6 +222,15 @@ pub(super) fn of_list(
     found
 }
 
+/// A call id that `entries` share with parts of this `kind`, if they have no other field that looks like a key.
+pub(super) fn lone_call_id(entries: &Entries, kind: &Kind) -> Option<String> {
+    let own = located(&entries.fields).concat();
+    let (ids, others): (Vec<_>, Vec<_>) = own.into_iter().partition(|(_, field)| is_call_id(field));
+    let has_key = others.iter().any(|(_, field)| is_key_name(field.name()));
+    let (path, _) = ids.into_iter().next()?;
+    (!has_key && two_levels(kind).iter().any(is_call_id)).then_some(path)
+}
+
 /// Whether a list of this name holds keys.
 fn is_key_list(list: &Name) -> bool {
     list.has(&["id", "key", "digest", "name", "ref", "hash"])

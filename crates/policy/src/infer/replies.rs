@@ -228,6 +228,12 @@ impl Pairing<'_> {
                 ));
             }
             draft = draft.key("reply.match", &matched.yaml);
+        } else if self.own_name().has_verb(Verb::Update)
+            && let Some(id) = keys::lone_call_id(self.entries, &parts.kind)
+        {
+            draft = draft.doubt(format!(
+                "{id} may name the call, or the record to update (if it is the key, name it under reply.match)"
+            ));
         }
         let mut drafts = match self.is_twin() {
             true => self.of_twin(draft, parts, matched.map(|_| is_read)),

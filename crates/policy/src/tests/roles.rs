@@ -123,6 +123,19 @@ fn what_would_save_nothing_is_observed_or_goes_by_position() {
 }
 
 #[test]
+fn an_update_is_observed_if_its_request_id_may_be_its_key() {
+    let methods = "rpc UpdateItem(Q) returns (A); rpc BatchUpdateItems(Qs) returns (As);";
+    for (other, mode) in [("text", "mode: observe"), ("item_id", "mode: enforce")] {
+        let types = format!(
+            "message Q {{ string {other} = 1; string request_id = 2; }} message Qs {{ repeated Q all = 1; }}
+            message A {{ string request_id = 1; }} message As {{ repeated A all = 1; }}"
+        );
+        let keys = first(methods, &types).unwrap();
+        assert!(keys.starts_with(mode) && !keys.contains("match:"), "{keys}");
+    }
+}
+
+#[test]
 fn equal_deletes_are_kept_apart() {
     for (methods, key) in [
         (
