@@ -106,6 +106,7 @@ async fn write_enforces_what_it_saw_and_then_changes_nothing() {
     assert!(ran.out.contains("too: reply.change_time"), "{}", ran.out);
 
     let written = staging.desk.read("policy.yaml");
+    assert!(written.contains("none had a bad forward_to"), "{written}");
     for comment in draft.lines().filter(|line| line.trim().starts_with('#')) {
         assert!(written.contains(comment), "{comment}");
     }

@@ -18,6 +18,7 @@ use super::{
     judge::{self, Flaw, Judgement, Order, Stores},
     keys::Keys,
     lab::Lab,
+    oddity::Oddity,
     policy_file::Setting,
     report::Advice,
     trial::Purpose,
@@ -506,11 +507,18 @@ impl<'d> Inquiry<'_, 'd> {
         let mut codes = shared.clone();
         let listed = self.rule().on_error.bisect.iter();
         codes.extend(listed.map(|code| STATUS_NAMES[*code as usize]));
+        let fields = self.may_fail_late().join(", ");
+        let but = match fields.is_empty() {
+            true => String::new(),
+            false => format!(", but none had a bad {fields}"),
+        };
         let settings = vec![
             setting(
                 "on_error.atomic",
                 "true",
-                "Rejected batches stored nothing. Confirm that a batch is one transaction.",
+                &format!(
+                    "Rejected batches stored nothing{but}. Confirm that a batch is one transaction."
+                ),
             ),
             setting(
                 "on_error.bisect",
@@ -519,13 +527,12 @@ impl<'d> Inquiry<'_, 'd> {
             ),
         ];
         if stores == Some(Stores::Nothing) {
-            let fields = self.may_fail_late().join(", ");
-            if fields.is_empty() {
+            if fields.is_empty() || self.case.evidence.has_conflict {
                 let why = format!("{why}, and the server then stores nothing");
                 return self.propose(why, Need::Required, settings).await;
             }
             let text = format!(
-                "whether a batch that is refused for a bad {fields} stores anything; set each in the method's first sample, or write on_error: {{atomic: true}} if a batch is one transaction"
+                "whether a batch that is refused for a bad {fields} stores anything; write on_error: {{atomic: true}} if a batch is one transaction, or set texts and positive numbers in the method's first sample to have them tried"
             );
             self.ask(&text, true);
         }
@@ -539,12 +546,14 @@ impl<'d> Inquiry<'_, 'd> {
     /// The fields for which a batch might be refused after a part of it is stored. A server may check
     /// some fields of all entries first, and then write them one by one without a transaction.
     fn may_fail_late(&self) -> Vec<String> {
-        let Case { lab, evidence, .. } = self.case;
-        if lab.is_read() || evidence.has_conflict || self.has("on_error.atomic") {
+        let lab = &self.case.lab;
+        let atomic = self.draft.file.get(self.case.selector(), "on_error.atomic");
+        if lab.is_read() || atomic == Some(true.into()) {
             return Vec::new();
         }
-        let method = &lab.templates[0].sample.method;
-        untried_fields(method, &self.rule().plan, &evidence.spoiled)
+        let sample = lab.templates[0].sample;
+        let spoiled = Oddity::spoiled_in(sample, &lab.shared);
+        untried_fields(&sample.method, &self.rule().plan, &spoiled)
     }
 
     /// How large may a batch be?

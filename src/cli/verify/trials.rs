@@ -12,7 +12,7 @@ use tonic::Status;
 use super::{
     judge::{self, Split},
     lab::{Call, Lab, MAX_SAMPLES},
-    oddity::{Oddity, leaves},
+    oddity::Oddity,
     relations,
     samples::{Sample, Samples},
     server::Proxy,
@@ -70,8 +70,6 @@ pub(super) struct Evidence {
     pub(super) has_failing_call: bool,
     /// Whether a batch was refused because of what the server had stored. No check of the request alone can do that.
     pub(super) has_conflict: bool,
-    /// The JSON pointers of the values that the trials have changed, and of those in refused samples.
-    pub(super) spoiled: Vec<String>,
     odd: Vec<Odd>,
 }
 
@@ -269,14 +267,6 @@ impl Evidence {
         let mut codes = BTreeSet::new();
         let mut unused = Vec::new();
         for (template, oddity) in own.chain(derived) {
-            match &oddity {
-                Oddity::Changed(pointer, _) => self.spoiled.push(pointer.clone()),
-                Oddity::None => {
-                    let values = leaves(&lab.templates[template].sample.request).into_iter();
-                    self.spoiled.extend(values.map(|(pointer, _)| pointer));
-                }
-                Oddity::Repeated | Oddity::Selector(..) => {}
-            }
             let Some(odd) = Odd::of(lab, template, oddity).await? else {
                 continue;
             };

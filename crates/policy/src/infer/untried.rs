@@ -5,15 +5,22 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::fields::{is_call_id, is_output_only, name};
 
-/// A server ignores a caller's value in such a field, or reports a conflict. That has another status than an invalid entry.
-const VERSIONS: &[&str] = &["etag", "version", "revision", "generation"];
+/// A server ignores a caller's value in such a number, or reports a conflict. That has another status than an invalid entry.
+const VERSIONS: &[&str] = &["version", "revision", "generation"];
 /// First words of the times that a server sets itself.
 const CHANGES: &[&str] = &[
     "create", "created", "update", "updated", "change", "modified",
 ];
+/// Messages whose JSON form has no invalid values that could be sent.
+const ALWAYS_VALID: [&str; 3] = [
+    "google.protobuf.Timestamp",
+    "google.protobuf.Duration",
+    "google.protobuf.FieldMask",
+];
 
 /// The fields in which the entries of a batch can differ, other than those at the `tried` JSON pointers.
-/// They are named by their paths in a request of `method`, which has this `plan`.
+/// Enums and times always count, since a test knows no bad value for them.
+/// The fields are named by their paths in a request of `method`, which has this `plan`.
 pub fn untried_fields(method: &MethodDescriptor, plan: &Plan, tried: &[String]) -> Vec<String> {
     let conditions = plan.alone_if().iter();
     let unbatched = conditions.filter(|(_, is)| *is == FieldState::Present);
@@ -36,6 +43,9 @@ fn untried_in(
         let within = Vec::from_iter(tried.iter().filter_map(|pointer| below(pointer, &field)));
         match field.kind() {
             _ if exempt.contains(&path) => {}
+            Kind::Message(inner) if !inner.fields().any(|it| may_be_invalid(&it)) => {}
+            Kind::Message(inner) if ALWAYS_VALID.contains(&inner.full_name()) => found.push(path),
+            Kind::Enum(_) => found.push(path),
             _ if within.is_empty() => found.push(path),
             Kind::Message(inner)
                 if !field.is_map() && inner.package_name() != "google.protobuf" =>
@@ -51,7 +61,9 @@ fn untried_in(
 fn may_be_invalid(field: &FieldDescriptor) -> bool {
     let words = name(field);
     let is_change_time = words.begins_with(CHANGES) && words.ends_in_one_of(&["time", "at"]);
-    let is_servers = is_output_only(field) || is_change_time || words.has_only(VERSIONS);
+    let is_version =
+        field.name() == "etag" || words.has_only(VERSIONS) && field.kind() != Kind::String;
+    let is_servers = is_output_only(field) || is_change_time || is_version;
     field.kind() != Kind::Bool && !is_servers && !is_call_id(field)
 }
 
