@@ -196,6 +196,30 @@ async fn checks_of_some_fields_show_no_transaction() {
 }
 
 #[tokio::test]
+async fn a_batch_that_is_not_atomic_is_so_for_every_rule() {
+    let staging = Staging::with(Quirk::ChecksThenCreates).await;
+    staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
+    let more = r#"
+{"method": "BatchCreateNotes", "request": {"notes": [{"id": "{{run}}-x", "forward_to": "desk"}]}}
+{"method": "BatchCreateNotes", "request": {"notes": [{"id": "{{run}}-y"}]}}
+{"method": "GetNote", "request": {"id": "{{run}}-x"}}
+{"method": "GetNote", "request": {"id": "{{run}}-y"}}"#;
+    let samples = staging.desk.read("samples.jsonl") + more;
+    staging.desk.write("samples.jsonl", &samples);
+    let ran = staging.write().await;
+    assert!(
+        ran.out.contains("BatchCreateNotes have shown"),
+        "{}",
+        ran.out
+    );
+    for method in ["CreateNote", "BatchCreateNotes"] {
+        assert_eq!(staging.rule(method)["mode"], "observe");
+        assert!(staging.rule(method)["on_error"].is_null());
+    }
+    assert_eq!(staging.rule("GetNote")["mode"], "enforce");
+}
+
+#[tokio::test]
 async fn a_policy_can_vouch_for_the_transaction() {
     let staging = Staging::with(Quirk::Upserts).await;
     staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));

@@ -53,6 +53,8 @@ pub(super) struct Conclusion {
     /// Why the method is not like direct calls even with those.
     pub(super) obstacles: Vec<String>,
     pub(super) open: Vec<Question>,
+    /// The statuses of the refused batches of which the server has kept a part.
+    pub(super) partial: Vec<Code>,
 }
 
 /// Something that no trial could answer.
@@ -476,6 +478,8 @@ impl<'d> Inquiry<'_, 'd> {
     async fn refused_batch(&mut self) -> Result<()> {
         let refusals = &self.judgement.refusals;
         let stores = refusals.iter().map(|it| it.stores).max();
+        let partial = refusals.iter().filter(|it| it.stores == Stores::Some);
+        self.conclusion.partial = partial.map(|it| it.status.code()).collect();
         let shared = refusals.iter().filter(|it| !it.is_recovered);
         let shared = BTreeSet::from_iter(shared.map(|it| judge::code(&it.status)));
         let named = Vec::from_iter(shared.iter().copied()).join(" or ");

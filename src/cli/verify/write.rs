@@ -29,6 +29,8 @@ struct Subject<'a> {
     tried: Option<(Case<'a>, Conclusion)>,
     /// Why it is not enforced.
     obstacle: Option<String>,
+    /// The keys that this run has added to its rule.
+    added: Vec<Setting>,
 }
 
 /// `answers` are those of a direct pass. Also returns the methods that were tried.
@@ -60,6 +62,12 @@ pub(super) async fn run<'a>(
             selector.clone(),
             settle(session, selector, &mut draft).await?,
         );
+    }
+    if withdraw_refuted(&draft, &mut subjects) {
+        draft = session.original.clone();
+        for selector in &selectors {
+            draft = draft.with(selector, &subjects[selector].added)?;
+        }
     }
     let mut findings = prove(session, &draft, &mut subjects).await?;
     let mut is_written = true;
@@ -101,15 +109,17 @@ async fn settle<'a>(
 ) -> Result<Subject<'a>> {
     let Some((case, mut conclusion)) = session.try_method(selector, draft).await? else {
         return Ok(Subject {
-            tried: None,
             obstacle: Some("it has no valid sample that can merge".into()),
+            ..Subject::default()
         });
     };
+    let mut added = Vec::new();
     for _ in 0..MAX_ROUNDS {
         if conclusion.settings.is_empty() {
             break;
         }
         *draft = draft.with(selector, &conclusion.settings)?;
+        added.append(&mut conclusion.settings);
         conclusion = case.conclude(draft, None).await?;
     }
     let unknown = conclusion.open.iter().find(|it| it.is_about_safety);
@@ -117,7 +127,36 @@ async fn settle<'a>(
     Ok(Subject {
         obstacle: conclusion.obstacles.first().cloned().or(unknown),
         tried: Some((case, conclusion)),
+        added,
     })
+}
+
+/// Stops each rule that would bisect a status after which its batch method keeps a part of the batch.
+/// The trials of another rule may have shown that. Returns whether it has withdrawn the keys of any.
+fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'_>>) -> bool {
+    let mut seen = Vec::new();
+    for (selector, subject) in &*subjects {
+        let codes = subject.tried.iter().flat_map(|(_, it)| &it.partial);
+        seen.extend(codes.map(|code| (draft.rule(selector), *code)));
+    }
+    let mut has_withdrawn = false;
+    for (selector, subject) in subjects {
+        let rule = draft.rule(selector);
+        let refuting = seen.iter().find(|(other, code)| {
+            other.target == rule.target && rule.on_error.bisect.contains(code)
+        });
+        if let Some((other, _)) = refuting {
+            subject.obstacle.get_or_insert_with(|| {
+                format!(
+                    "the server keeps a part of a refused batch, as the samples of {} have shown",
+                    &other.path[1..]
+                )
+            });
+            subject.added.clear();
+            has_withdrawn = true;
+        }
+    }
+    has_withdrawn
 }
 
 /// Sends the samples and all kinds of call through the proxy, until the methods that it batches pass.

@@ -35,6 +35,8 @@ pub(super) enum Quirk {
     Upserts,
     /// The same, and a batch is no transaction: it checks all ids and texts, and then applies each entry.
     ChecksThenUpserts,
+    /// A batch of creates also checks first that all ids are new.
+    ChecksThenCreates,
     /// An invalid write is acknowledged, and then nothing of its batch is stored.
     AnswersFirst,
     /// An id twice in a batch of updates is refused.
@@ -128,8 +130,13 @@ impl State {
             });
         }
         let fails_check = |entry: &Value| is_invalid(&entry["id"]) || is_invalid(&entry["text"]);
-        if quirk == Quirk::ChecksThenUpserts && entries.iter().any(fails_check) {
+        let checks_first = matches!(quirk, Quirk::ChecksThenUpserts | Quirk::ChecksThenCreates);
+        if checks_first && entries.iter().any(fails_check) {
             return Err(Code::InvalidArgument);
+        }
+        let is_taken = has_repeat || ids.iter().any(|id| self.notes.contains_key(id));
+        if quirk == Quirk::ChecksThenCreates && verb == "Create" && is_taken {
+            return Err(Code::AlreadyExists);
         }
         let before = self.notes.clone();
         let mut parts = Vec::new();
@@ -140,9 +147,7 @@ impl State {
                     if quirk == Quirk::SkipsAbsent && is_batch && verb == "Delete" => {}
                 Err(code) => {
                     let has_committed = quirk == Quirk::CommitsChunks && parts.len() >= 5;
-                    if !matches!(quirk, Quirk::KeepsEarlier | Quirk::ChecksThenUpserts)
-                        && !has_committed
-                    {
+                    if quirk != Quirk::KeepsEarlier && !checks_first && !has_committed {
                         self.notes = before;
                     }
                     return Err(code);
