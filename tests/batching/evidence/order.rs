@@ -127,6 +127,22 @@ async fn partners_never_get_each_others_results() {
 }
 
 #[tokio::test]
+async fn one_call_for_two_partners_proves_no_key() {
+    let partner = |id: &str, _| {
+        let other = if id == "k0" { "k1" } else { "k0" };
+        Ok(json!({"id": other, "body": format!("for {id}")}))
+    };
+    let server = Server::of_each(partner, |_| {}).await;
+    let method = "selector: records.Records/CreateAll, batched_field: ids, \
+                  reply: {subresponse_field: records, match: {key: {.: id}, inferred: true}}";
+    let ferry = server.behind(&[method]).await;
+    let both = [json!({"ids": ["k0", "k1"]})];
+    server.same(&ferry, "CreateAll", &both).await;
+    let each = [json!({"ids": ["k0"]}), json!({"ids": ["k1"]})];
+    server.same(&ferry, "CreateAll", &each).await;
+}
+
+#[tokio::test]
 async fn a_previous_value_that_varies_fails_no_write() {
     let previous = |record: &Value| match record["id"].as_str() {
         Some("changed") => json!({"body": if record["body"] == "on" { "off" } else { "on" }}),

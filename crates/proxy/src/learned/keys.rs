@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ferry_layers::wire::{
     Piece,
-    rules::{Fields, Guess, Trust},
+    rules::{Echo, Fields, Guess, Trust},
 };
 
 use super::{
@@ -89,7 +89,7 @@ impl GuessedKeys {
             state.trials.on_test(&echoes);
             state.trials.is_refuted()
         });
-        if is_refuted && echoes.contains(&Some(false)) {
+        if is_refuted && echoes.contains(&Some(Echo::Different)) {
             let standing = self.standing(Duration::ZERO);
             self.breaker.notices.warn(|_| standing.describe(""));
         } else {

@@ -3,7 +3,7 @@
 //! A read in doubt is resent, so reads merge until a reply disputes their order. A write in doubt
 //! fails, so writes are tested first.
 
-use ferry_layers::wire::rules::{Echoes, Fields, Trust};
+use ferry_layers::wire::rules::{Echo, Echoes, Fields, Trust};
 
 use super::guesses::Progress;
 
@@ -24,12 +24,20 @@ struct Trial {
     identifies: bool,
     echoes: u32,
     differences: u32,
+    has_echoed_in_order: bool,
 }
 
 impl Trial {
-    fn note(&mut self, is_echo: bool) {
+    fn note(&mut self, echo: Echo) {
+        let is_echo = echo != Echo::Different;
+        self.has_echoed_in_order |= echo == Echo::Same;
         self.echoes = self.echoes << 1 | u32::from(is_echo);
         self.differences = self.differences << 1 | u32::from(!is_echo);
+    }
+
+    /// Whether its few echoes were all permuted. Each of those calls may have named a record and its partner.
+    fn is_ambiguous(&self) -> bool {
+        !self.has_echoed_in_order && (1..MANY).contains(&self.echoes.count_ones())
     }
 
     /// A field that is no id may be a previous value, which equals the new one in many writes.
@@ -37,7 +45,9 @@ impl Trial {
         let echoes = self.echoes.count_ones();
         let differences = self.differences.count_ones();
         if self.identifies {
-            echoes > differences && differences <= (echoes / ECHOES_AN_ALIAS).max(1)
+            !self.is_ambiguous()
+                && echoes > differences
+                && differences <= (echoes / ECHOES_AN_ALIAS).max(1)
         } else {
             echoes >= MANY && differences == 0
         }
@@ -91,6 +101,7 @@ impl Trials {
             identifies,
             echoes: 0,
             differences: 0,
+            has_echoed_in_order: false,
         };
         Self {
             fields: identifies.into_iter().map(untested).collect(),
@@ -157,7 +168,9 @@ impl Trials {
             _ if self.is_read => true,
             Urgency::None => false,
             _ if self.has_key() => true,
-            Urgency::Backlog => self.tests >= FEW_TESTS,
+            Urgency::Backlog => {
+                self.tests >= FEW_TESTS && !self.fields.iter().any(Trial::is_ambiguous)
+            }
             Urgency::FixedBatching => {
                 self.answered >= FEW_TESTS && !self.fields.iter().any(Trial::is_promising)
             }
@@ -176,9 +189,9 @@ impl Trials {
         if self.is_settled() {
             return;
         }
-        for (trial, is_echo) in self.fields.iter_mut().zip(echoes) {
-            if let Some(is_echo) = is_echo {
-                trial.note(*is_echo);
+        for (trial, echo) in self.fields.iter_mut().zip(echoes) {
+            if let Some(echo) = echo {
+                trial.note(*echo);
             }
         }
         self.tests = self.tests.saturating_add(1);
@@ -193,8 +206,8 @@ impl Trials {
     /// Notes a reply of the callers' own method. It can confirm a key, but only the batch method can
     /// show that a field is none.
     pub(super) fn on_own_reply(&mut self, echoes: &Echoes) {
-        self.has_own_difference |= echoes.contains(&Some(false));
-        if !self.has_own_difference && echoes.contains(&Some(true)) {
+        self.has_own_difference |= echoes.contains(&Some(Echo::Different));
+        if !self.has_own_difference && echoes.contains(&Some(Echo::Same)) {
             self.on_test(echoes);
         }
     }
@@ -215,7 +228,7 @@ impl Trials {
 mod tests {
     use super::*;
 
-    /// The trials of a write with one field, after tests that `e`choed or `d`iffered.
+    /// The trials of a write with one field, after tests that `e`choed, were `p`ermuted or `d`iffered.
     fn after(identifies: bool, is_inferred: bool, tests: &str) -> Trials {
         let mut trials = Trials::new(vec![identifies], false, is_inferred);
         run(&mut trials, tests);
@@ -224,7 +237,12 @@ mod tests {
 
     fn run(trials: &mut Trials, tests: &str) {
         for test in tests.chars() {
-            trials.on_test(&vec![Some(test == 'e')]);
+            let echo = match test {
+                'e' => Echo::Same,
+                'p' => Echo::Permuted,
+                _ => Echo::Different,
+            };
+            trials.on_test(&vec![Some(echo)]);
         }
     }
 
@@ -266,6 +284,9 @@ mod tests {
             (true, "", false, false),
             (true, "e", true, true),
             (true, "d", false, false),
+            (true, "ppp", false, false),
+            (true, "pe", true, true),
+            (true, &"p".repeat(16), true, true),
             (true, "ddd", true, true),
             (false, "eee", false, true),
         ] {
@@ -309,7 +330,7 @@ mod tests {
         assert!(trials.allow_early(Urgency::None));
         trials.on_dispute(Fields::from_iter([0]));
         assert!(!trials.allow_early(Urgency::Backlog));
-        trials.on_own_reply(&vec![Some(true)]);
+        trials.on_own_reply(&vec![Some(Echo::Same)]);
         assert!(trials.allow_early(Urgency::None));
         assert_eq!(standing(&trials), "key");
     }

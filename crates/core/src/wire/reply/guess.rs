@@ -1,7 +1,10 @@
 //! Compares what a plan only guesses with the replies to single calls, all of whose parts are
 //! certainly their caller's.
 
-use super::{doubt::Doubt, pairing::is_echoed};
+use super::{
+    doubt::Doubt,
+    pairing::{Column, is_echoed},
+};
 use crate::wire::{
     encoding::{elements_of, key_hash, records},
     plan::{Matching, Missing, Plan},
@@ -22,9 +25,20 @@ pub enum Guess {
     Rows,
 }
 
-/// For each guessed field, whether the parts of one call repeat it; `None` if either side lacks it.
+/// Whether the parts of one call repeat a field of its entries, from the weakest sign of a key to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Echo {
+    /// Some part has a value that no entry has.
+    Different,
+    /// Some have each other's values. They may be reordered, or may name their partners.
+    Permuted,
+    /// They repeat it.
+    Same,
+}
+
+/// That for each guessed field; `None` if either side lacks it.
 /// It is empty if the call has no part.
-pub type Echoes = Vec<Option<bool>>;
+pub type Echoes = Vec<Option<Echo>>;
 
 #[doc(hidden)]
 impl Plan {
@@ -84,11 +98,19 @@ impl Plan {
     fn echoes_in(&self, parts: &[&[u8]], piece: &Piece) -> Echoes {
         let entries = self.entries(&[piece]);
         let entries: Vec<_> = entries.iter().collect();
-        let compare = |pair| is_echoed(pair, &entries, parts);
+        let compare = |pair| {
+            Some(if !is_echoed(pair, &entries, parts)? {
+                Echo::Different
+            } else if Column::of(pair, &entries, parts).ok()?.has_cycle() {
+                Echo::Permuted
+            } else {
+                Echo::Same
+            })
+        };
         match &self.rules.matching {
             Matching::Position(clues) => clues.iter().map(|clue| compare(&clue.key)).collect(),
             Matching::Key(key) => {
-                vec![key.iter().filter_map(compare).reduce(|all, one| all && one)]
+                vec![key.iter().filter_map(compare).min()]
             }
             Matching::Index(_) => Vec::new(),
         }

@@ -15,5 +15,5 @@ pub use split::{Divided, EntryStatus, Failure, Findings, Parts};
 pub use {
     doubt::Doubt,
     fit::{Fields, Trust},
-    guess::{Echoes, Guess},
+    guess::{Echo, Echoes, Guess},
 };
