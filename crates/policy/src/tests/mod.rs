@@ -24,6 +24,7 @@ mod services;
 mod shapes;
 mod spellings;
 mod tiers;
+mod untried;
 mod value_keys;
 
 use std::path::Path;
