@@ -134,7 +134,7 @@ async fn one_call_for_two_partners_proves_no_key() {
     };
     let server = Server::of_each(partner, |_| {}).await;
     let method = "selector: records.Records/CreateAll, batched_field: ids, \
-                  reply: {subresponse_field: records, match: {key: {.: id}, inferred: true}}";
+                  reply: {subresponse_field: records}";
     let ferry = server.behind(&[method]).await;
     let both = [json!({"ids": ["k0", "k1"]})];
     server.same(&ferry, "CreateAll", &both).await;

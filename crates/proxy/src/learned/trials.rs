@@ -167,6 +167,8 @@ impl Trials {
         match urgency {
             _ if self.is_read => true,
             Urgency::None => false,
+            // Two aliases in a batch would fail it, and one test does not show that callers use none.
+            Urgency::FixedBatching if self.is_inferred => false,
             _ if self.has_key() => true,
             Urgency::Backlog => {
                 self.tests >= FEW_TESTS && !self.fields.iter().any(Trial::is_ambiguous)
@@ -298,6 +300,15 @@ mod tests {
             );
             assert_eq!(trials.allow_early(Urgency::Backlog), under_backlog);
         }
+    }
+
+    #[test]
+    fn fixed_batching_does_not_hurry_an_inferred_key() {
+        let mut trials = after(true, true, &"e".repeat(31));
+        assert!(!trials.allow_early(Urgency::FixedBatching));
+        assert!(trials.allow_early(Urgency::Backlog));
+        run(&mut trials, "e");
+        assert!(trials.is_settled());
     }
 
     #[test]
