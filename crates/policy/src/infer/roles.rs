@@ -108,9 +108,12 @@ pub(super) fn doubts(
             )
         });
     }
-    let (copied, dropped) = beside_the_parts(batch, plan)
+    let (mut copied, dropped): (Vec<_>, _) = beside_the_parts(batch, plan)
         .into_iter()
         .partition(|field: &String| reaches_callers(field, plan));
+    if copied.is_empty() {
+        copied = shared_result(plan);
+    }
     doubt(copied, |fields| {
         format!(
             "every caller gets the {fields} of the whole batch (enforce it if callers do not rely on that)"
@@ -130,6 +133,25 @@ pub(super) fn doubts(
         format!("{fields} may report failures (name it under reply.errors or reply.status_field)")
     });
     doubts
+}
+
+/// The values that the callers of a write without parts would share. They are all that a caller learns
+/// of its write, so a name such as `time` is too little to go by.
+fn shared_result(plan: &Plan) -> Vec<String> {
+    let (reply, rules) = (plan.reply(), plan.rules());
+    if rules.read || reply.split.is_some() {
+        return Vec::new();
+    }
+    let is_status = |field: &String| {
+        rules.errors.iter().any(|it| is_within(&it.name, field))
+            || Name::of(field).has_only(OF_A_STATUS)
+    };
+    reply
+        .for_all
+        .iter()
+        .filter(|field| !is_status(field))
+        .cloned()
+        .collect()
 }
 
 /// The fields of a single reply that no batch fills.
