@@ -224,8 +224,9 @@ fn a_write_without_parts_shares_no_status_and_no_version() {
         for (fields, mode) in [
             ("int32 code = 1; string message = 2;", "mode: observe"),
             ("int64 new_version = 1;", "mode: observe"),
-            ("string server_version = 1;", "mode: enforce"),
-            ("int64 server_time = 1;", "mode: enforce"),
+            ("string server_version = 1;", "mode: observe"),
+            ("int64 server_time = 1;", "mode: observe"),
+            ("", "mode: enforce"),
         ] {
             let keys = first(methods, &format!("message Out {{ {fields} }}")).unwrap();
             assert!(keys.starts_with(mode), "{methods} {fields}: {keys}");
