@@ -69,6 +69,49 @@ async fn a_caller_of_the_list_keeps_its_empty_part() {
     assert_eq!(server.same(&ferry, "GetAll", &asked).await.len(), 1);
 }
 
+fn empty_if_absent(id: &str, is_batch: bool) -> Answer {
+    if id.starts_with("absent") {
+        Ok(json!({}))
+    } else {
+        echo(id, is_batch)
+    }
+}
+
+#[tokio::test]
+async fn a_moved_empty_part_reorders_no_other_callers_parts() {
+    let empty_last = |all: &mut [Value]| all.sort_by_key(|part| part["id"].is_null());
+    let server = Server::of_each(empty_if_absent, empty_last).await;
+    let method = "selector: records.Records/GetAll, read: true, batched_field: ids, \
+                  reply: {subresponse_field: records, match: {key: {.: id}}}";
+    let ferry = server.behind(&[method]).await;
+    let asked = [["absent", "k1"], ["k5", "k1"], ["k1", "k5"]].map(|ids| json!({"ids": ids}));
+    let through = server.ask(ferry.address, "GetAll", &asked).await;
+    assert_eq!(server.take_seen().len(), 1);
+    let direct = server.ask(server.address, "GetAll", &asked).await;
+    assert_eq!(through[1..], direct[1..]);
+}
+
+#[tokio::test]
+async fn a_caller_of_the_list_keeps_an_empty_part_that_has_moved() {
+    let by_id = |all: &mut [Value]| all.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
+    let server = Server::of_each(empty_if_absent, by_id).await;
+    let reply = "reply: {subresponse_field: records, match: {key: {.: id}}}";
+    for (name, is_read) in [("GetAll", true), ("CreateAll", false)] {
+        let method =
+            format!("selector: records.Records/{name}, read: {is_read}, batched_field: ids");
+        let ferry = server.behind(&[&method, reply]).await;
+        for lists in [
+            [["k3", "k2"], ["k1", "absent0"]],
+            [["k3", "absent0"], ["k1", "absent1"]],
+            [["absent0", "absent1"], ["absent2", "absent3"]],
+        ] {
+            let asked = lists.map(|ids| json!({"ids": ids}));
+            let seen = server.same(&ferry, name, &asked).await;
+            assert_eq!(seen.len(), 1, "{name}: {seen:?}");
+        }
+    }
+}
+
 /// Makes each lone call a test.
 const TESTED: [&str; 3] = [
     CREATE,

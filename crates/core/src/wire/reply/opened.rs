@@ -1,6 +1,8 @@
 //! A reply taken apart: its lists of parts and statuses, and which entry each element belongs to.
 
-use std::{borrow::Cow, cell::OnceCell, ops::Range, sync::atomic::Ordering::Relaxed};
+use std::{
+    borrow::Cow, cell::OnceCell, collections::HashSet, ops::Range, sync::atomic::Ordering::Relaxed,
+};
 
 use bytes::{Bytes, BytesMut};
 
@@ -15,7 +17,7 @@ use crate::wire::{
         Malformed, Record, Step, WireType, elements_of, put_len, put_record, put_tag, records,
         unpack,
     },
-    plan::{Clue, Learned, Matching, Plan, SplitError, SplitShape, StatusList},
+    plan::{Clue, Learned, Matching, Missing, Plan, SplitError, SplitShape, StatusList},
     request::{Entries, Piece},
 };
 
@@ -41,6 +43,8 @@ pub(super) struct Opened<'a> {
     /// The parts of each entry that was sent; `None` if they go by position.
     owned: Option<Vec<Owned>>,
     keeps_order: bool,
+    /// Whether empty parts are out of order. That says nothing of the order of other callers' parts.
+    has_moved_placeholders: bool,
     statuses: Vec<Statuses<'a>>,
     /// Which entry was sent for each of the callers'; `None` if all of them were.
     places: Option<Vec<usize>>,
@@ -165,9 +169,36 @@ impl<'a> Opened<'a> {
             opened.drop_placeholders(trust, &all());
         }
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
+        let omits_parts = matches!(plan.rules.missing, None | Some(Missing::Empty));
+        if has_gaps && omits_parts && plan.wrap().is_none() {
+            opened.assign_placeholders();
+        }
         opened.places =
             (rebuilt.into_inner()).and_then(|e| plan.rules.deduplicates().then_some(e.places));
         Ok(opened)
+    }
+
+    /// Gives a wholly empty part to each entry without a part, if exactly as many are left over.
+    /// They differ only in their places, unless a list of statuses runs parallel to them.
+    fn assign_placeholders(&mut self) {
+        let Some(owned) = &mut self.owned else { return };
+        if self.statuses.iter().any(|list| !list.elements.is_empty()) {
+            return;
+        }
+        let taken: HashSet<_> = owned.iter().flat_map(Owned::parts).copied().collect();
+        let left: Vec<_> = (0..self.parts.len())
+            .filter(|part| !taken.contains(part))
+            .collect();
+        let gaps: Vec<_> = owned
+            .iter_mut()
+            .filter(|it| **it == Owned::Nothing)
+            .collect();
+        if left.len() == gaps.len() && left.iter().all(|part| self.parts[*part].is_empty()) {
+            for (gap, part) in gaps.into_iter().zip(left) {
+                *gap = Owned::Part(part);
+            }
+            self.has_moved_placeholders = !keeps_order(owned);
+        }
     }
 
     /// Counts a wholly empty part as missing, if it should have repeated a key of its entry.
@@ -278,6 +309,7 @@ impl<'a> Opened<'a> {
             matching: &plan.rules.matching,
             owned: None,
             keeps_order: true,
+            has_moved_placeholders: false,
             statuses: statuses.collect(),
             places: None,
         };
@@ -374,12 +406,15 @@ impl<'a> Opened<'a> {
         for record in &self.others {
             out.extend_from_slice(&self.reply[record.start..record.end]);
         }
+        let has_placeholder =
+            |entry| matches!(*self.owned(entry), Owned::Part(part) if self.parts[part].is_empty());
+        let has_moved_part = self.has_moved_placeholders && own.clone().any(has_placeholder);
         let parts = List {
             number: self.number,
             wire: self.wire,
             matching: self.matching,
             elements: &self.parts,
-            keeps_order: self.keeps_order,
+            keeps_order: self.keeps_order && !has_moved_part,
         };
         let sent = own.map(|entry| self.sent(entry));
         match &self.owned {
