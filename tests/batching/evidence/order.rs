@@ -186,6 +186,18 @@ async fn one_call_for_two_partners_proves_no_key() {
 }
 
 #[tokio::test]
+async fn one_part_in_its_place_makes_a_reordered_reply_an_echo() {
+    let server = Server::of_each(echo, <[Value]>::reverse).await;
+    let method = "selector: records.Records/CreateAll, batched_field: ids, \
+                  reply: {subresponse_field: records}";
+    let ferry = server.behind(&[method]).await;
+    let first = [json!({"ids": ["k0", "k1", "k2"]})];
+    server.same(&ferry, "CreateAll", &first).await;
+    let next = [["k3", "k4"], ["k5", "k6"]].map(|ids| json!({"ids": ids}));
+    assert_eq!(server.same(&ferry, "CreateAll", &next).await.len(), 1);
+}
+
+#[tokio::test]
 async fn a_previous_value_that_varies_fails_no_write() {
     let previous = |record: &Value| match record["id"].as_str() {
         Some("changed") => json!({"body": if record["body"] == "on" { "off" } else { "on" }}),

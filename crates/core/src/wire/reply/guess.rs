@@ -30,7 +30,7 @@ pub enum Guess {
 pub enum Echo {
     /// Some part has a value that no entry has.
     Different,
-    /// Some have each other's values. They may be reordered, or may name their partners.
+    /// They have each other's values, and none has its own. They may be reordered, or may name their partners.
     Permuted,
     /// They repeat it.
     Same,
@@ -101,7 +101,7 @@ impl Plan {
         let compare = |pair| {
             Some(if !is_echoed(pair, &entries, parts)? {
                 Echo::Different
-            } else if Column::of(pair, &entries, parts).ok()?.has_cycle() {
+            } else if Column::of(pair, &entries, parts).ok()?.is_deranged() {
                 Echo::Permuted
             } else {
                 Echo::Same

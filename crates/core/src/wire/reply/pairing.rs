@@ -308,6 +308,19 @@ impl<'a> Column<'a> {
         })
     }
 
+    /// Whether some parts have each other's keys, and none has that of the entry in its place.
+    pub(super) fn is_deranged(&self) -> bool {
+        let has_own = |part: usize| !self.parts[part].is_empty() && self.is_like_own(part);
+        self.has_cycle() && !(0..self.parts.len()).any(has_own)
+    }
+
+    /// Whether a `part` has a key like that of the entry in its place.
+    fn is_like_own(&self, part: usize) -> bool {
+        let is_like =
+            |likeness: &Likeness| self.entry(part, *likeness) == self.part(part, *likeness);
+        part < self.entries.len() && self.likenesses().iter().any(is_like)
+    }
+
     /// Whether the parts have no value more often than the entries have it.
     pub(super) fn only_repeats(&self) -> bool {
         self.likenesses().iter().any(|&likeness| {
@@ -329,13 +342,9 @@ impl<'a> Column<'a> {
         let wanted = self.pairs().filter(|(entry, part)| entry != part);
         let wanted: HashSet<_> = wanted.map(|(entry, _)| entry).collect();
         self.matches().into_iter().any(|(part, matched)| {
-            let like_own = |likeness: &Likeness| {
-                part < self.entries.len()
-                    && self.entry(part, *likeness) == self.part(part, *likeness)
-            };
-            let is_own = self.likenesses().iter().any(like_own);
-            let is_wanted = !like_own(&Likeness::Equal) && wanted.contains(&self.parts[part]);
-            matched && !is_own || is_wanted
+            let key = &self.parts[part];
+            let is_wanted = self.entries.get(part) != Some(key) && wanted.contains(key);
+            matched && !self.is_like_own(part) || is_wanted
         })
     }
 
