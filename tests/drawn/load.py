@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from .choices import stream
 from .model import NEWER_THAN, Entry, Record, key_of
+from .policies import LINGER_MS
 
 # ferry trusts a guessed key after 32 tests, which the cold start and the warm-up exceed together.
 COLD_CALLS = 6
@@ -13,8 +14,8 @@ WARM_UP_BURSTS = 4
 WARM_UP_CALLS = 8
 # More than a page or a capped list holds, even without the burst's first call.
 WARM_CALLS = 7
-# ferry acts on a backlog once a call has waited for 250 ms.
-BACKLOG_SECONDS = 0.3
+# ferry acts on a backlog once a call has waited for 250 ms beyond its linger.
+BACKLOG_SECONDS = 0.3 + LINGER_MS / 1000
 TROUBLES = ("repeated", "absent", "invalid")
 # Which calls spell their key in the other way that the service takes, or leave it out.
 SPELLINGS = ("first", "early", "some")

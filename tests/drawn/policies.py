@@ -18,8 +18,7 @@ SAMPLES_FILE = "samples.jsonl"
 NEWEST_VERSION = 2
 # default: ferry's own limit. permit: one batch in flight. window: that, and a fixed linger.
 LIMITS = ("default", "permit", "window")
-# Below the 250 ms after which ferry sees a backlog.
-LINGER = "100ms"
+LINGER_MS = 100
 # Longer than any seed runs, so that a slow machine makes version 1 shed nothing.
 PATIENCE = "10m"
 
@@ -134,7 +133,7 @@ async def write_policy(kind, limit, setting):
         policy["upstream"]["limit"] = {"algorithm": "fixed", "max": 1}
     if limit == "window":
         for method in policy.get("methods") or []:
-            method.setdefault("window", {}).update(close="fixed", linger=LINGER)
+            method.setdefault("window", {}).update(close="fixed", linger=f"{LINGER_MS}ms")
     return yaml.dump(policy, Dumper=yaml.CSafeDumper, sort_keys=False, default_flow_style=None)
 
 
