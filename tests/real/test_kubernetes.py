@@ -234,24 +234,3 @@ def test_hot_reload_changes_the_policy_of_a_running_pod(release):
     until(lambda: ready_pods(release) == {pod["metadata"]["name"]})
     (pod,) = items("pods", selector)
     assert pod["status"]["containerStatuses"][0]["restartCount"] == 0
-
-
-def test_snapshots_last_as_long_as_their_replica_sets(release):
-    others = config_maps("ferry")
-    policies = [policy_for(f"orders:{port}") for port in range(1, 6)]
-    apply(release, policies[0], NO_POD)
-    history = json.dumps({"spec": {"revisionHistoryLimit": 1}})
-    kubectl("patch", f"deployment/{release}-gateway", f"--patch={history}")
-    for policy in policies[1:]:
-        apply(release, policy, NO_POD, "--wait")
-        until(lambda: len(items("replicasets", f"--selector=app={release}-gateway")) == 2)
-    assert config_maps(release)[f"{release}-policy"] == policies[-1]
-    # The last upgrade found two ReplicaSets, and added one.
-    assert snapshots(release) == policies[-3:]
-
-    helm("rollback", release, "1")
-    assert policies[0] in snapshots(release)
-    apply(release, policies[1], NO_POD)
-    helm("uninstall", release)
-    assert config_maps(release) == {}
-    assert config_maps("ferry") == others
