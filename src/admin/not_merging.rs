@@ -20,13 +20,7 @@ pub(super) fn why(method: &Method, counts: &MethodCounts) -> Option<String> {
     };
     // A linger is no cure for a quota if the calls already merge behind one.
     let merges_by_linger = method.window.close == Close::Fixed && counts.not_merging.is_none();
-    // The first calls that wait together try the batch method, which lifts that bound.
-    let is_untried = counts.knowledge.as_ref().is_some_and(|it| it.is_untried());
-    let not_merging = match counts.not_merging {
-        Some(NotMerging::Bounded) if is_untried => Some(NotMerging::NoCompany),
-        reason => reason,
-    };
-    Some(match (not_merging, &counts.per_call_key) {
+    Some(match (counts.not_merging, &counts.per_call_key) {
         (Some(NotMerging::NoCalls), _) if counts.alone.is_empty() => "it has had no call yet".into(),
         (Some(NotMerging::NoCalls), _) => "all of its calls were unbatched".into(),
         (Some(_), Some(key)) => format!("its calls differ in the metadata {key}").trim_end_matches('.').into(),

@@ -64,7 +64,7 @@ pub(crate) static METHOD: Keys = Keys::new(&[
         .help(
             "How a batch of one call is sent: to `call` like any other, or unchanged to the method \
              that its client called, which gives it the status of a direct call. If the server lacks \
-             that method, the call goes to `call`. So do a write's first call, and the calls that test a guessed key.",
+             that method, the call goes to `call`. So do the calls that test a guessed key.",
         ),
     key("batched_field", Text)
         .unset("required, unless read is true")

@@ -28,7 +28,7 @@ pub(crate) enum Cause {
         form: Asked,
     },
     /// UNIMPLEMENTED from a method that has not succeeded on this connection. A probe got the same, or
-    /// the batch was a read or a trial. Or a trial was denied.
+    /// the batch was a read or a trial.
     #[error("the server lacks the batch method")]
     NoBatchMethod,
     /// An OK reply reports it for one entry, with this number.

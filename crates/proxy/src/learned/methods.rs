@@ -44,15 +44,10 @@ pub(crate) struct Methods {
 
 impl Methods {
     pub(super) fn new(subject: &Arc<Subject>, breaker: &Arc<Breaker>) -> Self {
-        let presence = if subject.tries_first() {
-            Presence::untried()
-        } else {
-            Presence::default()
-        };
         Self {
             subject: Arc::clone(subject),
             breaker: Arc::clone(breaker),
-            presence: Gated::new(presence, Presence::is_shown),
+            presence: Gated::new(Presence::default(), Presence::is_shown),
             permitted: Permitted::default(),
             has_worked: false.into(),
             lacks_own: false.into(),
@@ -72,14 +67,9 @@ impl Methods {
                 .with(|presence, _| presence.needs_trial(scope()))
     }
 
-    /// Whether a lone call is the trial that is needed, or `None` if none is due now.
-    ///
-    /// The first call leaves alone anyway, and a later trial would cost a cold fleet a whole round of
-    /// single calls. After it, only a call that `needs_batches` takes a risk with the batch method.
-    pub(super) fn begin_trial(&self, needs_batches: bool) -> Option<bool> {
-        self.presence.with(|presence, now| {
-            (needs_batches || presence.has_had_no_trial()).then(|| presence.begin_trial(now))
-        })
+    /// Returns `false` if another trial is in flight.
+    pub(super) fn begin_trial(&self) -> bool {
+        self.presence.with(Presence::begin_trial)
     }
 
     pub(crate) fn end_trial(&self) {

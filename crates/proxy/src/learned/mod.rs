@@ -134,12 +134,6 @@ impl MethodKnowledge {
         self.own.may_merge() || lock(&self.models).values().any(|it| it.may_merge())
     }
 
-    /// Whether no call has yet tried the batch method, so that batches hold one call.
-    #[doc(hidden)]
-    pub fn is_untried(&self) -> bool {
-        self.subject().tries_first() && !self.own.methods.has_worked()
-    }
-
     /// The audits so far by their result, if the method has any.
     pub fn audits(&self) -> Option<BTreeMap<&'static str, u64>> {
         let count = |result| (result, self.subject().audits(result).get());

@@ -59,18 +59,17 @@ impl Knowledge {
         };
         let standing = self.standing(Duration::ZERO);
         let has_lone_path = self.subject.plan.rules().lone_path.is_some();
-        let keeps_lone_path = has_lone_path && self.may_skip_test(&standing, company);
-        let is_test = !standing.is_proven && !keeps_lone_path;
-        let needs_batches = is_test || company == Company::Waiting || !has_lone_path;
-        if self.methods.needs_trial(scope)
-            && let Some(is_trial) = self.methods.begin_trial(needs_batches)
-        {
-            return if is_trial {
+        if self.methods.needs_trial(scope) {
+            // A trial may fail its call, so a call that has no use for batches makes none.
+            let needs_batches = company == Company::Waiting || !has_lone_path;
+            return if needs_batches && self.methods.begin_trial() {
                 Passage::Trial
             } else {
                 Passage::Unchanged
             };
         }
+        let keeps_lone_path = has_lone_path && self.may_skip_test(&standing, company);
+        let is_test = !standing.is_proven && !keeps_lone_path;
         if !is_test {
             return otherwise;
         }

@@ -1,7 +1,7 @@
-//! Whether the server is known to implement a write's batch method. PURE.
+//! Whether UNIMPLEMENTED has put a write's batch method in doubt. PURE.
 //!
-//! Only a real call shows that: a generated stub differs from a handler in nothing else. So while the
-//! method is in doubt, one call at a time tries it, and a stub fails no shared batch.
+//! Only a real call ends that doubt: a generated stub differs from a handler in nothing else. So one
+//! call at a time tries the method, and a stub fails no further shared batch.
 
 use std::time::{Duration, Instant};
 
@@ -17,21 +17,11 @@ pub(super) struct Presence {
     /// The calls that share no batch until a trial succeeds: those of the method, or of one partition.
     doubted: Option<Level>,
     trial_began: Option<Instant>,
-    has_had_no_trial: bool,
     /// The hash of the text of its latest UNIMPLEMENTED, and when that came.
     refusal: Option<(u64, Instant)>,
 }
 
 impl Presence {
-    pub(super) const fn untried() -> Self {
-        Self {
-            doubted: Some(Level::Method),
-            trial_began: None,
-            has_had_no_trial: true,
-            refusal: None,
-        }
-    }
-
     pub(super) const fn is_shown(&self) -> bool {
         self.doubted.is_none()
     }
@@ -41,17 +31,12 @@ impl Presence {
             || self.doubted == Some(Level::Partition(scope.partition))
     }
 
-    pub(super) const fn has_had_no_trial(&self) -> bool {
-        self.has_had_no_trial
-    }
-
     /// Returns `false` if another trial is in flight.
     pub(super) fn begin_trial(&mut self, now: Instant) -> bool {
         if self.trial_began.is_some_and(|at| now < at + TRIAL_HOLDS) {
             return false;
         }
         self.trial_began = Some(now);
-        self.has_had_no_trial = false;
         true
     }
 
@@ -105,7 +90,7 @@ mod tests {
 
     #[test]
     fn one_trial_runs_at_a_time_unless_it_hangs() {
-        let (mut presence, now) = (Presence::untried(), Instant::now());
+        let (mut presence, now) = (Presence::default(), Instant::now());
         assert!(presence.begin_trial(now));
         assert!(!presence.begin_trial(now));
         presence.end_trial();
@@ -115,7 +100,8 @@ mod tests {
 
     #[test]
     fn only_a_trial_clears_the_whole_method() {
-        let mut presence = Presence::untried();
+        let mut presence = Presence::default();
+        presence.doubt_all();
         presence.on_success(false);
         assert!(presence.needs_trial(scope(1)));
         presence.on_success(true);

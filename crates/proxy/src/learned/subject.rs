@@ -54,12 +54,6 @@ impl Subject {
         }
     }
 
-    /// Whether it writes through another method than its callers' own, which one call tries first.
-    pub(super) fn tries_first(&self) -> bool {
-        let rules = self.plan.rules();
-        rules.own_path.is_some() && !rules.read && !self.is_fixed && !self.is_observed
-    }
-
     /// Whether the policy says that an entry may cause UNIMPLEMENTED.
     pub(super) fn bisects_unimplemented(&self) -> bool {
         self.on_error.bisect.contains(&Code::Unimplemented)

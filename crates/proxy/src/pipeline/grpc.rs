@@ -426,9 +426,6 @@ async fn send_once(
             // Boxed: few batches are probed, and every batch pays for the size of its future.
             return Err(Box::pin(probe::examined(all, status, probe, request)).await);
         }
-        Err(status) if is_denied(&status) && is_from_upstream(&status) => {
-            Err(probe::denied(all, status))
-        }
         reply => reply,
     };
     // Its end wakes the connection's task.

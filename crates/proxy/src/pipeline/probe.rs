@@ -129,18 +129,3 @@ pub(super) async fn examined(
     }
     Cause::NoBatchMethod.of(status)
 }
-
-/// The `status` with which a batch was denied. A role may list only the methods that its client calls, so
-/// a trial goes to its own method, where the policy would have sent it.
-pub(super) fn denied(delivery: Delivery<'_>, status: Status) -> Status {
-    let first = &delivery.batch.requests[0];
-    let is_diverted =
-        delivery.sending.is_trial() && delivery.method.plan.rules().lone_path.is_some();
-    match first.knowledge() {
-        Some(knowledge) if is_diverted && !knowledge.methods.has_worked() => {
-            knowledge.methods.on_denied(first.scope(), &status);
-            Cause::NoBatchMethod.of(status)
-        }
-        _ => status,
-    }
-}
