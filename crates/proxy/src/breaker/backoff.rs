@@ -20,6 +20,8 @@ const UNDISPUTED: Duration = Duration::from_secs(2);
 /// How long strikes do not count after overload has ended a suspension. Otherwise an overloaded
 /// upstream would lose its batches again at once.
 const RESPITE: Duration = Duration::from_secs(30);
+/// The least time between two trials of a stub, whatever has changed.
+const BETWEEN_TRIALS: Duration = Duration::from_secs(30);
 
 /// Batches also fail in an outage. Only a single call that succeeds between two of them blames merging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,6 +181,7 @@ impl Backoff {
             Event::Permitted if self.schedule == Trigger::Denied.terms().schedule => {
                 self.forget(now)
             }
+            Event::Reconnected => self.on_change(now),
             Event::Probing if self.wants_probe() => self.set_probe(Probe::Unasked),
             Event::Saved(_) if may_pay && self.has_parts() => self.debt = None,
             Event::Saved(calls) if may_pay => {
@@ -216,6 +219,18 @@ impl Backoff {
             self.latest = None;
             self.last = now;
             self.respite_until = now + RESPITE;
+        }
+        self.on_change(now);
+    }
+
+    /// Ends a suspension that waits for a change. A relapse still doubles it.
+    fn on_change(&mut self, now: Instant) {
+        if self.suspension(now).map(Suspension::exit) == Some(Exit::Change)
+            && now + self.length >= self.last + BETWEEN_TRIALS
+            && let Some(latest) = &mut self.latest
+        {
+            latest.until = Some(now);
+            self.last = now;
         }
     }
 

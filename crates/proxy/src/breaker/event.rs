@@ -23,6 +23,8 @@ pub(crate) enum Event {
     Single(Answer),
     /// A batch of one took this long.
     Latency(Duration),
+    /// The connection on which the batch method got UNIMPLEMENTED has closed.
+    Reconnected,
     /// A call was shed. Single calls of any partition may be the cause.
     Shed,
 }

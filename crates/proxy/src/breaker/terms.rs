@@ -13,9 +13,9 @@ pub(crate) enum Trigger {
     Failures,
     /// The server lacks the batch method.
     Unimplemented,
-    /// It may have left that method to a stub.
+    /// It may have left that method to a stub, so each trial fails a call.
     Stub,
-    /// The same, but so far for one partition only.
+    /// The method has succeeded, but now refuses one partition.
     PartialStub,
     /// The batch method denies an identity that it has never served.
     Denied,
@@ -68,6 +68,8 @@ pub(super) enum Exit {
     Access,
     /// The upstream cannot carry the single calls.
     Overload,
+    /// A trial has become worth its risk: the server may have been replaced, or cannot carry the single calls.
+    Change,
     /// It is waived during a backlog, in which more calls would be shed than batches fail.
     Backlog,
     /// Time alone is not enough: single calls must also fail rarely.
@@ -92,7 +94,7 @@ impl Trigger {
         let (label, reach, strikes, schedule, exit) = match self {
             Self::Failures      => ("failures", Widening,  3, Brief,   Exit::Outage),
             Self::Unimplemented => ("failures", Method,    1, Brief,   Exit::None),
-            Self::Stub          => ("failures", Method,    1, Brief,   Exit::None),
+            Self::Stub          => ("failures", Method,    1, Medium,  Exit::Change),
             Self::PartialStub   => ("failures", Partition, 1, Brief,   Exit::None),
             Self::Denied        => ("failures", Identity,  2, Medium,  Exit::Access),
             Self::Doubt         => ("doubt",    Widening,  2, Brief,   Exit::None),

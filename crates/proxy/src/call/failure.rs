@@ -27,10 +27,13 @@ pub(crate) enum Cause {
         sent: Option<ReplyMetadata>,
         form: Asked,
     },
-    /// UNIMPLEMENTED from a method that has not succeeded on this connection. A probe got the same, or
-    /// the batch was a read or a trial.
+    /// UNIMPLEMENTED from a method that has not succeeded on this connection. The batch had no effect:
+    /// a probe got the same, it was a read, or the policy says so.
     #[error("the server lacks the batch method")]
     NoBatchMethod,
+    /// The same from the caller's own method, which gave this status.
+    #[error("the server lacks the caller's own method")]
+    NoOwnMethod(Status),
     /// An OK reply reports it for one entry, with this number.
     #[error("the status of one entry")]
     Entry(i32),

@@ -3,12 +3,12 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use ferry_layers::{clock::now, wire::key_hash};
+use ferry_layers::clock::now;
 use tonic::Status;
 
 use super::{permitted::Permitted, presence::Presence, subject::Subject};
@@ -17,15 +17,20 @@ use crate::{
     gated::Gated,
 };
 
+/// After this many unconfirmed UNIMPLEMENTED from the callers' own method, which has never succeeded,
+/// it is taken for a stub. A single one may be about its call.
+const OWN_REFUSALS: u32 = 3;
+/// The keys that help if the batch method is a stub, and if the callers' own is.
+const IF_STUB: &str = "call (or set mode: off if the server lacks that method)";
+const IF_OWN_STUB: &str = "lone_call (set it to batched if the server has only the batch method)";
+
 /// What UNIMPLEMENTED from the batch method turns out to be.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Refusal {
-    /// A probe has confirmed it, so the server lacks the method.
+    /// The batch had no effect, and the method has not succeeded on its connection.
     Absent,
-    /// A trial or a read got it on a connection where the method has not succeeded.
-    Stub,
-    /// Other writes got it on such a connection, and a probe has not confirmed it.
-    Unexplained,
+    /// Writes got it on such a connection, and may have run. A stub or an entry may be the cause.
+    Unconfirmed { is_trial: bool },
     /// Writes got it on a connection where the method has succeeded. An entry may be the cause, or a
     /// proxy may have picked another replica.
     WhereServed { is_trial: bool },
@@ -40,6 +45,7 @@ pub(crate) struct Methods {
     has_worked: AtomicBool,
     lacks_own: AtomicBool,
     own_has_worked: AtomicBool,
+    own_refusals: AtomicU32,
 }
 
 impl Methods {
@@ -52,6 +58,7 @@ impl Methods {
             has_worked: false.into(),
             lacks_own: false.into(),
             own_has_worked: false.into(),
+            own_refusals: 0.into(),
         }
     }
 
@@ -94,11 +101,8 @@ impl Methods {
     /// It has denied this `scope`. A client's role may list only the methods that the client calls.
     pub(crate) fn on_denied(&self, scope: Scope, status: &Status) {
         if !self.permitted.contains(scope.identity) {
-            self.report(
-                scope,
-                Evidence::new(Trigger::Denied, "all its batches have failed"),
-                status,
-            );
+            let evidence = Evidence::new(Trigger::Denied, "all its batches have failed");
+            self.report(scope, evidence.with_status(status).see("call"));
         }
     }
 
@@ -109,50 +113,42 @@ impl Methods {
                 self.presence.with(|presence, _| presence.doubt_all());
             }
         };
-        let suspend =
-            |trigger| self.report(scope, Evidence::new(trigger, "a batch failed"), status);
+        let evidence = |trigger| Evidence::new(trigger, "a batch failed").with_status(status);
+        let suspend = |trigger| self.report(scope, evidence(trigger).see("call"));
         match refusal {
             Refusal::Absent => {
                 suspend(Trigger::Unimplemented);
                 doubt_writes();
             }
-            Refusal::Stub => {
-                suspend(Trigger::Stub);
+            _ if self.subject.bisects_unimplemented() => {}
+            Refusal::Unconfirmed { is_trial } => {
+                let evidence = evidence(Trigger::Stub).see(IF_STUB);
+                if is_trial {
+                    self.report(scope, evidence);
+                } else {
+                    self.warn(&evidence);
+                }
                 doubt_writes();
             }
-            _ if self.subject.bisects_unimplemented() => {}
-            Refusal::Unexplained => doubt_writes(),
             Refusal::WhereServed { is_trial } => {
                 match self.presence.with(|presence, _| presence.doubt(scope)) {
                     _ if !is_trial => {}
-                    Level::Method => suspend(Trigger::Stub),
+                    Level::Method => suspend(Trigger::Unimplemented),
                     Level::Identity(_) | Level::Partition(_) => suspend(Trigger::PartialStub),
                 }
             }
         }
     }
 
-    fn report(&self, scope: Scope, evidence: Evidence, status: &Status) {
-        let evidence = evidence.with_status(status).see("call");
+    fn report(&self, scope: Scope, evidence: Evidence) {
         self.breaker
             .on(|| scope, &Event::failed(1, now(), evidence));
     }
 
-    /// Remembers the text of an UNIMPLEMENTED that writes got from the batch method.
-    pub(crate) fn remember_text(&self, status: &Status) {
-        let text = key_hash([status.message().as_bytes()]);
-        self.presence
-            .with(|presence, now| presence.on_refusal(text, now));
-    }
-
-    /// Whether a call that got this `status` from its own method would fare no better with the batch method:
-    /// the server lacks that, or it has lately said the same. Both might then apply the call.
-    pub(crate) fn would_refuse_too(&self, scope: Scope, status: &Status) -> bool {
-        let text = key_hash([status.message().as_bytes()]);
-        self.breaker.admit(|| scope, Duration::ZERO) == Admission::Suspended(Trigger::Unimplemented)
-            || self
-                .presence
-                .with(|presence, now| presence.has_refused_with(text, now))
+    fn warn(&self, evidence: &Evidence) {
+        self.breaker
+            .notices
+            .warn(|with_data| Some(evidence.describe(with_data)));
     }
 
     /// Whether the server has said that it lacks the callers' own method, and not since the batch method.
@@ -164,10 +160,30 @@ impl Methods {
         self.lacks_own.store(lacks, Relaxed);
     }
 
-    /// Whether an UNIMPLEMENTED from the callers' own method may mean that the server has only the
-    /// batch method. Once the former has worked, that status is about the call.
-    pub(crate) fn may_lack_own(&self) -> bool {
+    /// Whether an UNIMPLEMENTED from the own method of calls of `scope` may mean that the server has
+    /// only the batch method. Once the former has worked, that status is about the call.
+    pub(crate) fn may_lack_own(&self, scope: impl FnOnce() -> Scope) -> bool {
+        let lacks_batch_method = || {
+            self.breaker.admit(scope, Duration::ZERO)
+                == Admission::Suspended(Trigger::Unimplemented)
+        };
+        // If both methods keep refusing, probes would only double the requests.
+        let is_worth_asking = self.has_worked() || self.own_refusals.load(Relaxed) < OWN_REFUSALS;
+        self.is_own_untried() && is_worth_asking && !lacks_batch_method()
+    }
+
+    /// Whether batches go to another method than the callers' own, and that has never succeeded.
+    pub(crate) fn is_own_untried(&self) -> bool {
         self.subject.plan.rules().own_path.is_some() && !self.own_has_worked.load(Relaxed)
+    }
+
+    /// A write got this UNIMPLEMENTED `status` from its own method, and may have run.
+    pub(crate) fn on_own_refusal(&self, status: &Status) {
+        if self.own_refusals.fetch_add(1, Relaxed) >= OWN_REFUSALS - 1 {
+            self.set_lacks_own(true);
+        }
+        let evidence = Evidence::new(Trigger::Stub, "a call to its own method failed");
+        self.warn(&evidence.with_status(status).see(IF_OWN_STUB));
     }
 
     pub(crate) fn on_own_success(&self) {

@@ -9,16 +9,12 @@ use crate::breaker::{Level, Scope};
 
 /// A trial that has not ended after this time no longer keeps the next one from starting. It may hang.
 const TRIAL_HOLDS: Duration = Duration::from_secs(2);
-/// How long the text of a refusal is remembered. The server may be replaced meanwhile.
-const REFUSAL_REMEMBERED: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Presence {
     /// The calls that share no batch until a trial succeeds: those of the method, or of one partition.
     doubted: Option<Level>,
     trial_began: Option<Instant>,
-    /// The hash of the text of its latest UNIMPLEMENTED, and when that came.
-    refusal: Option<(u64, Instant)>,
 }
 
 impl Presence {
@@ -49,15 +45,6 @@ impl Presence {
         if is_trial || self.doubted != Some(Level::Method) {
             self.doubted = None;
         }
-    }
-
-    pub(super) const fn on_refusal(&mut self, text: u64, now: Instant) {
-        self.refusal = Some((text, now));
-    }
-
-    pub(super) fn has_refused_with(&self, text: u64, now: Instant) -> bool {
-        self.refusal
-            .is_some_and(|(own, at)| own == text && now < at + REFUSAL_REMEMBERED)
     }
 
     pub(super) const fn doubt_all(&mut self) {

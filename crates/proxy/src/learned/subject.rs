@@ -55,7 +55,7 @@ impl Subject {
     }
 
     /// Whether the policy says that an entry may cause UNIMPLEMENTED.
-    pub(super) fn bisects_unimplemented(&self) -> bool {
+    pub(crate) fn bisects_unimplemented(&self) -> bool {
         self.on_error.bisect.contains(&Code::Unimplemented)
     }
 

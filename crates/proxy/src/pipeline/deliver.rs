@@ -100,6 +100,11 @@ impl<'a> Sending<'a> {
     pub(super) fn is_trial(&self) -> bool {
         self.passage == Passage::Trial
     }
+
+    /// Whether it is unbatched because the batch method seems to be a stub.
+    pub(super) fn avoids_stub(&self) -> bool {
+        self.passage == Passage::Suspended(Trigger::Stub)
+    }
 }
 
 fn log_passage(call: &Call, passage: Passage) {
@@ -224,6 +229,15 @@ impl Delivery<'_> {
     /// Whether the batch went to another method than its callers' own.
     pub(super) fn is_converted(&self) -> bool {
         self.sending.unchanged.is_none() && self.method.plan.rules().own_path.is_some()
+    }
+
+    /// Whether UNIMPLEMENTED could mean that the server has only the other of the two methods.
+    pub(super) fn may_be_probed(&self) -> bool {
+        let call = &self.batch.requests[0];
+        let may_lack_own =
+            |knowledge: &Arc<Knowledge>| knowledge.methods.may_lack_own(|| call.scope());
+        self.is_converted()
+            || call.unbatched().is_none() && call.knowledge().is_some_and(may_lack_own)
     }
 
     fn asked(&self) -> Asked {

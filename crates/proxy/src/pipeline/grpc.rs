@@ -147,6 +147,9 @@ impl RemoteBatches {
             Company::None
         };
         let (first, sending) = (&batch.requests[0], Sending::of(method, &batch, company));
+        if sending.avoids_stub() {
+            probe::watch(&own.suspect, first);
+        }
         let sent = Box::pin(self.send(&batch, sending));
         let answer = if holds_barrier(method, &batch) {
             sent.await
@@ -334,7 +337,7 @@ async fn send_once(
     };
     let mut request = head(path, batch);
     // A server may quote the call's id in its error, so a probe needs the same.
-    let probe_headers = all.is_converted().then(|| request.headers().clone());
+    let probe_headers = all.may_be_probed().then(|| request.headers().clone());
     if let Some(codec) = codec {
         compress::add_headers(codec, request.headers_mut());
         // Boxed: every batch pays for the size of its future.
@@ -413,7 +416,7 @@ async fn send_once(
         Err(status)
             if status.code() == Code::Unimplemented
                 && is_from_upstream(&status)
-                && all.is_converted() =>
+                && let Some(headers) = probe_headers =>
         {
             let origin = response.into_body().origin.clone();
             let probe = Probe {
@@ -422,9 +425,13 @@ async fn send_once(
                 deadline,
             };
             let mut request = head(path, batch);
-            *request.headers_mut() = probe_headers.unwrap_or_default();
+            *request.headers_mut() = headers;
             // Boxed: few batches are probed, and every batch pays for the size of its future.
-            return Err(Box::pin(probe::examined(all, status, probe, request)).await);
+            return Err(if all.is_converted() {
+                Box::pin(probe::examined(all, status, probe, request)).await
+            } else {
+                Box::pin(probe::examined_own(all, status, probe, request)).await
+            });
         }
         reply => reply,
     };

@@ -1,4 +1,4 @@
-//! Finds out whether UNIMPLEMENTED from the method under `call` is about that method, or about an entry.
+//! Finds out whether UNIMPLEMENTED is about the method that was called, or about an entry.
 //!
 //! A server may apply some entries before it refuses another, and the wording does not show that.
 //! Nor may ferry ask with a message of its own: an empty list can mean "all".
@@ -15,7 +15,12 @@ use super::{
     deliver::Delivery,
     received::{self, Unread},
 };
-use crate::{call::Cause, learned::Refusal, upstream::Origin};
+use crate::{
+    breaker::Event,
+    call::{Call, Cause},
+    learned::Refusal,
+    upstream::Origin,
+};
 
 /// How much longer than its batch a probe may take. Some servers never answer a call without a message,
 /// and the batch's callers wait meanwhile.
@@ -42,12 +47,13 @@ pub(super) struct Probe<'a> {
 impl Probe<'_> {
     /// Whether a call with this `head` gets the code and the text of `status`. Silence proves nothing.
     pub(super) async fn confirms(&self, head: Request<()>, status: &Status) -> bool {
+        // gRPC C++'s callback API answers a request that it cannot decode with UNIMPLEMENTED and no
+        // text, which is also how it and tonic refuse an unknown method. But only the latter comes
+        // before the request has ended.
+        let is_whole = !status.message().is_empty();
+        let request = head.map(|()| Bytes::from_static(&NO_MESSAGE));
         let refusal = async {
-            let mut response = self
-                .origin
-                .clone()
-                .send(head.map(|()| Bytes::from_static(&NO_MESSAGE)))
-                .await?;
+            let mut response = self.origin.clone().send(request, is_whole).await?;
             match received::read(&mut response, 0, None, &Rules::default()).await {
                 Ok(received) => received.failure,
                 Err(Unread::Refused(status)) => Some(status),
@@ -97,16 +103,12 @@ pub(super) async fn examined(
     // If the caller's own method has refused it too, there is nothing to fall back on.
     let has_own = !knowledge.methods.lacks_own();
     let is_read = delivery.method.plan.rules().read;
-    if !is_read {
-        knowledge.methods.remember_text(&status);
-    }
     let report = |refusal| {
         knowledge
             .methods
             .on_refusal(first.scope(), refusal, &status)
     };
-    let is_alone = delivery.batch.requests.len() == 1;
-    let is_trial = is_alone && (delivery.sending.is_trial() || !knowledge.methods.has_worked());
+    let is_trial = delivery.sending.is_trial();
     if has_served.unwrap_or_else(|| knowledge.methods.has_worked()) {
         // The method has run here, so a step after its commit may be what fails.
         if has_own && !is_read {
@@ -117,15 +119,44 @@ pub(super) async fn examined(
     if let Some(suspect) = delivery.suspect {
         *lock(suspect) = Some(probe.origin.clone());
     }
-    if has_own && (is_read || is_trial) {
-        report(Refusal::Stub);
-    } else if probe.confirms(head, &status).await {
+    // Bisection ends in batches of one, which the policy says are not applied.
+    let is_rejected =
+        delivery.batch.requests.len() == 1 && knowledge.subject.bisects_unimplemented();
+    if has_own && (is_read || is_rejected) || probe.confirms(head, &status).await {
         report(Refusal::Absent);
-    } else {
-        if has_own {
-            report(Refusal::Unexplained);
-        }
-        return status;
+        return Cause::NoBatchMethod.of(status);
     }
-    Cause::NoBatchMethod.of(status)
+    if has_own {
+        report(Refusal::Unconfirmed { is_trial });
+    } else {
+        // The server may have been rolled back to one with the callers' own method.
+        knowledge.methods.set_lacks_own(false);
+    }
+    status
+}
+
+/// The `status` of a call with this `head` to its own method. Its cause is [`Cause::NoOwnMethod`] if a
+/// batch of one is to take its place.
+pub(super) async fn examined_own(
+    delivery: Delivery<'_>,
+    status: Status,
+    probe: Probe<'_>,
+    head: Request<()>,
+) -> Status {
+    let Some(knowledge) = delivery.batch.requests[0].knowledge() else {
+        return status;
+    };
+    if delivery.method.plan.rules().read || probe.confirms(head, &status).await {
+        return Cause::NoOwnMethod(status.clone()).of(status);
+    }
+    knowledge.methods.on_own_refusal(&status);
+    status
+}
+
+/// Tells the breaker if the connection that refused the batch method of `call` has closed.
+pub(super) fn watch(suspect: &Suspect, call: &Call) {
+    let is_gone = lock(suspect).as_ref().is_some_and(Origin::is_closed);
+    if is_gone && let Some(knowledge) = call.knowledge() {
+        knowledge.breaker.on(|| call.scope(), &Event::Reconnected);
+    }
 }

@@ -34,8 +34,6 @@ pub(super) struct Attempts {
     pub(super) made: u32,
     /// The call has left its batch for good.
     pub(super) is_unbatched: bool,
-    /// The caller's own method has never succeeded, and the server may have the batch method.
-    pub(super) may_convert: bool,
     /// The time that is left for all further attempts.
     pub(super) remains: Duration,
     /// A random number from 0 to 1.
@@ -88,10 +86,7 @@ pub(super) fn recover(
         Recovery::Singly(why)
     } else if failure.lacks_part() || matches!(failure.cause, Some(Cause::PassedOn(_))) {
         Recovery::Answer
-    } else if failure.asked() == Some(Asked::Unchanged)
-        && attempts.may_convert
-        && failure.topic() == Topic::Feature
-    {
+    } else if matches!(failure.cause, Some(Cause::NoOwnMethod(_))) {
         Recovery::Convert
     } else if let Some(pause) = method.pause_before_retry(failure, attempts) {
         Recovery::Retry(pause)

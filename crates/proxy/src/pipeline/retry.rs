@@ -277,20 +277,10 @@ impl<S: Below> Recovering<S> {
 
     /// What follows this `failure` of `share`, whose attempt number `made` had so many `calls`.
     fn recovery(&self, failure: Failure<'_>, share: &Share, calls: usize, made: u32) -> Recovery {
-        let call = &self.batch.requests[share.places.start];
-        let may_convert = share.unbatched.is_none()
-            && call.knowledge().is_some_and(|knowledge| {
-                calls == 1
-                    && knowledge.methods.may_lack_own()
-                    && !knowledge
-                        .methods
-                        .would_refuse_too(call.scope(), failure.status)
-            });
         let attempts = Attempts {
             calls,
             made,
             is_unbatched: share.unbatched.is_some(),
-            may_convert,
             remains: share.remains(),
             jitter: fastrand::f64(),
         };
@@ -337,7 +327,11 @@ impl<S: Below> Recovering<S> {
                         continue;
                     }
                     Recovery::Convert => {
-                        last = self.convert(&share).await.ok_or(status)?;
+                        let own = match failure.cause {
+                            Some(Cause::NoOwnMethod(own)) => own,
+                            _ => &status,
+                        };
+                        last = self.convert(&share).await.ok_or_else(|| own.clone())?;
                         continue;
                     }
                     Recovery::Bisect => self.bisect(share, &status).await,

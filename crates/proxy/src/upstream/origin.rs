@@ -45,15 +45,26 @@ impl Origin {
         is_ready.then(|| (self.picked.clone(), connection))
     }
 
-    /// Sends a small request once. `None` if the connection has closed, or the call breaks off.
-    pub(crate) async fn send(self, request: Request<Bytes>) -> Option<Response<ReplyBody>> {
+    /// Whether the connection takes no more calls.
+    pub(crate) fn is_closed(&self) -> bool {
+        let connection = self.connection.upgrade();
+        connection.is_none_or(|connection| connection.is_closed())
+    }
+
+    /// Sends a small request once, and leaves its stream open unless it `is_whole`. `None` if the
+    /// connection has closed, or the call breaks off.
+    pub(crate) async fn send(
+        self,
+        request: Request<Bytes>,
+        is_whole: bool,
+    ) -> Option<Response<ReplyBody>> {
         let (head, body) = request.into_parts();
         let pool = &self.picked.pool;
         let (mut calls, carried) = self.connection.upgrade()?.take_or_queue(&pool.call_count);
         let request = addressed(&head, pool, None).ok()?;
         let (answer, mut stream) = calls.send_request(request, false).ok()?;
         // The server may answer without reading the message.
-        _ = stream.send_data(body, true);
+        _ = stream.send_data(body, is_whole);
         let (response, carried) = PendingAnswer::new(answer, carried).await.ok()?;
         Some(response.map(|stream| ReplyBody::new(stream, false, (self, carried), None)))
     }

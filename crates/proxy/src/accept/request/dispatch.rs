@@ -280,7 +280,7 @@ impl<S: Submit> Dispatcher<S> {
         let idle = route.admission.as_ref().filter(|admission| matches!(route.spec.merge, Merge::Batch(method) if admission.is_futile(method)));
         let may_skip = || {
             let knowledge = inspected.knowledge.as_ref();
-            !route.is_in_outage() && knowledge.is_none_or(|it| !it.methods.may_lack_own())
+            !route.is_in_outage() && knowledge.is_none_or(|it| !it.methods.is_own_untried())
         };
         let idle = idle.filter(|_| may_skip());
         let windows = idle.map_or(Windows::InUse, |_| Windows::Idle);
