@@ -31,6 +31,7 @@ const PURE: &[&str] = &[
     "crates/base/src/hpack/mod.rs",
     "crates/base/src/hpack/huffman.rs",
     "crates/proxy/src/pipeline/recover.rs",
+    "crates/proxy/src/pipeline/retry/blame.rs",
     "crates/proxy/src/route/decide.rs",
     "crates/proxy/src/telemetry/failing.rs",
     "crates/proxy/src/upstream/pool/balance.rs",

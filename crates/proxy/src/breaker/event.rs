@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use tonic::Code;
+
 use super::{evidence::Evidence, terms::Trigger};
 
 /// A failed call counts as this many upstream calls. Merging therefore pays while it fails less than
@@ -32,8 +34,8 @@ pub(crate) enum Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Ok,
-    Denied,
-    Failed,
+    Denied(Code),
+    Failed(Code),
 }
 
 /// What merging has cost in one batch.

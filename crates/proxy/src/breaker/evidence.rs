@@ -3,7 +3,7 @@
 use ferry_layers::wire::frame::STATUS_NAMES;
 use tonic::Status;
 
-use super::terms::Trigger;
+use super::{codes::Codes, terms::Trigger};
 
 /// The most bytes of a model's name, or of the upstream's text, that are repeated.
 const QUOTED_BYTES: usize = 200;
@@ -43,6 +43,8 @@ pub(crate) struct Evidence {
     said: Option<String>,
     /// The key of the policy that would help.
     key: Option<&'static str>,
+    /// The errors of single calls that would fail a batch.
+    pub(super) fatal: Codes,
 }
 
 impl Evidence {
@@ -52,7 +54,12 @@ impl Evidence {
             what: what.into(),
             said: None,
             key: None,
+            fatal: Codes::default(),
         }
+    }
+
+    pub(crate) fn caused_by(self, fatal: Codes) -> Self {
+        Self { fatal, ..self }
     }
 
     pub(crate) fn see(self, key: &'static str) -> Self {

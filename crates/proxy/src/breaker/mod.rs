@@ -5,6 +5,7 @@
 
 mod backlog;
 mod backoff;
+mod codes;
 mod event;
 mod evidence;
 mod ledger;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use self::ledger::Ledger;
 pub(crate) use self::{
     backlog::Backlog,
+    codes::Codes,
     event::{Admission, Answer, Event, Harm},
     evidence::{Evidence, Level, Scope},
     notices::Notices,

@@ -44,12 +44,18 @@ impl Suspension {
     /// Counts a single call. Returns whether merging turns out not to have been the cause.
     pub(super) fn is_refuted_by(&mut self, now: Instant, answer: Answer) -> bool {
         self.singles += 1;
-        self.failed += u64::from(answer != Answer::Ok);
+        let counts = match answer {
+            Answer::Ok => false,
+            Answer::Denied(code) | Answer::Failed(code) => {
+                self.exit() != Exit::FewFailures || self.evidence.fatal.has(code)
+            }
+        };
+        self.failed += u64::from(counts);
         match self.exit() {
             Exit::Outage if self.holds(now) => {
                 self.failed >= FAILED_SINGLES && self.failed * FAILED_SINGLES >= self.singles
             }
-            Exit::Access if answer == Answer::Denied => {
+            Exit::Access if matches!(answer, Answer::Denied(_)) => {
                 self.denied = self.denied.map(|count| count + 1);
                 false
             }

@@ -72,7 +72,7 @@ pub(super) enum Exit {
     Change,
     /// It is waived during a backlog, in which more calls would be shed than batches fail.
     Backlog,
-    /// Time alone is not enough: single calls must also fail rarely.
+    /// Time alone is not enough: single calls must also rarely get an error that would fail a batch.
     FewFailures,
 }
 

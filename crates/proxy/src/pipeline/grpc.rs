@@ -262,8 +262,8 @@ fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
     let own = match answer.as_ref().map_err(Failure::of) {
         Ok(_) => Answer::Ok,
         Err(failure) if failure.asked().is_none() || failure.topic().is_transient() => return,
-        Err(failure) if is_denied(failure.status) => Answer::Denied,
-        Err(_) => Answer::Failed,
+        Err(failure) if is_denied(failure.status) => Answer::Denied(failure.status.code()),
+        Err(failure) => Answer::Failed(failure.status.code()),
     };
     if answer
         .as_ref()

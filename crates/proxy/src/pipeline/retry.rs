@@ -8,13 +8,14 @@
 
 mod apart;
 mod attempt;
+mod blame;
 mod election;
 mod isolate;
 mod verdict;
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -22,7 +23,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::batch::{Batch, BatchError};
+use ferry_layers::{
+    batch::{Batch, BatchError},
+    lock::lock,
+};
 use ferry_policy::{Method, OnError};
 use futures_util::future::{BoxFuture, Either};
 use prometheus::IntCounterVec;
@@ -32,6 +36,7 @@ use tower::{Layer, Service};
 
 use self::{
     attempt::{Attempt, Share, in_time},
+    blame::Blame,
     election::Backoff,
     isolate::Allowance,
 };
@@ -194,7 +199,7 @@ where
             sent: now.into_std(),
             upstream_calls: AtomicU64::new(1),
             was_in_doubt: AtomicBool::default(),
-            was_bisected: AtomicBool::default(),
+            blame: Mutex::default(),
         };
         let share = Share {
             places: all,
@@ -240,7 +245,7 @@ struct Recovering<S> {
     /// What it has cost: itself, and the halves and single calls that have been sent for it.
     upstream_calls: AtomicU64,
     was_in_doubt: AtomicBool,
-    was_bisected: AtomicBool,
+    blame: Mutex<Blame>,
 }
 
 impl<S: Below> Recovering<S> {
@@ -405,6 +410,11 @@ impl<S: Below> Recovering<S> {
         let (mut open, mut unconfirmed) = (Vec::new(), Vec::new());
         for (place, part) in share.places.clone().zip(&parts) {
             let failure = part.as_ref().err().and_then(Failure::of_part);
+            if let Some(Cause::Entry(code) | Cause::Unconfirmed(code)) =
+                failure.and_then(|failure| failure.cause)
+            {
+                lock(&self.blame).on_tolerated(Code::from(*code));
+            }
             let Some(failure) = failure.filter(|failure| failure.lacks_part()) else {
                 continue;
             };

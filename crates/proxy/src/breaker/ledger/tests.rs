@@ -1,8 +1,12 @@
 //! How wide a retreat is, and how long.
 
-use super::*;
-use crate::breaker::{Answer, Evidence, Trigger};
+use tonic::Code;
 
+use super::*;
+use crate::breaker::{Answer, Codes, Evidence, Trigger};
+
+const INVALID: Answer = Answer::Failed(Code::InvalidArgument);
+const DENIED: Answer = Answer::Denied(Code::PermissionDenied);
 const SECOND: Duration = Duration::from_secs(1);
 
 struct Books {
@@ -31,10 +35,10 @@ impl Books {
     }
 
     fn fail(&mut self, scope: Scope, trigger: Trigger) {
-        self.book(
-            scope,
-            &Event::failed(10, self.now, Evidence::new(trigger, "")),
-        );
+        let mut fatal = Codes::default();
+        fatal.insert(Code::InvalidArgument);
+        let evidence = Evidence::new(trigger, "").caused_by(fatal);
+        self.book(scope, &Event::failed(10, self.now, evidence));
     }
 
     /// Books an event at once.
@@ -66,7 +70,7 @@ fn an_outage_suspends_nothing() {
         if books.admit(own) == Admission::Probe {
             books.note(own, &Event::Probing);
             assert_eq!(books.admit(own), Admission::InDebt);
-            books.book(own, &Event::Single(Answer::Failed));
+            books.book(own, &Event::Single(INVALID));
         }
         assert!(books.merges(own));
     }
@@ -87,7 +91,7 @@ fn batches_that_fail_around_a_success_are_suspended_until_singles_fail() {
     books.fail(own, Trigger::Failures);
     assert!(!books.merges(own) && books.merges(scope(1, 2)));
     for _ in 0..3 {
-        books.book(own, &Event::Single(Answer::Failed));
+        books.book(own, &Event::Single(INVALID));
     }
     assert!(books.merges(own));
 }
@@ -215,7 +219,7 @@ fn a_denied_identity_is_held_unless_its_own_calls_were_denied_too() {
         assert_eq!(books.sit_out(scope(1, 2)), held);
     }
     books.deny(own);
-    for answer in [Answer::Denied, Answer::Denied, Answer::Denied, Answer::Ok] {
+    for answer in [DENIED, DENIED, DENIED, Answer::Ok] {
         books.note(own, &Event::Single(answer));
     }
     assert!(books.merges(own));
@@ -257,10 +261,12 @@ fn a_backlog_ends_a_hold_but_a_slow_server_does_not() {
 
 #[test]
 fn costly_bisection_stays_suspended_while_many_calls_fail() {
-    for (trigger, one_in, merges) in [
-        (Trigger::Bisection, 3, false),
-        (Trigger::Bisection, 20, true),
-        (Trigger::Cost, 3, true),
+    for (trigger, failure, one_in, merges) in [
+        (Trigger::Bisection, INVALID, 3, false),
+        (Trigger::Bisection, INVALID, 20, true),
+        (Trigger::Bisection, Answer::Failed(Code::NotFound), 3, true),
+        (Trigger::Bisection, DENIED, 3, true),
+        (Trigger::Cost, INVALID, 3, true),
     ] {
         let (mut books, own) = (Books::new(), scope(1, 1));
         for _ in 0..3 {
@@ -268,7 +274,7 @@ fn costly_bisection_stays_suspended_while_many_calls_fail() {
         }
         for call in 0..1_000 {
             let answer = if call % one_in == 0 {
-                Answer::Failed
+                failure
             } else {
                 Answer::Ok
             };
@@ -279,5 +285,22 @@ fn costly_bisection_stays_suspended_while_many_calls_fail() {
             books.book(own, &Event::Single(Answer::Ok));
         }
         assert!(books.merges(own));
+    }
+}
+
+#[test]
+fn trials_of_a_stub_become_rare_until_something_changes() {
+    for change in [Event::Reconnected, Event::Shed] {
+        let (mut books, own) = (Books::new(), scope(1, 1));
+        for held in [60, 120, 240] {
+            books.strike(own, Trigger::Stub);
+            assert_eq!(books.sit_out(own), held);
+        }
+        books.strike(own, Trigger::Stub);
+        for (after, merges) in [(29, false), (1, true)] {
+            books.now += after * SECOND;
+            books.note(own, &change);
+            assert_eq!(books.merges(own), merges, "{change:?}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, wire::KeyUse};
+use ferry_layers::{batch::BatchError, lock::lock, wire::KeyUse};
 use futures_util::future::{join, join_all};
 use tonic::Status;
 
@@ -28,7 +28,7 @@ impl<S: Below> Recovering<S> {
         if places.len() == self.batch.requests.len() {
             share.end -= share.remains() / SPARED;
         }
-        self.was_bisected.store(true, Relaxed);
+        lock(&self.blame).on_rejected(status.code());
         self.report_refused(&share);
         obey(status, &share).await;
         let middle = places.start + places.len() / 2;

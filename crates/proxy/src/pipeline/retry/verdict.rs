@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, wire::rules::Findings};
+use ferry_layers::{batch::BatchError, lock::lock, wire::rules::Findings};
 use tonic::Status;
 
 use super::{Below, Recovering, attempt::Share};
 use crate::{
-    breaker::{Event, Evidence, Harm, Trigger},
+    breaker::{Codes, Event, Evidence, Harm, Trigger},
     call::{BatchReply, Call, Cause, Failure, batch_span, cause, fingerprint},
 };
 
@@ -26,15 +26,16 @@ impl<S: Below> Recovering<S> {
         let (calls, made) = (calls as u64, self.upstream_calls.load(Relaxed));
         if made > calls {
             let what = "resending calls of its batches takes more calls than forwarding them";
-            let trigger = if self.was_bisected.load(Relaxed) {
-                Trigger::Bisection
-            } else {
-                Trigger::Cost
+            let blame = lock(&self.blame);
+            let evidence = match &self.errors().plan {
+                Some(plan) if blame.was_bisected() => Evidence::new(Trigger::Bisection, what)
+                    .caused_by(blame.fatal(plan.rules(), codes_in(reply))),
+                _ => Evidence::new(Trigger::Cost, what),
             };
             self.book(&Event::Harm(Harm {
                 cost: made - calls,
                 sent: self.sent,
-                evidence: Evidence::new(trigger, what),
+                evidence,
             }));
         } else if made < calls && !self.was_in_doubt.load(Relaxed) && is_answered(reply) {
             self.book(&Event::Saved(calls - made));
@@ -135,6 +136,20 @@ impl<S: Below> Recovering<S> {
             knowledge.absences.on_confirmation(code, agrees);
         }
     }
+}
+
+/// The codes of the errors that the upstream gave to the callers of `reply`.
+fn codes_in(reply: &BatchReply) -> Codes {
+    let mut codes = Codes::default();
+    if let BatchReply::Each(parts) = reply {
+        let errors = parts.iter().filter_map(|part| part.as_ref().err());
+        for failure in errors.filter_map(Failure::of_part) {
+            if failure.asked().is_some() {
+                codes.insert(failure.status.code());
+            }
+        }
+    }
+    codes
 }
 
 /// Whether some caller got a message, or an error of its own.

@@ -1,0 +1,28 @@
+//! A set of status codes. PURE.
+
+use tonic::Code;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Codes(u32);
+
+impl Codes {
+    pub(crate) const fn has(self, code: Code) -> bool {
+        self.0 & Self::bit(code) != 0
+    }
+
+    pub(crate) const fn insert(&mut self, code: Code) {
+        self.0 |= Self::bit(code);
+    }
+
+    pub(crate) const fn overlaps(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+
+    pub(crate) const fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    const fn bit(code: Code) -> u32 {
+        1 << code as u32
+    }
+}

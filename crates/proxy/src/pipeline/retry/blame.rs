@@ -1,0 +1,86 @@
+//! Which errors of single calls would fail a batch, as one bisection shows. PURE.
+
+use ferry_layers::wire::rules::Rules;
+use tonic::Code;
+
+use crate::breaker::Codes;
+
+#[derive(Debug, Default)]
+pub(super) struct Blame {
+    /// The codes with which the batch and its halves were rejected.
+    rejected: Codes,
+    /// The codes that OK replies gave to single entries.
+    tolerated: Codes,
+}
+
+impl Blame {
+    pub(super) const fn on_rejected(&mut self, code: Code) {
+        self.rejected.insert(code);
+    }
+
+    pub(super) const fn on_tolerated(&mut self, code: Code) {
+        self.tolerated.insert(code);
+    }
+
+    pub(super) fn was_bisected(&self) -> bool {
+        self.rejected != Codes::default()
+    }
+
+    /// The codes that fail a batch under these `rules`, if its calls ended with the codes `own`.
+    pub(super) const fn fatal(&self, rules: &Rules, own: Codes) -> Codes {
+        let mut tolerated = self.tolerated;
+        if rules.missing.is_some() {
+            tolerated.insert(Code::NotFound);
+        }
+        // A write's batch method may have one code, such as ABORTED, for the errors of all entries.
+        let has_own_code = !rules.read && !self.rejected.overlaps(own);
+        let blamed = if has_own_code { own } else { self.rejected };
+        blamed.without(tolerated)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_layers::wire::rules::Missing;
+
+    use super::*;
+
+    fn codes(all: &[Code]) -> Codes {
+        let mut codes = Codes::default();
+        all.iter().for_each(|code| codes.insert(*code));
+        codes
+    }
+
+    fn rejected_with(code: Code) -> Blame {
+        let mut blame = Blame::default();
+        blame.on_rejected(code);
+        blame
+    }
+
+    #[test]
+    fn only_the_code_of_the_rejection_is_fatal() {
+        let own = codes(&[Code::InvalidArgument, Code::NotFound]);
+        let fatal = rejected_with(Code::InvalidArgument).fatal(&Rules::default(), own);
+        assert_eq!(fatal, codes(&[Code::InvalidArgument]));
+    }
+
+    #[test]
+    fn a_batchs_own_code_stands_for_those_of_its_writes() {
+        let own = codes(&[Code::AlreadyExists]);
+        let fatal = rejected_with(Code::Aborted).fatal(&Rules::default(), own);
+        assert_eq!(fatal, own);
+    }
+
+    #[test]
+    fn a_code_that_ok_replies_carry_is_not_fatal() {
+        let own = codes(&[Code::NotFound]);
+        let mut blame = rejected_with(Code::NotFound);
+        let omits_absent = Rules {
+            missing: Some(Missing::Alone),
+            ..Rules::default()
+        };
+        assert_eq!(blame.fatal(&omits_absent, own), Codes::default());
+        blame.on_tolerated(Code::NotFound);
+        assert_eq!(blame.fatal(&Rules::default(), own), Codes::default());
+    }
+}
