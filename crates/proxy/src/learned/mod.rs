@@ -4,6 +4,7 @@
 mod absences;
 mod audits;
 mod conflicts;
+mod empty_parts;
 mod guesses;
 mod keys;
 mod knowledge;
@@ -31,6 +32,7 @@ use ferry_policy::{MethodState, Policy, kserve};
 
 use self::subject::Subject;
 pub(crate) use self::{
+    empty_parts::Meaning,
     knowledge::Knowledge,
     methods::Refusal,
     model::ConfigAnswer,

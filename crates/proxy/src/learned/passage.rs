@@ -34,6 +34,7 @@ pub(crate) enum Company {
 impl Knowledge {
     /// The most entries of a batch of this `scope`, whose first call has `waited`.
     pub(crate) fn max_entries(&self, scope: impl Fn() -> Scope, waited: Duration) -> u32 {
+        self.empty_parts.on_wait(waited);
         let standing = self.standing(waited);
         match self.breaker.admit(&scope, waited) {
             Admission::Probe | Admission::Suspended(_) => 1,

@@ -230,8 +230,9 @@ impl<S> Below for S where
 {
 }
 
-/// An answer for each caller.
-type Parts = Vec<Result<Bytes, BatchError<Status>>>;
+/// One caller's answer.
+type Part = Result<Bytes, BatchError<Status>>;
+type Parts = Vec<Part>;
 
 /// A batch that may have to be sent again, and the means to do so.
 struct Recovering<S> {
@@ -441,7 +442,8 @@ impl<S: Below> Recovering<S> {
         }
         let first = share.places.start;
         for ((place, _), own) in open.iter().zip(self.singly(share, &open).await) {
-            parts[place - first] = own;
+            let part = &mut parts[place - first];
+            *part = self.book_empty_part(part, own);
         }
         for &(place, code) in &unconfirmed {
             self.book_confirmation(place, code, &parts[place - first], unconfirmed.len() > 1);

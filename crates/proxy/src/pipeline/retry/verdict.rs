@@ -2,14 +2,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
 use ferry_layers::{batch::BatchError, lock::lock, wire::rules::Findings};
 use tonic::Status;
 
-use super::{Below, Recovering, attempt::Share};
+use super::{Below, Part, Recovering, attempt::Share};
 use crate::{
     breaker::{Codes, Event, Evidence, Harm, Trigger},
-    call::{BatchReply, Call, Cause, Failure, batch_span, cause, fingerprint},
+    call::{BatchReply, Call, Cause, Failure, batch_span, cause, codes::Topic, fingerprint},
+    learned::Meaning,
 };
 
 impl<S: Below> Recovering<S> {
@@ -99,14 +99,41 @@ impl<S: Below> Recovering<S> {
         )
     }
 
+    /// A read that got `withheld` from its batch got `own` by itself. Returns its caller's answer.
+    pub(super) fn book_empty_part(&self, withheld: &Part, own: Part) -> Part {
+        let failure = withheld.as_ref().err().and_then(Failure::of_part);
+        let Some(Cause::EmptyPart { reply, absence }) = failure.and_then(|failure| failure.cause)
+        else {
+            return own;
+        };
+        let Some(knowledge) = self.batch.requests[0].knowledge() else {
+            return own;
+        };
+        let meaning = match own.as_ref().map_err(Failure::of_part) {
+            Ok(own) => (reply.as_ref() == Some(own)).then_some(Meaning::Answer),
+            Err(Some(failure)) if failure.asked().is_some() && !failure.topic().is_transient() => {
+                match absence {
+                    // The server has only the batch method.
+                    Some(absence) if failure.topic() == Topic::Feature => {
+                        return Err(BatchError::Own(absence.clone()));
+                    }
+                    Some(absence) if absence.code() == failure.status.code() => {
+                        Some(Meaning::Absence)
+                    }
+                    _ => None,
+                }
+            }
+            Err(_) => return own,
+        };
+        // A read that may have had no part at all says nothing of empty ones.
+        if reply.is_some() {
+            knowledge.empty_parts.on_confirmation(meaning);
+        }
+        own
+    }
+
     /// A shared reply reported an error with `code` for the call at `place`, which by itself got `own`.
-    pub(super) fn book_confirmation(
-        &self,
-        place: usize,
-        code: i32,
-        own: &Result<Bytes, BatchError<Status>>,
-        had_company: bool,
-    ) {
+    pub(super) fn book_confirmation(&self, place: usize, code: i32, own: &Part, had_company: bool) {
         let call = &self.batch.requests[place];
         let Some(knowledge) = call.knowledge() else {
             return;
