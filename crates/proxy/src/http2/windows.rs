@@ -5,7 +5,8 @@
 //! many. The connection's window grows with it, out of one budget for the process.
 //!
 //! Large windows let a few slow readers take the connection's whole window. So while more than one
-//! stream's window is unread, streams get their first size again.
+//! stream's window is unread, streams get their first size again. Hundreds of slow readers could take it
+//! even so. Once half of it is unread, the streams' windows shrink until they fit into the rest.
 
 use std::{
     sync::atomic::{AtomicU32, Ordering::Relaxed},
@@ -25,7 +26,11 @@ use crate::memory;
 
 /// The window of a stream while memory is short.
 const SHORT_STREAM_WINDOW: u32 = 16 << 10;
-/// The largest window of a stream.
+/// While half of the connection's window is unread, all streams together get one part in this number
+/// of it. What has arrived stays, so each doubling of their number can fill up to half of another part.
+const CROWDED_SHARE: u32 = 8;
+/// The smallest and the largest window of a stream.
+const MIN_STREAM_WINDOW: u32 = 1 << 10;
 const MAX_STREAM_WINDOW: u32 = 16 << 20;
 /// What all connections together may add to their windows. Each keeps its part until it closes,
 /// since HTTP/2 cannot take a connection's window back.
@@ -75,6 +80,8 @@ pub(crate) struct Windows {
     path: u32,
     told: u32,
     unread: Unread,
+    /// The open streams, if they belong to several clients.
+    sharing: Option<u32>,
     pings: PingPong,
     /// When the PING was sent that has no answer yet.
     pinged: Option<Instant>,
@@ -93,12 +100,18 @@ impl Windows {
             path: stream,
             told: stream,
             unread,
+            sharing: None,
             pings,
             pinged: None,
             least_round_trip: Duration::MAX,
             sampled: 0,
             settings_sent: 1,
         }
+    }
+
+    /// The connection has this number of `streams`, none of which may stall because of the others.
+    pub(crate) fn share_among(&mut self, streams: usize) {
+        self.sharing = Some(u32::try_from(streams).unwrap_or(u32::MAX));
     }
 
     /// Acts on the `data_bytes` that have arrived in all. It follows each poll of the `machine`,
@@ -162,10 +175,19 @@ impl Windows {
     }
 
     fn stream_window(&self) -> u32 {
-        match self.path > self.first.0 && self.unread.bytes() <= self.path as usize {
+        let usual = match self.path > self.first.0 && self.unread.bytes() <= self.path as usize {
             _ if memory::is_short() => SHORT_STREAM_WINDOW,
             true => self.path,
             false => self.first.0,
+        };
+        let connection = self.first.1 + self.granted();
+        match self.sharing {
+            Some(streams) if self.unread.bytes() > connection as usize / 2 => {
+                let share = connection / CROWDED_SHARE / streams.max(1);
+                // A power of two, so that it seldom changes.
+                usual.min(1 << share.max(MIN_STREAM_WINDOW).ilog2())
+            }
+            _ => usual,
         }
     }
 

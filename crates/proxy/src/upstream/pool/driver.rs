@@ -169,6 +169,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
         if this.state.is_busy.load(Relaxed) {
             this.windows.double_connection(&mut this.machine);
         }
+        this.windows.share_among(this.state.carried.load(Relaxed));
         this.windows.follow(cx, &mut this.machine, data_bytes);
         let (windows, machine) = (&mut this.windows, &mut this.machine);
         let ask = || {
@@ -194,7 +195,10 @@ mod tests {
     use std::future::poll_fn;
 
     use http::{Request, Response};
-    use tokio::{io::duplex, time::sleep};
+    use tokio::{
+        io::duplex,
+        time::{sleep, timeout},
+    };
 
     use super::{super::connection::Connection, *};
     use crate::http2::{
@@ -210,9 +214,10 @@ mod tests {
     ) -> Connection {
         tokio::spawn(async move {
             let mut server = h2::server::handshake(far).await.unwrap();
+            let reply = Bytes::from(vec![7; REPLY]);
             while let Some(Ok((_, mut respond))) = server.accept().await {
                 let mut body = respond.send_response(Response::new(()), false).unwrap();
-                body.send_data(vec![7; REPLY].into(), true).unwrap();
+                body.send_data(reply.clone(), true).unwrap();
             }
         });
         let connection = Connection::open(Box::new(near), "stub".into(), None, || {});
@@ -265,6 +270,28 @@ mod tests {
         drop(readers);
         download(&connection).await;
         assert!(download(&connection).await < 2 * ROUND_TRIP);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hundreds_of_unread_replies_stall_no_other() {
+        let connection = connection(duplex(1 << 20)).await;
+        for _ in 0..3_000 {
+            let (mut calls, carried) = connection.take(&Arc::default()).unwrap();
+            let (answer, _) = calls.send_request(Request::default(), true).unwrap();
+            let unread = connection.state.unread.clone();
+            tokio::spawn(async move {
+                let (_carried, mut inbox) =
+                    (carried, Inbox::new(answer.await.unwrap().into_body()));
+                poll_fn(|cx| {
+                    inbox.park(cx, &unread);
+                    Poll::<()>::Pending
+                })
+                .await;
+            });
+            sleep(Duration::from_millis(1)).await;
+        }
+        let download = timeout(Duration::from_secs(60), download(&connection));
+        download.await.expect("it gets its whole reply");
     }
 
     #[tokio::test(start_paused = true)]
