@@ -33,8 +33,13 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
         lines.push(("errors", what));
     }
     for summary in rules.summaries.iter().filter(|summary| summary.fails_calls) {
+        let lack = if summary.spares_parts {
+            "the reply has no parts"
+        } else {
+            "no part accounts for it"
+        };
         let what = format!(
-            "{} sums up the entries' failures; the whole batch fails if no part accounts for it",
+            "{} sums up the entries' failures; the whole batch fails if {lack}",
             summary.error.name
         );
         lines.push(("errors", what));

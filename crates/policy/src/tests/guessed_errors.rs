@@ -184,6 +184,25 @@ fn an_unexplained_summary_is_no_success() {
 }
 
 #[test]
+fn a_nested_count_fails_no_call_that_has_its_part() {
+    let (paid, count) = (twin("Pay", "Paid", ""), "summary {total: 2 failed: 1}");
+    let (a, b) = ("id: 'a' is_booked: true", "id: 'b'");
+    assert_replies(
+        &paid,
+        &format!("results {{{a}}} results {{{b}}} {count}"),
+        [a, b],
+    );
+    let without_b = format!("results {{{a}}} {count}");
+    assert_eq!(
+        answers(&paid, &without_b),
+        [paid.reply(a), Answer::Unmatched]
+    );
+    assert_eq!(answers(&paid, count), [UNKNOWN; 2]);
+    let lenient = twin("Pay", "Paid", "missing: empty");
+    assert_eq!(answers(&lenient, &without_b), [UNKNOWN; 2]);
+}
+
+#[test]
 fn a_missing_result_accounts_for_a_summary() {
     let twin = twin("Store", "Bare", "");
     assert_eq!(

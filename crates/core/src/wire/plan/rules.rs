@@ -348,6 +348,8 @@ pub struct Summary {
     pub is_count: bool,
     /// Whether calls fail if the parts do not account for it.
     pub fails_calls: bool,
+    /// Even so, a call that has its own part gets it: the part may show a failure that ferry cannot read.
+    pub spares_parts: bool,
     /// Where a caller's reply has it, if callers get it.
     pub in_own_reply: Option<Path>,
 }

@@ -42,6 +42,10 @@ impl Plan {
                 continue;
             };
             let (reported, has_parts) = self.reported_failures(reply, pieces)?;
+            // Under `missing: empty`, an entry without a part would pass for a success.
+            if summary.spares_parts && has_parts && self.rules.missing != Some(Missing::Empty) {
+                continue;
+            }
             let claimed = if summary.is_count { code.max(1) } else { 1 };
             if (reported as i64) < claimed {
                 let is_true_of_all = pieces.len() == 1 || !has_parts && !summary.is_count;

@@ -31,6 +31,8 @@ pub(super) struct Envelope<'a> {
     pub(super) is_copied: bool,
     /// The policy allows lists among those fields.
     pub(super) copies_lists: bool,
+    /// A part has fields that may say how its entry fared.
+    pub(super) parts_show_outcome: bool,
     /// The holder's fields under `reply.fill`.
     pub(super) filled: &'a [Fill],
 }
@@ -219,6 +221,12 @@ impl Envelope<'_> {
         let has_statuses = !rules.statuses.is_empty() || !rules.status_lists.is_empty();
         let is_judged = self.gives(place) && !rules.read && self.holder.steps.is_empty();
         summary.fails_calls &= !has_statuses && !is_judged;
+        // A count inside a message of statistics may count results, such as declined payments.
+        let is_nested = !self
+            .holder
+            .steps
+            .starts_with(&place.steps[..place.steps.len() - 1]);
+        summary.spares_parts = summary.is_count && is_nested && self.parts_show_outcome;
         summary.error.is_copied = self.copies(place);
         summary.in_own_reply = self.in_own_reply(place);
         rules.summaries.push(summary);

@@ -4,6 +4,7 @@ use ferry_layers::wire::rules::{ErrorRule, Fails, Rules, StatusRule, Summary};
 use prost_reflect::{FieldDescriptor, Kind};
 
 use super::{
+    is_key_name,
     parts::Parts,
     status_type::{has_word, is_failure_name, partial_codes},
     statuses,
@@ -73,6 +74,7 @@ pub(super) fn of(place: &Place, error: ErrorRule) -> Summary {
         error,
         is_count: is_count(place),
         fails_calls: true,
+        spares_parts: false,
         in_own_reply: None,
     }
 }
@@ -93,10 +95,21 @@ pub(super) fn of_partial_codes(place: &Place, error: &ErrorRule) -> Option<Error
     Some(error)
 }
 
-/// Where a part may show its caller that it failed. `unwrap` is the field that callers get, if not all.
-pub(super) fn part_errors(parts: &Parts, unwrap: Option<u32>, rules: &Rules) -> Vec<StatusRule> {
+/// Whether callers get a part with more than a key, so that it may say how its entry fared.
+pub(super) fn may_show_outcome(parts: &Parts, unwrap: Option<u32>) -> bool {
+    let fields = given(parts, unwrap).children();
+    fields.iter().any(|field| !is_key_name(field.name()))
+}
+
+/// What callers get of a part. `unwrap` is that field, if they do not get all.
+fn given(parts: &Parts, unwrap: Option<u32>) -> Place {
     let inner = unwrap.and_then(|number| parts.part.message()?.get_field(number));
-    let given = inner.map_or_else(|| parts.part.clone(), |field| parts.part.child(&field));
+    inner.map_or_else(|| parts.part.clone(), |field| parts.part.child(&field))
+}
+
+/// Where a part may show its caller that it failed.
+pub(super) fn part_errors(parts: &Parts, unwrap: Option<u32>, rules: &Rules) -> Vec<StatusRule> {
+    let given = given(parts, unwrap);
     let fields = given.message().into_iter().flat_map(|own| own.fields());
     let is_readable =
         |field: &FieldDescriptor| single(field) || field.kind().as_message().is_some();
