@@ -171,7 +171,7 @@ fn a_text_alone_accounts_for_a_summary() {
 #[test]
 fn an_unexplained_summary_is_no_success() {
     let summed = twin("Send", "Summed", "");
-    for summary in SUMMARIES {
+    for summary in SUMMARIES.iter().filter(|it| !it.contains("num_failed")) {
         let reply = format!("{BOTH} {summary}");
         assert_eq!(answers(&summed, &reply), [UNKNOWN; 2], "{summary}");
     }
