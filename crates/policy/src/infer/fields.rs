@@ -23,6 +23,13 @@ pub(super) fn is_single(field: &FieldDescriptor) -> bool {
     !field.is_list() && !field.is_map()
 }
 
+/// Whether `field` is one of several alternatives of a oneof.
+pub(super) fn is_alternative(field: &FieldDescriptor) -> bool {
+    field
+        .containing_oneof()
+        .is_some_and(|oneof| oneof.fields().len() > 1)
+}
+
 /// The fields of a value of this `kind` that hold one value.
 pub(super) fn singles(kind: &Kind) -> Vec<FieldDescriptor> {
     let fields = kind.as_message().into_iter().flat_map(|it| it.fields());

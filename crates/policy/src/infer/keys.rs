@@ -4,7 +4,7 @@ use prost_reflect::{FieldDescriptor, Kind};
 
 use super::{
     entries::Entries,
-    fields::{is_call_id, name, singles, two_levels},
+    fields::{is_alternative, is_call_id, name, singles, two_levels},
     names::Name,
     sorting::SEQUENCES,
 };
@@ -45,6 +45,15 @@ fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
         inner.map(move |it| (format!("{}.{}", outer.name(), it.name()), it))
     });
     [own.collect(), inner.collect()]
+}
+
+/// Those of them that lie in no alternative of a oneof. A message with another alternative would lack such a key.
+fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
+    let outer = Vec::from_iter(fields.iter().filter(|it| !is_alternative(it)).cloned());
+    located(&outer).map(|mut level| {
+        level.retain(|(_, field)| !is_alternative(field));
+        level
+    })
 }
 
 fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
@@ -127,7 +136,9 @@ pub(super) fn of_map(entries: &Entries, kind: &Kind) -> Option<Match> {
     if let Some(id) = entries.free_id.as_ref().filter(|id| id.kind() == *kind) {
         return Some(by("id", &[(id.name(), "key")]));
     }
-    let is_key = |field: &&FieldDescriptor| field.kind() == *kind && is_key_name(field.name());
+    let is_key = |field: &&FieldDescriptor| {
+        field.kind() == *kind && is_key_name(field.name()) && !is_alternative(field)
+    };
     match &entries.fields.iter().filter(is_key).collect::<Vec<_>>()[..] {
         [key] => Some(by("key", &[(key.name(), "key")])),
         [] if *kind != Kind::String => Some(by_index("key")),
@@ -143,7 +154,7 @@ pub(super) fn of_list(
     creates: bool,
 ) -> Vec<Match> {
     let fields = singles(kind);
-    let [near, far] = located(&fields);
+    let [near, far] = always_present(&fields);
     let mut found = Vec::new();
     let index = fields.iter().find(|it| INDEXES.contains(&it.name()));
     let is_callers =
@@ -186,7 +197,7 @@ pub(super) fn of_list(
     if entries.kind == *kind && is_whole_key && is_listed {
         found.push(by("key", &[(".", ".")]));
     }
-    for own in located(&entries.fields) {
+    for own in always_present(&entries.fields) {
         // Most callers leave a call id out, and calls with equal keys share no batch.
         let is_optional_id = |field: &FieldDescriptor| {
             is_call_id(field) && singles(&Kind::Message(field.parent_message().clone())).len() > 1

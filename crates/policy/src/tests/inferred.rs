@@ -551,3 +551,35 @@ fn a_declared_read_without_a_batch_form_is_observed_for_equal_calls() {
         ["  - selector: s.S/List\n    mode: observe\n    read: true\n"]
     );
 }
+
+#[test]
+fn no_key_lies_in_one_alternative_of_a_oneof() {
+    let methods = "rpc GetUser(Ask) returns (Found); rpc BatchGetUsers(Asks) returns (Results);";
+    let plain_ask = "string id = 1;";
+    let alternatives = "oneof result { User user = 1; Problem problem = 2; }";
+    for (ask, found, key) in [
+        (plain_ask, "User user = 1;", Some("{id: user.id}")),
+        (plain_ask, "optional User user = 1;", Some("{id: user.id}")),
+        (plain_ask, alternatives, None),
+        (
+            plain_ask,
+            &format!("{alternatives} string id = 3;"),
+            Some("{id: id}"),
+        ),
+        (
+            "oneof by { string id = 1; string email = 2; }",
+            "User user = 1;",
+            None,
+        ),
+    ] {
+        let types = format!(
+            "message Ask {{ {ask} }} message Asks {{ repeated Ask requests = 1; }}
+             message Found {{ {found} }} message Results {{ repeated Found results = 1; }}
+             message Problem {{ string id = 1; }}"
+        );
+        let keys = first(methods, &types).unwrap();
+        let written = keys.split_once("match: {key: ");
+        let written = written.map(|(_, rest)| rest.split(", inferred").next().unwrap());
+        assert_eq!(written, key, "{keys}");
+    }
+}
