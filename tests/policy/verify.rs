@@ -337,6 +337,18 @@ async fn the_summary_names_what_was_not_verified() {
 }
 
 #[tokio::test]
+async fn methods_without_samples_fail_only_a_complete_check() {
+    let staging = Staging::with(Quirk::None).await;
+    staging.write().await;
+    staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
+    for (flag, code) in [("--strict", 0), ("--complete", 1)] {
+        let ran = staging.desk.run(&format!("{VERIFY} {flag}"), &[]).await;
+        assert!(ran.out.contains("no samples were sent"), "{}", ran.out);
+        assert_eq!(ran.code, code, "{flag}: {}", ran.out);
+    }
+}
+
+#[tokio::test]
 async fn a_refused_draft_is_shown_and_changes_nothing() {
     let staging = Staging::with(Quirk::Denies).await;
     let draft = staging.desk.read("policy.yaml");

@@ -11,6 +11,7 @@ use ferry_layers::wire::{
     rules::{Matching, Missing, ValueType},
 };
 use ferry_policy::{Effect, Method, Mode, Unaccounted, untried_fields};
+use serde::Serialize;
 use tonic::Code;
 
 use super::{
@@ -58,10 +59,24 @@ pub(super) struct Conclusion {
 }
 
 /// Something that no trial could answer.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
 pub(super) struct Question {
     pub(super) text: String,
     /// Whether callers could get wrong answers, and the policy does not vouch for the server.
+    #[serde(skip)]
     pub(super) is_about_safety: bool,
+}
+
+impl Question {
+    /// That of a method with which no trial could be made.
+    pub(super) fn of_untried() -> Self {
+        let text = "how the server treats batches; that needs a valid sample that can merge, for a write with {{run}} in its key";
+        Self {
+            text: text.into(),
+            is_about_safety: true,
+        }
+    }
 }
 
 /// One method, and all that is known of it.

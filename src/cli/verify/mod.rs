@@ -80,9 +80,12 @@ pub(super) struct Verify {
     #[arg(long, value_name = "FIELD", value_delimiter = ',')]
     ignore: Vec<String>,
     /// Fail also if only metadata, or the text or details of an error, differ, if no shared batch succeeded,
-    /// if a question stayed open, or if an enforced method has no samples
+    /// or if the safety of a tested write is in question
     #[arg(long)]
     strict: bool,
+    /// Fail also if an enforced method was skipped or has no samples, or if any question stayed open
+    #[arg(long)]
+    complete: bool,
     /// How many orders to try: as written, reversed, and then shuffled
     #[arg(long, value_name = "N", default_value = "3", value_parser = at_least_one::<u32>)]
     orders: u32,
@@ -138,7 +141,8 @@ impl Verify {
             original.file.save(&outcome.draft.file, &self.policy)?;
         }
         let summary = Summary::of(&outcome.findings, &outcome.draft.policy, &samples);
-        outcome.is_ok &= !self.strict || summary.is_empty();
+        outcome.is_ok &= !self.strict || summary.is_safe();
+        outcome.is_ok &= !self.complete || summary.is_complete();
         match self.format {
             Format::Json => super::print_json(&serde_json::json!({
                 "ok": outcome.is_ok,

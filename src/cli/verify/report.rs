@@ -11,7 +11,7 @@ use serde_json::json;
 use super::{
     capacity::Capacity,
     compare::{Answer, Comparison},
-    conclusion::{Case, Conclusion},
+    conclusion::{Case, Conclusion, Question},
     cost::Cost,
     judge::Flaw,
 };
@@ -48,7 +48,7 @@ pub(super) struct Findings {
     pub(super) comparison: Comparison,
     pub(super) advice: Vec<Advice>,
     /// The questions that no trial could answer.
-    pub(super) open: Vec<String>,
+    pub(super) open: Vec<Question>,
     /// Why `--write` does not enforce it.
     pub(super) observed: Option<String>,
     /// What an entry costs, if that could be measured.
@@ -143,8 +143,7 @@ impl Findings {
     pub(super) fn on_trials(&mut self, case: &Case<'_>, conclusion: &Conclusion) {
         self.trials.extend(conclusion.flaws.iter().cloned());
         self.advice.extend(conclusion.advice.iter().cloned());
-        self.open
-            .extend(conclusion.open.iter().map(|it| it.text.clone()));
+        self.open.extend(conclusion.open.iter().cloned());
         self.is_timed &= !case.lab.rule.plan.rules().merges_equal;
     }
 

@@ -8,7 +8,7 @@ use ferry_policy::{Descriptors, Limited, Method, Policy};
 
 use super::{
     Verify,
-    conclusion::{self, Case, Conclusion},
+    conclusion::{self, Case, Conclusion, Question},
     draft::Draft,
     keys::Keys,
     lab::Lab,
@@ -28,8 +28,6 @@ use crate::cli::stderr::say;
 
 /// The most characters of a refused sample that are shown.
 const SHOWN_CHARS: usize = 300;
-
-pub(super) const NO_VALID_SAMPLE: &str = "how the server treats batches; that needs a valid sample that can merge, for a write with {{run}} in its key";
 
 pub(super) struct Session<'a> {
     pub(super) flags: &'a Verify,
@@ -132,7 +130,7 @@ impl<'a> Session<'a> {
                         found.on_trials(&case, &conclusion);
                         cases.push(case);
                     }
-                    None => found.open.push(NO_VALID_SAMPLE.into()),
+                    None => found.open.push(Question::of_untried()),
                 }
             }
         }

@@ -5,7 +5,7 @@ use std::fmt;
 use ferry_policy::{Mode, Policy};
 use serde::Serialize;
 
-use super::{report::Findings, samples::Samples};
+use super::{report::Findings, rule_of, samples::Samples};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
@@ -24,6 +24,9 @@ pub(super) struct Summary {
 struct Open {
     method: String,
     question: String,
+    /// Whether it concerns a write that could be lost, repeated or answered wrongly.
+    #[serde(skip)]
+    is_unsafe: bool,
 }
 
 impl Summary {
@@ -32,9 +35,12 @@ impl Summary {
         let mut unverified = Vec::from_iter(enforced.map(|it| it.path[1..].to_owned()));
         unverified.retain(|own| !findings.iter().any(|it| it.method == *own && !it.skipped));
         let open = findings.iter().flat_map(|found| {
-            found.open.iter().map(|question| Open {
+            let is_write =
+                rule_of(policy, &found.method).is_some_and(|rule| !rule.plan.rules().read);
+            found.open.iter().map(move |question| Open {
                 method: found.method.clone(),
-                question: question.clone(),
+                question: question.text.clone(),
+                is_unsafe: is_write && question.is_about_safety,
             })
         });
         let unadvised = findings.iter().filter(|found| {
@@ -51,8 +57,13 @@ impl Summary {
     }
 
     /// Whether `--strict` passes.
-    pub(super) const fn is_empty(&self) -> bool {
-        self.unverified.is_empty() && self.open.is_empty() && self.unadvised.is_empty()
+    pub(super) fn is_safe(&self) -> bool {
+        self.unadvised.is_empty() && !self.open.iter().any(|open| open.is_unsafe)
+    }
+
+    /// Whether `--complete` passes.
+    pub(super) const fn is_complete(&self) -> bool {
+        self.unverified.is_empty() && self.open.is_empty()
     }
 
     fn name<'a>(&self, selector: &'a str) -> &'a str {
@@ -80,7 +91,10 @@ impl fmt::Display for Summary {
                 "Not safe to enforce as written, see the advice: {methods}"
             )?;
         }
-        for Open { method, question } in &self.open {
+        for Open {
+            method, question, ..
+        } in &self.open
+        {
             writeln!(to, "Not yet known for {}: {question}", self.name(method))?;
         }
         if !self.unfinished.is_empty() {

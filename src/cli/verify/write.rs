@@ -7,14 +7,14 @@ use anyhow::Result;
 use ferry_policy::{Mode, Policy};
 
 use super::{
-    conclusion::{Case, Conclusion, sentence},
+    conclusion::{Case, Conclusion, Question, sentence},
     draft::Draft,
     judge::Judgement,
     passes::Answers,
     policy_file::Setting,
     report::Findings,
     server::Proxy,
-    session::{NO_VALID_SAMPLE, Outcome, Session, progress},
+    session::{Outcome, Session, progress},
 };
 use crate::cli::stderr::say;
 
@@ -78,7 +78,7 @@ pub(super) async fn run<'a>(
         found.observed.clone_from(&subject.obstacle);
         match &subject.tried {
             Some((case, conclusion)) => found.on_trials(case, conclusion),
-            None => found.open.push(NO_VALID_SAMPLE.into()),
+            None => found.open.push(Question::of_untried()),
         }
         match with_mode(&draft, &found.method, subject.obstacle.as_deref()) {
             Ok(changed) => draft = changed,
