@@ -11,23 +11,33 @@ It has no readiness probe: an upstream outage would take the whole pod out of it
 
 {{/* What the sidecar mounts, as items of a pod's volumes. An upgrade changes these files in place. */}}
 {{- define "ferry.volumes" -}}
-{{ include "ferry.volumesFrom" (list . (printf "%s-policy" (include "ferry.name" .))) }}
+{{ include "ferry.volumesFrom" (list . (include "ferry.policySource" .)) }}
 {{- end }}
 
-{{/* Takes the root context and the name of the policy's ConfigMap. */}}
+{{- define "ferry.policySource" }}
+- configMap:
+    name: {{ include "ferry.name" . }}-policy
+    items:
+      - {key: policy.yaml, path: policy.yaml}
+      {{- include "ferry.descriptorItems" (list . "") | indent 6 }}
+{{- end }}
+
+{{/* Takes the root context and a prefix for each path. */}}
+{{- define "ferry.descriptorItems" -}}
+{{- $descriptors := (first .).Values.descriptors -}}
+{{- range concat (keys $descriptors.protos) (keys $descriptors.sets) | sortAlpha }}
+- {key: {{ include "ferry.key" . }}, path: {{ print (last $) . | quote }}}
+{{- end }}
+{{- end }}
+
+{{/* Takes the root context and the sources of the policy's files, as text. */}}
 {{- define "ferry.volumesFrom" -}}
-{{- $configMap := last . -}}
+{{- $sources := last . -}}
 {{- with first . -}}
 - name: ferry-policy
   projected:
     sources:
-      - configMap:
-          name: {{ $configMap }}
-          items:
-            - {key: policy.yaml, path: policy.yaml}
-            {{- range concat (keys .Values.descriptors.protos) (keys .Values.descriptors.sets) | sortAlpha }}
-            - {key: {{ include "ferry.key" . }}, path: {{ quote . }}}
-            {{- end }}
+      {{- trim $sources | nindent 6 }}
       {{- range .Values.descriptors.configMaps }}
       - configMap: {name: {{ quote . }}}
       {{- end }}
@@ -38,14 +48,14 @@ It has no readiness probe: an upstream outage would take the whole pod out of it
 {{- end }}
 {{- end }}
 
-{{/* The policy and its descriptors, as the fields of a ConfigMap. */}}
+{{/* Takes values. Returns their policy and descriptors, as the fields of a ConfigMap. */}}
 {{- define "ferry.files" -}}
 data:
-  {{- toYaml (dict "policy.yaml" .Values.policy) | nindent 2 }}
-  {{- range $path, $text := .Values.descriptors.protos }}
+  {{- toYaml (dict "policy.yaml" .policy) | nindent 2 }}
+  {{- range $path, $text := (.descriptors).protos }}
   {{ include "ferry.key" $path }}: {{ toJson $text }}
   {{- end }}
-{{- with .Values.descriptors.sets }}
+{{- with (.descriptors).sets }}
 binaryData:
   {{- range $path, $base64 := . }}
   {{ include "ferry.key" $path }}: {{ nospace $base64 | quote }}

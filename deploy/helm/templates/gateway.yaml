@@ -16,8 +16,11 @@ containers:
       - {name: grpc, containerPort: {{ .Values.gateway.port }}}
       - {name: admin, containerPort: 9901}
     resources: {{ toJson .Values.gateway.resources }}
-{{- $configMap := include "ferry.snapshot" . | default (printf "%s-policy" (include "ferry.name" .)) }}
-volumes: {{- include "ferry.volumesFrom" (list . $configMap) | nindent 2 }}
+{{- if include "ferry.snapshot" . }}
+volumes: {{- include "ferry.volumesFrom" (list . (include "ferry.snapshotSources" .)) | nindent 2 }}
+{{- else }}
+volumes: {{- include "ferry.volumes" . | nindent 2 }}
+{{- end }}
 {{- end }}
 
 {{- if .Values.gateway.enabled }}

@@ -19,14 +19,16 @@ kind: ConfigMap
 metadata: {{- include "ferry.metadata" (list . "-policy") | nindent 2 }}
 {{- /* A gateway that moves to snapshots still has pods that reload this ConfigMap. It keeps its
 files until an upgrade finds none of those pods. */}}
-{{- $name := printf "%s-policy" (include "ferry.name" .) }}
 {{- $live := dict }}
-{{- if and (include "ferry.snapshot" .) (get (include "ferry.mounted" . | fromJson) $name) }}
-{{- $live = lookup "v1" "ConfigMap" .Release.Namespace $name }}
+{{- if and (include "ferry.snapshot" .) (include "ferry.mayReload" .) }}
+{{- $live = lookup "v1" "ConfigMap" .Release.Namespace (print (include "ferry.name" .) "-policy") }}
 {{- end }}
-{{- if $live }}
-{{ pick $live "data" "binaryData" | toYaml }}
+{{- if not $live }}
+{{ include "ferry.files" .Values }}
+{{- else if include "ferry.hasLargeFiles" . }}
+{{- /* The new pods take their descriptors from here. */}}
+{{ include "ferry.files" (dict "policy" (get $live.data "policy.yaml") "descriptors" .Values.descriptors) }}
 {{- else }}
-{{ include "ferry.files" . }}
+{{ pick $live "data" "binaryData" | toYaml }}
 {{- end }}
 {{- end }}
