@@ -9,6 +9,13 @@ image:
   # Always, IfNotPresent or Never. By default Kubernetes chooses.
   pullPolicy: ""
 
+# The user and group of ferry's containers, and the group of the nodes' volumes. Set an id to ""
+# to leave it to the pod, the image or the platform. OpenShift needs that for all three.
+ids:
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+
 # The IP address that pods listen on. Write "[::]" if they have only IPv6 addresses.
 bindAddress: 0.0.0.0
 
@@ -43,7 +50,7 @@ gateway:
   # for clients that balance calls themselves.
   headless: false
   # A changed policy rolls the pods, so that an invalid one fails `helm upgrade --atomic`. Old pods
-  # keep theirs, in a ConfigMap that a hook creates (docs/kubernetes.md, "Upgrades and rollbacks").
+  # keep theirs, in a snapshot (docs/kubernetes.md, "Upgrades and rollbacks").
   # With true, running pods reload it instead, and nothing checks it before the next pod starts.
   hotReload: false
   # No CPU limit, since throttling delays every call. The memory limit fits the default guards

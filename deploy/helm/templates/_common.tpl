@@ -66,11 +66,22 @@ envFrom: {{ toJson . }}
 {{- toYaml $spec -}}
 {{- end }}
 
+{{/* Takes the root context and a key of `ids`. Returns that field, or nothing if it is "" or null.
+`helm upgrade --reuse-values` from a chart without `ids` omits the map, and must keep the ids. */}}
+{{- define "ferry.id" -}}
+{{- $id := index ((first .).Values.ids | default dict) (last .) -}}
+{{- if not (hasKey (first .).Values "ids") }}{{ $id = 65532 }}{{ end -}}
+{{- if not (or (kindIs "invalid" $id) (kindIs "string" $id)) }}{{ last . }}: {{ int64 $id }}{{ end -}}
+{{- end }}
+
 {{/* Set on the container, since a sidecar's pod belongs to another chart. */}}
 {{- define "ferry.securityContext" -}}
 runAsNonRoot: true
-runAsUser: 65532
-runAsGroup: 65532
+{{- range list "runAsUser" "runAsGroup" }}
+{{- with include "ferry.id" (list $ .) }}
+{{ . }}
+{{- end }}
+{{- end }}
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 capabilities: {drop: [ALL]}

@@ -17,7 +17,9 @@ automountServiceAccountToken: false
 enableServiceLinks: false
 # Enough for preStop and then the drain, of 30 s at most.
 terminationGracePeriodSeconds: 60
-securityContext: {fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch}
+securityContext:
+  fsGroupChangePolicy: OnRootMismatch
+  {{ include "ferry.id" (list . "fsGroup") }}
 # Two nodes on one machine are lost together, and with them the majority.
 affinity:
   podAntiAffinity:
