@@ -1,6 +1,8 @@
 """Renders the Helm chart, and has ferry read each pod's arguments and files."""
 
 import base64
+import json
+import random
 import shutil
 import subprocess
 
@@ -29,7 +31,10 @@ def render():
 
     def objects(*flags, chart=CHART):
         text = run(helm, "template", "ferry", chart, "--kube-version=1.30.0", *flags)
-        return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(text)}
+        found = list(yaml.safe_load_all(text))
+        named = {(one["kind"], one["metadata"]["name"]): one for one in found}
+        assert len(named) == len(found), "kustomize refuses two objects of one name"
+        return named
 
     return objects
 
@@ -38,7 +43,10 @@ def files(volume, objects):
     """What the kubelet puts into a volume of ConfigMaps, by path."""
     for source in volume.get("projected", {}).get("sources", [volume]):
         source = source["configMap"]
-        found = objects.get(("ConfigMap", source["name"]), LIBRARY)
+        name = ("ConfigMap", source["name"])
+        if source.get("optional") and name not in objects:
+            continue
+        found = LIBRARY if source["name"] == "library" else objects[name]
         data = {key: text.encode() for key, text in found["data"].items()}
         data |= {key: base64.b64decode(text) for key, text in found.get("binaryData", {}).items()}
         for item in source.get("items", [{"key": key, "path": key} for key in data]):
@@ -181,6 +189,58 @@ def test_an_upgrade_leaves_the_old_pods_files_alone(render, change):
     assert old["annotations"]["helm.sh/hook-delete-policy"] == "before-hook-creation"
 
 
+def volume_files(objects, pod_of=None):
+    """The files in the policy's volume, for the gateway of `pod_of`."""
+    volume = (pod_of or objects)[GATEWAY]["spec"]["template"]["spec"]["volumes"][0]
+    found = list(files(volume, objects))
+    assert len(dict(found)) == len(found), "the API refuses a path that occurs twice"
+    distinct = {(path.removeprefix("./"), content) for path, content in found}
+    assert len(dict(distinct)) == len(distinct), "two sources differ in a file"
+    return dict(distinct)
+
+
+def hooks(objects):
+    return {
+        name: one
+        for name, one in objects.items()
+        if "helm.sh/hook" in one["metadata"].get("annotations", {})
+    }
+
+
+@pytest.fixture
+def large_set(tmp_path):
+    """A flag for a descriptor set that fits into a release twice, but not three times."""
+    (tmp_path / "set").write_bytes(base64.b64encode(random.Random(1).randbytes(330_000)))
+    return f"--set-file=descriptors.sets.large\\.pb={tmp_path}/set"
+
+
+def test_the_snapshot_or_its_copy_alone_gives_all_files(render):
+    values = f"--values={VALUES}/gateway.yaml"
+    expected = volume_files(render(values, "--set=gateway.hotReload=true"))
+    objects = render(values)
+    assert volume_files(objects) == expected
+    assert volume_files(render(values, "--no-hooks")) == expected
+    assert volume_files(hooks(objects), pod_of=objects) == expected
+
+
+def test_a_gateway_starts_without_hooks(render, tmp_path):
+    objects = render(f"--values={VALUES}/gateway.yaml", "--no-hooks")
+    assert "log.Log/Append" in settings(objects, GATEWAY, tmp_path)
+
+
+@pytest.mark.parametrize("flags", [[], ["--no-hooks"]])
+def test_large_descriptors_are_rendered_once(render, large_set, flags):
+    objects = render(large_set, *flags)
+    assert [name for (_, name), one in objects.items() if "binaryData" in one] == ["ferry-policy"]
+    assert volume_files(objects) == volume_files(render(large_set, "--set=gateway.hotReload=true"))
+
+
+def test_old_pods_keep_their_policy_beside_large_descriptors(render, large_set):
+    old = render(large_set)
+    upgraded = hooks(old) | render(large_set, "--set-literal=policy=upstream: b:1")
+    assert volume_files(upgraded, pod_of=old) == volume_files(old)
+
+
 def test_equal_files_share_a_snapshot(render):
     assert mounted(render("--set=gateway.replicas=5,image.tag=next")) == mounted(render())
 
@@ -233,6 +293,53 @@ def test_a_parent_chart_gets_a_sidecar_on_loopback(render, tmp_path):
     assert "127.0.0.1:1229" in settings(render(chart=parent), ("Deployment", "shop"), tmp_path)
 
 
+IDS = ("runAsUser", "runAsGroup", "fsGroup")
+# The first id of an OpenShift namespace is large enough for Helm to print it as a float.
+ID_VALUES = [(1000680000, 0, 1000680000), ("", "", ""), ("", 7, "")]
+
+
+def ids(workload):
+    """The ids that the pod or ferry's container sets."""
+    pod = workload["spec"]["template"]["spec"]
+    (container,) = pod.get("initContainers", pod["containers"])
+    assert container["securityContext"]["runAsNonRoot"]
+    context = pod.get("securityContext", {}) | container["securityContext"]
+    return {key: context[key] for key in IDS if key in context}
+
+
+def assert_ids(workload, given):
+    keys = IDS if workload["kind"] == "StatefulSet" else IDS[:2]
+    assert ids(workload) == {key: given[key] for key in keys if given[key] != ""}
+
+
+@pytest.mark.parametrize("numbers", ID_VALUES)
+def test_the_values_set_or_remove_every_id(render, tmp_path, numbers):
+    given = dict(zip(IDS, numbers, strict=True))
+    (tmp_path / "own.json").write_text(json.dumps({"ids": given}))
+    objects = render("--set=cluster.enabled=true", f"--values={tmp_path}/own.json")
+    assert_ids(objects[GATEWAY], given)
+    assert_ids(objects[NODES], given)
+
+    parent = shutil.copytree(VALUES / "parent", tmp_path / "parent")
+    shutil.copytree(CHART, parent / "charts/ferry")
+    with (parent / "values.yaml").open("a") as values:
+        values.write(f"  ids: {json.dumps(given)}\n")
+    assert_ids(render(chart=parent)["Deployment", "shop"], given)
+
+
+def test_null_removes_an_id(render):
+    objects = render("--set=cluster.enabled=true", *(f"--set=ids.{key}=null" for key in IDS))
+    assert ids(objects[GATEWAY]) == ids(objects[NODES]) == {}
+
+
+# `helm upgrade --reuse-values` from an older chart has no `ids` at all.
+@pytest.mark.parametrize("flags", [[], ["--set=ids=null"]])
+def test_the_default_ids_are_the_images(render, flags):
+    objects = render("--set=cluster.enabled=true", *flags)
+    for workload in (GATEWAY, NODES):
+        assert_ids(objects[workload], dict.fromkeys(IDS, 65532))
+
+
 @pytest.mark.parametrize(
     ("flag", "message"),
     [
@@ -245,6 +352,7 @@ def test_a_parent_chart_gets_a_sidecar_on_loopback(render, tmp_path):
         (f"--set=cluster.enabled=true,image.digest={DIGEST}", "clusterDigest"),
         ("--set=gateway.port=9901", "admin port"),
         ("--set=cluster.enabled=true,cluster.config.node=1", "set by the chart"),
+        ("--set=ids.runAsUser=0", "runAsUser"),
         ("--set=gateway.replica=1", "replica"),
         # Without peers, a rule would admit everyone.
         ("--set-json=networkPolicy.clients=[]", "clients"),

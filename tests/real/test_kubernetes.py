@@ -1,7 +1,9 @@
 """The chart and the manual's pod under load, in a new namespace of the cluster KUBE_CONTEXT."""
 
+import base64
 import json
 import os
+import random
 import re
 import subprocess
 import time
@@ -16,8 +18,8 @@ CHART = harness.ROOT / "deploy/helm"
 REPOSITORY = os.environ.get("IMAGE_REPOSITORY", "registry.example/ferry")
 VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 IMAGE = f"{REPOSITORY}:{VERSION}-sidecar"
-# The last release whose gateway always mounts NAME-policy.
-BEFORE_SNAPSHOTS = "760e0fb8"
+# The gateway of 0.1.3 always mounts NAME-policy. That of 0.1.4 mounts a snapshot without a copy.
+RELEASES = {"0.1.3": "760e0fb8", "0.1.4": "00a74c69"}
 # Time for a kubelet to rewrite a pod's files, and for ferry to reload them.
 RELOAD_SECONDS = 5
 NAMESPACE = f"ferry-test-{uuid.uuid4().hex[:8]}"
@@ -31,18 +33,31 @@ def kubectl(*args, objects=()):
 
 def helm(*args, values=None):
     command = ["helm", "--kube-context", CONTEXT, "--namespace", NAMESPACE, *args]
-    subprocess.run(command, input=json.dumps(values), text=True, check=True)
+    return subprocess.check_output(command, input=json.dumps(values), text=True)
 
 
-def apply(release, policy, *flags, chart=CHART, proto=None):
-    """Installs or upgrades a gateway. Helm waits for its pods only if a flag says so."""
-    values = {
+def values_for(policy, proto=None):
+    return {
         "image": {"repository": REPOSITORY, "tag": VERSION},
         "policy": policy,
         "descriptors": {"protos": {"orders.proto": proto or manual()[0]["data"]["orders.proto"]}},
         "gateway": {"resources": {"requests": {"cpu": "100m"}}},
     }
+
+
+def apply(release, policy, *flags, chart=CHART, proto=None):
+    """Installs or upgrades a gateway. Helm waits for its pods only if a flag says so."""
+    values = values_for(policy, proto)
     helm("upgrade", "--install", release, chart, "--values=-", *flags, values=values)
+
+
+def released_chart(version, parent):
+    folder = parent / version
+    folder.mkdir()
+    archive = ["git", "archive", f"{RELEASES[version]}:deploy/helm"]
+    files = subprocess.check_output(archive, cwd=harness.ROOT)
+    subprocess.run(["tar", "-x"], input=files, cwd=folder, check=True)
+    return folder
 
 
 def upgrade(policy, timeout):
@@ -139,8 +154,7 @@ def config_maps(release):
 
 def snapshots(release):
     found = config_maps(release)
-    del found[f"{release}-policy"]
-    return sorted(found.values())
+    return sorted(found[name] for name in found if not name.endswith(("-policy", "-copy")))
 
 
 def until(condition):
@@ -153,7 +167,12 @@ def until(condition):
 def refresh_files(release):
     """A change to a pod makes its kubelet update the volumes now, instead of in a minute."""
     stamp = f"refreshed={uuid.uuid4().hex}"
-    kubectl("annotate", "pods", f"--selector=app={release}-gateway", "--overwrite", stamp)
+    command = ["annotate", "pods", f"--selector=app={release}-gateway", "--overwrite", stamp]
+    try:
+        kubectl(*command)
+    except subprocess.CalledProcessError:
+        # A terminating pod can vanish between kubectl's list and its patch.
+        kubectl(*command)
     time.sleep(RELOAD_SECONDS)
 
 
@@ -184,14 +203,9 @@ NO_POD = "--set=gateway.replicas=0"
 RELOADING = "--set=gateway.hotReload=true"
 
 
-@pytest.mark.parametrize("origin", ["snapshot", "hot-reload", "released"])
+@pytest.mark.parametrize("origin", ["snapshot", "hot-reload", *RELEASES])
 def test_old_pods_keep_their_files_while_an_upgrade_is_stuck(release, origin, tmp_path):
-    chart = CHART
-    if origin == "released":
-        archive = ["git", "archive", f"{BEFORE_SNAPSHOTS}:deploy/helm"]
-        files = subprocess.check_output(archive, cwd=harness.ROOT)
-        subprocess.run(["tar", "-x"], input=files, cwd=tmp_path, check=True)
-        chart = tmp_path
+    chart = released_chart(origin, tmp_path) if origin in RELEASES else CHART
     flags = [RELOADING] if origin == "hot-reload" else []
     apply(release, policy_for(), ONE_POD, "--wait", *flags, chart=chart)
     # The second attempt also breaks a descriptor, and must not delete what the first one kept.
@@ -234,3 +248,119 @@ def test_hot_reload_changes_the_policy_of_a_running_pod(release):
     until(lambda: ready_pods(release) == {pod["metadata"]["name"]})
     (pod,) = items("pods", selector)
     assert pod["status"]["containerStatuses"][0]["restartCount"] == 0
+
+
+def test_the_policys_config_map_follows_after_a_move_to_snapshots(release):
+    apply(release, policy_for("orders:1"), NO_POD, RELOADING)
+    for endpoint in ("orders:2", "orders:3"):
+        apply(release, policy_for(endpoint), NO_POD)
+        kubectl("rollout", "status", f"deployment/{release}-gateway", "--timeout=1m")
+    assert config_maps(release)[f"{release}-policy"] == policy_for("orders:3")
+
+
+@pytest.mark.parametrize("origin", ["snapshot", "0.1.3"])
+def test_pods_start_where_hooks_are_skipped(release, origin, tmp_path):
+    chart = released_chart(origin, tmp_path) if origin in RELEASES else CHART
+    apply(release, stuck_policy(), ONE_POD, "--no-hooks", chart=chart)
+    # A pod becomes ready only with the new policy.
+    apply(release, policy_for(), ONE_POD, "--no-hooks", "--wait")
+    apply(release, stuck_policy(), ONE_POD, "--no-hooks")
+    refresh_files(release)
+    assert_serves(release)
+    helm("rollback", release, "2", "--no-hooks", "--wait")
+    assert_serves(release)
+    assert snapshots(release) == []
+
+
+@pytest.fixture
+def kustomize(tmp_path, monkeypatch):
+    """The flag for a post-renderer that labels every object, as Flux does."""
+    folder = tmp_path / "plugins/kustomize"
+    folder.mkdir(parents=True)
+    labels = [{"pairs": {"rendered-by": "kustomize"}}]
+    kustomization = {"resources": ["all.yaml"], "labels": labels}
+    (folder / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
+    script = folder / "render"
+    script.write_text(f"#!/bin/sh\ncd '{folder}' && cat >all.yaml && kubectl kustomize\n")
+    script.chmod(0o755)
+    if helm("version", "--short").startswith("v3"):
+        return f"--post-renderer={script}"
+    plugin = {
+        "apiVersion": "v1",
+        "name": "kustomize",
+        "version": "1.0.0",
+        "type": "postrenderer/v1",
+        "runtime": "subprocess",
+        "runtimeConfig": {"platformCommand": [{"command": str(script)}]},
+    }
+    (folder / "plugin.yaml").write_text(yaml.safe_dump(plugin))
+    monkeypatch.setenv("HELM_PLUGINS", str(folder.parent))
+    return "--post-renderer=kustomize"
+
+
+def test_the_chart_works_under_kustomize(release, kustomize):
+    apply(release, policy_for(), ONE_POD, kustomize, "--wait")
+    assert items("deployments", "--selector=rendered-by=kustomize")
+    apply(release, stuck_policy(), ONE_POD, kustomize)
+    assert_old_pod_and_its_replacement_serve(release)
+    helm("rollback", release, "1", "--wait")
+    assert_serves(release)
+
+
+@pytest.mark.parametrize("flags", [[], ["--no-hooks"]], ids=["hooks", "no-hooks"])
+def test_kubectl_applies_the_rendered_chart(release, flags):
+    def deploy(values):
+        text = helm("template", release, CHART, "--values=-", ONE_POD, *flags, values=values)
+        kubectl("apply", "--filename=-", objects=yaml.safe_load_all(text))
+
+    deploy(values_for(policy_for()))
+    until(lambda: ready_pods(release))
+    deploy(values_for(stuck_policy()))
+    assert_old_pod_and_its_replacement_serve(release)
+    kubectl("delete", "deployment", f"{release}-gateway")
+
+
+def test_descriptors_as_large_as_before_snapshots_fit_a_release(release, tmp_path):
+    # These bytes fit into a release twice, but not three times. The policy does not name them.
+    (tmp_path / "set").write_bytes(base64.b64encode(random.Random(1).randbytes(330_000)))
+    flags = [ONE_POD, f"--set-file=descriptors.sets.large={tmp_path}/set"]
+    apply(release, policy_for(), *flags, "--wait", chart=released_chart("0.1.3", tmp_path))
+    apply(release, stuck_policy(), *flags)
+    refresh_files(release)
+    assert_serves(release)
+    apply(release, policy_for(), *flags, "--wait")
+    kubectl("rollout", "status", f"deployment/{release}-gateway", "--timeout=1m")
+    apply(release, stuck_policy(), *flags)
+    assert_old_pod_and_its_replacement_serve(release)
+
+
+def test_reused_values_keep_the_ids(release, tmp_path):
+    apply(release, policy_for(), NO_POD, chart=released_chart("0.1.4", tmp_path))
+    helm("upgrade", release, CHART, "--reuse-values")
+    path = "--output=jsonpath={..securityContext.runAsUser}"
+    assert kubectl("get", f"deployment/{release}-gateway", path) == "65532"
+
+
+def test_the_gateway_runs_under_other_ids(release):
+    apply(release, policy_for(), ONE_POD, "--set=ids.runAsUser=4321,ids.runAsGroup=", "--wait")
+    until(lambda: ready_pods(release))
+    assert_serves(release)
+
+
+def test_the_manuals_command_removes_only_old_snapshots(release):
+    others = config_maps("ferry")
+    policies = [policy_for(f"orders:{port}") for port in range(1, 4)]
+    for policy in policies:
+        apply(release, policy, NO_POD)
+    assert snapshots(release) == policies
+
+    page = (harness.ROOT / "docs/kubernetes.md").read_text()
+    command = page.split("```sh\n")[1].split("```")[0].replace("ferry", release)
+    command = command.replace("kubectl", f"kubectl --context={CONTEXT} --namespace={NAMESPACE}")
+    subprocess.run(["sh", "-c", command], check=True)
+    assert snapshots(release) == policies[-1:]
+    assert any(name.endswith("-copy") for name in config_maps(release))
+    assert config_maps("ferry") == others
+
+    helm("rollback", release, "1")
+    assert policies[0] in snapshots(release)
