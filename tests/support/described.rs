@@ -4,7 +4,7 @@
 use std::{convert::Infallible, net::SocketAddr, path::Path};
 
 use http::{Request, Response};
-use http_body_util::{BodyExt, Empty};
+use http_body_util::{BodyExt, Collected, Empty};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
@@ -31,6 +31,16 @@ pub(crate) async fn serve(
     service: &str,
     answer: impl Fn(&str, &DynamicMessage, &mut DynamicMessage) -> Code + Clone + Send + 'static,
 ) -> SocketAddr {
+    serve_with(pool, service, Code::Internal, answer).await
+}
+
+/// The same, with `if_cut_short` as the status of a request that ends without a whole message.
+pub(crate) async fn serve_with(
+    pool: &DescriptorPool,
+    service: &str,
+    if_cut_short: Code,
+    answer: impl Fn(&str, &DynamicMessage, &mut DynamicMessage) -> Code + Clone + Send + 'static,
+) -> SocketAddr {
     let service = pool.get_service_by_name(service).expect("it is described");
     let listener = TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("loopback has free ports");
@@ -44,14 +54,14 @@ pub(crate) async fn serve(
                 let method = known.methods().find(|known| known.name() == name);
                 let answer = answer.clone();
                 async move {
-                    let body = request.into_body().collect().await.expect("it comes whole");
                     let Some(method) = method else {
                         return Ok(upstream::reply(None, &Status::unimplemented("")));
                     };
-                    let body = body.to_bytes();
-                    if is_cut_short(&body) {
-                        return Ok(upstream::reply(None, &Status::internal("no message")));
-                    }
+                    let body = request.into_body().collect().await;
+                    let body = body.map(Collected::to_bytes).ok();
+                    let Some(body) = body.filter(|body| !is_cut_short(body)) else {
+                        return Ok(upstream::reply(None, &Status::new(if_cut_short, "")));
+                    };
                     let message = messages(body).remove(0);
                     let asked = DynamicMessage::decode(method.input(), message);
                     let mut reply = DynamicMessage::new(method.output());

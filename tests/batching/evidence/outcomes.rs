@@ -11,13 +11,6 @@ const RETRIES: &str = "on_error: {retry: {on: [UNAVAILABLE, ABORTED], idempotent
 type Row = (&'static str, ByVersion, ByVersion);
 type ByVersion = [&'static str; policies::VERSIONS.len()];
 
-/// An entry causes it. Neither method has succeeded yet, so a lone call is tried with the other one.
-const UNIMPLEMENTED_WRITE: Row = (
-    "UNIMPLEMENTED",
-    ["shared once"; 2],
-    ["own singly", "own again"],
-);
-
 /// What callers get: their `own` direct answers, all the same `shared` status, or `unknown`. Then how
 /// the upstream is called: `once`, `again` in the same way, or `singly` by the callers' own method in the
 /// place of a batch.
@@ -91,7 +84,6 @@ async fn a_write_is_sent_once() {
             ["unknown once"; 2],
             ["own once"; 2],
         ),
-        UNIMPLEMENTED_WRITE,
         ("", ["shared once"; 2], ["own once"; 2]),
     ];
     check("Create", &[CREATE, BY_POSITION], &table).await;
@@ -106,7 +98,6 @@ async fn a_write_is_bisected_where_declared() {
             ["own once"; 2],
         ),
         ("NOT_FOUND", ["unknown once"; 2], ["own once"; 2]),
-        UNIMPLEMENTED_WRITE,
         ("", ["shared once"; 2], ["own once"; 2]),
     ];
     check("Create", &[CREATE, BY_POSITION, BISECTS], &table).await;
@@ -121,7 +112,6 @@ async fn a_write_is_retried_where_declared() {
             ["unknown once"; 2],
             ["own once"; 2],
         ),
-        UNIMPLEMENTED_WRITE,
         ("", ["shared once"; 2], ["own once"; 2]),
     ];
     check("Create", &[CREATE, BY_POSITION, RETRIES], &table).await;

@@ -103,7 +103,7 @@ async fn writes_are_not_resent_where_their_batch_method_has_worked() {
 }
 
 #[tokio::test]
-async fn a_stub_costs_one_batch_under_fixed_batching() {
+async fn a_stub_costs_one_batch_and_a_trial_under_fixed_batching() {
     let server = Server::of_records(|method, asked| match method {
         "Create" => Ok(asked.clone()),
         _ => Err(Code::Unimplemented),
@@ -113,6 +113,8 @@ async fn a_stub_costs_one_batch_under_fixed_batching() {
     let answers = server.ask(ferry.address, "Create", &keys("k", 4)).await;
     assert_eq!(answers, vec![Err(Code::Unimplemented); 4]);
     assert_eq!(server.take_seen().iter().flat_map(ids).count(), 4);
+    let answers = server.ask(ferry.address, "Create", &keys("k", 4)).await;
+    assert_eq!(answers.iter().filter(|answer| answer.is_err()).count(), 1);
     assert!(!has_merged(
         &server.same(&ferry, "Create", &keys("k", 4)).await
     ));

@@ -97,29 +97,6 @@ async fn absent_keys_cost_no_more_than_forwarding() {
 }
 
 #[tokio::test]
-async fn a_server_may_lack_either_method() {
-    for (lacked, lone_call) in [("CreateAll", "batched"), ("Create", "unchanged")] {
-        let server = Server::of_records(move |method, asked| {
-            let records: Vec<_> = ids(asked).iter().flat_map(|id| echo(id, true)).collect();
-            match method {
-                _ if method == lacked => Err(Code::Unimplemented),
-                "Create" => Ok(records[0].clone()),
-                _ => Ok(json!({"records": records})),
-            }
-        })
-        .await;
-        let lone_call = format!("lone_call: {lone_call}");
-        let ferry = server.behind(&[CREATE, BY_POSITION, &lone_call]).await;
-        for calls in [1, 1, 4] {
-            let answers = server.ask(ferry.address, "Create", &keys("k", calls)).await;
-            assert!(answers.iter().all(Result::is_ok), "{lacked}: {answers:?}");
-        }
-        let asked_in_vain = |it: &&Value| it.get("ids").is_some() == (lacked == "CreateAll");
-        assert_eq!(server.take_seen().iter().filter(asked_in_vain).count(), 1);
-    }
-}
-
-#[tokio::test]
 async fn an_error_in_a_shared_reply_is_always_confirmed() {
     let method = "selector: records.Records/CheckAll, read: true, batched_field: ids, \
                   reply: {subresponse_field: verdicts, match: position}";

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::*;
+use crate::support::until;
 
 fn answer(method: &str, asked: &Value, is_stub: bool) -> Answer {
     match method {
@@ -43,18 +44,17 @@ async fn until_batches(server: &Server, ferry: &Sidecar, count: usize) -> Vec<us
     sizes
 }
 
-#[tokio::test]
-async fn one_call_tries_the_batch_method_first() {
-    for lone_call in ["unchanged", "batched"] {
-        let server = replica(false).await;
-        let ferry = in_front_of(&[&server], lone_call).await;
-        let sizes = until_batches(&server, &ferry, 8).await;
-        assert!(sizes[0] == 1 && sizes.iter().any(|it| *it > 1), "{sizes:?}");
-    }
+/// Makes bursts of calls, of which some may fail, until merging is suspended.
+async fn until_suspended(server: &Server, ferry: &Sidecar) {
+    until("merging is suspended", async || {
+        server.ask(ferry.address, "Create", &keys("k", 40)).await;
+        why_not_merging(ferry).await.contains("suspended")
+    })
+    .await;
 }
 
 #[tokio::test]
-async fn only_the_first_lone_call_is_a_trial() {
+async fn a_lone_call_makes_no_trial() {
     for code in [Code::Ok, Code::Unimplemented, Code::PermissionDenied] {
         let server = Server::of_records(move |method, asked| match method {
             "CreateAll" if code != Code::Ok => Err(code),
@@ -62,56 +62,84 @@ async fn only_the_first_lone_call_is_a_trial() {
         })
         .await;
         let ferry = in_front_of(&[&server], "unchanged").await;
-        let seen = server.same(&ferry, "Create", &keys("k", 1)).await;
-        assert_eq!(batches(&seen), [1]);
-        let seen = server.same(&ferry, "Create", &keys("k", 1)).await;
-        assert_eq!(seen, keys("k", 1));
+        for _ in 0..2 {
+            let seen = server.same(&ferry, "Create", &keys("k", 1)).await;
+            assert_eq!(seen, keys("k", 1));
+        }
         let why = why_not_merging(&ferry).await;
-        assert_eq!(
-            why.contains("to batch always"),
-            code != Code::Unimplemented,
-            "{why}"
-        );
+        assert!(why.contains("to batch always"), "{why}");
     }
 }
 
 #[tokio::test]
-async fn a_stub_fails_no_call_and_is_tried_again() {
+async fn a_stub_fails_the_first_batches_and_one_trial() {
     for lone_call in ["unchanged", "batched"] {
         let server = replica(true).await;
         let ferry = in_front_of(&[&server], lone_call).await;
-        assert_eq!(until_batches(&server, &ferry, 2).await, [1, 1]);
-        ferry.until_said("merging is suspended").await;
+        until_suspended(&server, &ferry).await;
+        ferry.until_said("set mode: off").await;
+        server.take_seen();
+        for _ in 0..3 {
+            let seen = server.same(&ferry, "Create", &keys("k", 40)).await;
+            assert_eq!(batches(&seen), [0; 0]);
+        }
     }
 }
 
 #[tokio::test]
-async fn merging_begins_once_the_stub_is_replaced() {
+async fn merging_resumes_after_a_successful_batch_of_one() {
     let is_stub = Arc::new(AtomicBool::new(true));
     let flag = Arc::clone(&is_stub);
     let server =
         Server::of_records(move |name, asked| answer(name, asked, flag.load(Relaxed))).await;
-    let ferry = in_front_of(&[&server], "unchanged").await;
-    until_batches(&server, &ferry, 1).await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    server.ask(ferry.address, "Create", &keys("k", 4)).await;
     is_stub.store(false, Relaxed);
-    let sizes = until_batches(&server, &ferry, 8).await;
-    assert!(sizes[0] == 1 && sizes.iter().any(|it| *it > 1), "{sizes:?}");
+    let sizes = until_batches(&server, &ferry, 2).await;
+    assert!(sizes[0] == 1 && sizes[1] > 1, "{sizes:?}");
 }
 
 #[tokio::test]
-async fn trials_follow_the_replica_with_the_stub() {
+async fn the_trial_follows_the_replica_with_the_stub() {
     let (new, old) = (replica(false).await, replica(true).await);
     let ferry = in_front_of(&[&new, &old], "unchanged").await;
-    while batches(&old.take_seen()).is_empty() {
-        new.ask(ferry.address, "Create", &keys("k", 40)).await;
+    until_suspended(&new, &ferry).await;
+    assert_eq!(batches(&old.take_seen()).last(), Some(&1));
+    let answers = new.ask(ferry.address, "Create", &keys("k", 40)).await;
+    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+}
+
+#[tokio::test]
+async fn no_write_is_repeated_after_a_step_that_is_unimplemented() {
+    // gRPC C++'s callback API answers a request that it cannot decode in the same way.
+    for if_cut_short in [Code::Internal, Code::Unimplemented] {
+        for lone_call in ["lone_call: unchanged", "lone_call: batched"] {
+            let proto = root().join("tests/proto/records.proto");
+            let server = Server::start_with(&proto, if_cut_short, |_, _| Err(Code::Unimplemented));
+            let server = server.await;
+            let ferry = server.behind(&[CREATE, BY_POSITION, lone_call]).await;
+            for calls in [1, 4, 4] {
+                let seen = server.same(&ferry, "Create", &keys("k", calls)).await;
+                assert_eq!(seen.iter().flat_map(ids).count(), calls, "{seen:?}");
+            }
+        }
     }
-    let mut tried = Vec::new();
-    while tried.len() < 2 {
-        let answers = new.ask(ferry.address, "Create", &keys("k", 40)).await;
-        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
-        tried.extend(batches(&old.take_seen()));
+}
+
+#[tokio::test]
+async fn a_stub_in_the_place_of_the_callers_method_fails_three_calls() {
+    let server = Server::of_records(|method, asked| match method {
+        "Create" => Err(Code::Unimplemented),
+        _ => answer(method, asked, false),
+    })
+    .await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    let mut successes = Vec::new();
+    for key in keys("k", 5) {
+        successes.push(server.ask(ferry.address, "Create", &[key]).await[0].is_ok());
     }
-    assert_eq!(tried, [1, 1]);
+    assert_eq!(successes, [false, false, false, true, true]);
+    ferry.until_said("see lone_call").await;
 }
 
 #[tokio::test]
@@ -137,12 +165,12 @@ async fn an_absent_method_fails_no_call_under_fixed_batching() {
 }
 
 #[tokio::test]
-async fn calls_that_both_methods_refuse_are_not_all_sent_twice() {
+async fn calls_that_both_methods_refuse_are_sent_once() {
     let server = Server::of_records(|_, _| Err(Code::Unimplemented)).await;
     let ferry = server.behind(&[CREATE, BY_POSITION]).await;
     let mut requests = Vec::new();
     for key in keys("k", 3) {
         requests.push(server.same(&ferry, "Create", &[key]).await.len());
     }
-    assert_eq!(requests, [2, 1, 1]);
+    assert_eq!(requests, [1, 1, 1]);
 }
