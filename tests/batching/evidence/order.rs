@@ -41,7 +41,7 @@ async fn an_empty_part_of_a_read_is_missing() {
         _ => echo(id, is_batch),
     };
     for (reply, requests) in [
-        (BY_KEY, 1),
+        (BY_KEY, 2),
         (
             "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}",
             2,
