@@ -3,6 +3,7 @@
 mod audits;
 mod breakers;
 mod drawn;
+mod empty_parts;
 mod envelopes;
 mod forecast;
 mod histories;
@@ -13,6 +14,7 @@ mod refusals;
 mod retreats;
 mod sorting;
 mod stubs;
+mod tonic_server;
 
 use std::{
     net::SocketAddr,
@@ -77,6 +79,15 @@ impl Server {
         proto: &Path,
         answer: impl FnMut(&str, &Value) -> Answer + Send + 'static,
     ) -> Self {
+        Self::start_with(proto, Code::Internal, answer).await
+    }
+
+    /// A server that answers a request without a whole message with `if_cut_short`.
+    async fn start_with(
+        proto: &Path,
+        if_cut_short: Code,
+        answer: impl FnMut(&str, &Value) -> Answer + Send + 'static,
+    ) -> Self {
         let (pool, seen) = (
             described::compiled(proto),
             Arc::<Mutex<Vec<Value>>>::default(),
@@ -86,14 +97,19 @@ impl Server {
             Arc::clone(&seen),
             Arc::new(Mutex::new(answer)),
         );
-        let address = described::serve(&pool, service.full_name(), move |method, asked, reply| {
-            noted.lock().unwrap().push(in_json(asked));
-            let answer = answer.lock().unwrap()(method, &in_json(asked));
-            let filled = answer.map(|json| {
-                *reply = DynamicMessage::deserialize(reply.descriptor(), json).unwrap()
-            });
-            filled.err().unwrap_or(Code::Ok)
-        })
+        let address = described::serve_with(
+            &pool,
+            service.full_name(),
+            if_cut_short,
+            move |method, asked, reply| {
+                noted.lock().unwrap().push(in_json(asked));
+                let answer = answer.lock().unwrap()(method, &in_json(asked));
+                let filled = answer.map(|json| {
+                    *reply = DynamicMessage::deserialize(reply.descriptor(), json).unwrap()
+                });
+                filled.err().unwrap_or(Code::Ok)
+            },
+        )
         .await;
         Self {
             address,

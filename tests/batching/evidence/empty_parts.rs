@@ -1,0 +1,81 @@
+//! What a wholly empty part of a read stands for.
+
+use super::*;
+
+const KEYED: &str = "reply: {subresponse_field: records, match: {key: {.: id}}}";
+const ALONE: &str = "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}";
+const GUESSED: &str = "reply: {subresponse_field: records}";
+/// More than ferry needs to trust what single calls show.
+const MANY: usize = 40;
+
+/// A `blank` record exists and is empty. A `gone` one is absent, and has an empty part.
+fn record(id: &str, is_batch: bool) -> Answer {
+    if id.starts_with("gone") && !is_batch {
+        Err(Code::NotFound)
+    } else if id.starts_with("gone") || id.starts_with("blank") {
+        Ok(json!({}))
+    } else {
+        echo(id, is_batch)
+    }
+}
+
+fn among_others(prefix: &str, count: usize) -> Vec<Value> {
+    [keys("k", 10), keys(prefix, count)].concat()
+}
+
+#[tokio::test]
+async fn an_empty_answer_costs_no_second_read() {
+    let orders: [fn(&mut [Value]); 2] = [|_| {}, <[Value]>::reverse];
+    for (reply, order) in [
+        (KEYED, orders[0]),
+        (KEYED, orders[1]),
+        (ALONE, orders[0]),
+        (BY_KEY, orders[0]),
+        (GUESSED, orders[0]),
+    ] {
+        let server = Server::of_each(record, order).await;
+        let ferry = server.behind(&[GET, reply]).await;
+        server
+            .same(&ferry, "Get", &among_others("blank", MANY))
+            .await;
+        for asked in [among_others("blank", 5), keys("blank", 5)] {
+            let seen = server.same(&ferry, "Get", &asked).await;
+            assert!(
+                seen.iter().all(|it| it.get("ids").is_some()),
+                "{reply}: {seen:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_existing_record_is_found_after_many_absent_ones() {
+    let server = Server::of_each(record, |_| {}).await;
+    let ferry = server.behind(&[GET, BY_KEY]).await;
+    for prefix in ["gone", "blank", "gone"] {
+        let seen = server
+            .same(&ferry, "Get", &among_others(prefix, MANY))
+            .await;
+        assert!(has_merged(&seen));
+    }
+}
+
+#[tokio::test]
+async fn an_empty_record_is_told_from_one_that_is_left_out() {
+    let server = Server::of_records(|method, asked| {
+        let mut asked = ids(asked);
+        if method == "Get" {
+            return record(&asked[0], false);
+        }
+        asked.retain(|id| !id.starts_with("gone"));
+        let records = asked.iter().flat_map(|id| record(id, true));
+        Ok(json!({"records": Vec::from_iter(records)}))
+    })
+    .await;
+    let ferry = server.behind(&[GET, BY_KEY]).await;
+    server
+        .same(&ferry, "Get", &among_others("blank", MANY))
+        .await;
+    let mixed = [among_others("blank", 2), keys("gone", 2)].concat();
+    assert!(has_merged(&server.same(&ferry, "Get", &mixed).await));
+}
