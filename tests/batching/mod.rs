@@ -4,6 +4,7 @@
 mod bad_input;
 mod barrier;
 mod cancellation;
+mod cold_start;
 mod compression;
 mod evidence;
 mod fairness;
