@@ -4,6 +4,7 @@ use crate::support::{
     admin,
     client::{CREATE, Line, acknowledged, batch_form, with},
     process::Sidecar,
+    root,
     served::{ANY, Served, one_at_a_time, policy_file},
     until,
     upstream::Upstream,
@@ -33,6 +34,20 @@ async fn calls_with_equal_unknown_headers_share_a_batch_and_others_never_do() {
     let mut batches: Vec<_> = batches.collect();
     batches.sort();
     assert_eq!(batches, ["\"1\" a,c", "\"2\" b"]);
+}
+
+#[test]
+fn no_shipped_policy_keeps_calls_with_equal_headers_apart() {
+    for folder in ["policies", "policies/recipes"] {
+        for file in std::fs::read_dir(root().join(folder)).unwrap() {
+            let path = file.unwrap().path();
+            if path.extension().is_some_and(|it| it == "yaml") {
+                let text = std::fs::read_to_string(&path).unwrap();
+                let policy: serde_json::Value = serde_yaml::from_str(&text).unwrap();
+                assert_ne!(policy["metadata"]["other"], "alone", "{}", path.display());
+            }
+        }
+    }
 }
 
 #[tokio::test]
