@@ -349,6 +349,20 @@ async fn methods_without_samples_fail_only_a_complete_check() {
 }
 
 #[tokio::test]
+async fn a_stub_is_named_and_not_enforced() {
+    let staging = Staging::with(Quirk::HasStubs).await;
+    staging.keep_samples(|line| line.contains("CreateNote"));
+    for flag in ["", "--write"] {
+        let ran = staging
+            .desk
+            .run(format!("{VERIFY} {flag}").trim(), &[])
+            .await;
+        assert!(ran.out.contains("the first batches fail"), "{}", ran.out);
+    }
+    assert_eq!(staging.modes(), ["observe"; 4]);
+}
+
+#[tokio::test]
 async fn a_refused_draft_is_shown_and_changes_nothing() {
     let staging = Staging::with(Quirk::Denies).await;
     let draft = staging.desk.read("policy.yaml");

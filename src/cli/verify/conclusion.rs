@@ -294,7 +294,12 @@ impl<'d> Inquiry<'_, 'd> {
     fn has_batches(&mut self) -> bool {
         let evidence = &self.case.evidence;
         if let Some(status) = &evidence.no_batch {
-            self.obstruct(format!("a batch of two valid calls fails with {status}"));
+            let shown = judge::shown(status);
+            self.obstruct(format!("a batch of two valid calls fails with {shown}"));
+            if status.code() == Code::Unimplemented && !self.case.lab.is_read() {
+                let why = "the batch method answers UNIMPLEMENTED; if it is a stub, the first batches fail after each start of ferry, so do not enforce this method";
+                self.conclusion.advice.push(Advice::note(why.into(), None));
+            }
         } else if evidence.trials.is_empty() {
             let text = "how the server treats batches; add a second valid sample, or put {{run}} into the key";
             self.ask(text, true);

@@ -61,7 +61,7 @@ pub(super) struct Evidence {
     pub(super) trials: Vec<Trial>,
     pub(super) cap: Option<Cap>,
     /// Why no batch of valid calls succeeded, if none did.
-    pub(super) no_batch: Option<String>,
+    pub(super) no_batch: Option<Status>,
     /// Whether the largest batch could be looked for.
     pub(super) has_tried_window: bool,
     /// The statuses of a read that was sent several times, if they differ.
@@ -120,7 +120,7 @@ impl Evidence {
         }
         let trial = Trial::send(lab, None, valid("two valid calls"), entries).await?;
         if let Split::Refused(status) = judge::split(lab, &trial, lab.rule) {
-            evidence.no_batch = Some(judge::shown(&status));
+            evidence.no_batch = Some(status);
         }
         evidence.trials.push(trial.look(lab).await?);
         Ok(evidence)

@@ -45,6 +45,8 @@ pub(super) enum Quirk {
     SkipsAbsent,
     /// Every call is denied.
     Denies,
+    /// The batch methods are generated stubs.
+    HasStubs,
 }
 
 #[derive(Default)]
@@ -103,6 +105,9 @@ impl State {
             return Err(Code::PermissionDenied);
         }
         let is_batch = method.starts_with("Batch");
+        if quirk == Quirk::HasStubs && is_batch {
+            return Err(Code::Unimplemented);
+        }
         let verb = method
             .trim_start_matches("Batch")
             .split("Note")
