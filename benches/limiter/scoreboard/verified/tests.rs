@@ -12,6 +12,10 @@ fn parse(keys: &str) -> Scenario {
 
 /// What the first load of `production` sees under the policy that was verified at `staging`.
 fn seen(staging: &str, production: &str) -> Seen {
+    seen_by_all(staging, production)[0]
+}
+
+fn seen_by_all(staging: &str, production: &str) -> Vec<Seen> {
     let production = Scenario {
         verified: scenario(&parse(staging), 1.0, 1).verified,
         ..parse(production)
@@ -20,7 +24,7 @@ fn seen(staging: &str, production: &str) -> Seen {
         limiter: &|| anchors::limiter("little"),
         max_wait: None,
     };
-    seen_by_load(&production, path, 1)[0]
+    seen_by_load(&production, path, 1)
 }
 
 #[test]
@@ -135,4 +139,124 @@ fn a_fleet_does_not_multiply_the_concurrency() {
         let seen = seen(&both, &both);
         assert!(seen.failed < 0.01, "{both}: {seen}");
     }
+}
+
+/// Workers that take `fixed_ms` a request. The samples' entries cost next to nothing.
+fn small_samples(workers: u32, fixed_ms: u32) -> String {
+    format!(
+        "upstream: {{workers: {workers}}}, loads: [{{fixed_ms: {fixed_ms}, entry_ms: 0.05, jitter: 0.02}}]"
+    )
+}
+
+#[test]
+fn replies_overrule_a_profile_of_small_samples() {
+    let texts = "fixed_ms: 100, entry_ms: 100, jitter: 0.05";
+    for (staging, ferries, workers, rate, callers) in [
+        (small_samples(6, 100), 1, 6, 20, "deadline_s: 2"),
+        (
+            small_samples(6, 100),
+            1,
+            6,
+            20,
+            "deadline_s: 10, untold: true",
+        ),
+        (small_samples(6, 100), 1, 6, 3, "deadline_s: 2"),
+        (small_samples(6, 100), 20, 64, 200, "deadline_s: 2"),
+        (small_samples(3, 100), 1, 3, 10, "deadline_s: 2"),
+        (small_samples(1, 100), 1, 6, 20, "deadline_s: 2"),
+        (small_samples(6, 5), 1, 6, 20, "deadline_s: 2"),
+        (small_samples(6, 1_000), 1, 6, 20, "deadline_s: 2"),
+    ] {
+        let production = format!(
+            "seconds: 25, ferries: {ferries}, upstream: {{workers: {workers}, finishes: true}}, loads: [\
+             {{rate: {rate}, {texts}, {callers}}}, \
+             {{burst: {}, from_s: 6, every_s: 100, {texts}, {callers}}}]",
+            4 * workers
+        );
+        let [steady, burst] = seen_by_all(&staging, &production)[..] else {
+            panic!("there are two loads");
+        };
+        assert!(
+            steady.failed < 0.01 && steady.p50_ms < 400.0 && burst.failed < 0.05,
+            "{staging}; {production}: {steady}; {burst}"
+        );
+    }
+}
+
+#[test]
+fn replies_overrule_a_profile_that_held_at_first() {
+    for (staged, workers, rate) in [(6, 6, 20), (1, 6, 20), (16, 16, 53)] {
+        let calls = format!("rate: {rate}, fixed_ms: 100, jitter: 0.05, deadline_s: 2");
+        let seen = seen(
+            &small_samples(staged, 100),
+            &format!(
+                "seconds: 35, upstream: {{workers: {workers}, finishes: true}}, loads: [\
+                 {{{calls}, entry_ms: 100, from_s: 10}}, {{{calls}, entry_ms: 0.05, until_s: 10}}]"
+            ),
+        );
+        assert!(seen.failed < 0.02, "{staged}, {workers}: {seen}");
+    }
+}
+
+#[test]
+fn a_right_profile_keeps_its_gain_in_a_fleet() {
+    let one_core = "workers: 1, jitter: 0.2, sharing: {threads: 10, slice_ms: 5, switching: 0.3}";
+    let unordered = "workers: 2, sharing: {threads: 2, slice_ms: 1000, is_unordered: true}";
+    for (ferries, upstream, load, goodput) in [
+        (
+            5,
+            one_core,
+            "callers: 160, fixed_ms: 25, entry_ms: 1, deadline_s: 2",
+            280.0,
+        ),
+        (
+            5,
+            one_core,
+            "callers: 160, fixed_ms: 40, entry_ms: 0.8, deadline_s: 2",
+            200.0,
+        ),
+        (
+            6,
+            unordered,
+            "rate: 480, fixed_ms: 16, deadline_s: 1",
+            460.0,
+        ),
+        (
+            20,
+            "workers: 1",
+            "rate: 400, fixed_ms: 25, deadline_s: 1.2",
+            385.0,
+        ),
+    ] {
+        let both = format!(
+            "seconds: 30, ferries: {ferries}, upstream: {{{upstream}}}, loads: [{{{load}}}]"
+        );
+        let seen = seen(&both, &both);
+        assert!(
+            seen.failed < 0.01 && seen.goodput > goodput,
+            "{both}: {seen}"
+        );
+    }
+}
+
+#[test]
+fn scatter_seldom_hides_costly_entries_for_long() {
+    let production = Scenario {
+        verified: scenario(&parse(&small_samples(6, 100)), 1.0, 1).verified,
+        ..parse(
+            "seconds: 40, upstream: {workers: 12, finishes: true, jitter: 0.5}, \
+             loads: [{rate: 20, fixed_ms: 100, entry_ms: 100, deadline_s: 2}]",
+        )
+    };
+    let limiter = || anchors::limiter("little");
+    let mut failed = 0.0;
+    for seed in 1..=40 {
+        let path = Path::Sidecars {
+            limiter: &limiter,
+            max_wait: None,
+        };
+        let seen = Seen::of(&fleet::run(&production, path, seed).calls[0], 25.0, 40.0);
+        failed += seen.failed / 40.0;
+    }
+    assert!(failed < 0.08, "{failed}");
 }

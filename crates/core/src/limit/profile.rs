@@ -4,6 +4,8 @@ use std::{num::NonZeroU16, time::Duration};
 
 /// Fractions are kept in these parts, so that profiles compare exactly.
 const PARTS: f64 = 10_000.0;
+/// Entries are cheap if each adds at most this fraction of a single call's time.
+pub(super) const CHEAP: f64 = 0.03;
 /// From this cost of an entry, merging saves a serial server little, and would slow a parallel one a lot.
 const COSTLY: f64 = 0.25;
 /// A few sidecars can flood a server of at most this concurrency, so they start with care.
@@ -60,6 +62,10 @@ impl Profile {
     /// What each further entry adds to a batch, in seconds.
     pub(super) fn entry_seconds(self) -> f64 {
         self.entry_cost() * self.latency().as_secs_f64()
+    }
+
+    pub(super) fn is_cheap(self) -> bool {
+        self.entry_cost() <= CHEAP
     }
 
     pub(super) fn is_costly(self) -> bool {

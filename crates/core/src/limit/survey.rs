@@ -6,7 +6,10 @@
 
 use std::time::Duration;
 
-use super::{Profile, profile::NARROW};
+use super::{
+    Profile,
+    profile::{CHEAP, NARROW},
+};
 
 /// How often single calls and a batch are timed in turn, and the time for all of that.
 const ROUNDS: usize = 7;
@@ -39,8 +42,6 @@ const FEW_CALLERS: usize = 4;
 const MANY_CALLERS: usize = 16;
 const GROUP_GROWTH: f64 = 1.4;
 
-/// Entries are cheap if each adds at most this fraction of a single call's time.
-const CHEAP: f64 = 0.03;
 /// The highest of several noisy estimates of the concurrency is too high by about this.
 const BIAS_OF_MAXIMUM: f64 = 0.1;
 

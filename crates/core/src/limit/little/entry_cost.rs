@@ -75,6 +75,8 @@ pub(super) struct EntryCost {
     all: Extra,
     /// The most that an entry can cost, by the quickest of the latest merged batches.
     bound: Option<f64>,
+    /// The latency of the scout in the latest pair, in seconds.
+    last_scout: f64,
 }
 
 impl EntryCost {
@@ -86,6 +88,15 @@ impl EntryCost {
     pub(super) fn forget_pairs(&mut self) {
         self.pairs.clear();
         self.all = Extra::default();
+        self.scouted = 0;
+    }
+
+    pub(super) const fn forget_bound(&mut self) {
+        self.bound = None;
+    }
+
+    pub(super) const fn last_scout(&self) -> f64 {
+        self.last_scout
     }
 
     pub(super) fn is_known(&self) -> bool {
@@ -186,6 +197,7 @@ impl EntryCost {
             let (Some(merged), Some(single)) = (batch.rtt, scout.rtt) else {
                 return true;
             };
+            self.last_scout = single;
             let mut entries = f64::from(batch.entries - scout.entries);
             let most = MAX_OF_CALL * call * entries;
             let mut seconds = (merged - single).clamp(-most, most);

@@ -148,6 +148,36 @@ fn a_scout_shows_whether_entries_are_costly() {
     }
 }
 
+/// One that was told of cheap entries, and has had ten single calls of 200 ms.
+fn declared_cheap(profile: Option<Profile>) -> Bench {
+    let mut bench = Bench::new();
+    bench.rule.expect_cheap_entries();
+    bench.rule.expect_profile(profile);
+    bench.replies(10, 200, 1, Outcome::Success);
+    bench
+}
+
+#[test]
+fn only_a_reply_that_differs_from_a_profile_allows_scouts() {
+    let profile = |millis: u32| Some(Profile::new(6, millis * MS, 0.001, 0.0));
+    for (profile, scouts) in [(None, false), (profile(200), false), (profile(100), true)] {
+        let scout_from = declared_cheap(profile).pacing().scout_from;
+        assert_eq!(scout_from.is_some(), scouts, "{profile:?}");
+    }
+}
+
+#[test]
+fn scouts_overrule_a_profile_and_restore_it() {
+    let mut bench = declared_cheap(Some(Profile::new(6, 100 * MS, 0.001, 0.0)));
+    // A queue delays the scout too.
+    bench.pair(10, 1_100, 1_100);
+    assert_eq!(bench.pacing().full, u32::MAX);
+    bench.pair(30, 2_900, 200);
+    assert!(bench.pacing().full < 30, "{:?}", bench.pacing());
+    bench.pair(10, 200, 200);
+    assert_eq!(bench.pacing().full, u32::MAX);
+}
+
 #[test]
 fn calls_of_many_entries_merge_before_the_first_scout() {
     let mut bench = Bench::warm(100);
