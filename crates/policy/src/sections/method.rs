@@ -156,7 +156,8 @@ pub(crate) static METHOD: Keys = Keys::new(&[
         .help("What to do with a batch that fails."),
     key("cheap_entries", Flag).default("false").example("true").help(
         "true: a batch costs the upstream about what one call does. A batch then takes all calls that \
-         wait, and ferry does not measure the cost of entries. Only the algorithm little uses this.",
+         wait, and ferry does not measure the cost of entries. Beside a profile, replies can overrule it. \
+         Only the algorithm little uses this.",
     ),
     profile::PROFILE,
     key("window", Map(&bounds::WINDOW))
