@@ -132,10 +132,8 @@ async fn concurrent_calls_test_a_guessed_key_although_none_waits() {
     let (shop, sidecar, _home) = opened(PROTO, &policy).await;
     let line = Line::open(sidecar.address).await;
     let place = || line.ask(grpc(PLACE), framed(b"\x0a\x01a"));
-    // The first call tries the batch method.
     place().await;
-    place().await;
-    assert_eq!((shop.calls_of("Place"), shop.calls_of("PlaceAll")), (1, 1));
+    assert_eq!((shop.calls_of("Place"), shop.calls_of("PlaceAll")), (1, 0));
     until("the guess is tested", async || {
         join_all([place(), place()]).await;
         shop.calls_of("PlaceAll") > 32

@@ -50,11 +50,8 @@ async fn a_lone_call_is_unchanged_and_gets_no_deadline() {
     for (version, path, has_deadline) in [(1, "PutAll", true), (2, "Put", false)] {
         let upstream = Upstream::answering().await;
         let ferry = Sidecar::with_policy(&policy(version, upstream.address, [""; 3])).await;
-        // The first call tries the batch method.
-        for _ in 0..2 {
-            put(&Line::open(ferry.address).await, &[]).await;
-        }
-        let seen = upstream.batches().remove(1);
+        put(&Line::open(ferry.address).await, &[]).await;
+        let seen = upstream.batches().remove(0);
         assert!(seen.path.ends_with(path), "{}", seen.path);
         assert_eq!(seen.headers.contains_key("grpc-timeout"), has_deadline);
     }

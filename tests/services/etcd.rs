@@ -447,8 +447,6 @@ async fn a_put_without_company_reaches_the_upstream_as_the_put_that_it_was() {
     for (policy, method) in [(endpoint, "KV/Put"), (batched, "KV/Txn")] {
         let sidecar = crate::support::process::Sidecar::with_policy(&policy).await;
         let line = Line::open(sidecar.address).await;
-        // The first call tries the batch method.
-        let _ = put(&line, &Put::of("k", "v")).await;
         let before = upstream.batches().len();
         // Only the method matters: this upstream does not reply as etcd does.
         let _ = put(&line, &Put::of("k", "v")).await;
