@@ -25,6 +25,7 @@ async fn observing(upstream: &Upstream, window: &str) -> Served {
     for (from, to) in [
         ("127.0.0.1:1229\n", "127.0.0.1:0\n".to_owned()),
         ("127.0.0.1:9901}", "127.0.0.1:0}".to_owned()),
+        ("\nmetadata:\n", "\nmetadata:\n  other: alone\n".to_owned()),
         ("validate: robustmq-v0.3.4", "validate: off".to_owned()),
         ("127.0.0.1:1228", upstream.address.to_string()),
         ("max_entries: 500, max_bytes: 1MiB", window.to_owned()),

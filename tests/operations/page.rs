@@ -305,7 +305,9 @@ async fn the_live_page_of_a_node_or_of_a_sidecar_that_observes_says_what_it_serv
 #[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_live_page_lists_busy_methods_first_says_why_they_are_unbatched_and_keeps_its_history()
 {
-    let sidecar = Sidecar::start().await;
+    let shipped = include_str!("../../policies/embedded.yaml");
+    let policy = shipped.replace("\nmetadata:\n", "\nmetadata:\n  other: alone\n");
+    let sidecar = Sidecar::with_policy(&policy).await;
     let line = Line::open(sidecar.address).await;
     let request = with(DELETE, &[("x-unknown", "secret")]);
     line.ask(request, b"\0\0\0\0\x03\x12\x01c"[..].into()).await;
