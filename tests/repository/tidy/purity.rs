@@ -90,6 +90,8 @@ pub(super) fn purity(files: &[File]) -> Vec<String> {
     let mut faults = Vec::new();
     for file in files.iter().filter(pure) {
         for (number, line) in file.code().lines().enumerate() {
+            // A method such as `awaits_scout` is no `await`.
+            let line = line.replace(".awaits", "");
             for name in IMPURE.iter().filter(|name| line.contains(*name)) {
                 faults.push(format!(
                     "{}:{}: `{name}` in a pure core; take what it gives as an argument",
@@ -122,4 +124,5 @@ fn a_clock_or_a_lock_in_a_pure_core_is_refused() {
         assert_eq!(faults("crates/core/src/batch/worker.rs", planted), 0);
     }
     assert_eq!(faults(pure, "// Instant::now"), 0);
+    assert_eq!(faults(pure, "cost.awaits_scout();\nreply.await;"), 1);
 }
