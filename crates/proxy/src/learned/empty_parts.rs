@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
-use ferry_layers::wire::rules::Matching;
-
-use super::{proof::Proof, subject::Subject};
+use super::proof::Proof;
 use crate::{breaker::Backlog, gated::Gated};
+
+/// Once the meaning is known, one such read in this number is still resent. Nothing else could refute it.
+const RECHECK_ONE_IN: u32 = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
@@ -18,53 +19,81 @@ pub(crate) enum Meaning {
     Absence,
 }
 
-#[derive(Debug)]
-pub(crate) struct EmptyParts {
-    /// Whether the policy says that the part of an existing record has its key.
-    is_keyed: bool,
-    state: Gated<State>,
+/// What a read with an empty part got when it was resent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirmation {
+    Of(Meaning),
+    /// A record, which may have been created meanwhile.
+    Record,
+    OtherError,
 }
+
+#[derive(Debug)]
+pub(crate) struct EmptyParts(Gated<State>);
 
 #[derive(Debug, Default)]
 struct State {
     answers: Proof,
     absences: Proof,
+    /// That resends find no record.
+    no_records: Proof,
     backlog: Backlog,
-    /// Calls have backed up although resends kept confirming absences.
+    /// Calls have backed up while resends only confirmed what is likely.
     has_backed_up: bool,
+    unchecked: u32,
 }
 
-impl EmptyParts {
-    pub(super) fn new(subject: &Subject) -> Self {
-        Self {
-            is_keyed: matches!(subject.plan.rules().matching, Matching::Key(_)),
-            state: Gated::new(State::default(), |state| {
-                state.has_backed_up || !state.absences.holds()
-            }),
+impl State {
+    const fn likely(&self) -> Option<Meaning> {
+        if self.answers.holds() {
+            Some(Meaning::Answer)
+        } else if self.absences.holds() {
+            Some(Meaning::Absence)
+        } else {
+            None
         }
     }
 
-    /// `None` while such reads are resent. An existing record may be empty too, however many were
-    /// absent before. So ferry goes on confirming absences as long as the server keeps up.
-    pub(crate) fn meaning(&self) -> Option<Meaning> {
-        self.state.with(|state, _| {
-            if state.answers.holds() {
-                return Some(Meaning::Answer);
-            }
-            let is_absence = self.is_keyed && state.has_backed_up && state.absences.holds();
-            is_absence.then_some(Meaning::Absence)
+    /// An existing record may be empty too, however many were absent before, and a batch may lack a
+    /// record that a single call finds. So those resends go on as long as the server keeps up.
+    const fn known(&self) -> Option<Meaning> {
+        let is_certain = self.answers.holds() && self.no_records.holds();
+        if is_certain || self.has_backed_up {
+            self.likely()
+        } else {
+            None
+        }
+    }
+}
+
+impl EmptyParts {
+    pub(super) fn new() -> Self {
+        Self(Gated::new(State::default(), |state| {
+            state.likely() == state.known()
+        }))
+    }
+
+    /// That of one empty part; `None` if its read is to be resent.
+    pub(crate) fn next_meaning(&self) -> Option<Meaning> {
+        self.0.with(|state, _| {
+            let meaning = state.known()?;
+            state.unchecked = (state.unchecked + 1) % RECHECK_ONE_IN;
+            (state.unchecked > 0).then_some(meaning)
         })
     }
 
-    /// A resent read has shown this `meaning`, or neither.
-    pub(crate) fn on_confirmation(&self, meaning: Option<Meaning>) {
-        self.state.with(|state, _| {
+    pub(crate) fn on_confirmation(&self, confirmation: Confirmation) {
+        self.0.with(|state, _| {
+            if confirmation == Confirmation::Record {
+                return state.no_records.refute();
+            }
+            state.no_records.agree();
             let proofs = [
                 (Meaning::Answer, &mut state.answers),
                 (Meaning::Absence, &mut state.absences),
             ];
-            for (own, proof) in proofs {
-                if meaning == Some(own) {
+            for (meaning, proof) in proofs {
+                if confirmation == Confirmation::Of(meaning) {
                     proof.agree();
                 } else {
                     proof.refute();
@@ -75,10 +104,49 @@ impl EmptyParts {
 
     /// The first call of a batch has `waited`.
     pub(super) fn on_wait(&self, waited: Duration) {
-        if !self.state.is_clear() {
-            self.state.with(|state, now| {
-                state.has_backed_up = state.backlog.on_wait(now, waited);
+        if !self.0.is_clear() {
+            self.0.with(|state, now| {
+                state.has_backed_up |= state.backlog.on_wait(now, waited);
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(count: usize, confirmation: Confirmation) -> EmptyParts {
+        let parts = EmptyParts::new();
+        (0..count).for_each(|_| parts.on_confirmation(confirmation));
+        parts
+    }
+
+    #[test]
+    fn a_known_meaning_is_still_checked_and_can_be_refuted() {
+        let parts = after(32, Confirmation::Of(Meaning::Answer));
+        let resent = (0..128).filter(|_| parts.next_meaning().is_none());
+        assert_eq!(resent.count(), 2);
+        parts.on_confirmation(Confirmation::OtherError);
+        assert_eq!(parts.next_meaning(), None);
+    }
+
+    #[test]
+    fn only_a_backlog_ends_the_resends_for_absences_or_new_records() {
+        for meaning in [Meaning::Answer, Meaning::Absence] {
+            let parts = after(32, Confirmation::Of(meaning));
+            parts.on_confirmation(Confirmation::Record);
+            parts.on_wait(Duration::from_millis(10));
+            assert_eq!(parts.next_meaning(), None);
+            parts.on_wait(Duration::from_secs(1));
+            assert_eq!(parts.next_meaning(), Some(meaning));
+        }
+    }
+
+    #[test]
+    fn a_backlog_alone_proves_nothing() {
+        let parts = after(31, Confirmation::Of(Meaning::Absence));
+        parts.on_wait(Duration::from_secs(1));
+        assert_eq!(parts.next_meaning(), None);
     }
 }

@@ -32,7 +32,7 @@ use ferry_policy::{MethodState, Policy, kserve};
 
 use self::subject::Subject;
 pub(crate) use self::{
-    empty_parts::Meaning,
+    empty_parts::{Confirmation, Meaning},
     knowledge::Knowledge,
     methods::Refusal,
     model::ConfigAnswer,

@@ -473,13 +473,12 @@ impl Delivery<'_> {
         if empty.is_empty() || knowledge.methods.lacks_own() {
             return;
         }
-        let meaning = knowledge.empty_parts.meaning();
         for EmptyPart { place, reply } in empty {
             let absence = match &parts[place] {
                 Err(BatchError::Own(status)) => Some(status.clone()),
                 _ => None,
             };
-            parts[place] = match (meaning, reply, absence) {
+            parts[place] = match (knowledge.empty_parts.next_meaning(), reply, absence) {
                 (Some(Meaning::Answer), Some(reply), _) => Ok(reply),
                 (Some(Meaning::Absence), _, Some(_)) => continue,
                 (_, reply, absence) => {

@@ -9,7 +9,7 @@ use super::{Below, Part, Recovering, attempt::Share};
 use crate::{
     breaker::{Codes, Event, Evidence, Harm, Trigger},
     call::{BatchReply, Call, Cause, Failure, batch_span, cause, codes::Topic, fingerprint},
-    learned::Meaning,
+    learned::{Confirmation, Meaning},
 };
 
 impl<S: Below> Recovering<S> {
@@ -109,8 +109,9 @@ impl<S: Below> Recovering<S> {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return own;
         };
-        let meaning = match own.as_ref().map_err(Failure::of_part) {
-            Ok(own) => (reply.as_ref() == Some(own)).then_some(Meaning::Answer),
+        let confirmation = match own.as_ref().map_err(Failure::of_part) {
+            Ok(own) if reply.as_ref() == Some(own) => Confirmation::Of(Meaning::Answer),
+            Ok(_) => Confirmation::Record,
             Err(Some(failure)) if failure.asked().is_some() && !failure.topic().is_transient() => {
                 match absence {
                     // The server has only the batch method.
@@ -118,16 +119,16 @@ impl<S: Below> Recovering<S> {
                         return Err(BatchError::Own(absence.clone()));
                     }
                     Some(absence) if absence.code() == failure.status.code() => {
-                        Some(Meaning::Absence)
+                        Confirmation::Of(Meaning::Absence)
                     }
-                    _ => None,
+                    _ => Confirmation::OtherError,
                 }
             }
             Err(_) => return own,
         };
         // A read that may have had no part at all says nothing of empty ones.
         if reply.is_some() {
-            knowledge.empty_parts.on_confirmation(meaning);
+            knowledge.empty_parts.on_confirmation(confirmation);
         }
         own
     }
