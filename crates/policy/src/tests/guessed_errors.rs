@@ -171,7 +171,7 @@ fn a_text_alone_accounts_for_a_summary() {
 #[test]
 fn an_unexplained_summary_is_no_success() {
     let summed = twin("Send", "Summed", "");
-    for summary in SUMMARIES.iter().filter(|it| !it.contains("num_failed")) {
+    for summary in SUMMARIES {
         let reply = format!("{BOTH} {summary}");
         assert_eq!(answers(&summed, &reply), [UNKNOWN; 2], "{summary}");
     }
@@ -198,6 +198,7 @@ fn a_nested_count_fails_no_call_that_has_its_part() {
         [paid.reply(a), Answer::Unmatched]
     );
     assert_eq!(answers(&paid, count), [UNKNOWN; 2]);
+    assert_eq!(answers(&paid, &format!("{BOTH} {count}")), [UNKNOWN; 2]);
     let lenient = twin("Pay", "Paid", "missing: empty");
     assert_eq!(answers(&lenient, &without_b), [UNKNOWN; 2]);
 }

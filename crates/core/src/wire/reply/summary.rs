@@ -3,7 +3,7 @@
 //! A summary fails no call while the parts account for it, and each caller that gets the field gets
 //! the value for its own entries. If they do not, any call may be the one that failed.
 
-use std::ops::Range;
+use std::{collections::HashSet, ops::Range};
 
 use bytes::Bytes;
 
@@ -28,6 +28,15 @@ pub(super) struct Failed<'a> {
     pub(super) is_copied: bool,
 }
 
+/// What the parts of a reply can say of their entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parts {
+    None,
+    /// Nothing: each is a copy of an entry.
+    Echoes,
+    Results,
+}
+
 impl Plan {
     /// The first summary in `reply` that reports more failures than its parts and statuses do.
     pub(super) fn unexplained_summary(
@@ -41,9 +50,13 @@ impl Plan {
             let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? else {
                 continue;
             };
-            let (reported, has_parts) = self.reported_failures(reply, pieces)?;
+            let (reported, parts) = self.reported_failures(reply, pieces)?;
+            let has_parts = parts != Parts::None;
             // Under `missing: empty`, an entry without a part would pass for a success.
-            if summary.spares_parts && has_parts && self.rules.missing != Some(Missing::Empty) {
+            if summary.spares_parts
+                && parts == Parts::Results
+                && self.rules.missing != Some(Missing::Empty)
+            {
                 continue;
             }
             let claimed = if summary.is_count { code.max(1) } else { 1 };
@@ -60,14 +73,14 @@ impl Plan {
         Ok(None)
     }
 
-    /// How many failures `reply` reports for single entries, and whether it has any parts.
+    /// How many failures `reply` reports for single entries, and what parts it has.
     fn reported_failures(
         &self,
         reply: &[u8],
         pieces: &[&Piece],
-    ) -> Result<(usize, bool), SplitError> {
+    ) -> Result<(usize, Parts), SplitError> {
         let Some(shape) = &self.reply.split else {
-            return Ok((0, false));
+            return Ok((0, Parts::None));
         };
         let within = match &self.rules.parts_holder {
             Some(holder) => holder.find(reply).map_err(|why| self.no_reply(why))?,
@@ -86,7 +99,16 @@ impl Plan {
             let sent: usize = pieces.iter().map(|piece| piece.entries() as usize).sum();
             reported += sent.saturating_sub(parts.len());
         }
-        Ok((reported, !parts.is_empty()))
+        let entries = self.entries(pieces);
+        let entries: HashSet<_> = entries.iter().collect();
+        let kind = if parts.is_empty() {
+            Parts::None
+        } else if parts.iter().all(|part| entries.contains(part)) {
+            Parts::Echoes
+        } else {
+            Parts::Results
+        };
+        Ok((reported, kind))
     }
 
     /// Whether the lack of a part is the only way in which a reply shows that an entry failed.
