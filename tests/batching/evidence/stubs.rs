@@ -143,6 +143,23 @@ async fn a_stub_in_the_place_of_the_callers_method_fails_three_calls() {
 }
 
 #[tokio::test]
+async fn lone_calls_return_to_a_method_that_was_mistaken_for_a_stub() {
+    let server = Server::of_records(|method, asked| match method {
+        _ if ids(asked)[0].starts_with("odd") => Err(Code::Unimplemented),
+        "Create" => Ok(asked.clone()),
+        _ => Err(Code::Aborted),
+    })
+    .await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    for key in [keys("odd", 3), keys("k", 1)].concat() {
+        server.ask(ferry.address, "Create", &[key]).await;
+    }
+    for key in keys("k", 3) {
+        server.same(&ferry, "Create", &[key]).await;
+    }
+}
+
+#[tokio::test]
 async fn a_probe_reaches_no_handler() {
     let server = Server::of_records(|_, _| Err(Code::Unimplemented)).await;
     let ferry = server.behind(&[CREATE, BY_POSITION]).await;

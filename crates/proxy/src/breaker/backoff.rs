@@ -20,8 +20,10 @@ const UNDISPUTED: Duration = Duration::from_secs(2);
 /// How long strikes do not count after overload has ended a suspension. Otherwise an overloaded
 /// upstream would lose its batches again at once.
 const RESPITE: Duration = Duration::from_secs(30);
-/// The least time between two trials of a stub, whatever has changed.
+/// The least time between two trials of a stub.
 const BETWEEN_TRIALS: Duration = Duration::from_secs(30);
+/// That time if single calls get UNIMPLEMENTED too. A trial then fails only a call that would fail anyway.
+const DISPUTED_LENGTH: Duration = Duration::from_secs(1);
 
 /// Batches also fail in an outage. Only a single call that succeeds between two of them blames merging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,6 +201,10 @@ impl Backoff {
                 return self.forget(now);
             }
             if latest.holds(now) {
+                if latest.is_disputed_by(answer) {
+                    self.last = self.last.min(now + DISPUTED_LENGTH);
+                    latest.until = Some(self.last);
+                }
                 let is_in_second_half = self.last <= now + self.length / 2;
                 if is_in_second_half && latest.renew(now + self.length) {
                     self.last = now + self.length;

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use tonic::Code;
+
 use super::{event::Answer, evidence::Evidence, terms::Exit};
 
 /// Merging was not why batches failed if this many single calls fail too, and at least one in this many.
@@ -62,6 +64,14 @@ impl Suspension {
             Exit::Access => self.denied.take() >= Some(DENIED_SINGLES),
             _ => false,
         }
+    }
+
+    /// Whether this `answer` of one of its first single calls suggests that the batch method is no stub:
+    /// the callers' own method passes on the same status.
+    pub(super) fn is_disputed_by(&self, answer: Answer) -> bool {
+        self.exit() == Exit::Change
+            && self.singles <= FAILED_SINGLES
+            && answer == Answer::Failed(Code::Unimplemented)
     }
 
     /// Extends it `until` then, if single calls show that bisection would still not pay. A batch could

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ferry_layers::clock::now;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{permitted::Permitted, presence::Presence, subject::Subject};
 use crate::{
@@ -184,6 +184,15 @@ impl Methods {
         }
         let evidence = Evidence::new(Trigger::Stub, "a call to its own method failed");
         self.warn(&evidence.with_status(status).see(IF_OWN_STUB));
+    }
+
+    /// A batch of one has failed with this `status`. If only a guess sent its call there, the next call tries
+    /// its own method again, which may word that error differently.
+    pub(crate) fn on_lone_failure(&self, status: &Status) {
+        if self.own_refusals.load(Relaxed) >= OWN_REFUSALS && status.code() != Code::Unimplemented {
+            self.own_refusals.store(OWN_REFUSALS - 1, Relaxed);
+            self.set_lacks_own(false);
+        }
     }
 
     pub(crate) fn on_own_success(&self) {

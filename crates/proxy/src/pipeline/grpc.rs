@@ -174,6 +174,13 @@ impl RemoteBatches {
             report_single(first, &answer);
         } else if method.plan.rules().own_path.is_some() {
             report_access(first, &answer);
+            if let ([call], Err(status)) = (&batch.requests[..], &answer)
+                && let Some(knowledge) = call.knowledge()
+                && is_from_upstream(status)
+                && !Topic::of(status.code()).is_transient()
+            {
+                knowledge.methods.on_lone_failure(status);
+            }
         }
         match answer {
             Ok(reply) => {

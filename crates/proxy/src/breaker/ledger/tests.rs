@@ -304,3 +304,16 @@ fn trials_of_a_stub_become_rare_until_something_changes() {
         }
     }
 }
+
+#[test]
+fn a_method_is_no_stub_if_single_calls_get_unimplemented_too() {
+    for (successes, held) in [(0, 1), (10, 60)] {
+        let (mut books, own) = (Books::new(), scope(1, 1));
+        books.strike(own, Trigger::Stub);
+        for _ in 0..successes {
+            books.note(own, &Event::Single(Answer::Ok));
+        }
+        books.note(own, &Event::Single(Answer::Failed(Code::Unimplemented)));
+        assert_eq!(books.sit_out(own), held);
+    }
+}
