@@ -158,7 +158,7 @@ impl Windows {
         });
         if more > 0 {
             self.path += more;
-            machine.set_connection_window(self.first.1 + self.granted());
+            machine.set_connection_window(self.connection_window());
         }
     }
 
@@ -166,12 +166,23 @@ impl Windows {
     pub(crate) fn double_connection(&mut self, machine: &mut impl Machine) {
         if !std::mem::replace(&mut self.is_doubled, true) {
             self.first.1 *= 2;
-            machine.set_connection_window(self.first.1 + self.granted());
+            machine.set_connection_window(self.connection_window());
         }
     }
 
     const fn granted(&self) -> u32 {
         STREAMS * (self.path - self.first.0)
+    }
+
+    /// Whether unread replies could take the connection's window, so that its streams get less than usual.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let connection = self.connection_window() as usize;
+        let promised = self.sharing.unwrap_or(0) as usize * self.first.0 as usize;
+        self.unread.bytes() > connection / 2 && promised > connection / 4 * 3
+    }
+
+    const fn connection_window(&self) -> u32 {
+        self.first.1 + self.granted()
     }
 
     fn stream_window(&self) -> u32 {
@@ -180,10 +191,9 @@ impl Windows {
             true => self.path,
             false => self.first.0,
         };
-        let connection = self.first.1 + self.granted();
         match self.sharing {
-            Some(streams) if self.unread.bytes() > connection as usize / 2 => {
-                let share = connection / CROWDED_SHARE / streams.max(1);
+            Some(streams) if self.is_crowded() => {
+                let share = self.connection_window() / CROWDED_SHARE / streams;
                 // A power of two, so that it seldom changes.
                 usual.min(1 << share.max(MIN_STREAM_WINDOW).ilog2())
             }

@@ -82,6 +82,8 @@ pub(crate) struct ConnectionState {
     pub(super) has_new_call: AtomicBool,
     /// Whether its clients have had more than [`ROOM`] calls on it, which doubles its window.
     pub(super) is_busy: AtomicBool,
+    /// Whether unread replies have made the windows of its streams shrink.
+    pub(super) is_crowded: AtomicBool,
     /// Why ferry has closed it, if it has.
     pub(super) closed_for: OnceLock<&'static str>,
     is_closed: AtomicBool,
@@ -199,6 +201,7 @@ impl Connection {
             carried: AtomicUsize::new(0),
             has_new_call: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
+            is_crowded: AtomicBool::new(false),
             closed_for: OnceLock::new(),
             is_closed: AtomicBool::new(false),
             closing: Notify::new(),

@@ -171,6 +171,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
         }
         this.windows.share_among(this.state.carried.load(Relaxed));
         this.windows.follow(cx, &mut this.machine, data_bytes);
+        this.state
+            .is_crowded
+            .store(this.windows.is_crowded(), Relaxed);
         let (windows, machine) = (&mut this.windows, &mut this.machine);
         let ask = || {
             windows

@@ -82,9 +82,10 @@ impl ConnectionPool {
         let all = self.connections.load();
         let open = all.iter().filter(|one| !one.is_closed());
         let own = client.find(open, |one| &one.clients)?;
-        // Directly, a stalled upload would block only its own client.
-        let is_stalled = own.clients.count() > 1 && own.state.backpressure.is_stalled();
-        if is_stalled || !own.make_room() {
+        // Directly, a stalled upload or unread replies would hold up only their own client.
+        let is_held_up = own.clients.count() > 1
+            && (own.state.backpressure.is_stalled() || own.state.is_crowded.load(Relaxed));
+        if is_held_up || !own.make_room() {
             return Some(Affinity::Any);
         }
         Some(Affinity::Pinned(Arc::clone(own)))
