@@ -349,6 +349,22 @@ async fn methods_without_samples_fail_only_a_complete_check() {
 }
 
 #[tokio::test]
+async fn a_shared_error_fails_a_strict_check_only_if_a_part_is_stored() {
+    for (quirk, strict) in [(Quirk::None, 0), (Quirk::KeepsEarlier, 1)] {
+        let staging = Staging::with(quirk).await;
+        staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
+        staging.edit(
+            "max_bytes: 1KiB",
+            &format!("max_bytes: 1KiB, max_entries: {CAP}"),
+        );
+        for (flag, code) in [("--strict", strict), ("--complete", 1)] {
+            let ran = staging.desk.run(&format!("{VERIFY} {flag}"), &[]).await;
+            assert_eq!(ran.code, code, "{quirk:?} {flag}: {}", ran.out);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_stub_is_named_and_not_enforced() {
     let staging = Staging::with(Quirk::HasStubs).await;
     staging.keep_samples(|line| line.contains("CreateNote"));

@@ -206,12 +206,14 @@ impl Case<'_> {
 }
 
 /// How much a method needs some keys.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     /// They only write down what was seen.
     Record,
     /// They make it faster.
     Useful,
+    /// Without them, calls share the error of a batch that stores nothing.
+    Isolation,
     /// Without them, some calls get another answer than directly.
     Required,
     /// The same, and the verification fails.
@@ -254,7 +256,8 @@ impl<'d> Inquiry<'_, 'd> {
         if need != Need::Record {
             self.conclusion.advice.push(Advice {
                 fails: need == Need::Urgent,
-                is_required: matches!(need, Need::Required | Need::Urgent),
+                is_required: need >= Need::Isolation,
+                is_unsafe: need >= Need::Required,
                 ..Advice::note(why.clone(), Some(lines(&settings)))
             });
         }
@@ -268,7 +271,7 @@ impl<'d> Inquiry<'_, 'd> {
                 && !(setting.path == MATCH && is_match_open(&self.draft, selector))
         };
         let taken = settings.iter().find(is_taken).map(|setting| setting.path);
-        let is_needed = matches!(need, Need::Required | Need::Urgent);
+        let is_needed = need >= Need::Isolation;
         if taken.is_some() && !is_needed {
             return Ok(());
         }
@@ -480,6 +483,7 @@ impl<'d> Inquiry<'_, 'd> {
             ),
             (None, None) => return Ok(()),
         };
+        let need = flaw.map_or(Need::Isolation, |_| Need::Required);
         let mut settings = vec![setting("on_duplicate_key", "next_batch", &sentence(&why))];
         if !self.has("entry_key") {
             // Without a key, a refusal may still be bisected.
@@ -489,7 +493,7 @@ impl<'d> Inquiry<'_, 'd> {
             settings.insert(0, setting("entry_key", key, ""));
         }
         if self.rule().plan.keys() != KeyUse::Distinct {
-            self.propose(why, Need::Required, settings).await?;
+            self.propose(why, need, settings).await?;
         }
         Ok(())
     }
@@ -524,6 +528,7 @@ impl<'d> Inquiry<'_, 'd> {
             self.obstruct(why.clone());
             self.conclusion.advice.push(Advice {
                 is_required: true,
+                is_unsafe: true,
                 ..Advice::note(why, None)
             });
             return Ok(());
@@ -553,7 +558,7 @@ impl<'d> Inquiry<'_, 'd> {
         if stores == Some(Stores::Nothing) {
             if fields.is_empty() || self.case.evidence.has_conflict {
                 let why = format!("{why}, and the server then stores nothing");
-                return self.propose(why, Need::Required, settings).await;
+                return self.propose(why, Need::Isolation, settings).await;
             }
             let text = format!(
                 "whether a batch that is refused for a bad {fields} stores anything; write on_error: {{atomic: true}} if a batch is one transaction, or set texts and positive numbers in the method's first sample to have them tried"

@@ -83,7 +83,8 @@ pub(super) struct Verify {
     /// or if the safety of a tested write is in question
     #[arg(long)]
     strict: bool,
-    /// Fail also if an enforced method was skipped or has no samples, or if any question stayed open
+    /// Fail also if an enforced method was skipped or has no samples, if any question stayed open,
+    /// or if calls share errors without the advised settings
     #[arg(long)]
     complete: bool,
     /// How many orders to try: as written, reversed, and then shuffled

@@ -79,6 +79,9 @@ pub(super) struct Advice {
     /// Whether any call gets another answer than directly without that.
     #[serde(skip)]
     pub(super) is_required: bool,
+    /// Whether that is worse than an error that calls share, of a batch that stored nothing.
+    #[serde(skip)]
+    pub(super) is_unsafe: bool,
 }
 
 impl Advice {
@@ -88,6 +91,7 @@ impl Advice {
             lines,
             fails: false,
             is_required: false,
+            is_unsafe: false,
         }
     }
 }

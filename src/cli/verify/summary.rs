@@ -16,6 +16,9 @@ pub(super) struct Summary {
     unadvised: Vec<String>,
     /// The lines of the samples that are marked `todo`.
     unfinished: Vec<usize>,
+    /// Whether some advice prevents a wrong answer or a lost write.
+    #[serde(skip)]
+    has_unsafe_method: bool,
     #[serde(skip)]
     has_one_service: bool,
 }
@@ -50,6 +53,10 @@ impl Summary {
         Self {
             unverified,
             open: open.collect(),
+            has_unsafe_method: unadvised
+                .clone()
+                .flat_map(|found| &found.advice)
+                .any(|advice| advice.is_unsafe),
             unadvised: unadvised.map(|found| found.method.clone()).collect(),
             unfinished: samples.unfinished.clone(),
             has_one_service: services.iter().all(|service| *service == services[0]),
@@ -58,12 +65,12 @@ impl Summary {
 
     /// Whether `--strict` passes.
     pub(super) fn is_safe(&self) -> bool {
-        self.unadvised.is_empty() && !self.open.iter().any(|open| open.is_unsafe)
+        !self.has_unsafe_method && !self.open.iter().any(|open| open.is_unsafe)
     }
 
     /// Whether `--complete` passes.
     pub(super) const fn is_complete(&self) -> bool {
-        self.unverified.is_empty() && self.open.is_empty()
+        self.unverified.is_empty() && self.open.is_empty() && self.unadvised.is_empty()
     }
 
     fn name<'a>(&self, selector: &'a str) -> &'a str {
