@@ -240,7 +240,7 @@ fn a_right_profile_keeps_its_gain_in_a_fleet() {
 }
 
 #[test]
-fn scatter_seldom_hides_costly_entries_for_long() {
+fn scatter_does_not_hide_costly_entries_for_long() {
     let production = Scenario {
         verified: scenario(&parse(&small_samples(6, 100)), 1.0, 1).verified,
         ..parse(
@@ -258,5 +258,5 @@ fn scatter_seldom_hides_costly_entries_for_long() {
         let seen = Seen::of(&fleet::run(&production, path, seed).calls[0], 25.0, 40.0);
         failed += seen.failed / 40.0;
     }
-    assert!(failed < 0.08, "{failed}");
+    assert!(failed < 0.03, "{failed}");
 }

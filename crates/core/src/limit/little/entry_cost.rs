@@ -21,6 +21,8 @@ const BOUND_CALLS: f64 = 2.0;
 /// That bound has this margin for scatter, and rises by the second factor with each slower batch.
 const BOUND_MARGIN: f64 = 1.3;
 const BOUND_RISE: f64 = 1.02;
+/// The bound says little of a batch that is larger by this factor: scatter hides the cost of a few entries.
+const BOUND_REACH: u32 = 2;
 /// The fraction of a batch's time that its entries may always have taken. A bound of zero could not rise.
 const MIN_BOUND_OF_BATCH: f64 = 0.1;
 /// The part of the pairs before it that a new pair keeps.
@@ -75,6 +77,8 @@ pub(super) struct EntryCost {
     all: Extra,
     /// The most that an entry can cost, by the quickest of the latest merged batches.
     bound: Option<f64>,
+    /// The entries of that batch.
+    bound_entries: u32,
     /// The latency of the scout in the latest pair, in seconds.
     last_scout: f64,
 }
@@ -93,6 +97,11 @@ impl EntryCost {
 
     pub(super) const fn forget_bound(&mut self) {
         self.bound = None;
+    }
+
+    /// Whether the batch of `sample` is much larger than the one that gave the bound.
+    pub(super) const fn outgrows_bound(&self, sample: &Sample) -> bool {
+        sample.entries / BOUND_REACH >= self.bound_entries
     }
 
     pub(super) const fn last_scout(&self) -> f64 {
@@ -181,7 +190,13 @@ impl EntryCost {
         }
         let rtt = sample.rtt().as_secs_f64();
         let own = BOUND_MARGIN * (rtt - least).max(MIN_BOUND_OF_BATCH * rtt) / further;
-        self.bound = Some(self.bound.map_or(own, |bound| own.min(bound * BOUND_RISE)));
+        match self.bound.map(|bound| bound * BOUND_RISE) {
+            Some(risen) if risen < own => self.bound = Some(risen),
+            _ => {
+                self.bound = Some(own);
+                self.bound_entries = sample.entries;
+            }
+        }
     }
 
     /// A single `call` usually takes so many seconds.
