@@ -30,7 +30,6 @@ async fn an_empty_answer_costs_no_second_read() {
         (KEYED, orders[0]),
         (KEYED, orders[1]),
         (ALONE, orders[0]),
-        (BY_KEY, orders[0]),
         (GUESSED, orders[0]),
     ] {
         let server = Server::of_each(record, order).await;
@@ -49,14 +48,14 @@ async fn an_empty_answer_costs_no_second_read() {
 }
 
 #[tokio::test]
-async fn an_existing_record_is_found_after_many_absent_ones() {
-    let server = Server::of_each(record, |_| {}).await;
-    let ferry = server.behind(&[GET, BY_KEY]).await;
-    for prefix in ["gone", "blank", "gone"] {
-        let seen = server
-            .same(&ferry, "Get", &among_others(prefix, MANY))
-            .await;
-        assert!(has_merged(&seen));
+async fn both_meanings_are_told_apart_under_missing_not_found() {
+    for prefixes in [["gone", "blank"], ["blank", "gone"]] {
+        let server = Server::of_each(record, |_| {}).await;
+        let ferry = server.behind(&[GET, BY_KEY]).await;
+        for prefix in prefixes {
+            let asked = among_others(prefix, MANY);
+            assert!(has_merged(&server.same(&ferry, "Get", &asked).await));
+        }
     }
 }
 

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use ferry_layers::wire::rules::Missing;
+
 use super::proof::Proof;
 use crate::{breaker::Backlog, gated::Gated};
 
@@ -33,6 +35,8 @@ pub(crate) struct EmptyParts(Gated<State>);
 
 #[derive(Debug, Default)]
 struct State {
+    /// The policy gives absent records a status.
+    expects_absences: bool,
     answers: Proof,
     absences: Proof,
     /// That resends find no record.
@@ -54,10 +58,10 @@ impl State {
         }
     }
 
-    /// An existing record may be empty too, however many were absent before, and a batch may lack a
-    /// record that a single call finds. So those resends go on as long as the server keeps up.
+    /// Where records can be absent, an empty part may have both meanings, however many had one before. And
+    /// a batch may lack a record that a single call finds. So those resends go on as long as the server keeps up.
     const fn known(&self) -> Option<Meaning> {
-        let is_certain = self.answers.holds() && self.no_records.holds();
+        let is_certain = self.answers.holds() && self.no_records.holds() && !self.expects_absences;
         if is_certain || self.has_backed_up {
             self.likely()
         } else {
@@ -67,10 +71,12 @@ impl State {
 }
 
 impl EmptyParts {
-    pub(super) fn new() -> Self {
-        Self(Gated::new(State::default(), |state| {
-            state.likely() == state.known()
-        }))
+    pub(super) fn new(missing: Option<Missing>) -> Self {
+        let state = State {
+            expects_absences: matches!(missing, Some(Missing::Status(_))),
+            ..State::default()
+        };
+        Self(Gated::new(state, |state| state.likely() == state.known()))
     }
 
     /// That of one empty part; `None` if its read is to be resent.
@@ -117,7 +123,7 @@ mod tests {
     use super::*;
 
     fn after(count: usize, confirmation: Confirmation) -> EmptyParts {
-        let parts = EmptyParts::new();
+        let parts = EmptyParts::new(None);
         (0..count).for_each(|_| parts.on_confirmation(confirmation));
         parts
     }

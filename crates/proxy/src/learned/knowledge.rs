@@ -42,7 +42,7 @@ impl Knowledge {
             keys: GuessedKeys::new(&subject, &breaker),
             rows: ModelRows::new(&subject, &breaker, model.is_some()),
             absences: Absences::new(&subject),
-            empty_parts: EmptyParts::new(),
+            empty_parts: EmptyParts::new(subject.plan.rules().missing),
             conflicts: Conflicts::new(),
             audits: AuditSchedule::new(subject.audited.is_some()),
             takes_gzip: false.into(),
