@@ -28,7 +28,7 @@ use crate::memory;
 const SHORT_STREAM_WINDOW: u32 = 16 << 10;
 /// While half of the connection's window is unread, all streams together get one part in this number
 /// of it. What has arrived stays, so each doubling of their number can fill up to half of another part.
-const CROWDED_SHARE: u32 = 8;
+const CROWDED_SHARE: u32 = 16;
 /// The smallest and the largest window of a stream.
 const MIN_STREAM_WINDOW: u32 = 1 << 10;
 const MAX_STREAM_WINDOW: u32 = 16 << 20;
