@@ -25,6 +25,8 @@ mod services;
 #[cfg(test)]
 mod tests;
 mod tiers;
+#[doc(hidden)]
+pub mod vocabulary;
 mod yaml;
 
 pub use describe::{SetKey, describe, describe_node, plan, schema, set_keys};
@@ -43,7 +45,7 @@ pub use {
         Effect, Inferred, Unaccounted, draft_samples, has_no_side_effects, infer, infer_some,
         untried_fields,
     },
-    method::{Descriptors, is_key_name},
+    method::Descriptors,
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},
     sections::{
@@ -51,5 +53,6 @@ pub use {
     },
     services::{Check, OnFailure, kserve},
     tiers::Tiers,
+    vocabulary::loader::is_key_name,
     yaml::spelling::{address, endpoint, selector},
 };

@@ -10,6 +10,7 @@ use tonic::Code;
 use super::describe_reply;
 use crate::{
     sections::{Method, Mode, OnError, Policy, Upstream, name},
+    vocabulary::may_name_call,
     yaml::{show_duration, show_size},
 };
 
@@ -363,10 +364,7 @@ fn lists(text: &mut Lines, plan: &Plan) {
         );
         text.push(("list", what));
     }
-    let names_a_call = |name: &String| {
-        let mut parts = ["idempoten", "request_id", "dedup"].iter();
-        parts.any(|part| name.contains(part)) && !alone(name)
-    };
+    let names_a_call = |name: &String| may_name_call(name) && !alone(name);
     for name in plan.shared_names().filter(names_a_call) {
         let what = format!(
             "{name} seems to name a single call; a retry could share a batch with the original, \

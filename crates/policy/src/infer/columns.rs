@@ -5,8 +5,8 @@ use prost_reflect::{FieldDescriptor, MethodDescriptor};
 use super::{
     draft::Draft,
     fields::{has_no_side_effects, is_single, name},
-    names::Name,
 };
+use crate::vocabulary::Name;
 
 /// The items of `values` for a list or a map of messages that have nothing but lists.
 fn values(field: &FieldDescriptor) -> Option<String> {
@@ -30,9 +30,9 @@ fn values(field: &FieldDescriptor) -> Option<String> {
 /// The draft for `method`, if it has that shape.
 pub(super) fn draft(method: &MethodDescriptor) -> Option<Draft> {
     let (request, reply) = (method.input(), method.output());
-    let maps = request.fields().filter(|it| {
-        it.is_map() && !name(it).has(&["filter", "header", "metadata", "label", "tag"])
-    });
+    let maps = request
+        .fields()
+        .filter(|it| it.is_map() && !name(it).is_qualifying_map());
     let (maps, asked): (Vec<_>, Vec<_>) = maps
         .filter_map(|it| values(&it).map(|all| (it, all)))
         .unzip();

@@ -2,23 +2,8 @@
 
 use prost_reflect::MethodDescriptor;
 
-use super::{
-    fields::has_no_side_effects,
-    names::{Name, Verb},
-};
-
-/// Further verbs of methods that only read.
-const READS: [&str; 8] = [
-    "list", "range", "query", "scan", "describe", "exists", "count", "stat",
-];
-/// Verbs that store a record under the key that the caller gives, whether or not it exists.
-const STORES: [&str; 9] = [
-    "put", "upsert", "save", "store", "write", "append", "place", "register", "publish",
-];
-/// Further verbs that destroy records.
-const DESTROYS: [&str; 9] = [
-    "drop", "purge", "clear", "destroy", "erase", "truncate", "cancel", "revoke", "reset",
-];
+use super::fields::has_no_side_effects;
+use crate::vocabulary::{Name, Verb};
 
 /// What a method does. Only `Read` may be declared; the others are guesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,19 +29,19 @@ impl Effect {
         if has_no_side_effects(method) {
             return Self::Read;
         }
-        if name.has_verb(Verb::Delete) || name.has_word(&DESTROYS) {
+        if name.destroys() {
             return Self::Delete;
         }
         if name.has_verb(Verb::Update) {
             return Self::Update;
         }
-        if name.only_answers() || name.begins_with(&READS) && !name.has_word(&["and", "or"]) {
+        if name.only_reads() {
             return Self::Read;
         }
         if name.has_verb(Verb::Create) {
             return Self::Create;
         }
-        if name.has_word(&STORES) {
+        if name.stores() {
             return Self::Store;
         }
         Self::Unknown
@@ -65,5 +50,5 @@ impl Effect {
 
 /// The kind of record that `method` is about: `Task` for `BatchGetTasksById`. It may have no words.
 pub(super) fn noun(method: &MethodDescriptor) -> Name {
-    Name::of(method.name()).object(&STORES)
+    Name::of(method.name()).object()
 }

@@ -8,16 +8,10 @@ use super::{
         by_name, can_hold_entries, fits, has_no_side_effects, holds_keys, is_call_id, name, names,
         selector, singles, wrapped_list,
     },
-    names::{Likeness, Name},
 };
-use crate::method::is_key_name;
+use crate::vocabulary::{Likeness, Name, loader::is_key_name};
 
 const NUMBERS: &str = "its list holds numbers that are no keys";
-/// Fields of a request that is answered as a whole.
-const OF_THE_WHOLE: [&str; 6] = ["page", "limit", "offset", "cursor", "etag", "transaction"];
-
-/// Words of a write's fields by which one entry may fail or order the others.
-const ORDERS: [&str; 2] = ["etag", "ordering"];
 
 /// The request side of a batch.
 #[derive(Clone, Debug)]
@@ -120,7 +114,7 @@ impl Entries {
             let inner = inner.map(|it| (format!("{}.{}", outer.name(), it.name()), it));
             let orders = std::iter::once(own)
                 .chain(inner)
-                .filter(|(_, it)| name(it).has(&ORDERS));
+                .filter(|(_, it)| name(it).orders_entries());
             let conditions = orders.map(|(path, _)| (format!("{}{path}", self.path), "present"));
             self.conditions.extend(conditions);
         }
@@ -209,7 +203,7 @@ impl Entries {
         let (mut lists, mut numbers): (Vec<_>, Vec<_>) =
             (request.fields().filter(is_subject)).partition(can_hold_entries);
         let are_keys = |list: &FieldDescriptor| {
-            holds_keys(list) && (is_named(list) || name(list).has(&["id", "key"]))
+            holds_keys(list) && (is_named(list) || name(list).lists_numeric_keys())
         };
         if lists.is_empty() && numbers.iter().all(are_keys) {
             lists.append(&mut numbers);
@@ -239,7 +233,7 @@ impl Entries {
             }
         };
         // Calls that leave an optional one out can still merge.
-        let of_the_whole = request.fields().filter(|it| name(it).has(&OF_THE_WHOLE));
+        let of_the_whole = request.fields().filter(|it| name(it).is_of_whole_request());
         let (options, always): (Vec<_>, Vec<_>) =
             of_the_whole.partition(FieldDescriptor::supports_presence);
         let of_the_whole = always.first();
@@ -250,8 +244,7 @@ impl Entries {
         let path = format!("{around}{}", list.name());
         let mut entries = Self::of(list, Draft::default().key("batched_field", &path));
         entries.path = format!("{path}.");
-        let is_record =
-            list.kind().as_message().is_some() || name(list).has(&["id", "key", "name"]);
+        let is_record = list.kind().as_message().is_some() || name(list).lists_records();
         entries.is_evident = own.has_batch_word()
             || is_named(list)
             || own.is_one_word() && own.is_itemwise() && is_record;

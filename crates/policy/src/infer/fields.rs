@@ -2,7 +2,7 @@
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::names::Name;
+use crate::vocabulary::Name;
 
 /// Values of `MethodOptions.idempotency_level`.
 const NO_SIDE_EFFECTS: i32 = 1;
@@ -98,8 +98,7 @@ pub(super) fn by_name(fields: &[FieldDescriptor]) -> String {
 
 /// Whether it identifies one call, so that its retry has the same value.
 pub(super) fn is_call_id(field: &FieldDescriptor) -> bool {
-    let name = name(field);
-    name.has(&["idempotency"]) || name.is_like(&Name::of("request_id"))
+    name(field).is_call_id()
 }
 
 /// Advice on the field at `path`. Only its name says that it is a call id, so it is not written as one.

@@ -6,55 +6,20 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use super::{
     entries::Entries,
     fields::{maps_to, name, two_levels},
-    names::Name,
 };
-
-const TRANSACTION: [&str; 8] = [
-    "txn",
-    "transact",
-    "transaction",
-    "transactional",
-    "atomic",
-    "atomically",
-    "commit",
-    "nothing",
-];
-const REPLACES: [&str; 3] = ["replace", "sync", "prune"];
-/// Words of options by which one entry's result depends on the others.
-const RELATES: [&str; 10] = [
-    "stop",
-    "abort",
-    "halt",
-    "fast",
-    "circuit",
-    "ordered",
-    "sequential",
-    "rollback",
-    "distinct",
-    "dedupe",
-];
-/// Words of flags without which it does.
-const SEPARATES: [&str; 2] = ["continue", "unordered"];
-/// Brokers often allow only one of these in a request.
-const DESTINATIONS: [&str; 2] = ["topic", "queue"];
-
-pub(super) fn relates(words: &Name) -> bool {
-    words.has(&RELATES) || words.has(&TRANSACTION) || words.has(&REPLACES)
-}
+use crate::vocabulary::Name;
 
 /// Whether an `option` that is not set may stop a batch at its first bad entry. An enum's unspecified value may mean any of its others.
 fn relates_by_default(option: &FieldDescriptor) -> bool {
     let Kind::Enum(choices) = option.kind() else {
-        let words = name(option);
-        let skips_errors = words.has(&["ignore", "skip"]) && words.has(&["error", "failure"]);
-        return option.kind() == Kind::Bool && (words.has(&SEPARATES) || skips_errors);
+        return option.kind() == Kind::Bool && name(option).separates_entries();
     };
     let default = Name::of(choices.default_value().name());
-    relates(&default)
+    default.relates_entries()
         || default.has(&["unspecified"])
             && choices
                 .values()
-                .any(|choice| relates(&Name::of(choice.name())))
+                .any(|choice| Name::of(choice.name()).relates_entries())
 }
 
 /// Why a person should look before calls of `single` are joined in these `entries` of `batch`.
@@ -66,7 +31,7 @@ pub(super) fn hazards(
     let list = &entries.list;
     let (mut found, own, element) = (Vec::new(), Name::of(batch.name()), list.kind());
     let items = list.name();
-    let is_record = Name::of(single.name()).has(&["transaction", "commit"]) && own.verb().is_some();
+    let is_record = Name::of(single.name()).has_transaction_noun() && own.verb().is_some();
     let is_own_request = element.as_message() == Some(&single.input());
     let mut oneofs = element.as_message().into_iter().flat_map(|it| it.oneofs());
     if !is_own_request
@@ -79,13 +44,13 @@ pub(super) fn hazards(
         ));
     }
     // The subject of CreateTransactions is no clue.
-    if own.has(&TRANSACTION) && !is_record {
+    if own.is_transaction() && !is_record {
         found.push(format!(
             "by its name, {} may be a transaction",
             batch.name()
         ));
     }
-    let by_name = own.has(&REPLACES).then_some("name");
+    let by_name = own.replaces().then_some("name");
     if let Some(clue) = by_name.or(maps_to(batch, "put").then_some("HTTP PUT")) {
         found.push(format!(
             "by its {clue}, {} may replace all {items}",
@@ -101,21 +66,21 @@ pub(super) fn hazards(
             option.name()
         ));
     }
-    if single == batch && own.has(&["start"]) && own.has(&["operation", "job"]) {
+    if single == batch && own.starts_job() {
         found.push(format!(
             "by its name, {} may start one job for all {items}",
             batch.name()
         ));
     }
-    if own.has(&["and", "then"]) {
+    if own.has_several_steps() {
         found.push(format!(
             "by its name, {} does more than one thing",
             batch.name()
         ));
     }
     let is_own_destination = |field: &&FieldDescriptor| {
-        name(field).has(&DESTINATIONS)
-            && !own.has(&DESTINATIONS)
+        name(field).is_destination()
+            && !own.is_destination()
             && batch.input().get_field_by_name(field.name()).is_none()
     };
     if let Some(field) = two_levels(&element).iter().find(is_own_destination) {

@@ -5,24 +5,11 @@ use prost_reflect::{FieldDescriptor, Kind};
 use super::{
     entries::Entries,
     fields::{is_alternative, is_call_id, name, singles, two_levels},
-    names::Name,
-    sorting::SEQUENCES,
 };
-use crate::method::is_key_name;
-
-/// Keys that need no other beside them, the most reliable first.
-const SUFFICIENT: [&str; 5] = ["id", "key", "digest", "uuid", "name"];
-/// Words for records of which many have the same name, beside those that form a sequence.
-const OCCURRENCES: [&str; 7] = [
-    "run",
-    "execution",
-    "notification",
-    "signal",
-    "activity",
-    "alert",
-    "action",
-];
-const INDEXES: [&str; 5] = ["index", "idx", "position", "entry_index", "request_index"];
+use crate::vocabulary::{
+    Name, find_sufficient_key,
+    loader::{is_index, is_key_name},
+};
 
 /// A value for `reply.match`.
 #[derive(Clone, Debug)]
@@ -102,16 +89,19 @@ fn is_foreign((path, one): &Located, own: &[FieldDescriptor], other: &FieldDescr
 fn names_kind(part: &FieldDescriptor, entries: &Entries) -> bool {
     let record = part.parent_message();
     let owner = Name::of(record.name());
-    let is_occurrence = |name: &Name| name.has(SEQUENCES) || name.has(&OCCURRENCES);
     let is_new_id = |field: &FieldDescriptor| {
-        name(field).has(&["id", "uuid"])
+        name(field).may_be_assigned_id()
             && entries
                 .fields
                 .iter()
                 .all(|own| !is_same_key(&name(own), field))
     };
-    !name(part).has(&["id", "uuid", "digest", "idempotency"])
-        && entries.names.iter().chain([&owner]).any(is_occurrence)
+    !name(part).identifies_occurrence()
+        && entries
+            .names
+            .iter()
+            .chain([&owner])
+            .any(Name::is_occurrence)
         && two_levels(&Kind::Message(record.clone()))
             .iter()
             .any(is_new_id)
@@ -122,9 +112,8 @@ fn is_owners_id(field: &FieldDescriptor) -> bool {
     let record = field.parent_message();
     let kind = Name::of(record.name());
     let is_own = |it: &FieldDescriptor| is_same_key(&Name::of("id"), it);
-    let is_one_of_many =
-        kind.has(SEQUENCES) || kind.has(&OCCURRENCES) || record.fields().any(|it| is_own(&it));
-    let is_alias = name(field).has(&["external", "unique"]);
+    let is_one_of_many = kind.is_occurrence() || record.fields().any(|it| is_own(&it));
+    let is_alias = name(field).is_alias();
     name(field).ends_in_one_of(&["id"]) && !is_own(field) && !is_alias && is_one_of_many
 }
 
@@ -156,7 +145,7 @@ pub(super) fn of_list(
     let fields = singles(kind);
     let [near, far] = always_present(&fields);
     let mut found = Vec::new();
-    let index = fields.iter().find(|it| INDEXES.contains(&it.name()));
+    let index = fields.iter().find(|it| is_index(it.name()));
     let is_callers =
         |index: &&FieldDescriptor| entries.fields.iter().any(|it| it.name() == index.name());
     found.extend(
@@ -180,7 +169,8 @@ pub(super) fn of_list(
     }
     let is_message = entries.kind.as_message().is_some();
     // The part is the entry, or holds it. Records that have a key of their own come back changed.
-    let is_whole_key = entries.fields.is_empty() || entries.names.iter().any(is_key_list);
+    let is_whole_key =
+        entries.fields.is_empty() || entries.names.iter().any(Name::lists_whole_keys);
     let is_entry = |(_, part): &&Located| {
         part.kind() == entries.kind
             && match is_message {
@@ -223,8 +213,8 @@ pub(super) fn of_list(
             let part = near.iter().chain(&far).find(is_its);
             pairs.extend(part.map(|(other, _)| (&**path, &**other)));
         }
-        let named = |key: &&str| pairs.iter().find(|it| it.1.rsplit('.').next() == Some(key));
-        match SUFFICIENT.iter().find_map(named) {
+        let named = |key: &str| pairs.iter().find(|it| it.1.rsplit('.').next() == Some(key));
+        match find_sufficient_key(named) {
             Some(pair) => found.push(by("key", &[*pair])),
             None if pairs.is_empty() => {}
             None => found.push(by("key", &pairs)),
@@ -240,9 +230,4 @@ pub(super) fn lone_call_id(entries: &Entries, kind: &Kind) -> Option<String> {
     let has_key = others.iter().any(|(_, field)| is_key_name(field.name()));
     let (path, _) = ids.into_iter().next()?;
     (!has_key && two_levels(kind).iter().any(is_call_id)).then_some(path)
-}
-
-/// Whether a list of this name holds keys.
-fn is_key_list(list: &Name) -> bool {
-    list.has(&["id", "key", "digest", "name", "ref", "hash"])
 }

@@ -5,72 +5,11 @@ use std::sync::LazyLock;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
 use regex::Regex;
 
-use super::{draft::Draft, fields::name, names::Name};
+use super::{draft::Draft, fields::name};
+use crate::vocabulary::{Name, ends_counted_phrase};
 
 /// What protovalidate, protoc-gen-validate and OpenAPI call the limit.
 const RULE: &str = "max_items";
-/// Words for the entries of any list.
-const ENTRIES: &[&str] = &[
-    "item",
-    "entry",
-    "element",
-    "request",
-    "record",
-    "object",
-    "operation",
-    "row",
-    "input",
-];
-/// Words for the list as a whole.
-const WHOLE: &[&str] = &[
-    "request", "call", "batch", "rpc", "list", "array", "api", "single",
-];
-/// Words by which a number measures something else.
-const UNITS: &[&str] = &[
-    "byte",
-    "kb",
-    "kib",
-    "mb",
-    "mib",
-    "gb",
-    "gib",
-    "bit",
-    "char",
-    "character",
-    "codepoint",
-    "letter",
-    "digit",
-    "word",
-    "token",
-    "second",
-    "minute",
-    "hour",
-    "day",
-    "dimension",
-    "level",
-    "percent",
-    "concurrent",
-    "returned",
-    "default",
-];
-/// Words that end the phrase which says what a number counts.
-const STOPS: &[&str] = &[
-    "per",
-    "in",
-    "can",
-    "may",
-    "are",
-    "is",
-    "at",
-    "for",
-    "and",
-    "or",
-    "of",
-    "to",
-    "with",
-    "allowed",
-    "inclusive",
-];
 
 fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("the patterns of this file are valid")
@@ -177,31 +116,29 @@ fn in_options(options: &DynamicMessage) -> Option<u64> {
 /// The most entries that a `sentence` allows a list whose entries have these `names`.
 fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
     let lower = sentence.trim().to_ascii_lowercase();
-    let names_entries =
-        |words: &Name| words.has(ENTRIES) || names.iter().any(|own| own.shares_word_with(words));
-    let is_other = |words: &Name| words.has(UNITS) && !names.iter().any(|own| own.has(UNITS));
+    let names_entries = |words: &Name| {
+        words.mentions_entries() || names.iter().any(|own| own.shares_word_with(words))
+    };
+    let is_other = |words: &Name| words.mentions_unit() && !names.iter().any(Name::mentions_unit);
     let bounds = NUMBER.find_iter(&lower).filter_map(|number| {
         let (before, after) = (&lower[..number.start()], &lower[number.end()..]);
         let after = after.split([',', '(', ')']).next()?.split(" and ").next()?;
         let counted = after
             .split_whitespace()
             .take(3)
-            .take_while(|word| !STOPS.contains(word));
+            .take_while(|word| !ends_counted_phrase(word));
         let counted = Vec::from_iter(counted).join(" ");
         let is_bound = BEFORE.is_match(before)
             || AFTER.is_match(after)
             || before.ends_with("only ") && after.contains("allowed")
-            || before.ends_with("more than ")
-                && Name::of(after).has(&["rejected", "fail", "error"]);
+            || before.ends_with("more than ") && Name::of(after).mentions_rejection();
         let is_of_list = [before, after]
             .iter()
             .flat_map(|part| OF_EACH.captures_iter(part))
             .all(|each| {
                 let word = each.get(1).or(each.get(2)).map_or("", |word| word.as_str());
                 let scope = Name::of(word);
-                scope.has(WHOLE)
-                    || scope.has(&["maximum", "max", "limit"])
-                    || word.ends_with("request")
+                scope.mentions_whole_list() || word.ends_with("request")
             });
         let counts_entries = if counted.contains(char::is_alphabetic) {
             // The phrase ends with its first plural.
@@ -215,19 +152,12 @@ fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
                 && !counted.contains('/')
         } else {
             let subject = Name::of(before.rsplit([',', '(']).next()?);
-            let is_counted = subject.has(&["number", "count"]) && names_entries(&subject);
-            let is_bare = subject.has_only(&[
-                "the", "a", "max", "maximum", "limit", "limited", "is", "of", "at", "most", "up",
-                "to", "allowed",
-            ]);
-            (is_bare
-                || is_counted
-                || subject.has(&["batch", "list", "array"])
-                || subject.has(&ENTRIES[..3]) && !subject.has(&["size", "length"]))
-                && !is_other(&subject)
+            let is_counted = subject.mentions_count() && names_entries(&subject);
+            let is_bare = subject.only_announces_bound();
+            (is_bare || is_counted || subject.is_about_list()) && !is_other(&subject)
         };
         let is_exclusive = before.ends_with("less than ") || before.ends_with("fewer than ");
-        let is_lower = is_exclusive && Name::of(before).has(&["no", "not", "if"]);
+        let is_lower = is_exclusive && Name::of(before).reverses_bound();
         let most: u64 = number.as_str().replace([',', ' '], "").parse().ok()?;
         let is_about_reply = Name::of(after).has(&["returned"]);
         (is_bound && is_of_list && counts_entries && !is_lower && !is_about_reply)

@@ -12,7 +12,6 @@ mod fields;
 mod hazards;
 mod keys;
 mod limits;
-mod names;
 mod reads;
 mod replies;
 mod roles;
@@ -28,7 +27,6 @@ use self::{
     draft::Draft,
     entries::Entries,
     fields::{is_call_id, selector, suggest_call_id},
-    names::{Likeness, Name, Verb},
     replies::Pairing,
 };
 pub use self::{
@@ -38,19 +36,13 @@ pub use self::{
 use crate::{
     method::{self, Descriptors},
     sections::{File, Method},
+    vocabulary::{Likeness, Name, Verb, is_infrastructure},
     yaml::{Found, tree},
 };
 
 /// Why a method is left out if nothing suggests that it batches.
 const NO_BATCH_FORM: &str = "no list field and no batch method";
 const STREAM: &str = "streaming";
-/// Services that every server may have.
-const INFRASTRUCTURE: [&str; 4] = [
-    "google.longrunning.",
-    "grpc.reflection.",
-    "grpc.health.",
-    "grpc.channelz.",
-];
 
 /// What the descriptors suggest.
 #[derive(Debug, Default)]
@@ -85,12 +77,7 @@ pub fn infer_some(
 ) -> Inferred {
     let mut inferred = Inferred::default();
     let mut services = descriptors.own_services();
-    services.retain(|it| {
-        wanted(it.full_name())
-            && !INFRASTRUCTURE
-                .iter()
-                .any(|own| it.full_name().starts_with(own))
-    });
+    services.retain(|it| wanted(it.full_name()) && !is_infrastructure(it.full_name()));
     for method in services.iter().flat_map(|service| service.methods()) {
         let selector = selector(&method);
         let Accepted { draft, mut notes } = match best(&method, descriptors) {

@@ -4,37 +4,9 @@ use prost_reflect::{Kind, MethodDescriptor};
 
 use super::{
     fields::{is_call_id, name, two_levels},
-    names::Name,
     replies::Pairing,
 };
-
-/// Words of methods and services that count their calls, and of the fields by which they do.
-const COUNTERS: &[&str] = &[
-    "limit",
-    "limiter",
-    "ratelimit",
-    "quota",
-    "throttle",
-    "rate",
-    "sequence",
-    "nonce",
-    "ticket",
-    "otp",
-    "password",
-    "captcha",
-];
-const STEPS: &[&str] = &[
-    "hit",
-    "increment",
-    "decrement",
-    "addend",
-    "consume",
-    "delta",
-];
-/// Fields that may be such a step if nothing else identifies the method as a read.
-const AMOUNTS: &[&str] = &[
-    "cost", "amount", "count", "quantity", "permit", "quota", "ack", "lease", "lock",
-];
+use crate::vocabulary::Name;
 
 /// `is_keyed` says whether the results repeat their requests' keys.
 pub(super) fn is_read(pairing: &Pairing<'_>, is_keyed: bool) -> bool {
@@ -50,16 +22,17 @@ pub(super) fn is_read(pairing: &Pairing<'_>, is_keyed: bool) -> bool {
         entries.kind.clone(),
     ];
     let fields: Vec<_> = kinds.iter().flat_map(two_levels).collect();
-    let has_field = |words: &[&str]| fields.iter().any(|field| name(field).has(words));
-    if has_field(STEPS) {
+    let has_field = |fits: fn(&Name) -> bool| fields.iter().any(|field| fits(&name(field)));
+    if has_field(Name::is_step) {
         return false;
     }
-    if is_keyed && own.only_gets() && !(own.has(&["check"]) && own.has(COUNTERS)) {
+    if is_keyed && own.only_gets() && !(own.has(&["check"]) && own.counts_calls()) {
         return true;
     }
-    let takes_amount = has_field(AMOUNTS) || fields.iter().any(|field| field.name() == "tokens");
-    let may_count = own.has(COUNTERS)
-        || Name::of(single.parent_service().name()).has(COUNTERS)
+    let takes_amount =
+        has_field(Name::is_amount) || fields.iter().any(|field| field.name() == "tokens");
+    let may_count = own.counts_calls()
+        || Name::of(single.parent_service().name()).counts_calls()
         || own.only_gets() && takes_amount;
     only_answers(single) && only_answers(batch) && !may_count && !fields.iter().any(is_call_id)
 }

@@ -10,12 +10,10 @@ use super::{
         by_name, fits, has_no_side_effects, is_single, name, singles, two_levels, wrapped_list,
     },
     keys::{self, Match},
-    names::{Name, Verb},
     reads,
 };
+use crate::vocabulary::{Name, Verb};
 
-const FAILURES: [&str; 5] = ["error", "failed", "failure", "unprocessed", "rejected"];
-const ABSENCES: [&str; 3] = ["missing", "absent", "unknown"];
 const IF_MISSING: &str = "What a caller gets if the reply has nothing for its entry.";
 const NOT_EVIDENT: &str = "nothing says that the items of its list are independent calls";
 
@@ -57,7 +55,7 @@ impl Pairing<'_> {
                 !self.is_twin() && matches.iter().any(|it| it.foreign_key.is_some());
             let matches = matches.into_iter().map(Some);
             // A list of failures has no element for most entries.
-            let is_complete = !Name::of(&parts.field).has(&FAILURES) && parts.key.is_none();
+            let is_complete = !Name::of(&parts.field).is_failure() && parts.key.is_none();
             let by_position =
                 (self.entries.is_evident && is_complete && !may_have_several).then_some(None);
             for matched in matches.chain(by_position) {
@@ -69,8 +67,7 @@ impl Pairing<'_> {
         }
         if all.is_empty() {
             let wrapped = wrapped_list(self.batch.output()).filter(|_| !self.is_twin());
-            if let Some((field, list)) = wrapped.filter(|(path, _)| !Name::of(path).has(&FAILURES))
-            {
+            if let Some((field, list)) = wrapped.filter(|(path, _)| !Name::of(path).is_failure()) {
                 drafts.extend(self.list_for_list(&Parts {
                     field,
                     kind: list.kind(),
@@ -145,16 +142,7 @@ impl Pairing<'_> {
         let list = Name::of(&parts.field);
         two_levels(&Kind::Message(self.batch.input()))
             .into_iter()
-            .find(|flag| {
-                let words = name(flag);
-                let asks = words.has(&[
-                    "return", "include", "with", "want", "need", "skip", "omit", "prev",
-                ]);
-                let names_list = words.has_end_of(&list)
-                    || words.has(&["result", "response"])
-                    || words.has(&["prev", "previous", "old"]) && words.shares_word_with(&list);
-                flag.kind() == Kind::Bool && (list.ends_in(&words) || asks && names_list)
-            })
+            .find(|flag| flag.kind() == Kind::Bool && name(flag).switches(&list))
     }
 
     fn parts(&self) -> Vec<Parts> {
@@ -178,7 +166,7 @@ impl Pairing<'_> {
             key: None,
         });
         let mut all: Vec<_> = lists.chain(stream).collect();
-        all.sort_by_key(|parts| is_status(&Name::of(&parts.field)));
+        all.sort_by_key(|parts| Name::of(&parts.field).is_status());
         all
     }
 
@@ -259,7 +247,7 @@ impl Pairing<'_> {
     fn of_own_list(&self, mut draft: Draft, parts: &Parts, is_keyed_read: bool) -> Draft {
         // A list read may fail with NOT_FOUND if it finds nothing, which a shared one hides.
         let name_of_list = Name::of(&parts.field);
-        if is_keyed_read && !name_of_list.has(&FAILURES) && !name_of_list.has(&ABSENCES) {
+        if is_keyed_read && !name_of_list.is_failure() && !name_of_list.is_absence() {
             draft = draft.comment(IF_MISSING).key("reply.missing", "alone");
         }
         if let Some(list) = self.status_list(parts) {
@@ -274,7 +262,7 @@ impl Pairing<'_> {
         let mut lists = reply
             .fields()
             .filter(|it| it.is_list() && it.name() != parts.field);
-        lists.find(|list| is_status(&name(list)))
+        lists.find(|list| name(list).is_status())
     }
 
     /// A part becomes the reply of another method. `keyed_read` is `None` for matching by position,
@@ -286,17 +274,17 @@ impl Pairing<'_> {
         let in_part = of_part.iter().find(|field| {
             let is_callers = parts.kind == reply || own.iter().any(|it| it.name() == field.name());
             let is_text = field.kind() == Kind::String
-                && name(field).has(&FAILURES)
-                && !is_status(&list)
+                && name(field).is_failure()
+                && !list.is_status()
                 && own.iter().all(|it| it.kind() != parts.kind);
-            (is_text || is_status(&name(field)) && field.kind().as_message().is_some())
+            (is_text || name(field).is_status() && field.kind().as_message().is_some())
                 && !is_callers
         });
         let beside = self.status_list(parts);
         let status = in_part.or(beside.as_ref()).map(FieldDescriptor::name);
-        let status = status.or((is_status(&list) && parts.kind != reply).then_some("."));
+        let status = status.or((list.is_status() && parts.kind != reply).then_some("."));
         let missing = match keyed_read {
-            Some(_) if list.has(&FAILURES) => Some("empty"),
+            Some(_) if list.is_failure() => Some("empty"),
             Some(true) => Some("alone"),
             _ => None,
         };
@@ -320,10 +308,6 @@ impl Pairing<'_> {
     }
 }
 
-fn is_status(name: &Name) -> bool {
-    name.has(&FAILURES) || name.has(&["status"])
-}
-
 /// The ways in which a `part` of the `list` may hold a caller's `reply`, or the reverse.
 fn shapes(draft: &Draft, list: &Name, part: &Kind, reply: &Kind) -> Vec<Draft> {
     let (of_part, own) = (singles(part), singles(reply));
@@ -345,7 +329,7 @@ fn shapes(draft: &Draft, list: &Name, part: &Kind, reply: &Kind) -> Vec<Draft> {
     shapes.extend(holder(&own, part).map(|it| draft.clone().key("reply.wrap", it)));
     shapes.push(draft.clone());
     let is_record =
-        |it: &&FieldDescriptor| it.kind().as_message().is_some() && !is_status(&name(it));
+        |it: &&FieldDescriptor| it.kind().as_message().is_some() && !name(it).is_status();
     for inner in of_part.iter().filter(is_record) {
         let unwrapped = draft.clone().key("reply.unwrap", inner.name());
         let outer = holder(&own, &inner.kind());

@@ -6,77 +6,9 @@
 use ferry_layers::wire::{FieldState, Plan, SplitShape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::{
-    fields::{is_call_id, is_required, is_single, name},
-    hazards::relates,
-    names::Name,
-};
+use super::fields::{is_call_id, is_required, is_single, name};
+use crate::vocabulary::Name;
 
-/// Words for what records lie in.
-const SCOPES: &[&str] = &[
-    "parent",
-    "tenant",
-    "project",
-    "org",
-    "organization",
-    "account",
-    "workspace",
-    "namespace",
-    "database",
-    "db",
-    "keyspace",
-    "schema",
-    "table",
-    "collection",
-    "bucket",
-    "store",
-    "instance",
-    "index",
-    "endpoint",
-    "topic",
-    "queue",
-    "subscription",
-    "model",
-];
-/// Last words of a field that names one thing.
-const NAMES: &[&str] = &["id", "name", "key"];
-/// Words by which such a field selects records instead.
-const SELECTORS: &[&str] = &[
-    "filter", "query", "prefix", "pattern", "match", "like", "from", "to", "since", "until",
-    "after", "before", "start", "end", "first", "last", "min", "max", "than", "include", "exclude",
-    "also",
-];
-/// Words of options that only say how much of each record is returned.
-const PROJECTIONS: &[&str] = &["mask", "view"];
-/// Last words of values that say when, where or at which revision a request was served.
-const OF_THE_MOMENT: &[&str] = &[
-    "revision",
-    "version",
-    "epoch",
-    "term",
-    "timestamp",
-    "at",
-    "model",
-    "server",
-    "region",
-    "zone",
-];
-/// Words by which such a value may be that of one record.
-const OF_A_RECORD: &[&str] = &["version", "new", "next"];
-/// Words of a time that is such a value.
-const MOMENTS: &[&str] = &[
-    "time", "server", "read", "write", "commit", "snapshot", "current",
-];
-/// Words for what such an id is of.
-const SERVED_BY: &[&str] = &[
-    "cluster", "member", "node", "server", "model", "request", "call", "trace",
-];
-/// Words of the fields that make up a status.
-const OF_A_STATUS: &[&str] = &[
-    "status", "error", "err", "code", "message", "msg", "reason", "detail", "success", "ok",
-];
-/// Words of a list that names the keys which a read has not found.
-const NOT_FOUND: &[&str] = &["missing", "absent", "unknown", "not"];
 /// How deep a reply's header is followed.
 const MAX_DEPTH: usize = 3;
 
@@ -144,7 +76,7 @@ fn shared_result(plan: &Plan) -> Vec<String> {
     }
     let is_status = |field: &String| {
         rules.errors.iter().any(|it| is_within(&it.name, field))
-            || Name::of(field).has_only(OF_A_STATUS)
+            || Name::of(field).is_part_of_status()
     };
     reply
         .for_all
@@ -157,7 +89,7 @@ fn shared_result(plan: &Plan) -> Vec<String> {
 /// The fields of a single reply that no batch fills.
 fn lacking(plan: &Plan) -> Vec<String> {
     // Such a field is empty whenever a call succeeds.
-    let is_of_failures = |field: &&String| Name::of(field).has(&["error", "not"]);
+    let is_of_failures = |field: &&String| Name::of(field).is_empty_on_success();
     let lacks = plan.reply().lacks.iter().filter(|it| !is_of_failures(it));
     lacks.cloned().collect()
 }
@@ -186,7 +118,7 @@ impl Unaccounted {
                 .iter()
                 .any(|summary| summary.error.name == *path);
             let is_page = rules.more.iter().any(|sign| sign.name == *path);
-            !is_list && !is_summary && !is_page && !Name::of(path).has(OF_A_STATUS)
+            !is_list && !is_summary && !is_page && !Name::of(path).mentions_status()
         };
         let mut in_reply = beside_the_parts(method, plan);
         in_reply.retain(|path| reaches_callers(path, plan) && is_value(path));
@@ -196,7 +128,10 @@ impl Unaccounted {
             let list = plan.batched_name();
             let options = selectors(&method.input(), list, plan);
             for (path, field) in beside(&method.input(), list) {
-                if field.kind() == Kind::Bool && options.contains(&path) && relates(&name(&field)) {
+                if field.kind() == Kind::Bool
+                    && options.contains(&path)
+                    && name(&field).relates_entries()
+                {
                     in_request.push(path);
                 }
             }
@@ -230,7 +165,7 @@ fn selectors(request: &MessageDescriptor, list: &str, plan: &Plan) -> Vec<String
         conditions.any(|(field, is)| field == path && *is == FieldState::Present)
     };
     // One more `trial_id` beside `trial_ids` is no scope.
-    let listed = Name::of(list.rsplit('.').next().unwrap_or(list)).without(NAMES);
+    let listed = Name::of(list.rsplit('.').next().unwrap_or(list)).named_thing();
     let is_scope =
         |field: &FieldDescriptor| is_scope(field) && !name(field).shares_word_with(&listed);
     let mut fields = beside(request, list);
@@ -244,12 +179,11 @@ fn is_scope(field: &FieldDescriptor) -> bool {
         field.kind(),
         Kind::Message(_) | Kind::Bool | Kind::Enum(_) | Kind::Float | Kind::Double
     );
-    let names_one = words.ends_in_one_of(SCOPES) || words.ends_in_one_of(NAMES);
-    is_single(field) && is_value && names_one && !words.has(SELECTORS) && !is_call_id(field)
+    is_single(field) && is_value && words.is_scope_of_list() && !is_call_id(field)
 }
 
 fn is_projection(field: &FieldDescriptor) -> bool {
-    is_single(field) && name(field).ends_in_one_of(PROJECTIONS)
+    is_single(field) && name(field).is_projection()
 }
 
 fn unfilled(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
@@ -306,13 +240,13 @@ fn without_role(
     // Without parts, the reply is the write's own result. Its status may be about one entry, and its
     // version that of the record which all entries have changed.
     let is_result = !rules.read && plan.reply().split.is_none() && reaches_callers(&path, plan);
-    let is_new_version = is_result && words.has(OF_A_RECORD) && !words.has(SERVED_BY);
+    let is_new_version = is_result && words.may_be_new_version();
     // Callers read a status that they get. The code and the text of one that ferry reads may lie side by side.
     let is_known = !rules.errors.is_empty() || reaches_callers(&path, plan) && !is_result;
     let completes_status = is_known && is_of_status(field);
     // A read that gets no part is sent again.
     let lists_misses =
-        rules.read && plan.wrap().is_some() && field.is_list() && words.has(NOT_FOUND);
+        rules.read && plan.wrap().is_some() && field.is_list() && words.lists_misses();
     if !is_summary
         && !is_new_version
         && (is_read_status || completes_status || lists_misses || is_of_the_moment(field))
@@ -340,26 +274,22 @@ fn is_of_status(field: &FieldDescriptor) -> bool {
     let is_code = |field: &FieldDescriptor| {
         let words = name(field);
         let is_value = !matches!(field.kind(), Kind::Bool | Kind::Message(_));
-        is_value && words.has_only(OF_A_STATUS) && words.ends_in_one_of(&["code", "status"])
+        is_value && words.is_status_code()
     };
     let words = name(field);
     let has_code = field.parent_message().fields().any(|it| is_code(&it));
     let is_text = field.kind() == Kind::String
-        && words.has_only(OF_A_STATUS)
+        && words.is_part_of_status()
         && (has_code || words.has(&["error"]));
     is_single(field) && (is_code(field) || is_text)
 }
 
 fn is_of_the_moment(field: &FieldDescriptor) -> bool {
-    let words = name(field);
-    let is_servers = words.ends_in_one_of(NAMES) && words.has(SERVED_BY);
     let is_instant = field
         .kind()
         .as_message()
         .is_some_and(|it| it.name() == "Timestamp");
-    // Any other time may be what the call has cost.
-    let is_moment = words.ends_in_one_of(&["time"]) && words.has_only(MOMENTS);
-    let is_same = is_servers || is_instant || is_moment || words.ends_in_one_of(OF_THE_MOMENT);
+    let is_same = is_instant || name(field).is_of_the_moment();
     is_single(field) && field.kind() != Kind::Bool && is_same
 }
 

@@ -8,55 +8,8 @@ use super::{
     draft::Draft,
     entries::Entries,
     fields::{is_call_id, name, singles},
-    names::{Name, Verb},
 };
-
-/// Words for entries whose order may matter, and for the methods that take them.
-pub(super) const SEQUENCES: &[&str] = &[
-    "message",
-    "msg",
-    "event",
-    "log",
-    "span",
-    "metric",
-    "sample",
-    "command",
-    "operation",
-    "mutation",
-    "transaction",
-    "task",
-    "job",
-    "journal",
-    "stream",
-    "topic",
-    "queue",
-    "append",
-    "publish",
-    "produce",
-    "send",
-    "push",
-    "enqueue",
-    "emit",
-    "export",
-    "ingest",
-    "track",
-    "report",
-    "logging",
-    "ledger",
-    "transfer",
-    "audit",
-    "history",
-];
-
-/// Words for what many records lie in.
-const SCOPES: [&str; 6] = [
-    "tenant",
-    "parent",
-    "project",
-    "namespace",
-    "org",
-    "organization",
-];
+use crate::vocabulary::{Name, Verb, find_row_key};
 
 /// `draft` with the keys that need an entry's key, if it is a write. `rules` are what the loader made of it.
 pub(super) fn keyed(
@@ -77,7 +30,7 @@ pub(super) fn keyed(
     }
     let deletes = own.verb() == Some(Verb::Delete);
     // The order in which tasks or messages are deleted does not matter.
-    if !deletes && names.any(|name| name.has(SEQUENCES)) {
+    if !deletes && names.any(Name::is_sequence) {
         return None;
     }
     let mut draft = draft.clone();
@@ -107,7 +60,10 @@ fn first_value(entries: &Entries) -> Option<Vec<String>> {
         !matches!(field.kind(), Kind::Message(_) | Kind::Bool | Kind::Enum(_)) && !is_call_id(field)
     };
     let values: Vec<_> = entries.fields.iter().filter(is_value).collect();
-    let scopes = values.iter().take_while(|it| name(it).has(&SCOPES)).count();
+    let scopes = values
+        .iter()
+        .take_while(|it| name(it).is_scope_of_key())
+        .count();
     let key: Vec<_> = values
         .iter()
         .take(scopes + 1)
@@ -127,16 +83,19 @@ fn row_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
         })
     };
     let is_key = |field: &&FieldDescriptor| {
-        !is_call_id(field) && (field.name() == "name" || name(field).has(&["id", "key", "sku"]))
+        !is_call_id(field) && (field.name() == "name" || name(field).may_begin_row_key())
     };
     let is_part = |field: &&FieldDescriptor| {
-        !is_call_id(field) && name(field).ends_in_one_of(&["id", "sku"]) || name(field).has(&SCOPES)
+        !is_call_id(field) && name(field).may_extend_row_key() || name(field).is_scope_of_key()
     };
-    let scopes = fields.iter().take_while(|it| name(it).has(&SCOPES)).count();
+    let scopes = fields
+        .iter()
+        .take_while(|it| name(it).is_scope_of_key())
+        .count();
     let names_subject = |field: &&FieldDescriptor| {
         name(field).ends_in_one_of(&["id"]) && name(field).shares_word_with(subject)
     };
-    let own = ["id", "key", "digest", "uuid"].into_iter().find_map(named);
+    let own = find_row_key(named);
     // A composite key leads its record, and ends with the record's own id if there is one.
     let key: Vec<_> = if let Some(own) = own.or(fields.get(scopes).filter(names_subject)) {
         let parents = fields.iter().take_while(|it| *it != own && is_part(it));

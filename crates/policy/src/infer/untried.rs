@@ -5,12 +5,6 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::fields::{is_call_id, is_output_only, name};
 
-/// A server ignores a caller's value in such a number, or reports a conflict. That has another status than an invalid entry.
-const VERSIONS: &[&str] = &["version", "revision", "generation"];
-/// First words of the times that a server sets itself.
-const CHANGES: &[&str] = &[
-    "create", "created", "update", "updated", "change", "modified",
-];
 /// Messages whose JSON form has no invalid values that could be sent.
 const ALWAYS_VALID: [&str; 3] = [
     "google.protobuf.Timestamp",
@@ -60,9 +54,8 @@ fn untried_in(
 
 fn may_be_invalid(field: &FieldDescriptor) -> bool {
     let words = name(field);
-    let is_change_time = words.begins_with(CHANGES) && words.ends_in_one_of(&["time", "at"]);
-    let is_version =
-        field.name() == "etag" || words.has_only(VERSIONS) && field.kind() != Kind::String;
+    let is_change_time = words.is_change_time();
+    let is_version = field.name() == "etag" || words.is_version() && field.kind() != Kind::String;
     let is_servers = is_output_only(field) || is_change_time || is_version;
     field.kind() != Kind::Bool && !is_servers && !is_call_id(field)
 }

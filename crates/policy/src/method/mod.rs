@@ -30,7 +30,6 @@ use crate::{
 };
 pub use descriptors::Descriptors;
 pub(crate) use descriptors::unlike;
-pub use reply::is_key_name;
 
 /// The embedded group keeps a key's length in 16 bits, as MQTT does.
 const MAX_KEY: usize = 65_535;

@@ -16,11 +16,11 @@ use self::{
 use super::{
     effect::{Effect, noun},
     fields::{selector, two_levels},
-    names::{Name, Verb},
 };
 use crate::{
     method::Descriptors,
     sections::{Method, Policy},
+    vocabulary::{Name, Verb},
 };
 
 /// Two calls are the least that can share a batch. `verify` makes more from them.
@@ -33,8 +33,6 @@ const NO_KEY: &str = "this may overwrite a record, since no field seems to be it
     or {{number}} into the key, and remove this note";
 const NEEDS_UNFILLED: &str =
     "this uses a sample that has a todo. Fill that in, and remove this note";
-/// Verbs that store a record without replacing any.
-const ADDS: [&str; 2] = ["append", "publish"];
 
 /// The samples for the methods of `policy`, one JSON object a line.
 pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
@@ -186,7 +184,7 @@ impl<'a> Drafter<'a> {
     /// Adds a sample that creates a record, after those for the records that it refers to.
     fn create(&mut self, method: &MethodDescriptor) -> usize {
         for field in two_levels(&prost_reflect::Kind::Message(method.input())) {
-            let owner = Name::of(field.name()).without(&["id", "name"]);
+            let owner = Name::of(field.name()).referent();
             let maker = creator(method, &owner).filter(|maker| {
                 let is_other = !noun(maker).is_like(&noun(method));
                 is_other && request::is_key(&field) && noun(maker).is_like(&owner)
@@ -203,8 +201,7 @@ impl<'a> Drafter<'a> {
         let place = self.records.len();
         let label = label(place);
         let filled = self.fill(method, Purpose::Create, &label, None);
-        let only_adds =
-            Effect::of(method) == Effect::Create || Name::of(method.name()).has_word(&ADDS);
+        let only_adds = Effect::of(method) == Effect::Create || Name::of(method.name()).only_adds();
         self.lines.push(Line {
             stage: Stage::Create,
             method: method.clone(),

@@ -3,14 +3,13 @@
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
 
-use crate::infer::{effect::noun, fields::name, names::Name};
+use crate::{
+    infer::{effect::noun, fields::name},
+    vocabulary::Name,
+};
 
 /// How deep a reply is searched for a key.
 const REPLY_DEPTH: usize = 3;
-/// Parts of a reply that are not about the record itself.
-const ASIDES: [&str; 7] = [
-    "prev", "previous", "old", "header", "status", "error", "metadata",
-];
 
 pub(super) struct Record {
     /// The name of the sample that creates it.
@@ -71,7 +70,7 @@ impl Record {
 fn scalars(message: &MessageDescriptor, depth: usize) -> Vec<(String, FieldDescriptor)> {
     let mut found = Vec::new();
     for field in message.fields() {
-        if field.is_map() || name(&field).has(&ASIDES) {
+        if field.is_map() || name(&field).is_aside() {
             continue;
         }
         let step = match field.is_list() {

@@ -12,58 +12,13 @@ use crate::{
     infer::{
         effect::noun,
         fields::{is_call_id, is_optional, is_required, name, path_pattern},
-        names::Name,
     },
     sections::Method,
+    vocabulary::Name,
 };
 
 /// How many messages deep a request is filled.
 const DEPTH: usize = 4;
-/// The last words of fields that identify a record.
-const KEYS: [&str; 7] = ["id", "key", "name", "uuid", "uid", "digest", "hash"];
-/// Fields that say where records lie.
-const SCOPES: [&str; 9] = [
-    "parent",
-    "namespace",
-    "tenant",
-    "project",
-    "database",
-    "collection",
-    "table",
-    "bucket",
-    "topic",
-];
-/// Words of fields that steer a call, or that point outside its record.
-const CONTROLS: [&str; 28] = [
-    "etag",
-    "version",
-    "revision",
-    "token",
-    "page",
-    "limit",
-    "offset",
-    "filter",
-    "mask",
-    "option",
-    "order",
-    "sort",
-    "end",
-    "prefix",
-    "lease",
-    "ttl",
-    "time",
-    "timeout",
-    "timestamp",
-    "url",
-    "uri",
-    "callback",
-    "webhook",
-    "precondition",
-    "header",
-    "than",
-    "expected",
-    "if",
-];
 
 /// What a sample is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +57,7 @@ pub(super) struct Filled {
 pub(super) fn is_key(field: &FieldDescriptor) -> bool {
     let words = name(field);
     let can_be_key = matches!(field.kind(), Kind::String | Kind::Bytes) || is_integer(field);
-    can_be_key && KEYS.iter().any(|key| words.ends_in(&Name::of(key)))
+    can_be_key && words.is_key_of_sample()
 }
 
 fn is_integer(field: &FieldDescriptor) -> bool {
@@ -119,8 +74,7 @@ fn is_integer(field: &FieldDescriptor) -> bool {
 }
 
 fn is_scope(field: &FieldDescriptor) -> bool {
-    let words = name(field).without(&["id", "name"]);
-    field.kind() == Kind::String && words.is_one_word() && words.has(&SCOPES)
+    field.kind() == Kind::String && name(field).is_scope_of_sample()
 }
 
 fn is_mask(field: &FieldDescriptor) -> bool {
@@ -223,13 +177,13 @@ impl Request<'_> {
         let keeps_apart = conditions.any(|(own, is)| *own == path && *is == FieldState::Present);
         let words = name(field);
         let is_control = !is_key(field)
-            && words.has_word(&CONTROLS)
+            && words.is_control()
             && !words.is_like(&noun(self.method))
             && field
                 .kind()
                 .as_message()
                 .is_none_or(|_| !words.has(&["order"]))
-            || words.has(&["option", "precondition"]);
+            || words.holds_options();
         let is_optional = is_optional(field) && (self.purpose == Purpose::Create || !is_key(field));
         !keeps_apart && !is_control && !is_optional && !field.is_map()
     }
@@ -251,7 +205,7 @@ impl Request<'_> {
 
     /// Whether `field` is the key of this method's kind of record, and not of an owner.
     fn is_own_key(&self, field: &FieldDescriptor) -> bool {
-        let rest = name(field).without(&KEYS);
+        let rest = name(field).keyed_record();
         let owner = Name::of(field.parent_message().name());
         let is_shared = self.rule.is_some_and(|rule| {
             let mut shared = rule.plan.shared_names();
@@ -332,7 +286,7 @@ impl Request<'_> {
 
     /// A value that all samples share, so that they can merge.
     fn scope(&self, field: &FieldDescriptor) -> Option<Written> {
-        let owner = name(field).without(&KEYS);
+        let owner = name(field).keyed_record();
         let mut records = self.records.iter();
         let record = records.find(|it| !owner.is_empty() && noun(&it.creator).is_like(&owner));
         let value = match record.and_then(|record| record.value_for(field)) {

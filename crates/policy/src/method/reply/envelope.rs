@@ -6,22 +6,14 @@ use ferry_layers::wire::{
 };
 use prost_reflect::FieldDescriptor;
 
-use super::{
-    list_in,
-    status_type::{has_word, is_failure_name, partial_codes},
-    statuses, summary,
+use super::{list_in, status_type::partial_codes, statuses, summary};
+use crate::{
+    method::descriptors::{Place, single},
+    vocabulary::loader::{self, is_failure_name},
 };
-use crate::method::descriptors::{Place, single};
 
 /// Bounds the search below one field: types that refer to each other have very many paths.
 const MAX_FIELDS: usize = 1024;
-/// Words in the names of messages that describe the call, rather than some resource.
-const HEADER_WORDS: [&str; 13] = [
-    "header", "head", "meta", "metadata", "base", "common", "context", "response", "resp",
-    "result", "outcome", "summary", "status",
-];
-/// Names that mean a failure of the call in any message.
-const ERROR_NAMES: [&str; 5] = ["error", "errors", "err", "failure", "failures"];
 
 /// The message of a reply that holds its parts, and what callers get of the rest.
 pub(super) struct Envelope<'a> {
@@ -102,10 +94,10 @@ impl Envelope<'_> {
         for place in with_descendants(field) {
             // A status in any other message may be the state of some resource.
             let around = &place.steps[field.steps.len() - 1..place.steps.len() - 1];
-            let is_of_call = ERROR_NAMES.contains(&place.name())
+            let is_of_call = loader::is_error_of_call(place.name())
                 || around
                     .iter()
-                    .all(|step| has_word(step.name(), &HEADER_WORDS));
+                    .all(|step| loader::describes_call(step.name()));
             let is_within = |status: &Place| place.steps.starts_with(&status.steps);
             if statuses.iter().any(is_within) {
                 // A status with a success code may still count failures.
@@ -139,7 +131,7 @@ impl Envelope<'_> {
             return false;
         };
         // Away from the parts, a status in each element is not enough: Jina's `routes` have one.
-        let is_named = is_failure_name(place.name()) || has_word(place.name(), &["statuses"]);
+        let is_named = is_failure_name(place.name()) || loader::lists_statuses(place.name());
         if list.holder.is_none() || is_of_call && is_named {
             if list.holder.is_some() && !self.gives(place) {
                 let Some(status) = statuses::cautious_list(&list, place, self.holder) else {

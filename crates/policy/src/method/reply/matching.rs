@@ -14,15 +14,12 @@ use crate::{
         request::form::Form,
     },
     sections::{MatchFile, MethodFile},
+    vocabulary::loader::is_key_name,
     yaml::{At, Found},
 };
 
 /// The most common fields that are compared in each reply.
 const MAX_CLUES: usize = 8;
-/// The last words of names that identify a record.
-const KEY_WORDS: [&str; 10] = [
-    "id", "key", "name", "digest", "uuid", "uid", "hash", "path", "uri", "url",
-];
 
 /// The entries of a method, and the parts of its replies.
 pub(super) struct Sides<'a> {
@@ -287,12 +284,6 @@ impl<'a> Sides<'a> {
         clues.truncate(MAX_CLUES);
         clues
     }
-}
-
-/// Whether a field of this name may identify a record.
-pub fn is_key_name(name: &str) -> bool {
-    let last = name.rsplit('_').next().unwrap_or(name);
-    KEY_WORDS.contains(&&*last.to_lowercase())
 }
 
 /// Flags, states, measurements and times repeat by chance.

@@ -32,7 +32,6 @@ use crate::{
     sections::{HeldFile, MethodFile, ReplyFile},
     yaml::{At, Found, Position},
 };
-pub use matching::is_key_name;
 
 /// Resolves the `reply` of `method`, whose batches have this `form`. Faults of the reply as a whole
 /// are reported `at`.

@@ -10,6 +10,7 @@ use prost_reflect::{EnumDescriptor, Kind};
 use crate::{
     method::descriptors::Place,
     sections::{StatusFile, codes},
+    vocabulary::loader,
     yaml::{At, Found},
 };
 
@@ -17,70 +18,6 @@ const UNKNOWN: i32 = 2;
 /// Success in gRPC and in HTTP.
 const OK_NUMBERS: [i64; 5] = [0, 200, 201, 202, 204];
 const HTTP_OK: i64 = 200;
-const CODE_NAMES: [&str; 7] = [
-    "code",
-    "status_code",
-    "error_code",
-    "err_code",
-    "errno",
-    "status",
-    "result",
-];
-const TEXT_NAMES: [&str; 9] = [
-    "message",
-    "error_message",
-    "msg",
-    "err_msg",
-    "reason",
-    "error",
-    "description",
-    "detail",
-    "text",
-];
-const SUCCESS_WORDS: [&str; 6] = [
-    "ok",
-    "success",
-    "succeeded",
-    "successful",
-    "accepted",
-    "noerror",
-];
-const FAILURE_WORDS: [&str; 11] = [
-    "err",
-    "error",
-    "errors",
-    "failed",
-    "failure",
-    "failures",
-    "fault",
-    "exception",
-    "rejected",
-    "rejections",
-    "unprocessed",
-];
-/// Further words in the names of codes that mean failure.
-const CODE_WORDS: [&str; 12] = [
-    "invalid",
-    "denied",
-    "not",
-    "conflict",
-    "exists",
-    "duplicate",
-    "timeout",
-    "exceeded",
-    "aborted",
-    "unavailable",
-    "forbidden",
-    "fail",
-];
-
-/// Words that say so too, where a code is not presumed to be a failure.
-const UNDONE_WORDS: [&str; 4] = ["rollback", "rolled", "canceled", "refused"];
-
-/// Codes that mean success although another is called OK.
-const DONE_NAMES: [&str; 5] = ["created", "updated", "stored", "done", "completed"];
-/// Words of a flag that repeats an option of the request, such as `continue_on_error`.
-const OPTION_WORDS: [&str; 4] = ["on", "ignore", "allow", "skip"];
 
 /// A value that may be a status.
 pub(super) struct Candidate<'a> {
@@ -95,15 +32,17 @@ pub(super) struct Candidate<'a> {
 impl Candidate<'_> {
     /// The rule for a value that the policy does not name, if it looks like a status.
     pub(super) fn guess(&self) -> Option<StatusRule> {
-        let is_status = has_word(self.name, &["status", "statuses", "code", "codes", "errno"]);
+        let is_status = loader::is_status(self.name);
         let looks_like_one = match &self.place.kind {
-            Kind::Message(own) => is_status || self.is_error() || has_word(own.name(), &["status"]),
-            Kind::Bool if has_word(self.name, &OPTION_WORDS) => false,
-            Kind::Bool => self.is_error() || has_word(self.name, &SUCCESS_WORDS),
+            Kind::Message(own) => {
+                is_status || self.is_error() || loader::is_status_type(own.name())
+            }
+            Kind::Bool if loader::repeats_option(self.name) => false,
+            Kind::Bool => self.is_error() || loader::is_success_flag(self.name),
             Kind::Enum(_) => is_status || self.is_error() || self.name.starts_with("result"),
-            Kind::String => self.is_error() || has_word(self.name, &["status", "statuses"]),
+            Kind::String => self.is_error() || loader::is_status_text(self.name),
             // Not `country_code`.
-            _ => self.is_error() || CODE_NAMES[..6].contains(&self.name.trim_end_matches('s')),
+            _ => self.is_error() || loader::is_status_number(self.name),
         };
         let unwritten = StatusFile::default();
         looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))?
@@ -123,23 +62,23 @@ impl Candidate<'_> {
     fn success_codes(&self, trusts_zero: bool) -> Vec<SuccessCode> {
         let others = match self.place.message() {
             Some(_) => self.place.children(),
-            None if has_word(self.name, &["code"]) => Vec::new(),
+            None if loader::mentions_code(self.name) => Vec::new(),
             None => self.place.siblings(),
         };
         let success_code = |code: &Place| {
-            let name = words(code.name()).join("_");
-            if !CODE_NAMES.contains(&&*name) && !SUCCESS_WORDS[..3].contains(&&*name) {
+            let name = loader::snake_case(code.name());
+            if !loader::is_code_field(&name) {
                 return None;
             }
             // A `status` of 0 may mean anything.
-            let is_zero_ok = trusts_zero && has_word(&name, &["code", "errno"]);
+            let is_zero_ok = trusts_zero && loader::is_zero_on_success(&name);
             let ok = match &code.kind {
-                Kind::Bool if has_word(&name, &SUCCESS_WORDS) => vec![1],
+                Kind::Bool if loader::is_success_flag(&name) => vec![1],
                 Kind::String if name != "result" => Vec::new(),
                 Kind::Enum(codes) => {
                     let named = codes.values().filter(|value| {
                         let name = short_name(codes, value.name());
-                        is_success(&name) || is_zero_ok && has_word(&name, &["none"])
+                        loader::is_success(&name) || is_zero_ok && loader::is_none(&name)
                     });
                     named.map(|value| value.number().into()).collect()
                 }
@@ -166,7 +105,7 @@ impl Candidate<'_> {
             let field = fields.iter().find(|field| field.name() == path.name);
             let code = field.unwrap_or(self.place);
             match &code.kind {
-                _ if is_failure_name(code.name()) => true,
+                _ if loader::is_failure_name(code.name()) => true,
                 Kind::Enum(codes) => {
                     rule.ok.extend(possible_successes(codes));
                     true
@@ -186,7 +125,7 @@ impl Candidate<'_> {
 
     pub(super) fn is_error(&self) -> bool {
         let own = self.place.message().map_or("", |own| own.name());
-        has_word(self.name, &FAILURE_WORDS) || has_word(own, &FAILURE_WORDS)
+        loader::is_failure_name(self.name) || loader::is_failure_name(own)
     }
 
     /// The rule for it; `None` without a fault if nothing in it says that something failed.
@@ -221,7 +160,7 @@ impl Candidate<'_> {
         if code.is_empty() {
             code = match is_scalar {
                 true => Vec::from_iter(is_code(&own).then(|| own.clone())),
-                false => named(&[&CODE_NAMES[..], &SUCCESS_WORDS[..3]].concat(), is_code),
+                false => named(&loader::code_fields(), is_code),
             };
             // A flag for success cannot share its `ok` with a number.
             let is_flag = code.first().is_some_and(|first| first.kind == Kind::Bool);
@@ -233,7 +172,7 @@ impl Candidate<'_> {
                 _ => return name.fault(format_args!("{at}.message"), "must be a string", found),
             },
             None if is_text(&own) => Some(own.clone()),
-            None => named(&TEXT_NAMES, is_text).into_iter().next(),
+            None => named(loader::text_fields(), is_text).into_iter().next(),
         };
         let is_standard = is_standard(self.place);
         let mut rule = StatusRule {
@@ -316,28 +255,24 @@ impl Candidate<'_> {
             Kind::Bool => {
                 let name = Some(code.name()).filter(|name| !name.is_empty());
                 let name = name.unwrap_or(self.name);
-                let is_negated = has_word(name, &["no", "without", "free"]);
-                let is_failure = is_failure_name(name) || has_word(name, &["partial", "partially"]);
-                vec![i64::from(is_failure == is_negated)]
+                vec![i64::from(loader::is_true_on_success(name))]
             }
             Kind::Enum(own) => {
-                let is_failure =
-                    |name: &str| has_word(name, &CODE_WORDS) || has_word(name, &FAILURE_WORDS);
                 let first = own.values().next().map(|value| value.number());
                 let ok = own.values().filter(|value| {
                     let name = short_name(own, value.name());
-                    let is_unset = has_word(&name, &["unspecified", "none"]);
+                    let is_unset = loader::is_unset(&name);
                     match success_of(own) {
                         Some(_) => {
-                            is_success(&name)
-                                || DONE_NAMES.contains(&&*name)
+                            loader::is_success(&name)
+                                || loader::is_done(&name)
                                 || is_unset && Some(value.number()) == first
                         }
-                        None if self.is_error() || has_word(code.name(), &["code"]) => {
+                        None if self.is_error() || loader::mentions_code(code.name()) => {
                             value.number() == 0
                         }
                         // States such as CREATED and UPDATED.
-                        None => !is_failure(&name),
+                        None => !loader::is_failed_state(&name),
                     }
                 });
                 ok.map(|value| value.number().into()).collect()
@@ -390,53 +325,26 @@ fn has_details(place: &Place) -> bool {
 
 const ANY: &str = "google.protobuf.Any";
 
-/// The lower-case words of a name in snake case or camel case.
-fn words(name: &str) -> Vec<String> {
-    let mut spaced = String::with_capacity(name.len() + 4);
-    let mut after_lower = false;
-    for letter in name.chars() {
-        if after_lower && letter.is_uppercase() {
-            spaced.push('_');
-        }
-        after_lower = letter.is_lowercase();
-        spaced.extend(letter.to_lowercase());
-    }
-    spaced.split('_').map(str::to_owned).collect()
-}
-
-pub(super) fn is_failure_name(name: &str) -> bool {
-    has_word(name, &FAILURE_WORDS)
-}
-
-pub(super) fn has_word(name: &str, among: &[&str]) -> bool {
-    words(name).iter().any(|word| among.contains(&&**word))
-}
-
 /// The name of a `value` in lower snake case, without the name of its enum in front.
 fn short_name(of: &EnumDescriptor, value: &str) -> String {
-    let (name, prefix) = (words(value).join("_"), words(of.name()).join("_") + "_");
+    let (name, prefix) = (
+        loader::snake_case(value),
+        loader::snake_case(of.name()) + "_",
+    );
     name.strip_prefix(&prefix).unwrap_or(&name).to_owned()
-}
-
-fn is_success(name: &str) -> bool {
-    name == "no_error"
-        || has_word(name, &SUCCESS_WORDS) && !has_word(name, &["not", "partial", "partially"])
 }
 
 /// The values of an enum that say that only some entries failed.
 pub(super) fn partial_codes(codes: &EnumDescriptor) -> Vec<i64> {
-    let partial = codes.values().filter(|value| {
-        has_word(
-            &short_name(codes, value.name()),
-            &["partial", "partially", "some"],
-        )
-    });
+    let partial = codes
+        .values()
+        .filter(|value| loader::is_partial_code(&short_name(codes, value.name())));
     partial.map(|value| value.number().into()).collect()
 }
 
 fn success_of(codes: &EnumDescriptor) -> Option<i32> {
     let mut values = codes.values();
-    let success = values.find(|value| is_success(&short_name(codes, value.name())));
+    let success = values.find(|value| loader::is_success(&short_name(codes, value.name())));
     success.map(|value| value.number())
 }
 
@@ -447,10 +355,8 @@ fn possible_successes(codes: &EnumDescriptor) -> Vec<i64> {
     for value in codes.values() {
         let name = short_name(codes, value.name());
         let number = i64::from(value.number());
-        let is_failure = is_failure_name(&name)
-            || has_word(&name, &CODE_WORDS) && !has_word(&name, &["modified", "changed"])
-            || has_word(&name, &UNDONE_WORDS)
-            || standard.iter().any(|(own, _)| *own == number);
+        let is_failure =
+            loader::is_clear_failure(&name) || standard.iter().any(|(own, _)| *own == number);
         if !is_failure {
             possible.push(number);
         }

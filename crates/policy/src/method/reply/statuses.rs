@@ -13,11 +13,11 @@ use super::{
 use crate::{
     method::descriptors::{Place, fields, single},
     sections::{MethodFile, StatusFile},
+    vocabulary::loader,
     yaml::{At, Found},
 };
 
 const NO_STATUS: &str = "has no code or text by which a failure shows; describe it under status";
-const INDEX_NAMES: [&str; 5] = ["index", "idx", "position", "entry_index", "request_index"];
 
 /// Adds the rule for `reply.status_field`. Returns the numbers of the part's fields that it reads.
 pub(super) fn written(
@@ -281,7 +281,7 @@ impl<'a> Listed<'a> {
             return Some(self.element.clone());
         }
         self.element.children().into_iter().find(|field| {
-            field.is_integer() && (self.list.is_map() || INDEX_NAMES.contains(&field.name()))
+            field.is_integer() && (self.list.is_map() || loader::is_index(field.name()))
         })
     }
 

@@ -3,42 +3,14 @@
 use ferry_layers::wire::rules::{ErrorRule, Fails, Rules, StatusRule, Summary};
 use prost_reflect::{FieldDescriptor, Kind};
 
-use super::{
-    is_key_name,
-    parts::Parts,
-    status_type::{has_word, is_failure_name, partial_codes},
-    statuses,
+use super::{parts::Parts, status_type::partial_codes, statuses};
+use crate::{
+    method::descriptors::{Place, single},
+    vocabulary::loader::{self, is_failure_name, is_key_name},
 };
-use crate::method::descriptors::{Place, single};
-
-/// Words that make a number with an error's name a count, and not a code or a time.
-const COUNT_WORDS: [&str; 12] = [
-    "count",
-    "cnt",
-    "num",
-    "total",
-    "errors",
-    "failed",
-    "failures",
-    "rejected",
-    "rejections",
-    "unprocessed",
-    "entries",
-    "items",
-];
-
-/// Words by which a flag is about some of the entries. A plain `success` or `failed` may mean a rollback.
-const SOME_WORDS: [&str; 10] = [
-    "has", "have", "had", "any", "some", "all", "partial", "contains", "errors", "failures",
-];
 
 fn is_count(place: &Place) -> bool {
-    place.is_integer()
-        && has_word(place.name(), &COUNT_WORDS)
-        && !has_word(
-            place.name(),
-            &["code", "status", "errno", "at", "time", "index"],
-        )
+    place.is_integer() && loader::is_count(place.name())
 }
 
 /// Whether `place` is a flag or a count of failures, or a flag for success.
@@ -47,7 +19,7 @@ pub(super) fn is_flag_or_count(place: &Place) -> bool {
 }
 
 fn is_about_some(place: &Place) -> bool {
-    is_flag_or_count(place) && (is_count(place) || has_word(place.name(), &SOME_WORDS))
+    is_flag_or_count(place) && (is_count(place) || loader::is_flag_about_some(place.name()))
 }
 
 /// Whether the error at `place` may be about only some of the entries.
@@ -55,10 +27,10 @@ pub(super) fn is_one(place: &Place) -> bool {
     match &place.kind {
         // The text beside a flag or a count describes the same failures.
         Kind::String => {
-            has_word(place.name(), &["partial", "first", "last"])
+            loader::is_text_about_some(place.name())
                 || is_failure_name(place.name()) && place.siblings().iter().any(is_about_some)
         }
-        Kind::Message(_) => has_word(place.name(), &["partial", "summary"]),
+        Kind::Message(_) => loader::is_message_about_some(place.name()),
         _ => is_about_some(place),
     }
 }

@@ -10,11 +10,9 @@ use super::form::Form;
 use crate::{
     method::descriptors::{fields, is_integer, single},
     sections::{ColumnsFile, MethodFile, ValuesFile},
+    vocabulary::loader,
     yaml::{At, Found, Position},
 };
-
-/// Fields that count the rows of a request.
-const COUNT_NAMES: [&str; 5] = ["num_rows", "row_count", "rows", "n_rows", "num_entries"];
 
 /// The table of a method that has `columns` or `tensors`; `Some(None)` if it has neither.
 pub(crate) fn table(file: &MethodFile, form: &Form, found: &mut Found) -> Option<Option<Table>> {
@@ -244,7 +242,7 @@ pub(crate) fn guard(form: &Form, rules: &mut Rules) -> Option<Condition> {
     let is_count = |field: &FieldDescriptor| {
         let name = field.name();
         let counts_list = [format!("num_{list}"), format!("{list}_count")].contains(&name.into());
-        single(field) && is_integer(&field.kind()) && (COUNT_NAMES.contains(&name) || counts_list)
+        single(field) && is_integer(&field.kind()) && (loader::counts_rows(name) || counts_list)
     };
     let count = holder.fields().find(is_count);
     let has = |name| form.entry.get_field_by_name(name);

@@ -1,0 +1,33 @@
+//! What names mean to the policy loader.
+//!
+//! **These lists are frozen,** and so is the way in which names are split into words. They decide what
+//! released policies do: one more word can turn a field into a status, and fail calls after an upgrade.
+
+mod fields;
+mod silence;
+mod statuses;
+
+pub use self::fields::is_key_name;
+pub(crate) use self::{fields::*, silence::*, statuses::*};
+
+pub(crate) fn snake_case(name: &str) -> String {
+    words(name).join("_")
+}
+
+/// The lower-case words of a name in snake case or camel case.
+fn words(name: &str) -> Vec<String> {
+    let mut spaced = String::with_capacity(name.len() + 4);
+    let mut after_lower = false;
+    for letter in name.chars() {
+        if after_lower && letter.is_uppercase() {
+            spaced.push('_');
+        }
+        after_lower = letter.is_lowercase();
+        spaced.extend(letter.to_lowercase());
+    }
+    spaced.split('_').map(str::to_owned).collect()
+}
+
+fn has_word(name: &str, among: &[&str]) -> bool {
+    words(name).iter().any(|word| among.contains(&&**word))
+}

@@ -1,0 +1,104 @@
+//! What the fields of a reply report.
+
+use super::Name;
+
+const FAILURES: [&str; 5] = ["error", "failed", "failure", "unprocessed", "rejected"];
+const ABSENCES: [&str; 3] = ["missing", "absent", "unknown"];
+/// Last words of values that say when, where or at which revision a request was served.
+const OF_THE_MOMENT: &[&str] = &[
+    "revision",
+    "version",
+    "epoch",
+    "term",
+    "timestamp",
+    "at",
+    "model",
+    "server",
+    "region",
+    "zone",
+];
+/// Words by which such a value may be that of one record.
+const OF_A_RECORD: &[&str] = &["version", "new", "next"];
+/// Words of a time that is such a value.
+const MOMENTS: &[&str] = &[
+    "time", "server", "read", "write", "commit", "snapshot", "current",
+];
+/// Words for what such an id is of.
+const SERVED_BY: &[&str] = &[
+    "cluster", "member", "node", "server", "model", "request", "call", "trace",
+];
+/// Words of the fields that make up a status.
+const OF_A_STATUS: &[&str] = &[
+    "status", "error", "err", "code", "message", "msg", "reason", "detail", "success", "ok",
+];
+/// Words of a list that names the keys which a read has not found.
+const NOT_FOUND: &[&str] = &["missing", "absent", "unknown", "not"];
+/// Parts of a reply that are not about the record itself.
+const ASIDES: [&str; 7] = [
+    "prev", "previous", "old", "header", "status", "error", "metadata",
+];
+/// Words of fields that hold a time. Equal reads at one moment may share it.
+const CLOCKS: [&str; 8] = [
+    "time",
+    "timestamp",
+    "at",
+    "date",
+    "duration",
+    "elapsed",
+    "latency",
+    "took",
+];
+
+/// Whether the field at this dotted `path` holds a time.
+pub fn is_clock(path: &str) -> bool {
+    path.split(['.', '_']).any(|word| CLOCKS.contains(&word))
+}
+
+impl Name {
+    pub(crate) fn is_failure(&self) -> bool {
+        self.has(&FAILURES)
+    }
+
+    pub(crate) fn is_absence(&self) -> bool {
+        self.has(&ABSENCES)
+    }
+
+    pub(crate) fn is_status(&self) -> bool {
+        self.is_failure() || self.has(&["status"])
+    }
+
+    pub(crate) fn is_status_code(&self) -> bool {
+        self.has_only(OF_A_STATUS) && self.ends_in_one_of(&["code", "status"])
+    }
+
+    pub(crate) fn is_part_of_status(&self) -> bool {
+        self.has_only(OF_A_STATUS)
+    }
+
+    pub(crate) fn mentions_status(&self) -> bool {
+        self.has(OF_A_STATUS)
+    }
+
+    pub(crate) fn is_empty_on_success(&self) -> bool {
+        self.has(&["error", "not"])
+    }
+
+    pub(crate) fn lists_misses(&self) -> bool {
+        self.has(NOT_FOUND)
+    }
+
+    pub(crate) fn may_be_new_version(&self) -> bool {
+        self.has(OF_A_RECORD) && !self.has(SERVED_BY)
+    }
+
+    pub(crate) fn is_of_the_moment(&self) -> bool {
+        let is_servers = self.names_one() && self.has(SERVED_BY);
+        // Any other time may be what the call has cost.
+        let is_moment = self.ends_in_one_of(&["time"]) && self.has_only(MOMENTS);
+        is_servers || is_moment || self.ends_in_one_of(OF_THE_MOMENT)
+    }
+
+    pub(crate) fn is_aside(&self) -> bool {
+        self.has(&ASIDES)
+    }
+}
