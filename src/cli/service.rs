@@ -6,11 +6,6 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use ferry_policy::{AddressOverrides, Descriptors, Policy, Source, Upstream};
 use ferry_proxy::upstream::RemoteClient;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use prost::Message as _;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
-
-/// In a request, this stands for a word that is new in each run.
-pub(super) const RUN: &str = "{{run}}";
 
 /// One `--header`.
 #[derive(Clone, Debug)]
@@ -114,20 +109,4 @@ impl Described {
             source,
         })
     }
-}
-
-/// The message of this type that `json` describes, encoded.
-pub(super) fn encoded(json: &str, message: &MessageDescriptor) -> Result<Vec<u8>> {
-    let mut reader = serde_json::Deserializer::from_str(json);
-    let read = DynamicMessage::deserialize(message.clone(), &mut reader);
-    let read = read.and_then(|read| reader.end().map(|()| read));
-    let read = read.with_context(|| format!("not a {} in JSON", message.full_name()))?;
-    Ok(read.encode_to_vec())
-}
-
-/// A value for [`RUN`]. It is valid in most names, and all such values have the same length.
-pub(super) fn fresh_run() -> String {
-    std::iter::repeat_with(fastrand::lowercase)
-        .take(12)
-        .collect()
 }

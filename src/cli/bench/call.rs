@@ -15,7 +15,7 @@ use super::{
 };
 use crate::cli::{
     Output, Usage, print_json, print_line,
-    service::{self, Header, RUN},
+    service::{self, Header},
     stderr::say,
 };
 
@@ -159,7 +159,7 @@ impl Call {
 
     fn calls(&self, selector: &str, method: &MethodDescriptor, template: &str) -> Result<Calls> {
         let template = super::template::Template::new(
-            &template.replace(RUN, &service::fresh_run()),
+            &template.replace(ferry_verify::RUN, &ferry_verify::fresh_run()),
             method.input(),
         );
         let message = move |number: u64| template.message(number);

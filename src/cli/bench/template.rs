@@ -5,8 +5,6 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
 
-use crate::cli::service;
-
 const COUNTER: &str = "{{n}}";
 /// Stands for the counter while the template is read as JSON, where it may be a number.
 const SOME_NUMBER: &str = "918273645";
@@ -50,7 +48,7 @@ impl Template {
                 ),
             }
         }
-        service::encoded(&json, &self.request)
+        ferry_verify::encoded(&json, &self.request)
     }
 }
 

@@ -1,0 +1,706 @@
+//! Turns the trials of a method into the keys that its rule needs, and the reasons not to enforce it.
+//!
+//! Each question tries its keys on a draft of the policy, and judges the trials again under that.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use ferry_layers::wire::{
+    KeyUse,
+    frame::STATUS_NAMES,
+    rules::{Matching, Missing, ValueType},
+};
+use ferry_policy::{Effect, Method, Mode, Unaccounted, untried_fields};
+use serde::Serialize;
+use tonic::Code;
+
+use super::{advice::Advice, keys::Keys};
+use crate::{
+    edit::{draft::Draft, policy_file::Setting},
+    samples::oddity::Oddity,
+    trials::{
+        evidence::Evidence,
+        judge::{self, Flaw, Judgement, Order, Stores},
+        lab::Lab,
+        trial::Purpose,
+    },
+};
+
+const MATCH: &str = "reply.match";
+const MISSING: &str = "reply.missing";
+const POSITION: &str = "position";
+/// Statuses that may also follow a commit. One batch that stored nothing does not show that none does.
+const MAY_FOLLOW_COMMIT: [Code; 2] = [Code::Internal, Code::DataLoss];
+/// Words of fields that hold a time. Equal reads at one moment may share it.
+const CLOCKS: [&str; 8] = [
+    "time",
+    "timestamp",
+    "at",
+    "date",
+    "duration",
+    "elapsed",
+    "latency",
+    "took",
+];
+
+/// What the trials of one method come to.
+#[derive(Default)]
+pub(crate) struct Conclusion {
+    /// How calls differ from direct ones under the rule as it is.
+    pub(crate) flaws: Vec<Flaw>,
+    pub(crate) advice: Vec<Advice>,
+    /// The keys that `--write` may set.
+    pub(crate) settings: Vec<Setting>,
+    /// Why the method is not like direct calls even with those.
+    pub(crate) obstacles: Vec<String>,
+    pub(crate) open: Vec<Question>,
+    /// The statuses of the refused batches of which the server has kept a part.
+    pub(crate) partial: Vec<Code>,
+}
+
+/// Something that no trial could answer.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
+pub(crate) struct Question {
+    pub(crate) text: String,
+    /// Whether callers could get wrong answers, and the policy does not vouch for the server.
+    #[serde(skip)]
+    pub(crate) is_about_safety: bool,
+}
+
+impl Question {
+    /// That of a method with which no trial could be made.
+    pub(crate) fn of_untried() -> Self {
+        let text = "how the server treats batches; that needs a valid sample that can merge, for a write with {{run}} in its key";
+        Self {
+            text: text.into(),
+            is_about_safety: true,
+        }
+    }
+}
+
+/// One method, and all that is known of it.
+pub(crate) struct Case<'a> {
+    pub(crate) lab: Lab<'a>,
+    pub(crate) evidence: Evidence,
+    pub(crate) keys: Keys,
+}
+
+/// A value for `reply.match`, and the policy with it.
+pub(crate) struct Match<'a> {
+    settings: Vec<Setting>,
+    pub(crate) draft: Draft<'a>,
+}
+
+fn setting(path: &'static str, value: impl Into<String>, evidence: &str) -> Setting {
+    Setting {
+        path,
+        value: value.into(),
+        evidence: evidence.to_owned(),
+    }
+}
+
+/// The values for `reply.match` that load, the preferred one first.
+///
+/// A read goes by key where it can, since a part in doubt is only asked again. A write in doubt
+/// fails, which an alias of its key would cause, so it goes by position if the server keeps the order.
+pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec<Match<'a>> {
+    let rule = draft.rule(selector);
+    if rule.plan.reply().split.is_none() {
+        return Vec::new();
+    }
+    let mut values = keys.matches();
+    if let Some(written) = draft.file.get(selector, MATCH)
+        && let Some(pairs) = written["key"].as_object()
+    {
+        let parts = Vec::from_iter(pairs.values().filter_map(|part| part.as_str()));
+        let pairs = pairs
+            .keys()
+            .zip(&parts)
+            .map(|(entry, part)| format!("{entry}: {part}"));
+        let value = format!("{{key: {{{}}}}}", Vec::from_iter(pairs).join(", "));
+        values.retain(|(other, _)| *other != value);
+        values.insert(0, (value, parts.join(" and ")));
+    }
+    let by_key = values.into_iter().map(|(value, part)| {
+        let evidence = format!("The {part} of each part was that of its entry, in every order.");
+        setting(MATCH, value, &evidence)
+    });
+    let mut all = Vec::from_iter(by_key);
+    let by_position = setting(
+        MATCH,
+        POSITION,
+        "The parts differed, and followed the entries in every order.",
+    );
+    all.insert(
+        if rule.plan.rules().read { all.len() } else { 0 },
+        by_position,
+    );
+    let loaded = |matching: Setting| {
+        let mut settings = vec![matching];
+        let mut loaded = draft.with(selector, &settings);
+        if loaded.is_err() && draft.has(selector, "sort") && !draft.has(selector, "entry_key") {
+            let written = draft.file.get(selector, MATCH)?;
+            let key = Vec::from_iter(written["key"].as_object()?.keys().cloned()).join(", ");
+            settings.push(setting(
+                "entry_key",
+                format!("[{key}]"),
+                "The key for sort.",
+            ));
+            loaded = draft.with(selector, &settings);
+        }
+        Some(Match {
+            settings,
+            draft: loaded.ok()?,
+        })
+    };
+    all.into_iter().filter_map(loaded).collect()
+}
+
+/// Whether `--write` may choose how the parts of `rule` are matched.
+pub(crate) fn is_match_open(draft: &Draft<'_>, selector: &str) -> bool {
+    let rule = draft.rule(selector);
+    let is_written = draft.has(selector, MATCH) && !rule.plan.rules().is_inferred;
+    rule.plan.reply().split.is_some() && !is_written
+}
+
+impl Case<'_> {
+    pub(crate) fn selector(&self) -> &str {
+        &self.lab.rule.path[1..]
+    }
+
+    /// `matches` are those of `draft`, if they are known already.
+    pub(crate) async fn conclude<'d>(
+        &self,
+        draft: &Draft<'d>,
+        matches: Option<Vec<Match<'d>>>,
+    ) -> Result<Conclusion> {
+        let judgement = self.judge(draft).await?;
+        let mut inquiry = Inquiry {
+            case: self,
+            draft: draft.clone(),
+            judgement,
+            conclusion: Conclusion::default(),
+        };
+        inquiry.conclusion.flaws = inquiry.judgement.flaws.clone();
+        inquiry.equal_requests().await?;
+        if self.lab.rule.plan.rules().merges_equal {
+            return Ok(inquiry.conclusion);
+        }
+        if inquiry.has_batches() {
+            inquiry.whose_part(matches).await?;
+            inquiry.absent_key().await?;
+            inquiry.key_twice().await?;
+            inquiry.refused_batch().await?;
+            inquiry.largest_batch().await?;
+            inquiry.stored_whole();
+            inquiry.untested_fields();
+        }
+        Ok(inquiry.finish())
+    }
+
+    async fn judge(&self, draft: &Draft<'_>) -> Result<Judgement> {
+        let rule = draft.rule(self.selector());
+        Judgement::of(&self.lab, &self.evidence.trials, rule).await
+    }
+}
+
+/// How much a method needs some keys.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    /// They only write down what was seen.
+    Record,
+    /// They make it faster.
+    Useful,
+    /// Without them, calls share the error of a batch that stores nothing.
+    Isolation,
+    /// Without them, some calls get another answer than directly.
+    Required,
+    /// The same, and the verification fails.
+    Urgent,
+}
+
+struct Inquiry<'c, 'd> {
+    case: &'c Case<'c>,
+    /// The policy with the keys so far, also those that only the user may change.
+    draft: Draft<'d>,
+    /// The trials under that.
+    judgement: Judgement,
+    conclusion: Conclusion,
+}
+
+impl<'d> Inquiry<'_, 'd> {
+    fn rule(&self) -> &Method {
+        self.draft.rule(self.case.selector())
+    }
+
+    fn has(&self, path: &str) -> bool {
+        self.draft.has(self.case.selector(), path)
+    }
+
+    /// Whether each call has one entry. A list that is partly absent may get another answer than its absent entries.
+    fn has_single_calls(&self) -> bool {
+        self.rule().plan.wrap().is_some()
+    }
+
+    fn ask(&mut self, text: &str, is_about_safety: bool) {
+        self.conclusion.open.push(Question {
+            text: text.to_owned(),
+            is_about_safety,
+        });
+    }
+
+    /// Advises `settings` for this reason, and goes on with them. Those that the policy has are not written.
+    async fn propose(&mut self, why: String, need: Need, settings: Vec<Setting>) -> Result<()> {
+        let selector = self.case.selector();
+        if need != Need::Record {
+            self.conclusion.advice.push(Advice {
+                fails: need == Need::Urgent,
+                is_required: need >= Need::Isolation,
+                is_unsafe: need >= Need::Required,
+                ..Advice::note(why.clone(), Some(lines(&settings)))
+            });
+        }
+        let mut settings = settings;
+        settings.retain(|setting| {
+            let written = self.draft.file.get(selector, setting.path);
+            written.map(|value| value.to_string()).as_ref() != Some(&setting.value)
+        });
+        let is_taken = |setting: &&Setting| {
+            self.has(setting.path)
+                && !(setting.path == MATCH && is_match_open(&self.draft, selector))
+        };
+        let taken = settings.iter().find(is_taken).map(|setting| setting.path);
+        let is_needed = need >= Need::Isolation;
+        if taken.is_some() && !is_needed {
+            return Ok(());
+        }
+        match self.draft.with(selector, &settings) {
+            Ok(draft) => {
+                self.judgement = self.case.judge(&draft).await?;
+                self.draft = draft;
+                match taken {
+                    Some(path) => self.obstruct(format!("{path} does not fit the server: {why}")),
+                    None => self.conclusion.settings.extend(settings),
+                }
+            }
+            Err(error) if is_needed => self.obstruct(format!("{why}, and {error}")),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn obstruct(&mut self, why: String) {
+        self.conclusion.obstacles.push(why);
+    }
+
+    fn has_batches(&mut self) -> bool {
+        let evidence = &self.case.evidence;
+        if let Some(status) = &evidence.no_batch {
+            let shown = judge::shown(status);
+            self.obstruct(format!("a batch of two valid calls fails with {shown}"));
+            if status.code() == Code::Unimplemented && !self.case.lab.is_read() {
+                let why = "the batch method answers UNIMPLEMENTED; if it is a stub, the first batches fail after each start of ferry, so do not enforce this method";
+                self.conclusion.advice.push(Advice::note(why.into(), None));
+            }
+        } else if evidence.trials.is_empty() {
+            let text = "how the server treats batches; add a second valid sample, or put {{run}} into the key";
+            self.ask(text, true);
+        }
+        evidence.no_batch.is_none() && !evidence.trials.is_empty()
+    }
+
+    /// Are equal requests answered equally?
+    async fn equal_requests(&mut self) -> Result<()> {
+        let lab = &self.case.lab;
+        if let Some(statuses) = &self.case.evidence.changing {
+            let why = format!("one sample was sent twice, and got {statuses}: it is no read");
+            let settings = vec![setting("read", "false", "")];
+            return self.propose(why, Need::Urgent, settings).await;
+        }
+        let answers = lab.answers.borrow().clone();
+        let fields = Vec::from_iter(answers.varying().filter(|field| !is_clock(field))).join(", ");
+        if !lab.is_read() || fields.is_empty() {
+            return Ok(());
+        }
+        let why = format!("one sample was sent twice, and the answers differ in {fields}");
+        if lab.rule.plan.rules().merges_equal {
+            let why = format!("{why}; if callers may share that, list it under audit.ignore");
+            self.obstruct(why.clone());
+            self.conclusion.advice.push(Advice {
+                fails: true,
+                ..Advice::note(why, None)
+            });
+        } else if self.rule().plan.rules().deduplicates() {
+            let evidence = format!("Equal requests got answers that differ in {fields}.");
+            let settings = vec![setting("deduplicate", "false", &evidence)];
+            self.propose(why, Need::Urgent, settings).await?;
+        }
+        if !ferry_policy::has_no_side_effects(&lab.templates[0].sample.method) {
+            let text = format!(
+                "whether it is a read, since equal requests differ in {fields}; if it counts its calls, remove read: true"
+            );
+            self.ask(&text, false);
+        }
+        Ok(())
+    }
+
+    /// Whose part is whose?
+    async fn whose_part(&mut self, known: Option<Vec<Match<'d>>>) -> Result<()> {
+        let (case, selector) = (self.case, self.case.selector());
+        if self.rule().plan.reply().split.is_none() {
+            return Ok(());
+        }
+        let is_open = is_match_open(&self.draft, selector);
+        let is_right = self.judgement.divides_rightly();
+        if is_open || !is_right {
+            for found in known.unwrap_or_else(|| matches(&self.draft, selector, &case.keys)) {
+                let Some(settings) = self.fits(found).await? else {
+                    continue;
+                };
+                let need = if is_right {
+                    Need::Record
+                } else {
+                    Need::Required
+                };
+                let why = "with this, each caller gets its own part".to_owned();
+                let matching = lines(&settings[..1]);
+                self.propose(why, need, settings).await?;
+                if is_open && self.fails_aliases() {
+                    self.obstruct(format!(
+                        "its parts do not line up with its entries, so a call that uses an alias of a key would be applied and then fail; if keys have no aliases, write {matching} and verify again"
+                    ));
+                }
+                return Ok(());
+            }
+        }
+        let is_by_position = matches!(self.rule().plan.rules().matching, Matching::Position(_));
+        if is_right
+            && is_by_position
+            && judge::order(&case.lab, &case.evidence.trials, self.rule()).await? == Order::Unknown
+        {
+            let text = "whether parts follow the order of the entries; add samples whose answers differ, or reads that use their replies";
+            self.ask(text, is_open);
+        }
+        Ok(())
+    }
+
+    /// Whether only the key finds the part of an update. No trial can guess a record's other names, such as
+    /// `users/me`. A create names its record itself, and a delete can be repeated.
+    fn fails_aliases(&self) -> bool {
+        let rules = self.rule().plan.rules();
+        let Matching::Key(key) = &rules.matching else {
+            return false;
+        };
+        let effect = self.case.lab.templates[0].sample.effect;
+        effect == Effect::Update
+            && !rules.is_in_order
+            && key
+                .iter()
+                .any(|pair| matches!(pair.entry.value, ValueType::Text))
+    }
+
+    /// The settings with which a `match` gives each caller its own part, if any do.
+    async fn fits(&self, found: Match<'d>) -> Result<Option<Vec<Setting>>> {
+        let (case, selector) = (self.case, self.case.selector());
+        let mut settings = found.settings;
+        let mut is_right = case.judge(&found.draft).await?.divides_rightly();
+        if settings[0].value == POSITION {
+            let rule = found.draft.rule(selector);
+            is_right = is_right
+                && judge::order(&case.lab, &case.evidence.trials, rule).await? == Order::Confirmed;
+            if is_right && let Some(checked) = self.checked_position().await? {
+                return Ok(Some(vec![checked]));
+            }
+        } else if !is_right && !self.has(MISSING) && self.has_single_calls() {
+            let missing = [not_found()];
+            if let Ok(draft) = found.draft.with(selector, &missing) {
+                is_right = case.judge(&draft).await?.divides_rightly();
+                settings.extend(missing);
+            }
+        }
+        Ok(is_right.then_some(settings))
+    }
+
+    /// A server may order parts by a field that no sample sets, so a key checks their positions if there is one.
+    async fn checked_position(&self) -> Result<Option<Setting>> {
+        let Some(value) = self.case.keys.in_order() else {
+            return Ok(None);
+        };
+        let checked = setting(
+            MATCH,
+            value,
+            "The parts repeated this key, and always kept their sequence.",
+        );
+        let Ok(draft) = self
+            .draft
+            .with(self.case.selector(), std::slice::from_ref(&checked))
+        else {
+            return Ok(None);
+        };
+        Ok(self
+            .case
+            .judge(&draft)
+            .await?
+            .divides_rightly()
+            .then_some(checked))
+    }
+
+    /// What does an absent key give? Only a reply without pages can say that a record is absent.
+    async fn absent_key(&mut self) -> Result<()> {
+        let rules = self.rule().plan.rules();
+        let is_asked_again = rules.read && matches!(rules.missing, None | Some(Missing::Alone));
+        let is_keyed = matches!(rules.matching, Matching::Key(_)) && self.has_single_calls();
+        if !is_asked_again || !is_keyed || !rules.more.is_empty() || self.judgement.resent == 0 {
+            return Ok(());
+        }
+        let Ok(draft) = self.draft.with(self.case.selector(), &[not_found()]) else {
+            return Ok(());
+        };
+        let judgement = self.case.judge(&draft).await?;
+        if judgement.flaws.is_empty() && judgement.resent < self.judgement.resent {
+            let why = "the keys that batches left out do not exist, and the reply has no pages, so NOT_FOUND is safe; add the key to the method's reply section";
+            self.propose(why.into(), Need::Useful, vec![not_found()])
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// May a key stand twice?
+    async fn key_twice(&mut self) -> Result<()> {
+        let judgement = &self.judgement;
+        let flaw = judgement
+            .flaws
+            .iter()
+            .find(|it| it.purpose == Purpose::Twice);
+        let mut refusals = judgement.refusals.iter();
+        let refusal = refusals.find(|it| it.is_for_repetition && !it.is_recovered);
+        let why = match (flaw, refusal) {
+            (Some(_), _) => "a batch with a repeated key is not like two single calls".to_owned(),
+            (None, Some(it)) => format!(
+                "a batch with a repeated key fails with {}",
+                judge::code(&it.status)
+            ),
+            (None, None) => return Ok(()),
+        };
+        let need = flaw.map_or(Need::Isolation, |_| Need::Required);
+        let mut settings = vec![setting("on_duplicate_key", "next_batch", &sentence(&why))];
+        if !self.has("entry_key") {
+            // Without a key, a refusal may still be bisected.
+            let Some(key) = self.case.keys.entry_key() else {
+                return Ok(());
+            };
+            settings.insert(0, setting("entry_key", key, ""));
+        }
+        if self.rule().plan.keys() != KeyUse::Distinct {
+            self.propose(why, need, settings).await?;
+        }
+        Ok(())
+    }
+
+    /// Is a refused batch atomic?
+    async fn refused_batch(&mut self) -> Result<()> {
+        let refusals = &self.judgement.refusals;
+        let stores = refusals.iter().map(|it| it.stores).max();
+        let partial = refusals.iter().filter(|it| it.stores == Stores::Some);
+        self.conclusion.partial = partial.map(|it| it.status.code()).collect();
+        let shared = refusals.iter().filter(|it| !it.is_recovered);
+        let shared = BTreeSet::from_iter(shared.map(|it| judge::code(&it.status)));
+        let named = Vec::from_iter(shared.iter().copied()).join(" or ");
+        let why = format!("one invalid call fails its whole batch with {named}");
+        let is_unsafe = |code: &Code| shared.contains(STATUS_NAMES[*code as usize]);
+        if stores == Some(Stores::Unknown) {
+            let text =
+                "whether a refused batch stores anything; add a read of what the samples write";
+            self.ask(text, !shared.is_empty());
+        } else if !self.case.evidence.has_failing_call && !self.case.lab.is_read() {
+            let text = "whether a refused batch stores anything, since no call failed; add a sample that the server refuses";
+            self.ask(text, false);
+        }
+        if shared.is_empty() {
+            return Ok(());
+        }
+        if stores == Some(Stores::Some) || MAY_FOLLOW_COMMIT.iter().any(is_unsafe) {
+            let why = match stores {
+                Some(Stores::Some) => format!("{why}, and the server keeps a part of that batch"),
+                _ => format!("{why}, which may also follow a commit"),
+            };
+            self.obstruct(why.clone());
+            self.conclusion.advice.push(Advice {
+                is_required: true,
+                is_unsafe: true,
+                ..Advice::note(why, None)
+            });
+            return Ok(());
+        }
+        let mut codes = shared.clone();
+        let listed = self.rule().on_error.bisect.iter();
+        codes.extend(listed.map(|code| STATUS_NAMES[*code as usize]));
+        let fields = self.may_fail_late().join(", ");
+        let but = match fields.is_empty() {
+            true => String::new(),
+            false => format!(", but none had a bad {fields}"),
+        };
+        let settings = vec![
+            setting(
+                "on_error.atomic",
+                "true",
+                &format!(
+                    "Rejected batches stored nothing{but}. Confirm that a batch is one transaction."
+                ),
+            ),
+            setting(
+                "on_error.bisect",
+                format!("[{}]", Vec::from_iter(codes).join(", ")),
+                "The trials provoked only these statuses.",
+            ),
+        ];
+        if stores == Some(Stores::Nothing) {
+            if fields.is_empty() || self.case.evidence.has_conflict {
+                let why = format!("{why}, and the server then stores nothing");
+                return self.propose(why, Need::Isolation, settings).await;
+            }
+            let text = format!(
+                "whether a batch that is refused for a bad {fields} stores anything; write on_error: {{atomic: true}} if a batch is one transaction, or set texts and positive numbers in the method's first sample to have them tried"
+            );
+            self.ask(&text, true);
+        }
+        let why = format!("{why}; bisect if the server then applies nothing");
+        self.conclusion
+            .advice
+            .push(Advice::note(why, Some(lines(&settings))));
+        Ok(())
+    }
+
+    /// The fields for which a batch might be refused after a part of it is stored. A server may check
+    /// some fields of all entries first, and then write them one by one without a transaction.
+    fn may_fail_late(&self) -> Vec<String> {
+        let lab = &self.case.lab;
+        let atomic = self.draft.file.get(self.case.selector(), "on_error.atomic");
+        if lab.is_read() || atomic == Some(true.into()) {
+            return Vec::new();
+        }
+        let sample = lab.templates[0].sample;
+        let spoiled = Oddity::spoiled_in(sample, &lab.shared);
+        untried_fields(&sample.method, &self.rule().plan, &spoiled)
+    }
+
+    /// How large may a batch be?
+    async fn largest_batch(&mut self) -> Result<()> {
+        let (evidence, rule) = (&self.case.evidence, self.rule());
+        let allowed = rule.window.max_entries.get() as usize;
+        if !evidence.has_tried_window {
+            let is_write = !self.case.lab.is_read();
+            self.ask(
+                "how large a batch may be; put {{run}} into the samples' keys",
+                is_write,
+            );
+        } else if let Some(cap) = evidence.cap.as_ref().filter(|cap| cap.accepted < allowed) {
+            let why = format!(
+                "a batch of {} entries gets {}",
+                cap.refused,
+                judge::shown(&cap.status)
+            );
+            let need = match judge::recovers_from(rule, &cap.status) {
+                true => Need::Useful,
+                false => Need::Urgent,
+            };
+            let evidence = format!("A batch of {} entries was too large.", cap.refused);
+            let settings = vec![setting(
+                "window.max_entries",
+                cap.accepted.to_string(),
+                &evidence,
+            )];
+            self.propose(why, need, settings).await?;
+        }
+        Ok(())
+    }
+
+    /// Is an accepted batch stored whole?
+    fn stored_whole(&mut self) {
+        let lab = &self.case.lab;
+        if !lab.is_read() && !lab.can_read_back() {
+            let remedy = match lab.templates[0].sample.effect {
+                Effect::Read => "if it changes nothing, write read: true",
+                _ => "add a read of what the samples write, with {{run}} in the key",
+            };
+            self.ask(
+                &format!("whether an accepted batch is stored whole; {remedy}"),
+                true,
+            );
+        }
+    }
+
+    /// Has each field without a role been compared? Whoever has enforced the method vouches for them.
+    fn untested_fields(&mut self) {
+        let lab = &self.case.lab;
+        if lab.rule.mode == Mode::Enforce {
+            return;
+        }
+        let fields = Unaccounted::of(&lab.templates[0].sample.method, &self.rule().plan);
+        let comparison = lab.answers.borrow();
+        for field in fields.in_reply {
+            let pointer = format!("/{}", field.replace('.', "/"));
+            let mut answers = lab.templates.iter().flat_map(|template| &template.answer);
+            let was_compared = answers.any(|answer| answer.reply().pointer(&pointer).is_some())
+                && !comparison.varies(&format!("reply.{field}"));
+            if !was_compared && !is_clock(&field) && !comparison.ignores(&field) {
+                let text = format!(
+                    "whether each caller gets its own {field}; add samples that give it a fixed value, or pass --ignore {field} if callers do not read it"
+                );
+                self.ask(&text, true);
+            }
+        }
+        for field in fields.in_request {
+            let text = format!(
+                "whether calls that set {field} affect each other; add {{field: {field}, is: present}} to unbatchable_if"
+            );
+            self.ask(&text, true);
+        }
+    }
+
+    fn finish(mut self) -> Conclusion {
+        let flaws = &self.judgement.flaws;
+        let worst = flaws.iter().find(|flaw| flaw.is_wrong).or(flaws.first());
+        if let Some(flaw) = worst.filter(|_| self.case.evidence.no_batch.is_none()) {
+            self.conclusion.obstacles.insert(0, flaw.reason());
+        }
+        if !self.conclusion.obstacles.is_empty() {
+            self.conclusion.settings.clear();
+        }
+        self.conclusion
+    }
+}
+
+fn is_clock(field: &str) -> bool {
+    field.split(['.', '_']).any(|word| CLOCKS.contains(&word))
+}
+
+fn not_found() -> Setting {
+    let evidence = "Batches left out the keys for which single calls got NOT_FOUND.";
+    setting(MISSING, "NOT_FOUND", evidence)
+}
+
+pub(crate) fn sentence(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().into_iter().flat_map(char::to_uppercase);
+    first.chain(letters).chain(['.']).collect()
+}
+
+/// `settings` as YAML, with one line for each section.
+fn lines(settings: &[Setting]) -> String {
+    let section = |setting: &Setting| setting.path.split_once('.').map(|it| it.0);
+    let line = |same: &[Setting]| {
+        let pairs = same.iter().map(|it| {
+            let key = it.path.rsplit('.').next().unwrap_or(it.path);
+            format!("{key}: {}", it.value)
+        });
+        let pairs = Vec::from_iter(pairs);
+        match section(&same[0]) {
+            Some(section) => format!("{section}: {{{}}}", pairs.join(", ")),
+            None => pairs.join("\n"),
+        }
+    };
+    let sections = settings.chunk_by(|one, other| section(one) == section(other));
+    Vec::from_iter(sections.map(line)).join("\n")
+}

@@ -1,0 +1,154 @@
+//! Finds, in a batch of distinct valid calls and its reply, the fields that can serve as keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferry_policy::{compare::in_json, is_key_name};
+use prost_reflect::MethodDescriptor;
+use serde_json::Value;
+
+use crate::{
+    edit::policy_file::PolicyFile,
+    samples::{
+        oddity::leaves,
+        run::{as_text, field_at},
+    },
+    trials::{
+        lab::Lab,
+        trial::{Reply, Trial},
+    },
+};
+
+/// The most keys that are tried for `reply.match`.
+const MAX_MATCHES: usize = 3;
+/// The names of keys, the most reliable first. An event's `key` or `name` may be only its kind.
+const BEST_NAMES: [&str; 4] = ["id", "uuid", "name", "key"];
+
+/// For each field that differs in all entries, or in all parts: its path, and its values.
+type Distinct = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Default)]
+pub(crate) struct Keys {
+    entries: Distinct,
+    parts: Distinct,
+    /// The names of the fields by which the samples read records back.
+    read_by: BTreeSet<String>,
+}
+
+impl Keys {
+    /// Looks at the `trial` of a method of `file`, whose batches go to `batch`.
+    pub(crate) fn of(
+        lab: &Lab<'_>,
+        trial: &Trial,
+        file: &PolicyFile,
+        batch: &MethodDescriptor,
+    ) -> Self {
+        let Reply::Batch(Ok(reply)) = &trial.reply else {
+            return Self::default();
+        };
+        let written = |key| as_text(&file.get(&lab.rule.path[1..], key)?);
+        let pieces = Vec::from_iter(trial.entries.iter().map(|it| &it.call.piece));
+        let request = in_json(&lab.rule.plan.rewritten(&pieces, false), &batch.input());
+        let reply = in_json(reply, &batch.output());
+        let wrap = written("wrap").unwrap_or_default();
+        let reads = lab.templates[0].reads.iter();
+        let read_by = reads.flat_map(|read| leaves(&read.request));
+        Self {
+            entries: distinct(&request, written("batched_field"), &wrap),
+            parts: distinct(&reply, written("reply.subresponse_field"), ""),
+            read_by: read_by.map(|(pointer, _)| plain_name(&pointer)).collect(),
+        }
+    }
+
+    /// Values for `reply.match`, each with the part's field, the most likely first.
+    pub(crate) fn matches(&self) -> Vec<(String, String)> {
+        let mut matches = Vec::new();
+        for entry in self.ranked() {
+            let nearest = self.echo_of(entry);
+            matches.extend(
+                nearest.map(|part| (format!("{{key: {{{entry}: {part}}}}}"), part.clone())),
+            );
+        }
+        matches.truncate(MAX_MATCHES);
+        matches
+    }
+
+    /// A value for `reply.match` that checks positions by a key. Calls with equal values of that field
+    /// share no batch, so it has to be one that names records.
+    pub(crate) fn in_order(&self) -> Option<String> {
+        let mut keys = self.ranked().into_iter().filter(|path| self.is_key(path));
+        keys.find_map(|entry| {
+            let part = self.echo_of(entry)?;
+            Some(format!("{{key: {{{entry}: {part}}}, in_order: true}}"))
+        })
+    }
+
+    /// The nearest field of the parts that repeats this one of the entries.
+    fn echo_of(&self, entry: &str) -> Option<&String> {
+        let echoes = self
+            .parts
+            .iter()
+            .filter(|(_, values)| **values == self.entries[entry]);
+        echoes
+            .map(|(path, _)| path)
+            .min_by_key(|path| path.matches('.').count())
+    }
+
+    fn is_key(&self, path: &str) -> bool {
+        path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
+    }
+
+    /// The value for `entry_key`. One field of a composite key is enough: it only keeps more calls apart.
+    pub(crate) fn entry_key(&self) -> Option<String> {
+        let best = self.ranked().into_iter().find(|path| self.is_key(path))?;
+        Some(format!("[{best}]"))
+    }
+
+    fn ranked(&self) -> Vec<&String> {
+        let mut paths = Vec::from_iter(self.entries.keys());
+        paths.sort_by_key(|path| {
+            let name = last_step(path);
+            let rank = BEST_NAMES.iter().position(|best| *best == name);
+            let is_read_by = self.read_by.contains(&plain_name(path));
+            (
+                !is_read_by,
+                !is_key_name(name),
+                rank.unwrap_or(BEST_NAMES.len()),
+            )
+        });
+        paths
+    }
+}
+
+/// The fields that differ in all elements of the `list` in `message`, below their field `wrap`.
+fn distinct(message: &Value, list: Option<String>, wrap: &str) -> Distinct {
+    let list = list.and_then(|path| field_at(message, &path)?.as_array());
+    let elements = list.map_or(&[][..], Vec::as_slice);
+    let mut fields = Distinct::new();
+    for element in elements
+        .iter()
+        .filter_map(|element| field_at(element, wrap))
+    {
+        for (pointer, value) in leaves(element) {
+            // A field below a list has several values.
+            if pointer.split('/').all(|step| step != "0") {
+                let path = pointer.trim_start_matches('/').replace('/', ".");
+                let path = if path.is_empty() { ".".into() } else { path };
+                fields.entry(path).or_default().extend(as_text(value));
+            }
+        }
+    }
+    fields.retain(|_, values| values.len() == elements.len());
+    fields
+}
+
+fn last_step(path: &str) -> &str {
+    path.rsplit(['.', '/'])
+        .find(|step| *step != "0")
+        .unwrap_or(path)
+}
+
+/// The last name in `path`, whatever its spelling and number.
+fn plain_name(path: &str) -> String {
+    let name = last_step(path).replace('_', "").to_lowercase();
+    name.trim_end_matches('s').to_owned()
+}

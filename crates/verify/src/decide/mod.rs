@@ -1,0 +1,5 @@
+//! Decides from the recorded trials which keys a rule needs, and whether to enforce it.
+
+pub(crate) mod advice;
+pub(crate) mod conclusion;
+pub(crate) mod keys;

@@ -1,0 +1,61 @@
+//! A policy's text together with what it loads as, so that keys can be tried before they are written.
+
+use std::rc::Rc;
+
+use anyhow::{Result, anyhow};
+use ferry_policy::{Method, Policy, Source};
+
+use super::policy_file::{PolicyFile, Setting};
+use crate::host::Host;
+
+#[derive(Clone)]
+pub(crate) struct Draft<'a> {
+    source: &'a Source,
+    pub(crate) file: PolicyFile,
+    pub(crate) policy: Rc<Policy>,
+}
+
+impl<'a> Draft<'a> {
+    pub(crate) fn new(source: &'a Source, file: PolicyFile, policy: Policy) -> Self {
+        Self {
+            source,
+            file,
+            policy: Rc::new(policy),
+        }
+    }
+
+    /// The same with these `settings` for one method.
+    pub(crate) fn with(&self, selector: &str, settings: &[Setting]) -> Result<Self> {
+        let mut file = self.file.clone();
+        for setting in settings {
+            file = file.with(selector, setting)?;
+        }
+        if file.text() == self.file.text() {
+            return Ok(self.clone());
+        }
+        let policy = self.source.load(file.text());
+        let policy = policy.map_err(|all| anyhow!("{}", all.faults[0].what))?;
+        Ok(Self::new(self.source, file, policy))
+    }
+
+    /// Adds a key that only makes calls faster, or says why it cannot.
+    pub(crate) fn add_optional(&mut self, host: &dyn Host, selector: &str, setting: Setting) {
+        match self.with(selector, &[setting]) {
+            Ok(changed) => *self = changed,
+            Err(error) => host.say(format_args!("warning: {error:#}")),
+        }
+    }
+
+    /// The rule of a method that has samples.
+    pub(crate) fn rule(&self, selector: &str) -> &Method {
+        rule_of(&self.policy, selector).expect("no edit removes a method")
+    }
+
+    pub(crate) fn has(&self, selector: &str, path: &str) -> bool {
+        self.file.get(selector, path).is_some()
+    }
+}
+
+pub(crate) fn rule_of<'a>(policy: &'a Policy, selector: &str) -> Option<&'a Method> {
+    policy.methods.iter().find(|it| it.path[1..] == *selector)
+}

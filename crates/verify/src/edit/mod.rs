@@ -1,0 +1,4 @@
+//! Changes the text of a policy, and loads the result.
+
+pub(crate) mod draft;
+pub(crate) mod policy_file;

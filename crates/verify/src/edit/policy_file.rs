@@ -1,0 +1,248 @@
+//! Edits one value of a policy file at a time, and keeps the file's comments and layout.
+//!
+//! An edit splices the text at the parser's spans. The result is parsed again, and is refused
+//! unless exactly that value changed. See docs/dev/decisions/0010-editing-yaml.md.
+
+mod evidence;
+mod splice;
+mod syntax;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fs,
+    io::Write,
+    os::unix::fs::{MetadataExt, fchown},
+    path::Path,
+};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use serde_json::{Value, json};
+
+use self::syntax::Document;
+
+/// The lists whose items are methods. A method that is in both is edited in the first.
+const LISTS: [&str; 2] = ["methods", "limited"];
+
+/// The text of a policy.
+#[derive(Clone, Debug)]
+pub(crate) struct PolicyFile {
+    text: String,
+}
+
+/// A key to write, with its reason.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Setting {
+    /// Keys joined by dots, from the method's item or from the top of the file.
+    pub(crate) path: &'static str,
+    /// One line of flow YAML.
+    pub(crate) value: String,
+    /// Replaces the key's `# verify:` comment. If it is empty, that comment is removed.
+    pub(crate) evidence: String,
+}
+
+/// The place of a key.
+struct Target<'a> {
+    selector: &'a str,
+    /// One of `LISTS`.
+    list: &'static str,
+    /// The index in that list, or None for a path from the top of the file.
+    method: Option<usize>,
+    steps: Vec<&'a str>,
+}
+
+impl PolicyFile {
+    pub(crate) fn new(text: String) -> Self {
+        Self { text }
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The value at a dotted path of a method, or of the file if `selector` is empty.
+    ///
+    /// Aliases and merge keys are resolved, but variables are not. A key without a value is absent.
+    pub(crate) fn get(&self, selector: &str, path: &str) -> Option<Value> {
+        let mut policy = parse_policy(&self.text).ok()?;
+        let target = Target::find(&policy, selector, path).ok()?;
+        let value = target.slot(&mut policy).ok()?.take();
+        (!value.is_null()).then_some(value)
+    }
+
+    /// Whether the key has a comment that [`Self::with`] wrote.
+    pub(crate) fn has_evidence(&self, selector: &str, path: &str) -> bool {
+        let search = || {
+            let target = Target::find(&parse_policy(&self.text)?, selector, path)?;
+            evidence::exists(&Document::parse(&self.text)?, &target)
+        };
+        search().unwrap_or(false)
+    }
+
+    /// The file with the key added, or its value replaced. JSON stays JSON, so it gets no comment.
+    pub(crate) fn with(&self, selector: &str, setting: &Setting) -> Result<Self> {
+        self.edit(selector, setting).map_err(|why| {
+            let Setting { path, value, .. } = setting;
+            let (section, key) = path.rsplit_once('.').unwrap_or(("", path));
+            let place = match (section, selector) {
+                ("", "") => "at the top level".to_owned(),
+                ("", _) => format!("for {selector}"),
+                (_, "") => format!("under `{section}`"),
+                _ => format!("under `{section}` of {selector}"),
+            };
+            anyhow!("cannot set {path}: {why:#}; write `{key}: {value}` {place} by hand")
+        })
+    }
+
+    fn edit(&self, selector: &str, setting: &Setting) -> Result<Self> {
+        let mut expected = parse_policy(&self.text)?;
+        let target = Target::find(&expected, selector, setting.path)?;
+        let value = parse(&setting.value)?;
+        let slot = target.slot(&mut expected)?;
+        let is_unchanged = *slot == value;
+        *slot = value.clone();
+
+        let is_json = serde_json::from_str::<Value>(self.text.trim_start_matches(BOM)).is_ok();
+        let old = Document::parse(&self.text)?;
+        let mut edited = if is_unchanged && old.entry(&target).is_ok() {
+            splice::Edited::from(self.text.clone())
+        } else if is_json {
+            splice::set(&old, &target, &value.to_string(), splice::Keys::Quoted)?
+        } else {
+            splice::set(&old, &target, &setting.value, splice::Keys::Plain)?
+        };
+        let actual = parse_policy(&edited.text);
+        ensure!(
+            actual.is_ok_and(|actual| actual == expected),
+            "the edit would change other values too, such as those shared by an anchor or a merge key"
+        );
+        if !is_json {
+            let new = Document::parse(&edited.text)?;
+            edited.text = evidence::write(&new, &target, &edited.displaced, &setting.evidence)?;
+            ensure!(
+                parse_policy(&edited.text)? == expected,
+                "a comment above the key would change a value"
+            );
+        }
+        Ok(Self::new(edited.text))
+    }
+
+    /// A unified diff from this file to `new`. It is empty if they are equal.
+    pub(crate) fn difference(&self, new: &Self, name: &str) -> String {
+        let diff = similar::TextDiff::from_lines(self.text(), new.text());
+        diff.unified_diff().header(name, name).to_string()
+    }
+
+    /// Atomically replaces the file at `path`, which must still hold this text, with `new`.
+    pub(crate) fn save(&self, new: &Self, path: &Path) -> Result<()> {
+        self.replace_file(new, path)
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    fn replace_file(&self, new: &Self, path: &Path) -> Result<()> {
+        let path = fs::canonicalize(path)?;
+        let metadata = fs::metadata(&path)?;
+        ensure!(metadata.is_file(), "it is not a regular file");
+        let directory = path.parent().context("it has no directory")?;
+
+        let mut temporary = tempfile::NamedTempFile::new_in(directory)?;
+        temporary.write_all(new.text.as_bytes())?;
+        let file = temporary.as_file();
+        // Only root may change the owner, but any member of the group may keep the group.
+        let _ = fchown(file, None, Some(metadata.gid()));
+        let _ = fchown(file, Some(metadata.uid()), None);
+        file.set_permissions(metadata.permissions())?;
+        file.sync_all()?;
+
+        // Checked after the slow fsync, to leave little time for another writer.
+        ensure!(
+            fs::read(&path)? == self.text.as_bytes(),
+            "it changed after ferry read it; run the command again"
+        );
+        temporary.persist(&path)?;
+        // The file is already replaced, and some file systems cannot sync a directory.
+        let _ = fs::File::open(directory).and_then(|directory| directory.sync_all());
+        Ok(())
+    }
+}
+
+impl<'a> Target<'a> {
+    fn find(policy: &Value, selector: &'a str, path: &'a str) -> Result<Self> {
+        let mut list = LISTS[0];
+        let mut method = None;
+        if !selector.is_empty() {
+            let wanted = Some(ferry_policy::selector(selector));
+            let index_in = |list: &str| {
+                let mut items = policy[list].as_array().into_iter().flatten();
+                items.position(|item| {
+                    item["selector"].as_str().map(ferry_policy::selector) == wanted
+                })
+            };
+            let found = LISTS.into_iter().find(|list| index_in(list).is_some());
+            list = found.context("no item of `methods` has this selector")?;
+            method = index_in(list);
+        }
+        Ok(Self {
+            selector,
+            list,
+            method,
+            steps: path.split('.').collect(),
+        })
+    }
+
+    /// The key's value in `policy`. A missing key is added as null, with its sections.
+    fn slot<'p>(&self, policy: &'p mut Value) -> Result<&'p mut Value> {
+        let mut value = match self.method {
+            Some(index) => &mut policy[self.list][index],
+            None => policy,
+        };
+        let mut section = "";
+        for step in &self.steps {
+            if !value.is_object() && !value.is_null() {
+                bail!("`{section}` is {value}, not a section");
+            }
+            value = &mut value[*step];
+            section = step;
+        }
+        Ok(value)
+    }
+}
+
+const BOM: char = '\u{feff}';
+
+/// Parses the first document that is not empty, as the policy loader would.
+fn parse(yaml: &str) -> Result<Value> {
+    let mut budget = serde_yaml::Budget::default();
+    budget.enforce_alias_anchor_ratio = false;
+    let options = serde_yaml::options! {
+        budget: Some(budget),
+        // Otherwise `mode: off` would be a boolean.
+        strict_booleans: true,
+        with_snippet: false,
+    };
+    let documents: Vec<Value> = serde_yaml::from_multiple_with_options(yaml, options)?;
+    Ok(documents.into_iter().next().unwrap_or_default())
+}
+
+/// Parses a policy, and expands the shorthands of `upstream` and the lists of methods.
+fn parse_policy(yaml: &str) -> Result<Value> {
+    let mut policy = parse(yaml)?;
+    ensure!(policy.is_object(), "the file is not a map");
+    if let Some(upstream @ Value::String(_)) = policy.get_mut("upstream") {
+        *upstream = json!({"endpoints": upstream});
+    }
+    for list in LISTS {
+        let Some(methods) = policy.get_mut(list) else {
+            continue;
+        };
+        if methods.is_object() || methods.is_string() {
+            *methods = json!([methods]);
+        }
+        for item in methods.as_array_mut().into_iter().flatten() {
+            if item.is_string() {
+                *item = json!({"selector": item});
+            }
+        }
+    }
+    Ok(policy)
+}

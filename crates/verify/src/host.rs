@@ -1,0 +1,29 @@
+//! What a verification needs from the program that runs it.
+
+use std::fmt;
+
+use anyhow::Result;
+use ferry_policy::Policy;
+use ferry_proxy::{telemetry::Metrics, upstream::RemoteClient};
+use futures_util::future::LocalBoxFuture;
+
+/// The user's terminal, and the assembly of the proxy.
+pub trait Host {
+    /// Shows a line of progress, or a warning.
+    fn say(&self, line: fmt::Arguments<'_>);
+
+    /// Starts the real proxy in this process.
+    fn start_proxy<'a>(
+        &self,
+        policy: &'a Policy,
+        metrics: Metrics,
+    ) -> LocalBoxFuture<'a, Result<Started>>;
+}
+
+/// A proxy, which runs until this is dropped.
+pub struct Started {
+    /// A client of its listener.
+    pub client: RemoteClient,
+    /// Whether a batch of several calls has succeeded for the method with this path.
+    pub has_shared_answer: Box<dyn Fn(&str) -> bool>,
+}

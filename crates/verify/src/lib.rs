@@ -1,0 +1,29 @@
+//! `ferry verify`: sends sample requests singly and in batches, compares the answers and the stored
+//! records, and can write what it has found into the policy.
+//!
+//! `passes` sends the samples as they are through the real proxy. `trials` derives further batches
+//! from them, and `decide` finds the keys under which their callers get what direct calls do.
+//!
+//! This crate is a part of `ferry`, and has no stable interface of its own.
+
+mod decide;
+mod edit;
+mod host;
+mod limited;
+mod options;
+mod passes;
+mod profiles;
+mod report;
+mod samples;
+mod session;
+mod speed;
+mod summary;
+mod trials;
+mod verification;
+mod write;
+
+pub use host::{Host, Started};
+pub use options::Options;
+pub use samples::{encoded, run::fresh_run, template::RUN};
+pub use trials::server::Unreachable;
+pub use verification::{Report, Verification};

@@ -1,0 +1,24 @@
+//! The settings of one verification.
+
+use std::{path::PathBuf, time::Duration};
+
+use http::HeaderMap;
+
+/// The flags of `ferry verify`, whose help describes them.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub struct Options {
+    pub policy: PathBuf,
+    pub samples: PathBuf,
+    pub method: Option<String>,
+    pub allow_writes: bool,
+    pub write: bool,
+    pub skip_timing: bool,
+    pub reset: Option<String>,
+    pub ignore: Vec<String>,
+    pub strict: bool,
+    pub complete: bool,
+    pub orders: u32,
+    pub headers: HeaderMap,
+    pub timeout: Duration,
+}

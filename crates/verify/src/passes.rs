@@ -1,0 +1,164 @@
+//! Sends the samples as they are written, singly and through the proxy, in several orders.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use futures_util::future::try_join_all;
+
+use crate::{
+    edit::draft::rule_of,
+    report::Findings,
+    samples::{Group, Sample, Samples, run::Run},
+    trials::{
+        compare::Answer,
+        server::{Proxy, Server, keep_reply},
+    },
+};
+
+/// The most calls that are sent at once.
+const AT_ONCE: usize = 100;
+
+/// The answer to each sample by its line, or why it could not be sent.
+pub(crate) type Answers = BTreeMap<usize, Result<Answer, String>>;
+
+/// The samples of each group, in one order.
+type Pass<'a> = Vec<Vec<&'a Sample>>;
+
+pub(crate) struct Passes<'a> {
+    pub(crate) server: &'a Server,
+    pub(crate) samples: &'a Samples,
+    pub(crate) orders: u32,
+    pub(crate) is_strict: bool,
+}
+
+impl Passes<'_> {
+    /// The most records that `compare` writes with so many `orders`.
+    pub(crate) fn max_records(samples: &Samples, orders: u32) -> usize {
+        let records: usize = samples.all().map(Sample::records).sum();
+        (3 * (orders as usize + 1)).saturating_mul(records)
+    }
+
+    /// One direct pass.
+    pub(crate) async fn single(&self) -> Result<Answers> {
+        self.send(None, &self.pass(1)).await
+    }
+
+    /// Compares the answers of both ways, and adds the differences to the methods' `findings`.
+    pub(crate) async fn compare(&self, proxy: &Proxy, findings: &mut [Findings]) -> Result<()> {
+        let mut invalid_lines = BTreeSet::new();
+        for order in 1..=self.orders.saturating_add(1) {
+            let mut pass = self.pass(order);
+            if order > self.orders {
+                // The invalid samples may have spoiled every batch, so a last pass leaves them out.
+                let is_spoiled = |found: &Findings| {
+                    proxy.has_merged(&found.method) && !proxy.has_shared_answer(&found.method)
+                };
+                if invalid_lines.is_empty()
+                    || !findings.iter().any(is_spoiled)
+                    || findings.iter().any(Findings::differs)
+                {
+                    break;
+                }
+                for samples in &mut pass {
+                    samples.retain(|sample| !invalid_lines.contains(&sample.line));
+                }
+            }
+            let single = self.send(None, &pass).await?;
+            let batched = self.send(Some(proxy), &pass).await?;
+            let differs = |found: &Findings| {
+                let mut both = self.pairs(&found.method, &single, &batched);
+                both.any(|(_, one, other)| !found.comparison.differences(one, other).is_empty())
+            };
+            // A clock that has moved by the batched pass has moved by a later one too.
+            if order == 1 || findings.iter().any(differs) {
+                let again = self.send(None, &pass).await?;
+                for found in &mut *findings {
+                    for (_, one, other) in self.pairs(&found.method, &single, &again) {
+                        found.comparison.learn(one, other);
+                    }
+                }
+            }
+            for found in &mut *findings {
+                let selector = found.method.clone();
+                for (line, single, batched) in self.pairs(&selector, &single, &batched) {
+                    if !single.is_ok() {
+                        invalid_lines.insert(line);
+                    }
+                    found.compare((line, order), single, batched, self.is_strict);
+                }
+            }
+        }
+        for found in findings {
+            if proxy.has_merged(&found.method) {
+                found.on_merged(proxy.has_shared_answer(&found.method));
+            }
+        }
+        Ok(())
+    }
+
+    /// The two answers to each sample of a method.
+    fn pairs<'p>(
+        &self,
+        selector: &str,
+        one: &'p Answers,
+        other: &'p Answers,
+    ) -> impl Iterator<Item = (usize, &'p Answer, &'p Answer)> + use<'p> {
+        let lines = Vec::from_iter(self.samples.of(selector).map(|sample| sample.line));
+        lines.into_iter().filter_map(move |line| {
+            let answer = |answers: &'p Answers| answers.get(&line)?.as_ref().ok();
+            Some((line, answer(one)?, answer(other)?))
+        })
+    }
+
+    fn pass(&self, order: u32) -> Pass<'_> {
+        let groups = self.samples.groups.iter();
+        let mut pass = Vec::from_iter(groups.map(|group| ordered(group, order)));
+        for samples in &mut pass {
+            samples.retain(|sample| self.server.may_call(sample));
+        }
+        pass
+    }
+
+    /// Sends one group after the other: singly, or at once through a `proxy`.
+    async fn send(&self, proxy: Option<&Proxy>, pass: &Pass<'_>) -> Result<Answers> {
+        self.server.reset()?;
+        let mut run = Run::fresh();
+        let mut answers = Answers::new();
+        for samples in pass {
+            let selector = samples.first().map_or("", |sample| &sample.selector);
+            // The other methods only create records or read them back, so they go as in a single pass.
+            let proxy = proxy.filter(|proxy| rule_of(&proxy.policy, selector).is_some());
+            for samples in samples.chunks(if proxy.is_some() { AT_ONCE } else { 1 }) {
+                let mut calls = Vec::new();
+                for sample in samples {
+                    match sample.message(&mut run) {
+                        Ok(message) => calls.push((*sample, message)),
+                        Err(why) => _ = answers.insert(sample.line, Err(format!("{why:#}"))),
+                    }
+                }
+                let sending = calls.iter();
+                let sending =
+                    sending.map(|(it, message)| self.server.call(proxy, it, message.clone()));
+                for ((sample, _), answer) in calls.iter().zip(try_join_all(sending).await?) {
+                    keep_reply(sample, &answer, &mut run);
+                    answers.insert(sample.line, Ok(answer));
+                }
+            }
+        }
+        let masked = |(line, answer): (usize, Result<Answer, String>)| {
+            (line, answer.map(|answer| answer.masked(&run)))
+        };
+        Ok(answers.into_iter().map(masked).collect())
+    }
+}
+
+/// The samples as written, reversed, or shuffled alike in every run.
+fn ordered(group: &Group, order: u32) -> Vec<&Sample> {
+    let mut samples: Vec<_> = group.samples.iter().collect();
+    match order {
+        1 => {}
+        2 => samples.reverse(),
+        _ => fastrand::Rng::with_seed(order.into()).shuffle(&mut samples),
+    }
+    samples
+}

@@ -1,0 +1,91 @@
+//! Times the batched methods, and adds the keys that record their speed.
+//!
+//! This comes after all verdicts, since the load may exhaust a quota or leave a queue behind.
+
+use anyhow::Result;
+
+use crate::{
+    decide::conclusion::Case,
+    edit::policy_file::Setting,
+    session::{Session, Verdict},
+    speed::{
+        capacity::{Capacity, GROUP_COMMIT, PROFILE},
+        cost::{CHEAP_ENTRIES, Cost},
+        timing,
+    },
+};
+
+/// An observed method gets its keys too, since the forecast uses them.
+pub(crate) async fn measure(
+    session: &Session<'_>,
+    case: &Case<'_>,
+    outcome: &mut Verdict<'_>,
+) -> Result<()> {
+    let (lab, selector) = (&case.lab, case.selector());
+    let Some(found) = outcome.findings.iter_mut().find(|it| it.method == selector) else {
+        return Ok(());
+    };
+    session
+        .host()
+        .say(format_args!("ferry verify: timing {selector}"));
+    let measured = if lab.rule.plan.rules().merges_equal {
+        timing::of_calls(session.server, session.samples, lab.templates[0].sample).await?
+    } else {
+        timing::of_batches(lab, &case.evidence).await?
+    };
+    let cost = measured.as_ref().and_then(Cost::of);
+    let capacity = measured.as_ref().and_then(Capacity::of);
+    let draft = &mut outcome.draft;
+    if session.flags.write && !draft.has(selector, PROFILE) {
+        // The profile or this key records either answer, so that noise cannot change it in a later run.
+        if let Some(cost) = &cost
+            && (cost.is_cheap || capacity.is_none())
+            && !draft.has(selector, CHEAP_ENTRIES)
+        {
+            draft.add_optional(session.host(), selector, cost.setting());
+        }
+        if let Some(capacity) = capacity {
+            draft.add_optional(session.host(), selector, capacity.setting());
+        }
+    }
+    let mut states = draft.policy.resolve().methods.into_iter();
+    let own = states.find(|state| state.path == lab.rule.path);
+    found.on_timed(
+        cost,
+        capacity,
+        own.map(|state| state.kind).unwrap_or_default(),
+    );
+    Ok(())
+}
+
+/// That key keeps a dozen batches of every method in flight, so a write must need it, and all methods
+/// must bear it. Only the run that writes their profiles decides, so that noise cannot change a later one.
+pub(crate) fn declare_group_commit(session: &Session<'_>, outcome: &mut Verdict<'_>) {
+    let original = session.original;
+    let batched = outcome.findings.iter().map(|it| (&it.method, it.capacity));
+    let limited = outcome.limited.iter().map(|it| (&it.method, it.capacity));
+    let timed = Vec::from_iter(batched.chain(limited));
+    let capacity = |selector: &str| {
+        let (_, capacity) = timed.iter().find(|(method, _)| *method == selector)?;
+        capacity.filter(|_| !original.has(selector, PROFILE))
+    };
+    let bears = |selector: &str| capacity(selector).is_some_and(Capacity::bears_group_commit);
+    let policy = &original.policy;
+    let mut writes = policy.methods.iter().filter(|it| !it.plan.rules().read);
+    if writes.any(|it| capacity(&it.path[1..]).is_some_and(|own| own.group_commit))
+        && policy.methods.iter().all(|it| bears(&it.path[1..]))
+        && policy
+            .resolve()
+            .limited
+            .iter()
+            .all(|it| bears(&it.path[1..]))
+        && !original.has("", GROUP_COMMIT)
+    {
+        let setting = Setting {
+            path: GROUP_COMMIT,
+            value: "true".into(),
+            evidence: "Many concurrent writes waited no longer than a few.".into(),
+        };
+        outcome.draft.add_optional(session.host(), "", setting);
+    }
+}

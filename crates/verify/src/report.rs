@@ -1,0 +1,332 @@
+//! What `ferry verify` has found out about one method.
+
+use std::{collections::BTreeSet, fmt};
+
+use ferry_layers::batch::KindSettings;
+use ferry_layers::wire::rules::Audit;
+use ferry_policy::compare::Difference;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::{
+    decide::{
+        advice::Advice,
+        conclusion::{Case, Conclusion, Question},
+    },
+    speed::{capacity::Capacity, cost::Cost},
+    trials::{
+        compare::{Answer, Comparison},
+        judge::Flaw,
+    },
+};
+
+/// The most characters of a value that a line shows.
+const SHOWN_CHARS: usize = 120;
+/// The most trials whose differences are shown. Later ones mostly have the same cause.
+const SHOWN_TRIALS: usize = 4;
+
+/// The result for the samples of one method.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Findings {
+    pub(crate) method: String,
+    samples: usize,
+    /// Whether it may write, and was not called.
+    pub(crate) skipped: bool,
+    /// Whether that is because its samples need such a method.
+    #[serde(skip)]
+    pub(crate) lacks_records: bool,
+    /// Calls that were compared, in all orders.
+    compared: usize,
+    /// Those of them that succeeded when sent singly.
+    succeeded: usize,
+    /// The most entries of one batch.
+    largest_batch: usize,
+    /// Why calls were forwarded instead.
+    unbatched: BTreeSet<String>,
+    differences: Vec<Found>,
+    /// The differences that the trials have shown.
+    pub(crate) trials: Vec<Flaw>,
+    /// The fields that differ between single calls too.
+    varies: BTreeSet<String>,
+    #[serde(skip)]
+    pub(crate) comparison: Comparison,
+    pub(crate) advice: Vec<Advice>,
+    /// The questions that no trial could answer.
+    pub(crate) open: Vec<Question>,
+    /// Why `--write` does not enforce it.
+    pub(crate) observed: Option<String>,
+    /// What an entry costs, if that could be measured.
+    cost: Option<Cost>,
+    pub(crate) capacity: Option<Capacity>,
+    /// Whether those were tried.
+    #[serde(skip)]
+    pub(crate) is_timed: bool,
+    /// Whether calls have shared a batch. One call may have many entries.
+    #[serde(skip)]
+    has_merged: bool,
+    /// Whether such a batch has succeeded, so that a batched answer was compared.
+    shared_batch_succeeded: bool,
+    #[serde(skip)]
+    last_error: String,
+    #[serde(skip)]
+    was_misrouted: bool,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct Found {
+    /// The sample's line.
+    line: usize,
+    /// The first order in which it showed, from 1.
+    order: u32,
+    /// Whether it makes the verification fail.
+    fails: bool,
+    #[serde(flatten)]
+    difference: Difference,
+}
+
+impl Findings {
+    pub(crate) fn new(method: &str, samples: usize, skipped: bool, allowed: Audit) -> Self {
+        Self {
+            method: method.to_owned(),
+            samples,
+            skipped,
+            comparison: Comparison::new(allowed),
+            ..Self::default()
+        }
+    }
+
+    /// Compares the two answers to the sample on a line, in an order.
+    pub(crate) fn compare(
+        &mut self,
+        place: (usize, u32),
+        single: &Answer,
+        batched: &Answer,
+        strict: bool,
+    ) {
+        self.count(single, batched);
+        self.varies
+            .extend(self.comparison.varying().map(String::from));
+        let differences = match batched.explained.contains("reason=doubt") {
+            true => vec![Difference {
+                field: "reply".into(),
+                single: json!("its own part"),
+                batched: json!("in doubt, and sent again"),
+            }],
+            false => self.comparison.differences(single, batched),
+        };
+        for difference in differences {
+            self.add(place, difference, strict);
+        }
+    }
+
+    /// Adds what the trials of a `case` have come to.
+    pub(crate) fn on_trials(&mut self, case: &Case<'_>, conclusion: &Conclusion) {
+        self.trials.extend(conclusion.flaws.iter().cloned());
+        self.advice.extend(conclusion.advice.iter().cloned());
+        self.open.extend(conclusion.open.iter().cloned());
+        self.is_timed &= !case.lab.rule.plan.rules().merges_equal;
+    }
+
+    /// The policy has the `written` settings.
+    pub(crate) fn on_timed(
+        &mut self,
+        cost: Option<Cost>,
+        capacity: Option<Capacity>,
+        written: KindSettings,
+    ) {
+        if let Some(cost) = cost.as_ref().filter(|_| self.trials.is_empty()) {
+            self.advice.extend(cost.advice(written.cheap_entries));
+        }
+        self.advice
+            .extend(capacity.and_then(|capacity| capacity.advice(written.profile)));
+        self.cost = cost;
+        self.capacity = capacity;
+    }
+
+    fn count(&mut self, single: &Answer, batched: &Answer) {
+        self.compared += 1;
+        self.was_misrouted |= batched.status().1.contains("HTTP 404");
+        match single.status() {
+            ("OK", _) => self.succeeded += 1,
+            (code, message) => self.last_error = format!("{code} {message}"),
+        }
+        let items = batched.explained.split(", ");
+        for item in items.filter_map(|item| item.split_once('=')) {
+            match item {
+                ("entries", entries) => {
+                    self.largest_batch = self.largest_batch.max(entries.parse().unwrap_or(0));
+                }
+                ("reason", reason) => _ = self.unbatched.insert(reason.to_owned()),
+                _ => {}
+            }
+        }
+    }
+
+    /// Notes that calls have shared a batch.
+    pub(crate) const fn on_merged(&mut self, has_succeeded: bool) {
+        self.has_merged = true;
+        self.shared_batch_succeeded = has_succeeded;
+    }
+
+    /// Whether every shared batch failed, so that all answers came from single calls.
+    pub(crate) const fn lacks_shared_answer(&self) -> bool {
+        self.has_merged && !self.shared_batch_succeeded
+    }
+
+    /// Adds a difference of the sample on `line`, unless an earlier order has shown it.
+    fn add(&mut self, (line, order): (usize, u32), difference: Difference, strict: bool) {
+        let is_it = |it: &Found| it.line == line && it.difference.field == difference.field;
+        if !self.differences.iter().any(is_it) {
+            self.differences.push(Found {
+                line,
+                order,
+                fails: strict || !difference.is_minor(),
+                difference,
+            });
+        }
+    }
+
+    /// Whether a field of the replies differs, and not only a status.
+    pub(crate) fn differs_in_reply(&self) -> bool {
+        let mut found = self.differences.iter();
+        found.any(|it| it.fails && !it.difference.field.starts_with("status"))
+    }
+
+    /// Whether a call got the answer of a proxy that does not know the host.
+    pub(crate) const fn was_misrouted(&self) -> bool {
+        self.was_misrouted
+    }
+
+    pub(crate) fn differs(&self) -> bool {
+        self.differences.iter().any(|it| it.fails) || self.trials.iter().any(|it| it.is_wrong)
+    }
+
+    /// Whether anything differs, also metadata or the text of an error.
+    pub(crate) const fn has_differences(&self) -> bool {
+        !self.differences.is_empty()
+    }
+
+    /// Why the samples themselves speak against enforcing it.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        if let Some(found) = self.differences.iter().find(|it| it.fails) {
+            let (line, field) = (found.line, &found.difference.field);
+            return Some(format!(
+                "for line {line}, {field} differs from that of a single call"
+            ));
+        }
+        let no_answer = self
+            .lacks_shared_answer()
+            .then(|| "no shared batch succeeded".into());
+        self.vacuous().or(no_answer)
+    }
+
+    /// Why equal answers prove nothing, if that is so.
+    fn vacuous(&self) -> Option<String> {
+        if self.compared == 0 {
+            return Some("its samples need the replies of others, which have not succeeded".into());
+        }
+        if self.succeeded == 0 {
+            return Some(format!(
+                "every single call failed, the last with {}",
+                self.last_error
+            ));
+        }
+        let reasons = Vec::from_iter(self.unbatched.iter().map(String::as_str)).join(", ");
+        (!self.has_merged).then(|| match reasons.is_empty() {
+            true => "no calls shared a batch; add samples that can".into(),
+            false => format!("no calls shared a batch; they were forwarded for: {reasons}"),
+        })
+    }
+
+    pub(crate) fn fails(&self) -> bool {
+        !self.skipped
+            && (self.differs() || self.advice.iter().any(|it| it.fails) || self.vacuous().is_some())
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            method, samples, ..
+        } = self;
+        if self.skipped {
+            let why = if self.lacks_records {
+                "other samples create its records; add --allow-writes"
+            } else {
+                "it may write; add --allow-writes, or write read: true in the policy"
+            };
+            return writeln!(to, "{method}: not called: {why}");
+        }
+        let verdict = match self.vacuous() {
+            _ if let Some(why) = &self.observed => format!("OBSERVE: {why}"),
+            _ if self.differs() => "DIFFERENT".into(),
+            Some(why) => format!("NOT VERIFIED: {why}"),
+            None if self.lacks_shared_answer() => "NOT VERIFIED: no shared batch succeeded; add valid samples, or check what the batch method requires".into(),
+            None if self.fails() => "UNSAFE under load".into(),
+            None => "same".into(),
+        };
+        let (compared, largest) = (self.compared, self.largest_batch);
+        write!(to, "{method}: {verdict}")?;
+        if self.observed.is_none() {
+            write!(
+                to,
+                " ({samples} samples, {compared} comparisons, batches of up to {largest} entries)"
+            )?;
+        }
+        writeln!(to)?;
+        let mut all: Vec<_> = self.differences.iter().collect();
+        all.sort_by_key(|it| (!it.fails, it.line));
+        for found in all {
+            let (line, order, field) = (found.line, found.order, &found.difference.field);
+            let note = if found.fails { "" } else { "note: " };
+            let [single, batched] =
+                [&found.difference.single, &found.difference.batched].map(shown);
+            writeln!(
+                to,
+                "  {note}line {line}, order {order}: {field}: single {single}, batched {batched}"
+            )?;
+        }
+        let mut flaws: Vec<_> = self.trials.iter().collect();
+        flaws.sort_by_key(|flaw| !flaw.is_wrong);
+        flaws.dedup_by_key(|flaw| &flaw.trial);
+        for flaw in flaws.into_iter().take(SHOWN_TRIALS) {
+            let (trial, field) = (&flaw.trial, &flaw.difference.field);
+            let note = if flaw.is_wrong { "" } else { "note: " };
+            let [single, batched] = [&flaw.difference.single, &flaw.difference.batched].map(shown);
+            writeln!(
+                to,
+                "  {note}{trial}: {field}: single {single}, batched {batched}"
+            )?;
+        }
+        if !self.varies.is_empty() {
+            let fields = Vec::from_iter(self.varies.iter().map(String::as_str)).join(", ");
+            writeln!(to, "  varies between single calls too: {fields}")?;
+        }
+        match &self.cost {
+            Some(cost) => writeln!(to, "  cost: {cost}")?,
+            None if self.has_merged && self.is_timed => writeln!(
+                to,
+                "  cost: not measured: that needs several valid samples, or one with {{{{run}}}} in its key"
+            )?,
+            None => {}
+        }
+        match self.capacity {
+            Some(capacity) => writeln!(to, "  capacity: {capacity}")?,
+            None if self.cost.is_some() => writeln!(
+                to,
+                "  capacity: not measured: concurrent calls failed, took too long, or would write the same keys"
+            )?,
+            None => {}
+        }
+        self.advice.iter().try_for_each(|advice| advice.fmt(to))
+    }
+}
+
+fn shown(value: &serde_json::Value) -> String {
+    let text = value.to_string();
+    match text.char_indices().nth(SHOWN_CHARS) {
+        _ if value.is_null() => "(absent)".into(),
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}

@@ -1,0 +1,309 @@
+//! Reads the sample requests of `ferry verify`.
+
+pub(crate) mod oddity;
+pub(crate) mod relations;
+pub(crate) mod run;
+pub(crate) mod template;
+
+use std::{collections::BTreeMap, fs, io, path::Path};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use bytes::Bytes;
+use ferry_policy::{Descriptors, Effect, Policy};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use prost::Message as _;
+use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
+use serde::Deserialize;
+use serde_json::Value;
+
+use self::{
+    run::Run,
+    template::{Needs, is_word_char},
+};
+
+/// The samples of a file.
+pub(crate) struct Samples {
+    /// In the order in which they run.
+    pub(crate) groups: Vec<Group>,
+    /// The lines that the user has yet to fill in.
+    pub(crate) unfinished: Vec<usize>,
+}
+
+/// Samples of one method that can be sent at once.
+pub(crate) struct Group {
+    pub(crate) selector: String,
+    pub(crate) samples: Vec<Sample>,
+}
+
+/// One request.
+pub(crate) struct Sample {
+    /// Its line in the file, from 1.
+    pub(crate) line: usize,
+    /// By this, later samples use its reply.
+    pub(crate) name: Option<String>,
+    pub(crate) selector: String,
+    pub(crate) method: MethodDescriptor,
+    pub(crate) effect: Effect,
+    /// Whether the policy or the descriptors say that it changes nothing.
+    pub(crate) is_declared_read: bool,
+    pub(crate) request: Value,
+    pub(crate) needs: Needs,
+    pub(crate) metadata: HeaderMap,
+}
+
+/// A line that names its method.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line {
+    #[serde(alias = "selector")]
+    method: String,
+    name: Option<String>,
+    todo: Option<String>,
+    request: Value,
+    #[serde(default, alias = "headers")]
+    metadata: BTreeMap<String, String>,
+}
+
+impl Samples {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Sample> + Clone {
+        self.groups.iter().flat_map(|group| &group.samples)
+    }
+
+    /// Those of one method.
+    pub(crate) fn of<'a>(&'a self, selector: &'a str) -> impl Iterator<Item = &'a Sample> {
+        self.all().filter(move |sample| sample.selector == selector)
+    }
+
+    /// Reads `file`. A line without a method is for the `default` one, or for the policy's only one.
+    pub(crate) fn read(
+        file: &Path,
+        default: Option<&str>,
+        policy: &Policy,
+        descriptors: &Descriptors,
+    ) -> Result<Self> {
+        let text = match file.to_str() {
+            Some("-") => io::read_to_string(io::stdin()),
+            _ => fs::read_to_string(file),
+        };
+        let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+        let only = (policy.methods.len() == 1).then(|| &policy.methods[0].path[1..]);
+        let at = |line: usize| format!("{}: line {line}", file.display());
+        let numbered = (1..).zip(text.trim_start_matches('\u{feff}').lines());
+        let mut lines = Vec::new();
+        for (number, json) in numbered.filter(|(_, json)| !json.trim().is_empty()) {
+            lines.push((number, parse(json, default.or(only)).context(at(number))?));
+        }
+        let has_names = lines.iter().any(|(_, line)| line.name.is_some());
+        let mut samples = Self {
+            groups: Vec::new(),
+            unfinished: Vec::new(),
+        };
+        for (number, line) in lines {
+            if line.todo.is_some() {
+                samples.unfinished.push(number);
+                continue;
+            }
+            let sample = Sample::of(number, line, has_names, policy, descriptors);
+            sample
+                .and_then(|sample| samples.add(sample))
+                .context(at(number))?;
+        }
+        match samples.unfinished.first() {
+            _ if !samples.groups.is_empty() => Ok(samples),
+            Some(line) => bail!("{}: fill in this sample, and remove its todo", at(*line)),
+            None => bail!(
+                "{}: has no samples; write one JSON request a line",
+                file.display()
+            ),
+        }
+    }
+
+    /// Adds `sample` to its method's last group, or to a new one if it needs a later reply.
+    fn add(&mut self, sample: Sample) -> Result<()> {
+        let group_of = |name: &String| {
+            let has_it = |it: &Sample| it.name.as_ref() == Some(name);
+            let mut groups = self.groups.iter();
+            groups.position(|group| group.samples.iter().any(has_it))
+        };
+        if let Some(name) = &sample.name {
+            ensure!(
+                !name.is_empty() && name.chars().all(is_word_char),
+                "name {name:?}: must be letters, digits, - and _"
+            );
+            ensure!(
+                group_of(name).is_none(),
+                "name {name}: an earlier sample has it"
+            );
+        }
+        let mut earliest = 0;
+        for name in &sample.needs.replies {
+            let group = group_of(name).with_context(|| {
+                format!("no earlier sample has \"name\": \"{name}\", whose reply this one uses")
+            })?;
+            earliest = earliest.max(group + 1);
+        }
+        let mut groups = self.groups[earliest..].iter_mut();
+        match groups.rfind(|group| group.selector == sample.selector) {
+            Some(group) => group.samples.push(sample),
+            None => self.groups.push(Group {
+                selector: sample.selector.clone(),
+                samples: vec![sample],
+            }),
+        }
+        Ok(())
+    }
+}
+
+impl Sample {
+    fn of(
+        number: usize,
+        line: Line,
+        has_names: bool,
+        policy: &Policy,
+        descriptors: &Descriptors,
+    ) -> Result<Self> {
+        let selector = selector(&line.method, policy, descriptors)?;
+        let method = descriptors.method(&selector).map_err(anyhow::Error::msg)?;
+        let rule = policy.methods.iter().find(|it| it.path[1..] == selector);
+        let is_declared_read = rule.is_some_and(|rule| rule.plan.rules().read)
+            || ferry_policy::has_no_side_effects(&method);
+        let header = |(name, value): (&String, &String)| {
+            let both = HeaderName::try_from(name)
+                .ok()
+                .zip(HeaderValue::try_from(value).ok());
+            both.ok_or_else(|| anyhow!("metadata {name}: must be a key with one line of text"))
+        };
+        let mut request = line.request;
+        if !has_names {
+            escape_references(&mut request);
+        }
+        let sample = Self {
+            line: number,
+            name: line.name,
+            selector,
+            effect: match is_declared_read {
+                true => Effect::Read,
+                false => Effect::of(&method),
+            },
+            method,
+            is_declared_read,
+            needs: Needs::of(&request),
+            request,
+            metadata: line.metadata.iter().map(header).collect::<Result<_>>()?,
+        };
+        let mut known = sample.request.clone();
+        drop_references(&mut known);
+        sample.encode(&Run::fresh().expand(&known)?)?;
+        Ok(sample)
+    }
+
+    /// Its message in this `run`.
+    pub(crate) fn message(&self, run: &mut Run) -> Result<Bytes> {
+        self.encode(&run.expand(&self.request)?)
+    }
+
+    /// A `request` without placeholders, as a message of its method.
+    pub(crate) fn encode(&self, request: &Value) -> Result<Bytes> {
+        Ok(encoded(&request.to_string(), &self.method.input())?.into())
+    }
+
+    /// The most records that it writes: as many as its longest list has elements.
+    pub(crate) fn records(&self) -> usize {
+        match self.effect {
+            Effect::Read => 0,
+            _ => longest_list(&self.request).max(1),
+        }
+    }
+}
+
+fn longest_list(value: &Value) -> usize {
+    match value {
+        // A vector is one value.
+        Value::Array(all) if all.iter().any(Value::is_f64) => 0,
+        Value::Array(all) => all.iter().map(|it| longest_list(it).max(1)).sum(),
+        Value::Object(fields) => fields.values().map(longest_list).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+fn has_reference(value: &Value) -> bool {
+    value.is_string() && !Needs::of(value).replies.is_empty()
+}
+
+/// Leaves out the values that only a run can know, so that the others can be checked.
+fn drop_references(value: &mut Value) {
+    match value {
+        Value::Array(all) => {
+            all.retain(|element| !has_reference(element));
+            all.iter_mut().for_each(drop_references);
+        }
+        Value::Object(fields) => {
+            fields.retain(|name, it| !has_reference(it) && !has_reference(&name.as_str().into()));
+            fields.values_mut().for_each(drop_references);
+        }
+        _ => {}
+    }
+}
+
+/// In a file that names no sample, `{{user.name}}` is a user's text.
+fn escape_references(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = template::escape_references(text),
+        Value::Array(all) => all.iter_mut().for_each(escape_references),
+        Value::Object(fields) => fields.values_mut().for_each(escape_references),
+        _ => {}
+    }
+}
+
+fn parse(json: &str, default: Option<&str>) -> Result<Line> {
+    let request: Value = serde_json::from_str(json).context("not JSON")?;
+    match (Line::deserialize(&request), default) {
+        (Ok(line), _) => Ok(line),
+        (Err(_), Some(method)) => Ok(Line {
+            method: method.to_owned(),
+            name: None,
+            todo: None,
+            request,
+            metadata: BTreeMap::new(),
+        }),
+        (Err(error), None) => bail!(
+            r#"{error}; write {{"method": "package.Service/Method", "request": {{…}}}}, or give --method"#
+        ),
+    }
+}
+
+/// The selector of the method with this `name`, which may lack its service. It is one of the policy's,
+/// or else another unary method, such as one that creates records or reads them back.
+fn selector(name: &str, policy: &Policy, descriptors: &Descriptors) -> Result<String> {
+    let name = ferry_policy::selector(name);
+    let listed = Vec::from_iter(policy.methods.iter().map(|it| it.path[1..].to_owned()));
+    let mut services = descriptors.own_services();
+    let described = listed.iter().filter_map(|it| descriptors.method(it).ok());
+    services.extend(described.map(|method| method.parent_service().clone()));
+    let methods = services.iter().flat_map(|service| service.methods());
+    let unary = methods.filter(|it| !it.is_client_streaming() && !it.is_server_streaming());
+    let others = unary.map(|it| format!("{}/{}", it.parent_service().full_name(), it.name()));
+    for mut known in [listed.clone(), others.collect()] {
+        known.retain(|known| *known == name || known.rsplit('/').next() == Some(&name));
+        known.sort();
+        known.dedup();
+        match &known[..] {
+            [] => {}
+            [selector] => return Ok(selector.clone()),
+            _ => bail!("{name}: must name its service: {}", known.join(" or ")),
+        }
+    }
+    bail!(
+        "{name}: must be a unary method in the descriptors, or one of the policy's methods: {}",
+        listed.join(", ")
+    )
+}
+
+/// The message of this type that `json` describes, encoded.
+pub fn encoded(json: &str, message: &MessageDescriptor) -> Result<Vec<u8>> {
+    let mut reader = serde_json::Deserializer::from_str(json);
+    let read = DynamicMessage::deserialize(message.clone(), &mut reader);
+    let read = read.and_then(|read| reader.end().map(|()| read));
+    let read = read.with_context(|| format!("not a {} in JSON", message.full_name()))?;
+    Ok(read.encode_to_vec())
+}

@@ -1,0 +1,98 @@
+//! Which samples are about the same record: one uses the other's reply, or both have the same word. Pure.
+
+use ferry_policy::Effect;
+
+use super::{Sample, template::Needs};
+
+/// The most reads that show what one write has stored.
+const MAX_READS: usize = 2;
+
+/// The samples among `all`, which are in the order of a pass, that create what `sample` needs.
+/// What is `shared` exists already.
+pub(crate) fn setups<'a>(sample: &Sample, all: &[&'a Sample], shared: &Needs) -> Vec<&'a Sample> {
+    let earlier = all.iter().take_while(|it| it.line != sample.line);
+    let earlier = Vec::from_iter(earlier.copied());
+    let needs = sample.needs.without(shared);
+    let is_used = |it: &&&Sample| {
+        it.name
+            .as_ref()
+            .is_some_and(|name| needs.replies.contains(name))
+    };
+    let mut direct = Vec::from_iter(earlier.iter().filter(is_used).copied());
+
+    // A word that many samples have, such as a parent, is mostly covered by the record of a rarer one.
+    let mut words = Vec::from_iter(&needs.words);
+    words.sort_by_key(|word| {
+        all.iter()
+            .filter(|it| it.needs.words.contains(*word))
+            .count()
+    });
+    for word in words {
+        let has_word = |it: &&&Sample| it.needs.words.contains(word);
+        if !direct.iter().any(|it| has_word(&it)) {
+            let first = earlier
+                .iter()
+                .filter(has_word)
+                .find(|it| it.effect != Effect::Read);
+            let is_sibling = |it: &&&Sample| {
+                it.selector == sample.selector
+                    || sample.effect == Effect::Create && is_alike(it, sample)
+            };
+            direct.extend(first.filter(|first| !is_sibling(first)));
+        }
+    }
+
+    let mut lines = Vec::new();
+    for setup in direct {
+        lines.extend(setups(setup, all, shared).iter().map(|it| it.line));
+        lines.push(setup.line);
+    }
+    let mut found = earlier;
+    found.retain(|it| lines.contains(&it.line));
+    found
+}
+
+/// Whether `earlier` creates a record of its own beside that of `sample`, and not its parent.
+fn is_alike(earlier: &Sample, sample: &Sample) -> bool {
+    !earlier.needs.words.is_subset(&sample.needs.words)
+}
+
+/// The reads among `all` that name a record of `write` or of its `setups`, and no other.
+pub(crate) fn reads<'a>(
+    write: &Sample,
+    setups: &[&Sample],
+    all: &[&'a Sample],
+    shared: &Needs,
+) -> Vec<&'a Sample> {
+    let mut known = Needs::default();
+    for sample in setups.iter().chain([&write]) {
+        known.extend(&sample.needs);
+        known.replies.extend(sample.name.clone());
+    }
+    let mut reads = all.to_vec();
+    reads.retain(|read| {
+        let own = read.needs.without(shared);
+        let is_about_it = !own.is_empty() && own.without(&known).is_empty();
+        read.effect == Effect::Read && read.selector != write.selector && is_about_it
+    });
+    // The reads of its own record come before those of its parents.
+    let mut own = write.needs.clone();
+    own.replies.extend(write.name.clone());
+    reads.sort_by_key(|read| !read.needs.without(&own).is_empty());
+    reads.truncate(MAX_READS);
+    reads
+}
+
+/// `shared`, and all that the samples need whose replies are in it.
+pub(crate) fn with_sources(mut shared: Needs, all: &[&Sample]) -> Needs {
+    for sample in all.iter().rev() {
+        if sample
+            .name
+            .as_ref()
+            .is_some_and(|it| shared.replies.contains(it))
+        {
+            shared.extend(&sample.needs);
+        }
+    }
+    shared
+}

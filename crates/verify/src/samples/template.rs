@@ -1,0 +1,208 @@
+//! The placeholders in the strings of a sample. Pure.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+/// In a request, this stands for a word that is new in each run.
+pub const RUN: &str = "{{run}}";
+/// This stands for digits that are new in each run.
+pub(crate) const NUMBER: &str = "{{number}}";
+/// This stands for two opening braces.
+const BRACES: &str = "{{braces}}";
+const OPEN: &str = "{{";
+const CLOSE: &str = "}}";
+
+/// A piece of a string.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Part<'a> {
+    Text(&'a str),
+    /// A word with `{{run}}` or `{{number}}` in it. Samples with the same word are about the same record.
+    Word(&'a str),
+    /// `{{a.name}}`: a field of the reply to the sample named `a`.
+    Reply {
+        sample: &'a str,
+        path: &'a str,
+    },
+    /// `{{base64:…}}`.
+    Base64(&'a str),
+    /// `{{sha256:…}}`.
+    Sha256(&'a str),
+}
+
+/// What a sample takes from its run.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Needs {
+    pub(crate) words: BTreeSet<String>,
+    /// The names of the samples whose replies it uses.
+    pub(crate) replies: BTreeSet<String>,
+}
+
+impl Needs {
+    pub(crate) fn of(request: &Value) -> Self {
+        let mut needs = Self::default();
+        needs.add_value(request);
+        needs
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.words.is_empty() && self.replies.is_empty()
+    }
+
+    pub(crate) fn extend(&mut self, other: &Self) {
+        self.words.extend(other.words.iter().cloned());
+        self.replies.extend(other.replies.iter().cloned());
+    }
+
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        Self {
+            words: &self.words - &other.words,
+            replies: &self.replies - &other.replies,
+        }
+    }
+
+    fn add_value(&mut self, value: &Value) {
+        match value {
+            Value::String(text) => self.add_text(text),
+            Value::Array(all) => all.iter().for_each(|element| self.add_value(element)),
+            Value::Object(fields) => {
+                for (name, field) in fields {
+                    self.add_text(name);
+                    self.add_value(field);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn add_text(&mut self, text: &str) {
+        for part in parts(text) {
+            match part {
+                Part::Text(_) => {}
+                Part::Word(word) => _ = self.words.insert(word.to_owned()),
+                Part::Reply { sample, .. } => _ = self.replies.insert(sample.to_owned()),
+                Part::Base64(inner) | Part::Sha256(inner) => self.add_text(inner),
+            }
+        }
+    }
+}
+
+pub(crate) fn is_word_char(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || letter == '-' || letter == '_'
+}
+
+/// The pieces of `text`. Braces that are no placeholder stay text.
+pub(crate) fn parts(mut text: &str) -> Vec<Part<'_>> {
+    let mut parts = Vec::new();
+    while let Some(open) = text.find(OPEN) {
+        let (start, end, part) = if starts_with_seed(&text[open..]).is_some() {
+            let start = text[..open].trim_end_matches(is_word_char).len();
+            let end = open + word_len(&text[open..]);
+            (start, end, Part::Word(&text[start..end]))
+        } else if let Some((len, part)) = placeholder(&text[open..]) {
+            (open, open + len, part)
+        } else {
+            (open, open + 1, Part::Text("{"))
+        };
+        parts.extend([Part::Text(&text[..start]), part]);
+        text = &text[end..];
+    }
+    parts.push(Part::Text(text));
+    parts.retain(|part| *part != Part::Text(""));
+    parts
+}
+
+/// `text`, with what looks like a field of a reply as plain text.
+pub(crate) fn escape_references(text: &str) -> String {
+    let mut escaped = text.to_owned();
+    for part in parts(text) {
+        if let Part::Reply { sample, path } = part {
+            let reference = [sample, ".", path, CLOSE].concat();
+            escaped = escaped.replace(&[OPEN, &reference].concat(), &[BRACES, &reference].concat());
+        }
+    }
+    escaped
+}
+
+fn starts_with_seed(text: &str) -> Option<&str> {
+    text.strip_prefix(RUN).or_else(|| text.strip_prefix(NUMBER))
+}
+
+fn word_len(text: &str) -> usize {
+    let mut rest = text;
+    while let Some(after) = starts_with_seed(rest) {
+        rest = after.trim_start_matches(is_word_char);
+    }
+    text.len() - rest.len()
+}
+
+/// The placeholder at the start of `text`, and its length.
+fn placeholder(text: &str) -> Option<(usize, Part<'_>)> {
+    let mut depth = 0;
+    let mut end = 0;
+    loop {
+        let rest = &text[end..];
+        if rest.starts_with(OPEN) {
+            depth += 1;
+            end += OPEN.len();
+        } else if rest.starts_with(CLOSE) {
+            depth -= 1;
+            end += CLOSE.len();
+        } else {
+            end += rest.chars().next()?.len_utf8();
+        }
+        if depth == 0 {
+            break;
+        }
+    }
+    if text.starts_with(BRACES) {
+        return Some((end, Part::Text(OPEN)));
+    }
+    let inner = &text[OPEN.len()..end - CLOSE.len()];
+    if let Some(inner) = inner.strip_prefix("base64:") {
+        return Some((end, Part::Base64(inner)));
+    }
+    if let Some(inner) = inner.strip_prefix("sha256:") {
+        return Some((end, Part::Sha256(inner)));
+    }
+    let (sample, path) = inner.split_once('.')?;
+    let is_path = |letter| is_word_char(letter) || ".[]".contains(letter);
+    let is_reference = !sample.is_empty() && !path.is_empty() && inner.chars().all(is_path);
+    is_reference.then_some((end, Part::Reply { sample, path }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Part::*, *};
+
+    #[test]
+    fn a_word_reaches_to_its_separators() {
+        assert_eq!(
+            parts("tasks/x-{{run}}-a{{number}}1 é"),
+            [Text("tasks/"), Word("x-{{run}}-a{{number}}1"), Text(" é")]
+        );
+    }
+
+    #[test]
+    fn placeholders_nest() {
+        let reply = Reply {
+            sample: "a",
+            path: "ids[0]",
+        };
+        assert_eq!(
+            parts("{{sha256:blob {{run}}}}{{a.ids[0]}}"),
+            [Sha256("blob {{run}}"), reply]
+        );
+    }
+
+    #[test]
+    fn other_braces_stay_text() {
+        for text in ["{{ name }}", "{{é", "a}} {{b", "{{.x}}", "{{{"] {
+            let joined = parts(text).into_iter().map(|part| match part {
+                Text(text) => text,
+                other => panic!("{other:?} in {text}"),
+            });
+            assert_eq!(String::from_iter(joined), text);
+        }
+    }
+}

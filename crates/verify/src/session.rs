@@ -1,0 +1,272 @@
+//! The steps of one `ferry verify`.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use ferry_layers::{limit::Survey, wire::rules::Audit};
+use ferry_policy::{Descriptors, Limited, Method, Policy};
+
+use crate::{
+    decide::{
+        conclusion::{self, Case, Conclusion, Question},
+        keys::Keys,
+    },
+    edit::draft::{Draft, rule_of},
+    host::Host,
+    limited::{self, Timing},
+    options::Options,
+    passes::{Answers, Passes},
+    profiles,
+    report::Findings,
+    samples::{Sample, Samples, relations, template::Needs},
+    trials::{
+        evidence::{self, Evidence},
+        lab::Lab,
+        server::{Proxy, Server},
+    },
+    write,
+};
+
+/// The most characters of a refused sample that are shown.
+const SHOWN_CHARS: usize = 300;
+
+pub(crate) struct Session<'a> {
+    pub(crate) flags: &'a Options,
+    pub(crate) server: &'a Server,
+    pub(crate) samples: &'a Samples,
+    pub(crate) descriptors: &'a Descriptors,
+    /// The policy as it is in its file.
+    pub(crate) original: &'a Draft<'a>,
+}
+
+pub(crate) struct Verdict<'a> {
+    pub(crate) findings: Vec<Findings>,
+    pub(crate) limited: Vec<Timing>,
+    /// The policy as it should be.
+    pub(crate) draft: Draft<'a>,
+    pub(crate) is_ok: bool,
+}
+
+/// The most records that a run with these `flags` writes.
+pub(crate) fn max_records(flags: &Options, samples: &Samples, policy: &Policy) -> usize {
+    if !flags.allow_writes {
+        return 0;
+    }
+    let rules = policy.methods.iter();
+    let trials = rules.map(|rule| evidence::max_records(samples, rule, !flags.skip_timing));
+    let limited = timed_limited(flags, samples, policy).into_iter();
+    let limited = limited
+        .map(|method| Survey::MAX_CALLS * evidence::records_a_call(samples, &method.path[1..]));
+    let rounds = if flags.write { write::MAX_ROUNDS } else { 1 };
+    // One more round covers the first pass, which finds refused samples.
+    trials.chain(limited).sum::<usize>() + (rounds + 1) * Passes::max_records(samples, flags.orders)
+}
+
+fn timed_limited<'a>(flags: &Options, samples: &Samples, policy: &'a Policy) -> Vec<&'a Limited> {
+    if flags.skip_timing {
+        return Vec::new();
+    }
+    limited::with_samples(policy, samples)
+}
+
+impl<'a> Session<'a> {
+    pub(crate) async fn run(&self) -> Result<Verdict<'a>> {
+        let mut outcome = Verdict {
+            findings: self.blank_findings(),
+            draft: self.original.clone(),
+            limited: Vec::new(),
+            is_ok: false,
+        };
+        let has_batches = outcome.findings.iter().any(|found| !found.skipped);
+        let limited = timed_limited(self.flags, self.samples, &self.original.policy);
+        if !has_batches && limited.is_empty() {
+            return Ok(outcome);
+        }
+        if self.server.max_records > 0 {
+            let most = self.server.max_records;
+            self.host().say(format_args!(
+                "ferry verify: this writes at most {most} records"
+            ));
+        }
+        let answers = self.passes(false).single().await?;
+        self.report_refusals(&answers);
+        let mut cases = Vec::new();
+        if has_batches && self.flags.write {
+            (outcome, cases) = write::run(self, &answers).await?;
+        } else if has_batches {
+            cases = self.check(&mut outcome.findings).await?;
+            let fails = |it: &Findings| it.fails() || self.flags.strict && it.lacks_shared_answer();
+            outcome.is_ok = !outcome.findings.iter().any(fails);
+        }
+        for case in cases.iter().filter(|_| !self.flags.skip_timing) {
+            profiles::measure(self, case, &mut outcome).await?;
+        }
+        for method in limited {
+            let timing = limited::run(self, method, &answers, &mut outcome.draft).await?;
+            outcome.is_ok |= !has_batches && timing.capacity.is_some();
+            outcome.limited.push(timing);
+        }
+        if self.flags.write {
+            profiles::declare_group_commit(self, &mut outcome);
+        }
+        if let records @ 1.. = self.server.records.get() {
+            self.host()
+                .say(format_args!("ferry verify: sent {records} records"));
+        }
+        Ok(outcome)
+    }
+
+    /// Verifies the policy as it is. Returns the methods that were tried.
+    async fn check(&self, findings: &mut [Findings]) -> Result<Vec<Case<'a>>> {
+        let proxy = Proxy::start(self.host(), &self.original.policy, &[]).await?;
+        self.passes(self.flags.strict)
+            .compare(&proxy, findings)
+            .await?;
+        let count = findings.len();
+        let mut cases = Vec::new();
+        for (place, found) in findings.iter_mut().enumerate() {
+            if proxy.has_merged(&found.method) {
+                self.progress(&found.method, place, count);
+                match self.try_method(&found.method, self.original).await? {
+                    Some((case, conclusion)) => {
+                        found.on_trials(&case, &conclusion);
+                        cases.push(case);
+                    }
+                    None => found.open.push(Question::of_untried()),
+                }
+            }
+        }
+        Ok(cases)
+    }
+
+    /// One for each method of the policy that has samples, in their order.
+    pub(crate) fn blank_findings(&self) -> Vec<Findings> {
+        let mut seen = BTreeSet::new();
+        let firsts = self.samples.all().filter(|it| seen.insert(&it.selector));
+        let blank = |first: &Sample| {
+            let rule = rule_of(&self.original.policy, &first.selector)?;
+            let count = self.samples.of(&first.selector).count();
+            let lacks_records = self.flags.write
+                && self
+                    .samples
+                    .of(&first.selector)
+                    .any(|sample| self.lacks_records(sample));
+            let is_skipped = !self.server.may_call(first) || lacks_records;
+            let mut found = Findings::new(&first.selector, count, is_skipped, self.allowed(rule));
+            found.lacks_records = lacks_records;
+            found.is_timed = !self.flags.skip_timing;
+            Some(found)
+        };
+        firsts.filter_map(blank).collect()
+    }
+
+    /// Whether `sample` needs writes that may not be sent. Equal answers about absent records prove nothing.
+    fn lacks_records(&self, sample: &Sample) -> bool {
+        let setups = relations::setups(
+            sample,
+            &Vec::from_iter(self.samples.all()),
+            &Needs::default(),
+        );
+        setups.iter().any(|setup| !self.server.may_call(setup))
+    }
+
+    pub(crate) const fn passes(&self, is_strict: bool) -> Passes<'a> {
+        Passes {
+            server: self.server,
+            samples: self.samples,
+            orders: self.flags.orders,
+            is_strict,
+        }
+    }
+
+    /// What may differ in the answers of a method.
+    fn allowed(&self, rule: &Method) -> Audit {
+        let mut allowed = rule.plan.rules().audit.clone().unwrap_or_default();
+        allowed.ignore.extend_from_slice(&self.flags.ignore);
+        allowed
+    }
+
+    /// Runs the trials of a method, and judges them under `draft`. `None` if it has no sample for them.
+    pub(crate) async fn try_method(
+        &self,
+        selector: &str,
+        draft: &Draft<'a>,
+    ) -> Result<Option<(Case<'a>, Conclusion)>> {
+        let rule = self.original.rule(selector);
+        if !rule.plan.rules().read {
+            self.server.reset()?;
+        }
+        let Some(lab) = Lab::open(self.server, self.samples, rule, self.allowed(rule)).await?
+        else {
+            return Ok(None);
+        };
+        let mut evidence = Evidence::begin(&lab).await?;
+        let batch = self.descriptors.method(&rule.target[1..]).ok();
+        let keys = match evidence.trials.first().zip(batch) {
+            Some((trial, batch)) => Keys::of(&lab, trial, &draft.file, &batch),
+            None => Keys::default(),
+        };
+        let is_open = conclusion::is_match_open(draft, selector);
+        let matches = is_open.then(|| conclusion::matches(draft, selector, &keys));
+        let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
+        let rules = Vec::from_iter([rule].into_iter().chain(others));
+        evidence.complete(&lab, &rules).await?;
+        let case = Case {
+            lab,
+            evidence,
+            keys,
+        };
+        let conclusion = case.conclude(draft, matches).await?;
+        Ok(Some((case, conclusion)))
+    }
+
+    pub(crate) fn progress(&self, selector: &str, place: usize, count: usize) {
+        self.host().say(format_args!(
+            "ferry verify: trying {selector} ({} of {count})",
+            place + 1
+        ));
+    }
+
+    pub(crate) fn host(&self) -> &dyn Host {
+        &*self.server.host
+    }
+
+    /// Shows the samples that failed, if others need them or their method has no better ones.
+    fn report_refusals(&self, answers: &Answers) {
+        let answer = |sample: &Sample| answers.get(&sample.line);
+        let succeeds =
+            |it: &Sample| answer(it).is_some_and(|it| it.as_ref().is_ok_and(|it| it.is_ok()));
+        let mut shown = BTreeSet::new();
+        for sample in self.samples.all().filter(|sample| !succeeds(sample)) {
+            let is_needed = |other: &Sample| {
+                sample
+                    .name
+                    .as_ref()
+                    .is_some_and(|name| other.needs.replies.contains(name))
+            };
+            let matters = self.samples.all().any(is_needed)
+                || !self.samples.of(&sample.selector).any(succeeds);
+            let error = match answer(sample) {
+                Some(Ok(answer)) => format!(
+                    "the server answers {} {}",
+                    answer.status().0,
+                    answer.status().1
+                ),
+                Some(Err(why)) => format!("not sent: {why}"),
+                None => continue,
+            };
+            if matters && shown.insert(&sample.selector) {
+                let (file, line, method) = (
+                    self.flags.samples.display(),
+                    sample.line,
+                    sample.method.name(),
+                );
+                let request =
+                    String::from_iter(sample.request.to_string().chars().take(SHOWN_CHARS));
+                self.host().say(format_args!(
+                    "{file}: line {line}: {method} {request}\n  {error}"
+                ));
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Carries out the steps of a [`Survey`] at the staging server.
+
+use std::{cell::RefCell, time::Duration};
+
+use anyhow::Result;
+use bytes::Bytes;
+use ferry_layers::limit::{Measured, Step, Survey};
+use ferry_policy::Effect;
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::{
+    samples::{Sample, Samples, oddity::Oddity, relations, run::Run, template::Needs},
+    trials::{
+        evidence::Evidence,
+        lab::{Lab, PREPARED_AT_ONCE},
+        server::Server,
+    },
+};
+
+/// The pause after a survey that the server has ended, in which a rate limit or a queue can recover.
+const RECOVERY: Duration = Duration::from_secs(2);
+
+/// A message that is ready to be sent, so that its encoding is not timed.
+struct Request<'a> {
+    sample: &'a Sample,
+    message: Bytes,
+    records: usize,
+}
+
+/// Times the batches of a method. Their entries differ, since a server may do the work of equal ones once.
+pub(crate) async fn of_batches(lab: &Lab<'_>, evidence: &Evidence) -> Result<Option<Measured>> {
+    let (Some(first), None) = (evidence.trials.first(), &evidence.no_batch) else {
+        return Ok(None);
+    };
+    let (one, window) = (&first.entries[0].call.piece, lab.rule.window);
+    let allowed = window.max_entries.get() as usize;
+    let entries = evidence.cap.as_ref().map_or(allowed, |cap| cap.accepted);
+    let batch_calls = (entries / one.entries() as usize)
+        .min(window.max_bytes / one.merged_len().max(1))
+        .min(lab.distinct());
+    let mut calls = Vec::new();
+    let prepare = async |step: Step| {
+        // Concurrent writes of one key would wait for its lock.
+        if step.callers > 1 && !lab.is_read() && !lab.is_fresh() {
+            return Ok(Vec::new());
+        }
+        let mut needed = step.requests * step.calls;
+        if lab.is_read() {
+            needed = step.callers * step.calls;
+        } else {
+            calls.clear();
+        }
+        let missing = needed.saturating_sub(calls.len());
+        calls.extend(lab.calls(calls.len(), missing, &Oddity::None).await?);
+        calls.retain(|call| call.piece.partition() == one.partition());
+        if calls.len() < needed {
+            return Ok(Vec::new());
+        }
+        let batches = calls.chunks_exact(step.calls).cycle().take(step.requests);
+        Ok(Vec::from_iter(batches.map(|batch| {
+            let pieces = Vec::from_iter(batch.iter().map(|call| &call.piece));
+            Request {
+                sample: lab.sample(&batch[0]),
+                message: lab.rule.plan.rewritten(&pieces, false).into(),
+                records: batch.iter().map(|call| lab.sample(call).records()).sum(),
+            }
+        })))
+    };
+    let survey = Survey::new(batch_calls, one.entries() as usize);
+    run(lab.server, &lab.rule.target, survey, prepare).await
+}
+
+/// Times a method without a batch form, by a valid `sample`.
+pub(crate) async fn of_calls(
+    server: &Server,
+    samples: &Samples,
+    sample: &Sample,
+) -> Result<Option<Measured>> {
+    if sample.effect != Effect::Read && sample.needs.is_empty() {
+        return Ok(None);
+    }
+    let callable = Vec::from_iter(samples.all().filter(|other| server.may_call(other)));
+    let setups = relations::setups(sample, &callable, &Needs::default());
+    let request = async || {
+        let mut run = Run::fresh();
+        for setup in &setups {
+            server.run(setup, &mut run).await?;
+        }
+        anyhow::Ok(sample.message(&mut run).ok().map(|message| Request {
+            sample,
+            message,
+            records: sample.records(),
+        }))
+    };
+    let prepare = async |step: Step| {
+        let mut requests = Vec::new();
+        for first in (0..step.requests).step_by(PREPARED_AT_ONCE) {
+            let preparing = (first..step.requests)
+                .take(PREPARED_AT_ONCE)
+                .map(|_| request());
+            requests.extend(try_join_all(preparing).await?.into_iter().flatten());
+        }
+        Ok(requests)
+    };
+    let path = format!("/{}", sample.selector);
+    run(server, &path, Survey::new(1, 1), prepare).await
+}
+
+/// `prepare` returns the requests of a step, or none to end the survey.
+async fn run<'a>(
+    server: &Server,
+    path: &str,
+    mut survey: Survey,
+    mut prepare: impl AsyncFnMut(Step) -> Result<Vec<Request<'a>>>,
+) -> Result<Option<Measured>> {
+    server.host.say(format_args!(
+        "ferry verify: loading the server for up to {} s, with up to {} requests at once (--skip-timing leaves this out)",
+        Survey::TIME.as_secs(),
+        Survey::MAX_CALLERS
+    ));
+    let began = Instant::now();
+    let steps = async {
+        while let Some(step) = survey.step()
+            && let Some(latencies) = send(server, path, step, prepare(step).await?).await?
+        {
+            survey.record(&latencies, began.elapsed());
+        }
+        anyhow::Ok(())
+    };
+    timeout_at(began + Survey::TIME, steps)
+        .await
+        .unwrap_or(Ok(()))?;
+    if survey.step().is_some_and(|failed| failed.callers > 1) {
+        sleep(RECOVERY).await;
+    }
+    Ok(survey.measured())
+}
+
+/// The latencies of the requests, in the order in which they were sent. `None` if one fails.
+async fn send(
+    server: &Server,
+    path: &str,
+    step: Step,
+    requests: Vec<Request<'_>>,
+) -> Result<Option<Vec<Duration>>> {
+    let began = Instant::now();
+    let unsent = RefCell::new(requests);
+    let next = || unsent.borrow_mut().pop();
+    let caller = async || {
+        let mut timed = Vec::new();
+        while began.elapsed() < step.length
+            && let Some(request) = next()
+        {
+            server.charge(request.records)?;
+            let sent = Instant::now();
+            let reply = server
+                .exchange(None, path, request.sample, request.message)
+                .await?;
+            timed.push((sent, reply.is_ok().then(|| sent.elapsed())));
+            if reply.is_err() {
+                unsent.borrow_mut().clear();
+            }
+        }
+        anyhow::Ok(timed)
+    };
+    let mut timed = try_join_all((0..step.callers).map(|_| caller()))
+        .await?
+        .concat();
+    timed.sort_unstable();
+    Ok(timed.into_iter().map(|(_, latency)| latency).collect())
+}

@@ -1,0 +1,117 @@
+//! What a pass of `ferry verify` does not cover.
+
+use std::fmt;
+
+use ferry_policy::{Mode, Policy};
+use serde::Serialize;
+
+use crate::{edit::draft::rule_of, report::Findings, samples::Samples};
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Summary {
+    /// The enforced methods that had no samples, or were not called.
+    unverified: Vec<String>,
+    open: Vec<Open>,
+    /// The methods in which calls fail each other until their advice is followed.
+    unadvised: Vec<String>,
+    /// The lines of the samples that are marked `todo`.
+    unfinished: Vec<usize>,
+    /// Whether some advice prevents a wrong answer or a lost write.
+    #[serde(skip)]
+    has_unsafe_method: bool,
+    #[serde(skip)]
+    has_one_service: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Open {
+    method: String,
+    question: String,
+    /// Whether it concerns a write that could be lost, repeated or answered wrongly.
+    #[serde(skip)]
+    is_unsafe: bool,
+}
+
+impl Summary {
+    pub(crate) fn of(findings: &[Findings], policy: &Policy, samples: &Samples) -> Self {
+        let enforced = policy.methods.iter().filter(|it| it.mode == Mode::Enforce);
+        let mut unverified = Vec::from_iter(enforced.map(|it| it.path[1..].to_owned()));
+        unverified.retain(|own| !findings.iter().any(|it| it.method == *own && !it.skipped));
+        let open = findings.iter().flat_map(|found| {
+            let is_write =
+                rule_of(policy, &found.method).is_some_and(|rule| !rule.plan.rules().read);
+            found.open.iter().map(move |question| Open {
+                method: found.method.clone(),
+                question: question.text.clone(),
+                is_unsafe: is_write && question.is_about_safety,
+            })
+        });
+        let unadvised = findings.iter().filter(|found| {
+            found.observed.is_none() && found.advice.iter().any(|advice| advice.is_required)
+        });
+        let services = Vec::from_iter(policy.methods.iter().map(|it| it.path.split('/').nth(1)));
+        Self {
+            unverified,
+            open: open.collect(),
+            has_unsafe_method: unadvised
+                .clone()
+                .flat_map(|found| &found.advice)
+                .any(|advice| advice.is_unsafe),
+            unadvised: unadvised.map(|found| found.method.clone()).collect(),
+            unfinished: samples.unfinished.clone(),
+            has_one_service: services.iter().all(|service| *service == services[0]),
+        }
+    }
+
+    /// Whether `--strict` passes.
+    pub(crate) fn is_safe(&self) -> bool {
+        !self.has_unsafe_method && !self.open.iter().any(|open| open.is_unsafe)
+    }
+
+    /// Whether `--complete` passes.
+    pub(crate) const fn is_complete(&self) -> bool {
+        self.unverified.is_empty() && self.open.is_empty() && self.unadvised.is_empty()
+    }
+
+    fn name<'a>(&self, selector: &'a str) -> &'a str {
+        match selector.split_once('/') {
+            Some((_, method)) if self.has_one_service => method,
+            _ => selector,
+        }
+    }
+
+    fn names(&self, selectors: &[String]) -> String {
+        Vec::from_iter(selectors.iter().map(|it| self.name(it))).join(", ")
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.unverified.is_empty() {
+            let methods = self.names(&self.unverified);
+            writeln!(to, "Enforced, but no samples were sent: {methods}")?;
+        }
+        if !self.unadvised.is_empty() {
+            let methods = self.names(&self.unadvised);
+            writeln!(
+                to,
+                "Not safe to enforce as written, see the advice: {methods}"
+            )?;
+        }
+        for Open {
+            method, question, ..
+        } in &self.open
+        {
+            writeln!(to, "Not yet known for {}: {question}", self.name(method))?;
+        }
+        if !self.unfinished.is_empty() {
+            let lines = Vec::from_iter(self.unfinished.iter().map(ToString::to_string));
+            writeln!(
+                to,
+                "Left out, since they are marked todo: lines {}",
+                lines.join(", ")
+            )?;
+        }
+        Ok(())
+    }
+}

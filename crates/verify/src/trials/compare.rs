@@ -1,0 +1,290 @@
+//! Turns answers into JSON, and finds the fields in which two of them differ.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ferry_layers::wire::{frame::STATUS_NAMES, rules::Audit};
+use ferry_policy::compare::{Difference, differences, in_json};
+use ferry_proxy::{call::EXPLAIN, upstream::Replies};
+use http::HeaderMap;
+use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
+use serde_json::{Value, json};
+use tonic::Status;
+
+use crate::samples::run::{Run, as_text};
+
+/// Headers of the transport, which say nothing about the answer.
+const TRANSPORT: [&str; 6] = ["content-", "date", "grpc-", "server", "trailer", EXPLAIN];
+
+/// What a caller got.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Answer {
+    /// `status`, `metadata` and `reply`.
+    fields: Value,
+    /// The reply, if the call succeeded.
+    message: Option<(Bytes, MessageDescriptor)>,
+    /// The values that the server assigned to the records of this caller's run, by their placeholders.
+    assigned: BTreeMap<String, String>,
+    /// What ferry says that it did with the call.
+    pub(crate) explained: String,
+}
+
+impl Answer {
+    /// The `result` of a call whose reply is of this type.
+    pub(crate) fn of(result: Result<Replies, Status>, reply: &MessageDescriptor) -> Self {
+        match result {
+            Ok(replies) => {
+                let message = replies.messages.first().cloned();
+                let message = message.map(|bytes| (bytes, reply.clone()));
+                Self::new(&Status::ok(""), message, &replies.metadata)
+            }
+            Err(status) => Self::new(&status, None, &status.metadata().clone().into_headers()),
+        }
+    }
+
+    /// What a caller would get of a batch's reply.
+    pub(crate) fn of_part(part: Result<Bytes, Status>, reply: &MessageDescriptor) -> Self {
+        let replies = part.map(|message| Replies {
+            messages: vec![message],
+            metadata: HeaderMap::new(),
+        });
+        Self::of(replies, reply)
+    }
+
+    fn new(
+        status: &Status,
+        message: Option<(Bytes, MessageDescriptor)>,
+        metadata: &HeaderMap,
+    ) -> Self {
+        let explained = metadata.get_all(EXPLAIN).iter().next_back();
+        let explained = explained.and_then(|it| it.to_str().ok());
+        Self {
+            fields: json!({
+                "status": {
+                    "code": STATUS_NAMES[status.code() as usize],
+                    "message": status.message(),
+                    "details": status.details().escape_ascii().to_string(),
+                },
+                "metadata": own(metadata),
+                "reply": message.as_ref().map(|(bytes, kind)| in_json(bytes, kind)),
+            }),
+            message,
+            assigned: BTreeMap::new(),
+            explained: explained.unwrap_or_default().into(),
+        }
+    }
+
+    /// The same with placeholders for the values of its `run`, so that answers of different runs compare.
+    pub(crate) fn masked(mut self, run: &Run) -> Self {
+        run.mask(&mut self.fields);
+        self.assigned = run.used().clone();
+        self
+    }
+
+    /// The name of its status, and its message.
+    pub(crate) fn status(&self) -> (&str, &str) {
+        let text = |key| self.fields["status"][key].as_str().unwrap_or_default();
+        (text("code"), text("message"))
+    }
+
+    pub(crate) fn is_ok(&self) -> bool {
+        self.status().0 == "OK"
+    }
+
+    /// Its reply in JSON, without the fields that have their defaults.
+    pub(crate) fn reply(&self) -> &Value {
+        &self.fields["reply"]
+    }
+
+    /// Its reply as it was encoded.
+    pub(crate) fn bytes(&self) -> Option<&Bytes> {
+        self.message.as_ref().map(|(bytes, _)| bytes)
+    }
+
+    /// Its reply as later samples use it: an id may be 0.
+    pub(crate) fn whole_reply(&self) -> Option<Value> {
+        let (bytes, kind) = self.message.as_ref()?;
+        let message = DynamicMessage::decode(kind.clone(), &bytes[..]).ok()?;
+        let options = SerializeOptions::new().use_proto_field_name(true);
+        let options = options.skip_default_fields(false);
+        let json = message.serialize_with_options(serde_json::value::Serializer, &options);
+        json.ok()
+    }
+
+    /// How the `batched` answer differs from this one, beyond what is `allowed`.
+    fn differences(&self, batched: &Self, allowed: &Audit) -> Vec<Difference> {
+        if self.status().0 == batched.status().0 {
+            return differences(&self.fields, &batched.fields, allowed);
+        }
+        // All else follows from that.
+        let whole = |(code, text): (&str, &str)| json!({"status": {"code": format!("{code} {text}").trim()}});
+        differences(&whole(self.status()), &whole(batched.status()), allowed)
+    }
+
+    /// The placeholders that stand for `value` in its run.
+    fn placeholders_of(&self, value: &Value) -> Vec<&String> {
+        let text = as_text(value);
+        let same = self
+            .assigned
+            .iter()
+            .filter(|it| Some(it.1) == text.as_ref());
+        same.map(|(placeholder, _)| placeholder).collect()
+    }
+}
+
+/// Compares answers, apart from the fields that differ between direct calls too.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Comparison {
+    allowed: Audit,
+    /// Those fields, by their paths without indexes.
+    varying: BTreeMap<String, Varying>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Varying {
+    may_be_absent: bool,
+    /// It has been seen to hold a value that the server did not assign to the caller's records.
+    is_unrelated: bool,
+}
+
+impl Comparison {
+    pub(crate) const fn new(allowed: Audit) -> Self {
+        Self {
+            allowed,
+            varying: BTreeMap::new(),
+        }
+    }
+
+    /// Notes the fields in which the answers to two equal direct calls differ.
+    pub(crate) fn learn(&mut self, one: &Answer, other: &Answer) {
+        if one.status().0 != other.status().0 {
+            return;
+        }
+        for difference in one.differences(other, &self.allowed) {
+            let varying = self.varying.entry(plain(&difference.field)).or_default();
+            varying.may_be_absent |= difference.single.is_null() || difference.batched.is_null();
+            varying.is_unrelated |= !is_same_record(one, other, &difference);
+        }
+    }
+
+    /// The fields of replies that vary.
+    pub(crate) fn varying(&self) -> impl Iterator<Item = &str> {
+        let fields = self.varying.keys().map(String::as_str);
+        fields.filter(|field| field.starts_with("reply"))
+    }
+
+    /// Whether the user has said that this field of the reply may differ.
+    pub(crate) fn ignores(&self, path: &str) -> bool {
+        let with = |value: bool| {
+            let reply = path
+                .rsplit('.')
+                .fold(json!(value), |inner, step| json!({step: inner}));
+            json!({"reply": reply})
+        };
+        differences(&with(false), &with(true), &self.allowed).is_empty()
+    }
+
+    pub(crate) fn varies(&self, field: &str) -> bool {
+        self.varying.contains_key(&plain(field))
+    }
+
+    /// How the `batched` answer differs from the `single` one. A field that varies must still be
+    /// there, and an assigned id must still be that of the caller's own record.
+    pub(crate) fn differences(&self, single: &Answer, batched: &Answer) -> Vec<Difference> {
+        let mut all = single.differences(batched, &self.allowed);
+        all.retain(|difference| {
+            let Some(varying) = self.varying.get(&plain(&difference.field)) else {
+                return true;
+            };
+            if is_same_record(single, batched, difference) {
+                return false;
+            }
+            let is_absent = difference.single.is_null() || difference.batched.is_null();
+            let is_assigned = !single.placeholders_of(&difference.single).is_empty();
+            is_absent && !varying.may_be_absent || is_assigned && !varying.is_unrelated
+        });
+        all
+    }
+
+    /// The first difference on which programs depend.
+    pub(crate) fn first(&self, single: &Answer, batched: &Answer) -> Option<Difference> {
+        let mut all = self.differences(single, batched).into_iter();
+        all.find(|difference| !difference.is_minor())
+    }
+}
+
+/// Whether both values of a `difference` are the same placeholder's, each in its own run.
+fn is_same_record(one: &Answer, other: &Answer, difference: &Difference) -> bool {
+    let own = other.placeholders_of(&difference.batched);
+    let mut placeholders = one.placeholders_of(&difference.single).into_iter();
+    placeholders.any(|placeholder| own.contains(&placeholder))
+}
+
+/// `items.id` for `items[0].id`.
+fn plain(field: &str) -> String {
+    let steps = field.split('.');
+    Vec::from_iter(steps.filter_map(|step| step.split('[').next())).join(".")
+}
+
+fn own(metadata: &HeaderMap) -> Value {
+    let is_own =
+        |name: &&http::HeaderName| !TRANSPORT.iter().any(|it| name.as_str().starts_with(it));
+    let values = |name| {
+        let values = metadata.get_all(name).iter();
+        let values: Vec<_> = values
+            .map(|it| String::from_utf8_lossy(it.as_bytes()))
+            .collect();
+        values.join(", ")
+    };
+    let own = metadata.keys().filter(is_own);
+    own.map(|name| (name.to_string(), values(name))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn differences_are_found_by_field_and_ignored_by_name_at_any_depth() {
+        let answer = |reply| Answer {
+            fields: json!({"status": {"code": "OK"}, "reply": reply}),
+            ..Answer::default()
+        };
+        let single = answer(json!({"books": [{"name": "a", "create_time": 1}], "n": 1}));
+        let batched = answer(json!({"books": [{"name": "b", "create_time": 2}, {}]}));
+        let fields = |ignored: &[&str]| {
+            let ignored: Vec<_> = ignored.iter().map(ToString::to_string).collect();
+            let all = single
+                .differences(
+                    &batched,
+                    &Audit {
+                        ignore: ignored,
+                        tolerance: 0.0,
+                    },
+                )
+                .into_iter();
+            all.map(|it| it.field).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            fields(&["createTime"]),
+            ["reply.books[0].name", "reply.books[1]", "reply.n"]
+        );
+        assert_eq!(fields(&["reply.books", "time"]), ["reply.n"]);
+    }
+
+    #[test]
+    fn a_varying_field_must_be_there_and_an_assigned_id_the_callers_own() {
+        let answer = |reply, id: &str| Answer {
+            fields: json!({"status": {"code": "OK"}, "reply": reply}),
+            assigned: [("a.id".to_owned(), id.to_owned())].into(),
+            ..Answer::default()
+        };
+        let single = answer(json!({"id": "1", "time": 5}), "1");
+        let mut comparison = Comparison::new(Audit::default());
+        comparison.learn(&single, &answer(json!({"id": "2", "time": 6}), "2"));
+        let field = |reply| Some(comparison.first(&single, &answer(reply, "3"))?.field);
+        assert_eq!(field(json!({"id": "3", "time": 9})), None);
+        assert_eq!(field(json!({"id": "4", "time": 9})).unwrap(), "reply.id");
+        assert_eq!(field(json!({"id": "3"})).unwrap(), "reply.time");
+    }
+}

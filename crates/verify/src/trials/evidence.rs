@@ -1,0 +1,465 @@
+//! Tries what production will bring and samples lack: other orders, a full window, and absent,
+//! repeated and invalid keys among valid ones. These batches go straight to the server, so that
+//! their replies can be judged under any policy.
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use anyhow::Result;
+use ferry_layers::limit::Survey;
+use ferry_policy::Method;
+use tonic::Status;
+
+use super::{
+    judge::{self, Split},
+    lab::{Call, Lab, MAX_SAMPLES},
+    server::Proxy,
+    trial::{Entry, Purpose, Reply, Trial},
+};
+use crate::samples::{Sample, Samples, oddity::Oddity, relations, template::Needs};
+
+/// The most calls of a batch that is tried.
+const MAX_CALLS: usize = 5_000;
+/// The search for the largest batch sends at most so many full windows.
+const WINDOWS_SENT: usize = 4;
+/// The most further ones that end with a refused call, each with another status.
+const REFUSED_WINDOWS: usize = 3;
+/// How many calls of a full window are checked singly.
+const CHECKED_IN_WINDOW: usize = 6;
+/// The calls of a batch that tests the order. They have 120 orders.
+const ORDERED_CALLS: usize = 5;
+/// How often a read is sent to see whether its answer changes.
+const EQUAL_READS: usize = 3;
+/// Upper bounds of the calls in the trials besides the window: for each sample, for each oddity, and further ones.
+const CALLS_A_SAMPLE: usize = 20;
+const CALLS_AN_ODDITY: usize = 14;
+const FURTHER_CALLS: usize = 50;
+/// Statuses that a server can give only after it has looked at its records.
+const CONFLICTS: [&str; 2] = ["NOT_FOUND", "ALREADY_EXISTS"];
+
+/// A refusal of batches above some size.
+pub(crate) struct Cap {
+    /// The most entries that a batch has had.
+    pub(crate) accepted: usize,
+    pub(crate) refused: usize,
+    pub(crate) status: Status,
+}
+
+/// A kind of unusual call.
+struct Odd {
+    template: usize,
+    oddity: Oddity,
+    /// An entry of that kind, from which others take what to expect.
+    model: Entry,
+}
+
+/// What the trials of one method have shown.
+#[derive(Default)]
+pub(crate) struct Evidence {
+    pub(crate) trials: Vec<Trial>,
+    pub(crate) cap: Option<Cap>,
+    /// Why no batch of valid calls succeeded, if none did.
+    pub(crate) no_batch: Option<Status>,
+    /// Whether the largest batch could be looked for.
+    pub(crate) has_tried_window: bool,
+    /// The statuses of a read that was sent several times, if they differ.
+    pub(crate) changing: Option<String>,
+    /// Whether some call failed when it was sent directly.
+    pub(crate) has_failing_call: bool,
+    /// Whether a batch was refused because of what the server had stored. No check of the request alone can do that.
+    pub(crate) has_conflict: bool,
+    odd: Vec<Odd>,
+}
+
+/// The most records that one call of a method writes, with those that it needs.
+pub(crate) fn records_a_call(samples: &Samples, selector: &str) -> usize {
+    let all = Vec::from_iter(samples.all());
+    let records = |sample: &Sample| {
+        let setups = relations::setups(sample, &all, &Needs::default());
+        sample.records() + setups.iter().map(|it| it.records()).sum::<usize>()
+    };
+    samples.of(selector).map(records).max().unwrap_or(0)
+}
+
+/// The most records that the trials of `rule` write.
+pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> usize {
+    let own = Vec::from_iter(samples.of(&rule.path[1..]));
+    let changes = own.iter().map(|it| Oddity::max_changes(it));
+    let selectors = own.iter().map(|it| Oddity::selectors_of(it).len());
+    let count = own.len().min(MAX_SAMPLES);
+    let oddities = count + changes.max().unwrap_or(0) + selectors.max().unwrap_or(0);
+    // A write may be made once more, to see whether it was applied.
+    let small = 2 * (CALLS_A_SAMPLE * count + CALLS_AN_ODDITY * oddities + FURTHER_CALLS);
+    let windows = if rule.plan.rules().merges_equal {
+        0
+    } else if rule.plan.rules().read {
+        1
+    } else {
+        WINDOWS_SENT + REFUSED_WINDOWS + 1
+    };
+    let window = windows * (rule.window.max_entries.get() as usize).min(MAX_CALLS);
+    let timed = if is_timed { Survey::MAX_CALLS } else { 0 };
+    (small + window + timed) * records_a_call(samples, &rule.path[1..])
+}
+
+impl Evidence {
+    /// Sends a read several times, and one batch of two calls.
+    pub(crate) async fn begin(lab: &Lab<'_>) -> Result<Self> {
+        let mut evidence = Self::default();
+        if lab.is_read() {
+            evidence.repeat_read(lab).await?;
+        }
+        if lab.rule.plan.rules().merges_equal {
+            return Ok(evidence);
+        }
+        let entries = valid_entries(lab, 0, 2, &Oddity::None).await?;
+        if entries.len() < 2 {
+            return Ok(evidence);
+        }
+        let trial = Trial::send(lab, None, valid("two valid calls"), entries).await?;
+        if let Split::Refused(status) = judge::split(lab, &trial, lab.rule) {
+            evidence.no_batch = Some(status);
+        }
+        evidence.trials.push(trial.look(lab).await?);
+        Ok(evidence)
+    }
+
+    /// Runs the other trials. A large batch counts as accepted if one of these `rules` can divide its reply.
+    pub(crate) async fn complete(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
+        if self.trials.is_empty() || self.no_batch.is_some() {
+            return Ok(());
+        }
+        let mut rules = rules.to_vec();
+        rules.retain(|rule| judge::answers_all(lab, &self.trials[0], rule));
+        // Fixed keys fill a window only if the server takes a key twice.
+        let takes_equal = lab.is_fresh() || self.twice(lab, 2).await?;
+        if takes_equal {
+            self.full_window(lab, &rules).await?;
+        }
+        let entries = lab.calls(0, 1, &Oddity::None).await?;
+        let entries = entries.first().map_or(1, |it| it.piece.entries() as usize);
+        let allowed = lab.rule.window.max_entries.get() as usize;
+        let room = self.cap.as_ref().map_or(allowed, |cap| cap.accepted) / entries;
+        let room = room.max(2);
+        self.orders(lab, room.min(ORDERED_CALLS)).await?;
+        self.oddities(lab, room).await?;
+        if lab.is_fresh() {
+            self.twice(lab, room).await?;
+        }
+        if lab.is_read() {
+            self.selectors(lab, room).await?;
+        }
+        lab.learn_again().await
+    }
+
+    async fn repeat_read(&mut self, lab: &Lab<'_>) -> Result<()> {
+        let Some(call) = lab.call(0, &Oddity::None).await? else {
+            return Ok(());
+        };
+        let first = lab.send(&call).await?;
+        for _ in 1..EQUAL_READS {
+            let again = lab.send(&call).await?;
+            lab.answers.borrow_mut().learn(&first, &again);
+            if again.status().0 != first.status().0 {
+                self.changing = Some(format!(
+                    "{} and then {}",
+                    first.status().0,
+                    again.status().0
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn add(
+        &mut self,
+        lab: &Lab<'_>,
+        what: (String, Purpose),
+        entries: Vec<Entry>,
+    ) -> Result<()> {
+        let partition = |entry: &Entry| entry.call.piece.partition().clone();
+        if entries.len() > 1
+            && entries
+                .iter()
+                .all(|it| partition(it) == partition(&entries[0]))
+        {
+            let trial = Trial::send(lab, None, what, entries).await?;
+            self.trials.push(trial.look(lab).await?);
+        }
+        Ok(())
+    }
+
+    /// Valid calls in the order in which their records were made, reversed, and shuffled.
+    async fn orders(&mut self, lab: &Lab<'_>, count: usize) -> Result<()> {
+        for name in ["in order", "reversed", "shuffled"] {
+            let mut entries = valid_entries(lab, 0, count, &Oddity::None).await?;
+            match name {
+                "reversed" => entries.reverse(),
+                "shuffled" => fastrand::shuffle(&mut entries),
+                _ => {}
+            }
+            self.add(lab, valid(&format!("valid calls, {name}")), entries)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Finds the largest batch that the server takes, by bisection.
+    async fn full_window(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
+        let window = lab.rule.window;
+        let mut unused = lab.calls(0, lab.valid, &Oddity::None).await?;
+        let entries = unused.iter().map(|it| it.piece.entries() as usize).max();
+        let bytes = unused.iter().map(|it| it.piece.merged_len()).max();
+        let full = (window.max_entries.get() as usize / entries.unwrap_or(1))
+            .min(window.max_bytes / bytes.unwrap_or(1).max(1))
+            .min(MAX_CALLS);
+        let (mut taken, mut refused, mut count) = (2, full + 1, full);
+        let mut allowance = WINDOWS_SENT * full;
+        let mut largest = None;
+        let mut refusal = None;
+        while count > taken && count <= allowance {
+            allowance -= count;
+            let missing = count.saturating_sub(unused.len());
+            unused.extend(lab.calls(unused.len(), missing, &Oddity::None).await?);
+            let partition = self.trials[0].entries[0].call.piece.partition();
+            unused.retain(|call| call.piece.partition() == partition);
+            if unused.len() < count {
+                return Ok(());
+            }
+            let name = format!("a batch of {count} valid calls");
+            let entries = window_entries(lab, &unused[..count]);
+            let trial = Trial::send(lab, None, valid(&name), entries).await?;
+            match judge::refusal_of_size(lab, &trial, rules) {
+                Some(status) => {
+                    refusal = Some((entries_of(&trial), status));
+                    refused = count;
+                }
+                None => {
+                    if !lab.is_read() {
+                        unused.drain(..count);
+                    }
+                    taken = count;
+                    largest = Some(trial);
+                }
+            }
+            count = taken.midpoint(refused);
+        }
+        self.has_tried_window = true;
+        self.cap = refusal.map(|(refused, status)| Cap {
+            accepted: entries_of(largest.as_ref().unwrap_or(&self.trials[0])),
+            refused,
+            status,
+        });
+        if let Some(trial) = largest.filter(|_| lab.is_fresh()) {
+            self.trials.push(trial.look(lab).await?);
+        }
+        Ok(())
+    }
+
+    /// Puts each unusual call between valid ones. The first to fail with each status also goes first and last.
+    async fn oddities(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
+        let own = (lab.valid..lab.templates.len()).map(|template| (template, Oddity::None));
+        let repeated = (lab.is_fresh() && !lab.is_read()).then_some(Oddity::Repeated);
+        let changes = Oddity::changes_of(lab.templates[0].sample, &lab.shared);
+        let derived = repeated.into_iter().chain(changes).map(|it| (0, it));
+        let mut codes = BTreeSet::new();
+        let mut unused = Vec::new();
+        for (template, oddity) in own.chain(derived) {
+            let Some(odd) = Odd::of(lab, template, oddity).await? else {
+                continue;
+            };
+            let answer = match &odd.model.expected {
+                Some(outcome) => outcome.answer.clone(),
+                None => lab.send(&odd.model.call).await?,
+            };
+            self.has_failing_call |= !answer.is_ok();
+            let is_new = !answer.is_ok() && codes.insert(answer.status().0.to_owned());
+            let is_conflict = CONFLICTS.contains(&answer.status().0)
+                || odd.oddity == Oddity::Repeated && !answer.is_ok();
+            let places: &[usize] = if is_new { &[1, 0, 2] } else { &[1] };
+            for place in places {
+                // With fixed keys, the changed sample's own valid call comes last, if it is needed at all.
+                let mut entries = valid_entries(lab, 1, 2.min(room - 1), &Oddity::None).await?;
+                if let Some(entry) = odd.entry(lab).await? {
+                    entries.insert((*place).min(entries.len()), entry);
+                    let name = format!("{} among valid ones", odd.name(lab));
+                    self.add(lab, (name, Purpose::Odd), entries).await?;
+                    self.has_conflict |= is_conflict && self.was_refused(lab);
+                }
+            }
+            if is_new && codes.len() <= REFUSED_WINDOWS && lab.is_fresh() && !lab.is_read() {
+                self.refused_window(lab, &odd, &mut unused).await?;
+            }
+            self.odd.push(odd);
+        }
+        Ok(())
+    }
+
+    /// Ends the largest batch with an `odd` call that has failed a small one, since a server may commit in chunks.
+    async fn refused_window(
+        &mut self,
+        lab: &Lab<'_>,
+        odd: &Odd,
+        unused: &mut Vec<Call>,
+    ) -> Result<()> {
+        if !self.was_refused(lab) {
+            return Ok(());
+        }
+        let largest = self.trials.iter().map(|trial| trial.entries.len()).max();
+        let missing = largest.unwrap_or(0).saturating_sub(unused.len() + 1);
+        unused.extend(lab.calls(0, missing, &Oddity::None).await?);
+        let mut entries = window_entries(lab, unused);
+        // Reading back may make a call again.
+        let unchecked = entries.iter().filter(|entry| !entry.is_checked);
+        *unused = unchecked.map(|entry| entry.call.clone()).collect();
+        entries.extend(odd.entry(lab).await?);
+        let name = format!("{} at the end of a full batch", odd.name(lab));
+        self.add(lab, (name, Purpose::Odd), entries).await?;
+        if !self.was_refused(lab) {
+            unused.clear();
+        }
+        Ok(())
+    }
+
+    fn was_refused(&self, lab: &Lab<'_>) -> bool {
+        let last = self
+            .trials
+            .last()
+            .map(|trial| judge::split(lab, trial, lab.rule));
+        matches!(last, Some(Split::Refused(_)))
+    }
+
+    /// One call twice in a batch. Returns whether the server accepts that.
+    async fn twice(&mut self, lab: &Lab<'_>, room: usize) -> Result<bool> {
+        let between = valid_entries(lab, 1, 1.min(room - 2), &Oddity::None).await?;
+        let Some(entries) = around_pair(lab, between).await? else {
+            return Ok(false);
+        };
+        let what = ("one call twice".to_owned(), Purpose::Twice);
+        self.add(lab, what, entries).await?;
+        let reply = self.trials.last().map(|trial| &trial.reply);
+        Ok(matches!(reply, Some(Reply::Batch(Ok(_)))))
+    }
+
+    /// Reads with other fields set. A list that is one filter among others then answers more than its entries.
+    async fn selectors(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
+        for selector in Oddity::selectors_of(lab.templates[0].sample) {
+            let entries = valid_entries(lab, 0, room.min(3), &selector).await?;
+            self.add(lab, (selector.to_string(), Purpose::Odd), entries)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Sends all kinds of call at once through the real `proxy`, which resends and bisects by its policy.
+    pub(crate) async fn through(&self, lab: &Lab<'_>, proxy: &Proxy) -> Result<Option<Trial>> {
+        if self.trials.is_empty() || !lab.is_fresh() && !lab.is_read() {
+            return Ok(None);
+        }
+        let mut between = valid_entries(lab, 1, 2, &Oddity::None).await?;
+        for odd in &self.odd {
+            between.extend(odd.entry(lab).await?);
+        }
+        fastrand::shuffle(&mut between);
+        let Some(entries) = around_pair(lab, between).await? else {
+            return Ok(None);
+        };
+        let what = (
+            "all kinds of call through the proxy".to_owned(),
+            Purpose::Twice,
+        );
+        let trial = Trial::send(lab, Some(proxy), what, entries).await?;
+        let trial = trial.look(lab).await?;
+        lab.learn_again().await?;
+        Ok(Some(trial))
+    }
+}
+
+impl Odd {
+    async fn of(lab: &Lab<'_>, template: usize, oddity: Oddity) -> Result<Option<Self>> {
+        let Some(call) = lab.call(template, &oddity).await? else {
+            return Ok(None);
+        };
+        let mut model = Entry {
+            is_valid: false,
+            expected: None,
+            ..Entry::valid(lab, call)
+        };
+        if !lab.is_read() {
+            let outcome = lab.outcome(&model.call).await?;
+            // Further fields may vary, such as a key that the server chooses for an empty one.
+            if matches!(oddity, Oddity::Changed(..)) && outcome.answer.is_ok() {
+                model.twin = lab.outcome_of(template, &oddity).await?.map(Rc::new);
+            }
+            model.expected = Some(Rc::new(outcome));
+        }
+        // An empty key that the server takes as it is exists from then on, so no two such calls are alike.
+        let statuses = [&model.expected, &model.twin].map(|it| Some(it.as_ref()?.answer.is_ok()));
+        Ok((statuses != [Some(true), Some(false)]).then_some(Self {
+            template,
+            oddity,
+            model,
+        }))
+    }
+
+    async fn entry(&self, lab: &Lab<'_>) -> Result<Option<Entry>> {
+        let call = lab.call(self.template, &self.oddity).await?;
+        Ok(call.map(|call| Entry {
+            call,
+            ..self.model.clone()
+        }))
+    }
+
+    fn name(&self, lab: &Lab<'_>) -> String {
+        match self.oddity {
+            Oddity::None => format!("line {}", lab.templates[self.template].sample.line),
+            _ => self.oddity.to_string(),
+        }
+    }
+}
+
+fn valid(name: &str) -> (String, Purpose) {
+    (name.to_owned(), Purpose::Valid)
+}
+
+/// Up to `count` valid calls that differ from each other.
+async fn valid_entries(
+    lab: &Lab<'_>,
+    first: usize,
+    count: usize,
+    selector: &Oddity,
+) -> Result<Vec<Entry>> {
+    let distinct = lab.distinct().saturating_sub(first).max(1);
+    let calls = lab.calls(first, count.min(distinct), selector).await?;
+    Ok(Vec::from_iter(
+        calls.into_iter().map(|call| Entry::valid(lab, call)),
+    ))
+}
+
+/// One valid call, the entries `between`, and the same call again.
+async fn around_pair(lab: &Lab<'_>, between: Vec<Entry>) -> Result<Option<Vec<Entry>>> {
+    let Some(call) = lab.call(0, &Oddity::None).await? else {
+        return Ok(None);
+    };
+    let first = Entry::valid(lab, call);
+    let mut second = first.clone();
+    if !lab.is_read() {
+        second.expected = lab.outcome_of(0, &Oddity::Repeated).await?.map(Rc::new);
+    }
+    Ok(Some([vec![first], between, vec![second]].concat()))
+}
+
+/// `calls` in a random order, of which the first, the last and a few between are checked.
+fn window_entries(lab: &Lab<'_>, calls: &[Call]) -> Vec<Entry> {
+    let mut entries = Vec::from_iter(calls.iter().map(|call| Entry::valid(lab, call.clone())));
+    fastrand::shuffle(&mut entries);
+    let step = calls.len().div_ceil(CHECKED_IN_WINDOW - 1);
+    for (place, entry) in entries.iter_mut().enumerate() {
+        entry.is_checked = lab.is_fresh() && (place % step == 0 || place + 1 == calls.len());
+    }
+    entries
+}
+
+fn entries_of(trial: &Trial) -> usize {
+    let entries = trial.entries.iter();
+    entries.map(|it| it.call.piece.entries() as usize).sum()
+}

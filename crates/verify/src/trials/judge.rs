@@ -1,0 +1,395 @@
+//! Says what the callers of a trial would have got under a rule, and whether direct calls get the same.
+
+use std::collections::HashSet;
+
+use anyhow::Result;
+use ferry_layers::wire::{
+    KeyUse, Piece, Scan,
+    frame::STATUS_NAMES,
+    rules::{Divided, Doubt, Failure, Findings, Trust},
+};
+use ferry_policy::{Method, compare::Difference};
+use serde::Serialize;
+use serde_json::json;
+use tonic::Status;
+
+use super::{
+    compare::Answer,
+    lab::{Lab, learn_stored, stored_difference},
+    trial::{Entry, Purpose, Reply, Trial},
+};
+
+/// This begins the field of a difference in the stored records.
+const READ_BACK: &str = "read back: ";
+
+const KEPT_APART: &str = "the policy keeps them apart";
+
+/// What becomes of a trial's batch.
+pub(crate) enum Split {
+    /// The rule keeps its calls apart.
+    Prevented,
+    Refused(Status),
+    /// Each call's answer, or `None` if ferry sends it again by itself.
+    Parts(Vec<Option<Answer>>),
+}
+
+/// A way in which a batched call is not like a direct one.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Flaw {
+    pub(crate) trial: String,
+    #[serde(skip)]
+    pub(crate) purpose: Purpose,
+    /// Whether the caller is not told: it gets OK, or its write is applied twice.
+    pub(crate) is_wrong: bool,
+    #[serde(flatten)]
+    pub(crate) difference: Difference,
+}
+
+/// What a refused batch has stored of its valid calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stores {
+    Nothing,
+    Unknown,
+    Some,
+}
+
+/// A refused batch of writes.
+pub(crate) struct Refusal {
+    /// Whether it had a key twice, and neither of two single calls gets this status.
+    pub(crate) is_for_repetition: bool,
+    pub(crate) status: Status,
+    pub(crate) stores: Stores,
+    /// Whether the rule sends its calls again.
+    pub(crate) is_recovered: bool,
+}
+
+/// What some trials come to under one rule.
+#[derive(Default)]
+pub(crate) struct Judgement {
+    pub(crate) flaws: Vec<Flaw>,
+    pub(crate) refusals: Vec<Refusal>,
+    /// How many calls would have been sent again by themselves.
+    pub(crate) resent: usize,
+}
+
+/// What the trials show of the order of parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Parts in another order would have been noticed.
+    Confirmed,
+    /// All parts were equal.
+    Irrelevant,
+    /// Parts differ, but nothing says which is whose.
+    Unknown,
+}
+
+pub(crate) fn code(status: &Status) -> &'static str {
+    STATUS_NAMES[status.code() as usize]
+}
+
+pub(crate) fn shown(status: &Status) -> String {
+    format!("{} {:?}", code(status), status.message())
+}
+
+/// Whether `rule` sends the calls of a batch again that has failed with `status`.
+pub(crate) fn recovers_from(rule: &Method, status: &Status) -> bool {
+    let rules = rule.plan.rules();
+    let mut unbatched = rules.unbatch_on.iter();
+    rules.read
+        || rule.on_error.bisect.contains(&status.code())
+        || unbatched.any(|it| status.message().contains(&it.message))
+}
+
+/// The calls of `trial` as `rule` reads them, unless it keeps some of them apart.
+fn pieces(trial: &Trial, rule: &Method) -> Option<Vec<Piece>> {
+    let mut pieces = Vec::new();
+    let mut keys = HashSet::new();
+    for entry in &trial.entries {
+        let Scan::Merge(piece) = rule.plan.scan(entry.call.piece.message()).ok()? else {
+            return None;
+        };
+        let distinct = (rule.plan.keys() == KeyUse::Distinct).then(|| piece.key_hashes());
+        let own =
+            HashSet::<u64>::from_iter(piece.match_keys().or(distinct).unwrap_or(&[]).to_vec());
+        if !keys.is_disjoint(&own) {
+            return None;
+        }
+        keys.extend(own);
+        pieces.push(piece);
+    }
+    let is_sent_once = trial.purpose == Purpose::Twice && rule.plan.rules().deduplicates();
+    (!is_sent_once).then_some(pieces)
+}
+
+pub(crate) fn split(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> Split {
+    let reply = match &trial.reply {
+        Reply::Proxied(answers) => {
+            return Split::Parts(answers.iter().cloned().map(Some).collect());
+        }
+        Reply::Batch(reply) => reply,
+    };
+    let Some(pieces) = pieces(trial, rule) else {
+        return Split::Prevented;
+    };
+    let reply = match reply {
+        Ok(reply) => reply,
+        Err(status) => return Split::Refused(status.clone()),
+    };
+    let (rules, mut findings) = (rule.plan.rules(), Findings::default());
+    let (borrowed, trust) = (Vec::from_iter(&pieces), Trust::by_names(rules));
+    let parts = match rule
+        .plan
+        .examine(reply, &borrowed, true, trust, &mut findings)
+    {
+        Ok(Divided::Rejected(error)) => {
+            return Split::Refused(Status::new(error.code.into(), error.message));
+        }
+        Ok(Divided::Same(reply)) => vec![Ok(reply); pieces.len()],
+        Ok(Divided::Each(parts)) => parts,
+        Err(error) => vec![Err(Failure::Unmatched(error.to_string())); pieces.len()],
+    };
+    let kind = lab.templates[0].sample.method.output();
+    let answer = |(place, part)| {
+        let part = match part {
+            _ if findings.errors.iter().any(|it| it.0 == place) => return None,
+            Ok(bytes) => Ok(bytes),
+            Err(Failure::Status(own)) => Err(Status::new(own.code.into(), own.message)),
+            Err(Failure::Unmatched(why)) if !rules.read => Err(Status::internal(why)),
+            Err(Failure::Unmatched(_) | Failure::Alone) => return None,
+        };
+        Some(Answer::of_part(part, &kind))
+    };
+    Split::Parts(parts.into_iter().enumerate().map(answer).collect())
+}
+
+/// Whether the batch itself gives each call of `trial` an OK answer under `rule`.
+pub(crate) fn answers_all(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> bool {
+    let is_ok = |part: &Option<Answer>| part.as_ref().is_some_and(Answer::is_ok);
+    matches!(split(lab, trial, rule), Split::Parts(parts) if parts.iter().all(is_ok))
+}
+
+/// Why the server does not take the valid calls of `trial` as one batch, if it does not. It may
+/// refuse them, page its reply, or leave parts out.
+pub(crate) fn refusal_of_size(lab: &Lab<'_>, trial: &Trial, rules: &[&Method]) -> Option<Status> {
+    let reply = match &trial.reply {
+        Reply::Batch(Ok(reply)) => reply,
+        Reply::Batch(Err(status)) => return Some(status.clone()),
+        Reply::Proxied(_) => return None,
+    };
+    if rules.iter().any(|rule| answers_all(lab, trial, rule)) {
+        return None;
+    }
+    let (plan, mut findings) = (&lab.rule.plan, Findings::default());
+    let pieces = Vec::from_iter(trial.entries.iter().map(|it| &it.call.piece));
+    let divided = plan.examine(
+        reply,
+        &pieces,
+        true,
+        Trust::by_names(plan.rules()),
+        &mut findings,
+    );
+    match (divided, findings.doubt) {
+        (Ok(Divided::Rejected(error)), _) => Some(Status::new(error.code.into(), error.message)),
+        (_, Some(more @ Doubt::More(_))) => Some(Status::ok(more.to_string())),
+        _ if lab.is_fresh() && !rules.is_empty() => Some(Status::ok("some calls got no answer")),
+        _ => None,
+    }
+}
+
+impl Judgement {
+    pub(crate) async fn of(lab: &Lab<'_>, trials: &[Trial], rule: &Method) -> Result<Self> {
+        let mut judgement = Self::default();
+        for trial in trials {
+            match split(lab, trial, rule) {
+                Split::Prevented if trial.purpose == Purpose::Valid => {
+                    let flaw = Flaw::of_status(trial, "OK", KEPT_APART);
+                    judgement.flaws.push(flaw);
+                }
+                Split::Prevented => {}
+                Split::Refused(status) => judgement.on_refusal(lab, trial, rule, status),
+                Split::Parts(parts) => judgement.on_parts(lab, trial, parts).await?,
+            }
+        }
+        Ok(judgement)
+    }
+
+    /// Whether it has no flaw, apart from what keeping equal keys apart would cure.
+    pub(crate) fn divides_rightly(&self) -> bool {
+        self.flaws.iter().all(|flaw| flaw.purpose == Purpose::Twice)
+    }
+
+    fn on_refusal(&mut self, lab: &Lab<'_>, trial: &Trial, rule: &Method, status: Status) {
+        if trial.purpose == Purpose::Valid {
+            self.flaws
+                .push(Flaw::of_status(trial, "OK", &shown(&status)));
+        }
+        if lab.is_read() {
+            return;
+        }
+        let in_reply = matches!(trial.reply, Reply::Batch(Ok(_)));
+        let is_recovered = in_reply || recovers_from(rule, &status);
+        let stored = trial.entries.iter().filter(|entry| entry.is_valid);
+        let stored = stored.filter_map(|entry| Some((entry.call.template, entry.stored.as_ref()?)));
+        let stores = stored.map(|(template, stored)| {
+            if !lab.shows_write(template) {
+                return Stores::Unknown;
+            }
+            match lab.stored_difference(&lab.unapplied[template], stored) {
+                Some(_) => Stores::Some,
+                None => Stores::Nothing,
+            }
+        });
+        let stores = stores.max().unwrap_or(Stores::Unknown);
+        if stores == Stores::Some && is_recovered {
+            self.flaws.push(Flaw {
+                trial: trial.name.clone(),
+                purpose: trial.purpose,
+                is_wrong: true,
+                difference: Difference {
+                    field: "stored".into(),
+                    single: json!("applied once"),
+                    batched: json!("applied by the refused batch, and again under on_error.atomic"),
+                },
+            });
+        }
+        let second = trial.entries.last().and_then(|it| it.expected.as_ref());
+        let is_own_error = second.is_some_and(|it| it.answer.status().0 == code(&status));
+        self.refusals.push(Refusal {
+            is_for_repetition: trial.purpose == Purpose::Twice && !is_own_error,
+            status,
+            stores,
+            is_recovered,
+        });
+    }
+
+    async fn on_parts(
+        &mut self,
+        lab: &Lab<'_>,
+        trial: &Trial,
+        mut parts: Vec<Option<Answer>>,
+    ) -> Result<()> {
+        let resent = parts.iter().filter(|part| part.is_none()).count();
+        self.resent += resent;
+        let mut flaw = first_flaw(lab, trial, &parts).await?;
+        if flaw.is_some() && trial.purpose == Purpose::Twice {
+            let last = parts.len() - 1;
+            parts.swap(0, last);
+            if first_flaw(lab, trial, &parts).await?.is_none() {
+                flaw = None;
+            }
+        }
+        if flaw.is_none() && resent > 0 && trial.purpose == Purpose::Valid {
+            let batched =
+                "no part of its own; if its record does not exist, create it in an earlier sample";
+            flaw = Some(Flaw::of_status(trial, "OK", batched));
+        }
+        self.flaws.extend(flaw);
+        Ok(())
+    }
+}
+
+impl Flaw {
+    /// It has no values, which change from run to run.
+    pub(crate) fn reason(&self) -> String {
+        let (trial, field) = (&self.trial, &self.difference.field);
+        match field.strip_prefix(READ_BACK) {
+            Some(_) => format!("{trial}: the stored records differ from those of single calls"),
+            None if self.difference.batched == KEPT_APART => format!("{trial}: {KEPT_APART}"),
+            None if field == "stored" => format!("{trial}: the refused batch stored some of them"),
+            None => format!("{trial}: {field} differs from that of a single call"),
+        }
+    }
+
+    fn of_status(trial: &Trial, single: &str, batched: &str) -> Self {
+        Self {
+            trial: trial.name.clone(),
+            purpose: trial.purpose,
+            is_wrong: false,
+            difference: Difference {
+                field: "status.code".into(),
+                single: json!(single),
+                batched: json!(batched),
+            },
+        }
+    }
+}
+
+/// The worst flaw of these answers to the calls of `trial`.
+async fn first_flaw(
+    lab: &Lab<'_>,
+    trial: &Trial,
+    parts: &[Option<Answer>],
+) -> Result<Option<Flaw>> {
+    let mut found = None;
+    for (entry, part) in trial.entries.iter().zip(parts) {
+        let Some(part) = part else {
+            continue;
+        };
+        if let Some(difference) = difference(lab, entry, part).await? {
+            let flaw = Flaw {
+                trial: trial.name.clone(),
+                purpose: trial.purpose,
+                is_wrong: part.is_ok(),
+                difference,
+            };
+            if flaw.is_wrong {
+                return Ok(Some(flaw));
+            }
+            found = found.or(Some(flaw));
+        }
+    }
+    Ok(found)
+}
+
+/// How the answer to `entry`, or what is stored of it, differs from a direct call's.
+async fn difference(lab: &Lab<'_>, entry: &Entry, part: &Answer) -> Result<Option<Difference>> {
+    let Some(expected) = &entry.expected else {
+        return Ok(None);
+    };
+    let (mut answers, mut records) = (lab.answers.borrow().clone(), lab.records.borrow().clone());
+    if let Some(twin) = &entry.twin {
+        answers.learn(&expected.answer, &twin.answer);
+        learn_stored(&mut records, &expected.stored, &twin.stored);
+        learn_stored(&mut records, &expected.followed, &twin.followed);
+    }
+    let part = part.clone().masked(&entry.call.run);
+    let in_answer = answers.first(&expected.answer, &part);
+    let Some(stored) = entry.stored.as_ref().filter(|_| in_answer.is_none()) else {
+        return Ok(in_answer);
+    };
+    let mut in_store = stored_difference(&records, &expected.stored, stored);
+    if in_store.is_none() {
+        let followed = lab.follow(&entry.call, &part).await?;
+        in_store = stored_difference(&records, &expected.followed, &followed);
+    }
+    Ok(in_store.map(|difference| Difference {
+        field: [READ_BACK, &difference.field].concat(),
+        ..difference
+    }))
+}
+
+/// Whether the trials would have shown parts in another order: each caller is given its neighbour's.
+pub(crate) async fn order(lab: &Lab<'_>, trials: &[Trial], rule: &Method) -> Result<Order> {
+    let mut order = Order::Irrelevant;
+    for purpose in [Purpose::Valid, Purpose::Odd] {
+        for trial in trials.iter().filter(|trial| trial.purpose == purpose) {
+            let Split::Parts(mut parts) = split(lab, trial, rule) else {
+                continue;
+            };
+            let bytes = |part: &Option<Answer>| part.as_ref().map(|it| it.bytes().cloned());
+            if parts.iter().all(|part| bytes(part) == bytes(&parts[0])) {
+                continue;
+            }
+            parts.rotate_left(1);
+            if first_flaw(lab, trial, &parts).await?.is_some() {
+                return Ok(Order::Confirmed);
+            }
+            order = Order::Unknown;
+        }
+        // A failure in its place says nothing about valid parts that differ, or that were all empty.
+        if order == Order::Unknown || lab.is_read() {
+            return Ok(Order::Unknown);
+        }
+    }
+    Ok(order)
+}

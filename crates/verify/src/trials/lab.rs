@@ -1,0 +1,451 @@
+//! Makes any number of calls from a method's samples, each about records of its own, and knows
+//! what each gets and stores when it is sent directly.
+
+use std::{cell::RefCell, rc::Rc};
+
+use anyhow::Result;
+use bytes::Bytes;
+use ferry_layers::wire::{Piece, Scan, rules::Audit};
+use ferry_policy::{Effect, Method, compare::Difference};
+use futures_util::future::try_join_all;
+use serde_json::Value;
+
+use super::{
+    compare::{Answer, Comparison},
+    server::{Server, keep_reply},
+};
+use crate::samples::{
+    Sample, Samples,
+    oddity::{Change, Oddity, leaves},
+    relations,
+    run::Run,
+    template::Needs,
+};
+
+/// The most samples of a method that its trials use.
+pub(crate) const MAX_SAMPLES: usize = 16;
+/// How many calls get their records at once.
+pub(crate) const PREPARED_AT_ONCE: usize = 16;
+
+/// A sample, and the others that are about its records.
+pub(crate) struct Template<'a> {
+    pub(crate) sample: &'a Sample,
+    /// They create what it needs.
+    setups: Vec<&'a Sample>,
+    /// They may show what it has stored.
+    pub(crate) reads: Vec<&'a Sample>,
+    /// Whether each of its calls has other keys.
+    pub(crate) is_fresh: bool,
+    /// Its answer to a direct call, with placeholders.
+    pub(crate) answer: Option<Answer>,
+}
+
+/// A call whose records exist, and which has not been sent.
+#[derive(Clone)]
+pub(crate) struct Call {
+    /// The place of its template.
+    pub(crate) template: usize,
+    pub(crate) run: Run,
+    pub(crate) piece: Piece,
+}
+
+/// What the server shows of a call's records: the answer to each read that could be made, and last,
+/// if no read shows a write, the answer to the call when it is made once more.
+pub(crate) type Stored = Vec<Option<Answer>>;
+
+/// What a direct call gets and does.
+pub(crate) struct Outcome {
+    pub(crate) answer: Answer,
+    pub(crate) stored: Stored,
+    /// The answers to the reads that need its reply, for an id that the server assigns.
+    pub(crate) followed: Stored,
+}
+
+pub(crate) struct Lab<'a> {
+    pub(crate) server: &'a Server,
+    pub(crate) rule: &'a Method,
+    /// How many templates make the valid calls. Those with fixed keys do so only if there are no others.
+    pub(crate) valid: usize,
+    /// Those, and then the others. All can share a batch.
+    pub(crate) templates: Vec<Template<'a>>,
+    /// The run that has created what all calls share, and what that is.
+    common: Run,
+    pub(crate) shared: Needs,
+    /// Whether only repeating a write shows that it was applied.
+    repeats: bool,
+    /// For the method's own answers.
+    pub(crate) answers: RefCell<Comparison>,
+    /// For what is read back.
+    pub(crate) records: RefCell<Comparison>,
+    /// For each valid template: what the server shows without its call, and with it.
+    pub(crate) unapplied: Vec<Stored>,
+    pub(crate) applied: Vec<Rc<Outcome>>,
+}
+
+impl<'a> Lab<'a> {
+    /// `None` if no sample of the method can merge and succeeds.
+    pub(crate) async fn open(
+        server: &'a Server,
+        samples: &'a Samples,
+        rule: &'a Method,
+        allowed: Audit,
+    ) -> Result<Option<Self>> {
+        let callable = Vec::from_iter(samples.all().filter(|it| server.may_call(it)));
+        let mut own = Vec::from_iter(samples.of(&rule.path[1..]));
+        own.sort_by_key(|sample| sample.needs.is_empty());
+        own.truncate(MAX_SAMPLES);
+        let mut lab = Self {
+            server,
+            rule,
+            valid: 0,
+            templates: Vec::new(),
+            common: Run::fresh(),
+            shared: Needs::default(),
+            repeats: false,
+            answers: RefCell::new(Comparison::new(allowed.clone())),
+            records: RefCell::new(Comparison::new(allowed)),
+            unapplied: Vec::new(),
+            applied: Vec::new(),
+        };
+        let Some(first) = lab.find_scope(&own, &callable).await? else {
+            return Ok(None);
+        };
+        for sample in own.iter().filter(|it| it.metadata == first.0.metadata) {
+            lab.add_template(sample, &callable, &first.1).await?;
+        }
+        lab.templates.sort_by_key(|it| {
+            let is_valid = it.answer.as_ref().is_some_and(Answer::is_ok);
+            (!is_valid, !it.is_fresh)
+        });
+        let valid = lab.templates.iter();
+        let valid = valid.take_while(|it| it.answer.as_ref().is_some_and(Answer::is_ok));
+        let valid = Vec::from_iter(valid.map(|it| it.is_fresh));
+        let fresh = valid.iter().filter(|is_fresh| **is_fresh).count();
+        lab.valid = if fresh > 0 { fresh } else { valid.len() };
+        if lab.valid > 0 && !lab.is_read() {
+            // A write of a fixed key would meet its own earlier calls.
+            lab.templates.drain(lab.valid..valid.len());
+            lab.learn_writes().await?;
+        }
+        Ok((lab.valid > 0).then_some(lab))
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        self.rule.plan.rules().read
+    }
+
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.templates[0].is_fresh
+    }
+
+    /// How many valid calls can differ from each other.
+    pub(crate) fn distinct(&self) -> usize {
+        if self.is_fresh() {
+            usize::MAX
+        } else {
+            self.valid
+        }
+    }
+
+    /// Whether anything shows that an accepted write was stored.
+    pub(crate) fn can_read_back(&self) -> bool {
+        let mut followed = self.applied.iter().flat_map(|it| &it.followed).flatten();
+        (0..self.valid).any(|template| self.shows_write(template)) || followed.any(Answer::is_ok)
+    }
+
+    pub(crate) fn sample(&self, call: &Call) -> &'a Sample {
+        self.templates[call.template].sample
+    }
+
+    /// Creates what the calls of a batch must share, such as their parent. Returns the first sample
+    /// that can merge and succeeds, and its partition.
+    async fn find_scope(
+        &mut self,
+        own: &[&'a Sample],
+        all: &[&'a Sample],
+    ) -> Result<Option<(&'a Sample, Bytes)>> {
+        for sample in own {
+            let mut run = Run::fresh();
+            for setup in relations::setups(sample, all, &Needs::default()) {
+                self.server.run(setup, &mut run).await?;
+            }
+            let Some(piece) = self.piece(sample, &Oddity::None, &mut run) else {
+                continue;
+            };
+            let answer = self.server.call(None, sample, piece.message().clone());
+            if !answer.await?.is_ok() {
+                continue;
+            }
+            let mut shared = Needs::default();
+            for (pointer, value) in leaves(&sample.request) {
+                let unknown = Oddity::Changed(pointer, Change::Unknown { is_fresh: true });
+                let other = self.piece(sample, &unknown, &mut run);
+                if other.is_some_and(|other| other.partition() != piece.partition()) {
+                    shared.extend(&Needs::of(value));
+                }
+            }
+            if self.rule.plan.rules().merges_equal {
+                shared = sample.needs.clone();
+            }
+            self.shared = relations::with_sources(shared, all);
+            self.common = run;
+            return Ok(Some((sample, piece.partition().clone())));
+        }
+        Ok(None)
+    }
+
+    async fn add_template(
+        &mut self,
+        sample: &'a Sample,
+        all: &[&'a Sample],
+        partition: &Bytes,
+    ) -> Result<()> {
+        let setups = relations::setups(sample, all, &self.shared);
+        self.templates.push(Template {
+            sample,
+            reads: relations::reads(sample, &setups, all, &self.shared),
+            setups,
+            is_fresh: !sample.needs.without(&self.shared).is_empty(),
+            answer: None,
+        });
+        let place = self.templates.len() - 1;
+        match self.call(place, &Oddity::None).await? {
+            Some(call) if call.piece.partition() == partition => {
+                self.templates[place].answer = Some(self.send(&call).await?);
+            }
+            _ => _ = self.templates.pop(),
+        }
+        Ok(())
+    }
+
+    /// Finds out what varies between equal writes, and how to see whether one was applied.
+    async fn learn_writes(&mut self) -> Result<()> {
+        for template in 0..self.valid {
+            if let Some(call) = self.call(template, &Oddity::None).await? {
+                let first = self.templates[template].answer.as_ref();
+                let second = self.send(&call).await?;
+                first.inspect(|first| self.answers.borrow_mut().learn(first, &second));
+            }
+        }
+        for repeats in [false, true] {
+            self.repeats = repeats;
+            self.unapplied.clear();
+            self.applied.clear();
+            for template in 0..self.valid {
+                let Some((unapplied, applied)) = self.both_states(template).await? else {
+                    break;
+                };
+                self.unapplied.push(unapplied);
+                self.applied.push(Rc::new(applied));
+            }
+            self.templates.drain(self.applied.len()..self.valid);
+            self.valid = self.applied.len();
+            self.learn_again().await?;
+            if (0..self.valid).any(|template| self.shows_write(template)) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn both_states(&self, template: usize) -> Result<Option<(Stored, Outcome)>> {
+        let Some(unsent) = self.call(template, &Oddity::None).await? else {
+            return Ok(None);
+        };
+        let unapplied = self.read_back(&unsent).await?;
+        let applied = self.outcome_of(template, &Oddity::None).await?;
+        let applied = applied.filter(|outcome| outcome.answer.is_ok());
+        Ok(applied.map(|applied| (unapplied, applied)))
+    }
+
+    /// Makes the valid writes directly once more. After the trials, that shows every clock that has moved.
+    pub(crate) async fn learn_again(&self) -> Result<()> {
+        for (template, (unapplied, applied)) in self.unapplied.iter().zip(&self.applied).enumerate()
+        {
+            let Some((unapplied_now, now)) = self.both_states(template).await? else {
+                continue;
+            };
+            self.answers
+                .borrow_mut()
+                .learn(&applied.answer, &now.answer);
+            let mut records = self.records.borrow_mut();
+            learn_stored(&mut records, unapplied, &unapplied_now);
+            learn_stored(&mut records, &applied.stored, &now.stored);
+            learn_stored(&mut records, &applied.followed, &now.followed);
+        }
+        Ok(())
+    }
+
+    /// Whether the server shows that a call of this valid `template` was applied, without its reply.
+    pub(crate) fn shows_write(&self, template: usize) -> bool {
+        let both = self.unapplied.get(template).zip(self.applied.get(template));
+        both.is_some_and(|(before, after)| self.stored_difference(before, &after.stored).is_some())
+    }
+
+    /// The first way in which what is `stored` is not as `expected`.
+    pub(crate) fn stored_difference(
+        &self,
+        expected: &Stored,
+        stored: &Stored,
+    ) -> Option<Difference> {
+        stored_difference(&self.records.borrow(), expected, stored)
+    }
+
+    fn piece(&self, sample: &Sample, oddity: &Oddity, run: &mut Run) -> Option<Piece> {
+        let request = oddity.apply(run.expand(&sample.request).ok()?, run)?;
+        match self.rule.plan.scan(&sample.encode(&request).ok()?).ok()? {
+            Scan::Merge(piece) => Some(piece),
+            Scan::Alone(..) => None,
+        }
+    }
+
+    /// A new call of a `template`. `None` if it cannot be made, or would be sent unbatched.
+    pub(crate) async fn call(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
+        let Template { sample, setups, .. } = &self.templates[template];
+        let mut run = self.common.sharing(&self.shared);
+        for setup in setups {
+            self.server.run(setup, &mut run).await?;
+        }
+        let Some(piece) = self.piece(sample, oddity, &mut run) else {
+            return Ok(None);
+        };
+        // A changed scope shares no batch with valid calls, and may be that of someone else.
+        if matches!(oddity, Oddity::Changed(..))
+            && self
+                .piece(sample, &Oddity::None, &mut run)
+                .is_none_or(|valid| valid.partition() != piece.partition())
+        {
+            return Ok(None);
+        }
+        let call = Call {
+            template,
+            run,
+            piece,
+        };
+        if *oddity == Oddity::Repeated {
+            self.send(&call).await?;
+        }
+        Ok(Some(call))
+    }
+
+    /// So many valid calls, of the valid templates in turn, beginning with the `first`.
+    pub(crate) async fn calls(
+        &self,
+        first: usize,
+        count: usize,
+        oddity: &Oddity,
+    ) -> Result<Vec<Call>> {
+        let templates = Vec::from_iter((first..first + count).map(|place| place % self.valid));
+        let mut calls = Vec::new();
+        for templates in templates.chunks(PREPARED_AT_ONCE) {
+            let preparing = templates.iter().map(|it| self.call(*it, oddity));
+            calls.extend(try_join_all(preparing).await?.into_iter().flatten());
+        }
+        Ok(calls)
+    }
+
+    /// Sends `call` directly.
+    pub(crate) async fn send(&self, call: &Call) -> Result<Answer> {
+        let message = call.piece.message().clone();
+        let answer = self.server.call(None, self.sample(call), message).await?;
+        Ok(answer.masked(&call.run))
+    }
+
+    /// What a direct write of this kind gets and does.
+    pub(crate) async fn outcome_of(
+        &self,
+        template: usize,
+        oddity: &Oddity,
+    ) -> Result<Option<Outcome>> {
+        match self.call(template, oddity).await? {
+            Some(call) => self.outcome(&call).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Makes a write directly, and reads it back.
+    pub(crate) async fn outcome(&self, call: &Call) -> Result<Outcome> {
+        let answer = self.send(call).await?;
+        Ok(Outcome {
+            stored: self.read_back(call).await?,
+            followed: self.follow(call, &answer).await?,
+            answer,
+        })
+    }
+
+    /// What the server shows of the records of a write. This may make the call again, so it is done once.
+    pub(crate) async fn read_back(&self, call: &Call) -> Result<Stored> {
+        let template = &self.templates[call.template];
+        let mut run = call.run.clone();
+        if let Some((name, reply)) = template.sample.name.as_ref().zip(self.predicted(call)) {
+            run.on_reply(name, reply);
+        }
+        let mut stored = Vec::new();
+        for read in &template.reads {
+            stored.push(self.read(read, &mut run).await?);
+        }
+        if self.repeats {
+            stored.push(Some(self.send(call).await?));
+        }
+        Ok(stored)
+    }
+
+    /// The fields of a valid call's reply that follow from its request. A refused batch has no reply to take them from.
+    fn predicted(&self, call: &Call) -> Option<Value> {
+        let answer = self.templates[call.template].answer.as_ref()?;
+        let mut reply = answer.reply().clone();
+        for (pointer, _) in leaves(answer.reply()) {
+            let field = format!("reply{}", pointer.replace("/0", "").replace('/', "."));
+            let value = reply.pointer_mut(&pointer)?;
+            *value = match self.answers.borrow().varies(&field) {
+                true => Value::Null,
+                false => call.run.clone().expand(value).unwrap_or_default(),
+            };
+        }
+        Some(reply)
+    }
+
+    /// Makes the reads that use the reply in this `answer` to a write, where that could not be predicted.
+    pub(crate) async fn follow(&self, call: &Call, answer: &Answer) -> Result<Stored> {
+        let Template { sample, reads, .. } = &self.templates[call.template];
+        let mut followed = Vec::new();
+        let Some(name) = &sample.name else {
+            return Ok(followed);
+        };
+        let mut predicted = call.run.clone();
+        predicted.on_reply(name, self.predicted(call).unwrap_or_default());
+        let mut run = call.run.clone();
+        keep_reply(sample, answer, &mut run);
+        for read in reads.iter().filter(|it| it.needs.replies.contains(name)) {
+            let is_known = read.message(&mut predicted).ok() == read.message(&mut run).ok();
+            followed.push(match is_known {
+                true => None,
+                false => self.read(read, &mut run).await?,
+            });
+        }
+        Ok(followed)
+    }
+
+    async fn read(&self, read: &Sample, run: &mut Run) -> Result<Option<Answer>> {
+        debug_assert_eq!(read.effect, Effect::Read);
+        let answer = self.server.run(read, run).await?;
+        Ok(answer.map(|answer| answer.masked(run)))
+    }
+}
+
+pub(crate) fn learn_stored(records: &mut Comparison, one: &Stored, other: &Stored) {
+    for pair in one.iter().zip(other) {
+        if let (Some(one), Some(other)) = pair {
+            records.learn(one, other);
+        }
+    }
+}
+
+pub(crate) fn stored_difference(
+    records: &Comparison,
+    expected: &Stored,
+    stored: &Stored,
+) -> Option<Difference> {
+    let mut pairs = expected.iter().zip(stored);
+    pairs.find_map(|(expected, stored)| records.first(expected.as_ref()?, stored.as_ref()?))
+}

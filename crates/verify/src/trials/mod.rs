@@ -1,0 +1,8 @@
+//! Sends trial batches to the server, and says what their callers would get under a rule.
+
+pub(crate) mod compare;
+pub(crate) mod evidence;
+pub(crate) mod judge;
+pub(crate) mod lab;
+pub(crate) mod server;
+pub(crate) mod trial;

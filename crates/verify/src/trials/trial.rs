@@ -1,0 +1,145 @@
+//! One trial: some calls that are sent together, and what the server answered and stored.
+
+use std::rc::Rc;
+
+use anyhow::Result;
+use bytes::{Bytes, BytesMut};
+use futures_util::future::try_join_all;
+use tonic::Status;
+
+use super::{
+    compare::Answer,
+    lab::{Call, Lab, Outcome, Stored},
+    server::Proxy,
+};
+
+/// What a trial is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Distinct valid calls, which the batch itself must answer.
+    Valid,
+    /// An unusual call among valid ones.
+    Odd,
+    /// Its first and last calls are equal, so the server may take either first.
+    Twice,
+}
+
+/// A call in a trial.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub(crate) call: Call,
+    /// Whether it is a plain call of a valid sample.
+    pub(crate) is_valid: bool,
+    /// Whether it is read back, or for a read sent singly. A full window has only a few such.
+    pub(crate) is_checked: bool,
+    /// What it gets and does directly. For a read, that is asked when the trial is sent.
+    pub(crate) expected: Option<Rc<Outcome>>,
+    /// The same once more, if this kind of call makes further fields vary.
+    pub(crate) twin: Option<Rc<Outcome>>,
+    /// What the server showed after the trial.
+    pub(crate) stored: Option<Stored>,
+}
+
+pub(crate) enum Reply {
+    /// The server's reply to the calls as one batch.
+    Batch(Result<Bytes, Status>),
+    /// Each call's answer from the proxy.
+    Proxied(Vec<Answer>),
+}
+
+pub(crate) struct Trial {
+    pub(crate) name: String,
+    pub(crate) purpose: Purpose,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) reply: Reply,
+}
+
+impl Entry {
+    pub(crate) fn valid(lab: &Lab<'_>, call: Call) -> Self {
+        Self {
+            expected: lab.applied.get(call.template).cloned(),
+            call,
+            is_valid: true,
+            is_checked: true,
+            twin: None,
+            stored: None,
+        }
+    }
+}
+
+impl Trial {
+    /// Sends `entries` as one batch, or all at once through a `proxy`.
+    pub(crate) async fn send(
+        lab: &Lab<'_>,
+        proxy: Option<&Proxy>,
+        (name, purpose): (String, Purpose),
+        mut entries: Vec<Entry>,
+    ) -> Result<Self> {
+        for entry in entries
+            .iter_mut()
+            .filter(|it| it.is_checked && lab.is_read())
+        {
+            entry.expected = Some(Rc::new(Outcome {
+                answer: lab.send(&entry.call).await?,
+                stored: Vec::new(),
+                followed: Vec::new(),
+            }));
+        }
+        let calls = Vec::from_iter(entries.iter().map(|entry| &entry.call));
+        let reply = match proxy {
+            None => Reply::Batch(send_batch(lab, &calls).await?),
+            Some(_) => {
+                let sending = calls.iter().map(|call| {
+                    let message = call.piece.message().clone();
+                    lab.server.call(proxy, lab.sample(call), message)
+                });
+                Reply::Proxied(try_join_all(sending).await?)
+            }
+        };
+        Ok(Self {
+            name,
+            purpose,
+            entries,
+            reply,
+        })
+    }
+
+    /// Reads back what writes have stored. Reads are sent again, to see what varies by itself.
+    pub(crate) async fn look(mut self, lab: &Lab<'_>) -> Result<Self> {
+        // Both calls of a pair are about one record.
+        let unpaired = usize::from(self.purpose == Purpose::Twice);
+        for entry in self
+            .entries
+            .iter_mut()
+            .skip(unpaired)
+            .filter(|it| it.is_checked)
+        {
+            if !lab.is_read() {
+                entry.stored = Some(lab.read_back(&entry.call).await?);
+            } else if let Some(before) = &entry.expected {
+                let after = lab.send(&entry.call).await?;
+                lab.answers.borrow_mut().learn(&before.answer, &after);
+            }
+        }
+        Ok(self)
+    }
+}
+
+/// Sends `calls`, which are of one partition, straight to the batch method.
+async fn send_batch(lab: &Lab<'_>, calls: &[&Call]) -> Result<Result<Bytes, Status>> {
+    let (server, rule) = (lab.server, lab.rule);
+    server.charge(calls.iter().map(|call| lab.sample(call).records()).sum())?;
+    let pieces = Vec::from_iter(calls.iter().map(|call| &call.piece));
+    let message = rule.plan.rewritten(&pieces, false).into();
+    let replies = server.exchange(None, &rule.target, lab.sample(calls[0]), message);
+    Ok(replies.await?.map(|replies| {
+        let mut all = BytesMut::new();
+        for message in &replies.messages {
+            match rule.plan.rules().stream {
+                Some(stream) => stream.append(message, &mut all),
+                None => all.extend_from_slice(message),
+            }
+        }
+        all.freeze()
+    }))
+}

@@ -1,0 +1,128 @@
+//! Reads the files of a verification, runs it, and saves the policy.
+
+use std::{cell::Cell, fs, rc::Rc};
+
+use anyhow::{Context as _, Result};
+use ferry_policy::{Descriptors, Policy, Source};
+use ferry_proxy::upstream::RemoteClient;
+use serde_json::{Value, json};
+
+use crate::{
+    edit::{draft::Draft, policy_file::PolicyFile},
+    host::Host,
+    options::Options,
+    report::Findings,
+    samples::Samples,
+    session::{self, Session},
+    summary::Summary,
+    trials::server::Server,
+    write,
+};
+
+/// A policy, and the server at which it is tested.
+pub struct Verification<'a> {
+    /// What to do.
+    pub options: &'a Options,
+    /// It loads edited texts of the policy.
+    pub source: &'a Source,
+    /// The policy, with the methods that need server reflection.
+    pub policy: &'a Policy,
+    /// Those of all of the server's methods.
+    pub descriptors: &'a Descriptors,
+    /// A client of the server.
+    pub client: &'a RemoteClient,
+    /// The program that runs this.
+    pub host: Rc<dyn Host>,
+}
+
+/// The result of a verification.
+pub struct Report {
+    /// Whether it has passed.
+    pub is_ok: bool,
+    /// The findings, for people.
+    pub text: String,
+    /// The same for programs.
+    pub json: Value,
+    /// Likely causes of the differences.
+    pub hints: Vec<&'static str>,
+}
+
+impl Verification<'_> {
+    /// Runs it. After an error, the policy file is unchanged.
+    pub async fn run(&self) -> Result<Report> {
+        let options = self.options;
+        let name = options.policy.display().to_string();
+        let text = fs::read_to_string(&options.policy);
+        let text = text.with_context(|| format!("cannot read {name}"))?;
+        let method = options.method.as_deref();
+        let samples = Samples::read(&options.samples, method, self.policy, self.descriptors)?;
+        let server = Server {
+            host: self.host.clone(),
+            direct: self.client.clone(),
+            headers: options.headers.clone(),
+            timeout: options.timeout,
+            reset: options.reset.clone(),
+            allows_writes: options.allow_writes,
+            max_records: session::max_records(options, &samples, self.policy),
+            records: Cell::new(0),
+        };
+        let original = Draft::new(self.source, PolicyFile::new(text), self.policy.clone());
+        let session = Session {
+            flags: options,
+            server: &server,
+            samples: &samples,
+            descriptors: self.descriptors,
+            original: &original,
+        };
+        let outcome = session.run().await?;
+        let difference = original.file.difference(&outcome.draft.file, &name);
+        if !difference.is_empty() {
+            original.file.save(&outcome.draft.file, &options.policy)?;
+        }
+
+        let summary = Summary::of(&outcome.findings, &outcome.draft.policy, &samples);
+        let is_ok = outcome.is_ok
+            && (!options.strict || summary.is_safe())
+            && (!options.complete || summary.is_complete());
+        let mut text: String = outcome.findings.iter().map(ToString::to_string).collect();
+        text.extend(outcome.limited.iter().map(ToString::to_string));
+        if options.write {
+            text += &write::report(&name, &difference, &outcome.draft.policy);
+        }
+        text += &summary.to_string();
+        Ok(Report {
+            is_ok,
+            text,
+            hints: self.hints(&outcome.findings, &samples),
+            json: json!({
+                "ok": is_ok,
+                "methods": outcome.findings,
+                "limited": outcome.limited,
+                "summary": summary,
+                "difference": options.write.then_some(&difference),
+            }),
+        })
+    }
+
+    fn hints(&self, findings: &[Findings], samples: &Samples) -> Vec<&'static str> {
+        let mut hints = Vec::new();
+        if findings.iter().any(Findings::differs_in_reply) {
+            hints.push("if a field may differ in a batch, leave it out with --ignore FIELD");
+        }
+        let has_fresh_keys = samples.all().any(|sample| !sample.needs.is_empty());
+        if self.policy.metadata.by_authority() && findings.iter().any(Findings::was_misrouted) {
+            hints.push(
+                "after HTTP 404, the upstream may route by host. To send its own name, write metadata: {ignore: [\":authority\"]}",
+            );
+        } else if findings.iter().any(Findings::differs)
+            && self.options.allow_writes
+            && self.options.reset.is_none()
+            && !has_fresh_keys
+        {
+            hints.push(
+                "each pass finds what the last one wrote; put {{run}} into the samples' keys, or give --reset",
+            );
+        }
+        hints
+    }
+}

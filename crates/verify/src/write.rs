@@ -1,0 +1,249 @@
+//! `ferry verify --write`: adds the keys that the trials call for, proves them through the real
+//! proxy, and sets each method's mode.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use ferry_policy::{Mode, Policy};
+
+use crate::{
+    decide::conclusion::{Case, Conclusion, Question, sentence},
+    edit::{draft::Draft, policy_file::Setting},
+    passes::Answers,
+    report::Findings,
+    session::{Session, Verdict},
+    trials::{judge::Judgement, server::Proxy},
+};
+
+/// How often the samples go through the proxy at most, and how often one method's keys are revised.
+pub(crate) const MAX_ROUNDS: usize = 3;
+
+const PASSED: &str = "Batched calls got the same answers as single ones.";
+
+/// A method that `--write` may change.
+#[derive(Default)]
+struct Subject<'a> {
+    tried: Option<(Case<'a>, Conclusion)>,
+    /// Why it is not enforced.
+    obstacle: Option<String>,
+    /// The keys that this run has added to its rule.
+    added: Vec<Setting>,
+}
+
+/// `answers` are those of a direct pass. Also returns the methods that were tried.
+pub(crate) async fn run<'a>(
+    session: &Session<'a>,
+    answers: &Answers,
+) -> Result<(Verdict<'a>, Vec<Case<'a>>)> {
+    let succeeds = |selector: &str| {
+        let mut lines = session.samples.of(selector).map(|sample| sample.line);
+        lines.any(|line| matches!(answers.get(&line), Some(Ok(answer)) if answer.is_ok()))
+    };
+    let mut draft = session.original.clone();
+    let blank = session.blank_findings();
+    let called = blank.iter().filter(|found| !found.skipped);
+    let mut selectors = Vec::from_iter(called.map(|found| found.method.clone()));
+    let are_samples_valid = selectors.iter().all(|selector| succeeds(selector));
+    // If nothing succeeds, the cause is the server or the credentials, and says nothing of the policy.
+    if !selectors.iter().any(|selector| succeeds(selector)) {
+        selectors.clear();
+    }
+    selectors.retain(|selector| draft.rule(selector).mode != Mode::Off);
+    // The rule of a batch method inherits on_error from those that call it.
+    selectors.sort_by_key(|it| draft.rule(it).path == draft.rule(it).target);
+
+    let mut subjects = BTreeMap::new();
+    for (place, selector) in selectors.iter().enumerate() {
+        session.progress(selector, place, selectors.len());
+        subjects.insert(
+            selector.clone(),
+            settle(session, selector, &mut draft).await?,
+        );
+    }
+    if withdraw_refuted(&draft, &mut subjects) {
+        draft = session.original.clone();
+        for selector in &selectors {
+            draft = draft.with(selector, &subjects[selector].added)?;
+        }
+    }
+    let mut findings = prove(session, &draft, &mut subjects).await?;
+    let mut is_written = true;
+    for found in &mut findings {
+        let Some(subject) = subjects.get(&found.method) else {
+            continue;
+        };
+        found.observed.clone_from(&subject.obstacle);
+        match &subject.tried {
+            Some((case, conclusion)) => found.on_trials(case, conclusion),
+            None => found.open.push(Question::of_untried()),
+        }
+        match with_mode(&draft, &found.method, subject.obstacle.as_deref()) {
+            Ok(changed) => draft = changed,
+            Err(error) => {
+                session.host().say(format_args!("error: {error:#}"));
+                is_written = false;
+            }
+        }
+    }
+    let has_notes = findings
+        .iter()
+        .any(|it| it.observed.is_none() && it.has_differences());
+    let outcome = Verdict {
+        is_ok: are_samples_valid && is_written && !(session.flags.strict && has_notes),
+        findings,
+        limited: Vec::new(),
+        draft,
+    };
+    let tried = subjects.into_values().filter_map(|subject| subject.tried);
+    Ok((outcome, tried.map(|(case, _)| case).collect()))
+}
+
+/// Runs the trials of a method, and adds keys to `draft` until they call for no more.
+async fn settle<'a>(
+    session: &Session<'a>,
+    selector: &str,
+    draft: &mut Draft<'a>,
+) -> Result<Subject<'a>> {
+    let Some((case, mut conclusion)) = session.try_method(selector, draft).await? else {
+        return Ok(Subject {
+            obstacle: Some("it has no valid sample that can merge".into()),
+            ..Subject::default()
+        });
+    };
+    let mut added = Vec::new();
+    for _ in 0..MAX_ROUNDS {
+        if conclusion.settings.is_empty() {
+            break;
+        }
+        *draft = draft.with(selector, &conclusion.settings)?;
+        added.append(&mut conclusion.settings);
+        conclusion = case.conclude(draft, None).await?;
+    }
+    let unknown = conclusion.open.iter().find(|it| it.is_about_safety);
+    let unknown = unknown.map(|question| format!("no trial could show {}", question.text));
+    Ok(Subject {
+        obstacle: conclusion.obstacles.first().cloned().or(unknown),
+        tried: Some((case, conclusion)),
+        added,
+    })
+}
+
+/// Stops each rule that would bisect a status after which its batch method keeps a part of the batch.
+/// The trials of another rule may have shown that. Returns whether it has withdrawn the keys of any.
+fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'_>>) -> bool {
+    let mut seen = Vec::new();
+    for (selector, subject) in &*subjects {
+        let codes = subject.tried.iter().flat_map(|(_, it)| &it.partial);
+        seen.extend(codes.map(|code| (draft.rule(selector), *code)));
+    }
+    let mut has_withdrawn = false;
+    for (selector, subject) in subjects {
+        let rule = draft.rule(selector);
+        let refuting = seen.iter().find(|(other, code)| {
+            other.target == rule.target && rule.on_error.bisect.contains(code)
+        });
+        if let Some((other, _)) = refuting {
+            subject.obstacle.get_or_insert_with(|| {
+                format!(
+                    "the server keeps a part of a refused batch, as the samples of {} have shown",
+                    &other.path[1..]
+                )
+            });
+            subject.added.clear();
+            has_withdrawn = true;
+        }
+    }
+    has_withdrawn
+}
+
+/// Sends the samples and all kinds of call through the proxy, until the methods that it batches pass.
+async fn prove(
+    session: &Session<'_>,
+    draft: &Draft<'_>,
+    subjects: &mut BTreeMap<String, Subject<'_>>,
+) -> Result<Vec<Findings>> {
+    session.host().say(format_args!(
+        "ferry verify: sending the samples through the policy"
+    ));
+    let mut settled = BTreeMap::new();
+    let mut findings = Vec::new();
+    for round in 1..=MAX_ROUNDS {
+        let observed = subjects.iter().filter(|(_, it)| it.obstacle.is_some());
+        let observed = Vec::from_iter(observed.map(|(selector, _)| selector.as_str()));
+        let proxy = Proxy::start(session.host(), &draft.policy, &observed).await?;
+        findings = session.blank_findings();
+        session.passes(false).compare(&proxy, &mut findings).await?;
+        // A write that goes wrong makes later samples differ too, so only the first is blamed.
+        let mut has_blamed = false;
+        let mut must_repeat = false;
+        for found in &mut findings {
+            let subject = subjects.get_mut(&found.method);
+            let Some(subject) = subject.filter(|it| it.obstacle.is_none()) else {
+                continue;
+            };
+            if has_blamed && found.differs() && round < MAX_ROUNDS {
+                must_repeat = true;
+                continue;
+            }
+            has_blamed |= found.differs();
+            subject.obstacle = found.obstacle();
+            if let Some((case, _)) = subject
+                .tried
+                .as_ref()
+                .filter(|_| subject.obstacle.is_none())
+            {
+                let trials = Vec::from_iter(case.evidence.through(&case.lab, &proxy).await?);
+                let rule = draft.rule(&found.method);
+                found.trials = Judgement::of(&case.lab, &trials, rule).await?.flaws;
+                subject.obstacle = found.trials.first().map(|flaw| flaw.reason());
+            }
+            if subject.obstacle.is_some() {
+                settled.insert(found.method.clone(), found.clone());
+            }
+        }
+        if !must_repeat {
+            break;
+        }
+    }
+    let latest = |found: Findings| settled.remove(&found.method).unwrap_or(found);
+    Ok(findings.into_iter().map(latest).collect())
+}
+
+/// `draft` with the method enforced, or observed for the reason that an `obstacle` gives.
+fn with_mode<'a>(draft: &Draft<'a>, selector: &str, obstacle: Option<&str>) -> Result<Draft<'a>> {
+    let (mode, value, evidence) = match obstacle {
+        Some(why) => (Mode::Observe, "observe", sentence(why)),
+        None => (Mode::Enforce, "enforce", PASSED.to_owned()),
+    };
+    let is_same = draft.rule(selector).mode == mode;
+    let written = draft.file.get(selector, "mode");
+    if written.is_some_and(|it| it.to_string().contains("${")) {
+        anyhow::ensure!(
+            is_same,
+            "the mode of {selector} comes from a variable; set that to {value}"
+        );
+        return Ok(draft.clone());
+    }
+    if is_same && draft.file.has_evidence(selector, "mode") {
+        return Ok(draft.clone());
+    }
+    let setting = Setting {
+        path: "mode",
+        value: value.into(),
+        evidence,
+    };
+    draft.with(selector, &[setting])
+}
+
+/// What has become of the policy of this `name`.
+pub(crate) fn report(name: &str, difference: &str, policy: &Policy) -> String {
+    let methods = policy.methods.iter();
+    let enforced = methods.filter(|it| it.mode == Mode::Enforce).count();
+    let state = if difference.is_empty() {
+        "is unchanged"
+    } else {
+        "is written"
+    };
+    let all = policy.methods.len();
+    format!("\n{difference}{name} {state}: {enforced} of {all} methods are enforced.\n")
+}

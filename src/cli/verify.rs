@@ -1,0 +1,149 @@
+//! The flags and the output of `ferry verify`. The crate `ferry-verify` does the work.
+
+use std::{fmt, path::PathBuf, process::ExitCode, rc::Rc, time::Duration};
+
+use anyhow::Result;
+use ferry_policy::{AddressOverrides, Policy, Source};
+use ferry_proxy::telemetry::Metrics;
+use ferry_verify::{Host, Options, Started, Unreachable, Verification};
+use futures_util::future::LocalBoxFuture;
+
+use super::{
+    bench::{at_least_one, parse_duration},
+    check::Format,
+    service::{self, Described, Header},
+    stderr::say,
+};
+use crate::stack::Stack;
+
+/// The flags of `ferry verify`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Verify {
+    /// The policy file. Its methods are batched here whatever their mode
+    #[arg(long, visible_alias = "config", value_name = "FILE")]
+    policy: PathBuf,
+    /// The samples, or - for standard input. Each line is a request in JSON, or {"method": …,
+    /// "name": …, "request": …, "metadata": …}. {{run}} stands for a word that is new in each pass,
+    /// and {{a.id}} for a field of the reply to the sample named a
+    #[arg(value_name = "SAMPLES")]
+    samples: PathBuf,
+    /// Call this staging server instead of the policy's upstream
+    #[arg(long, value_name = "URL")]
+    upstream: Option<String>,
+    /// The method of samples that name none
+    #[arg(long, value_name = "METHOD")]
+    method: Option<String>,
+    /// Call methods that may write, too. ferry first prints the most records that it will write
+    #[arg(long)]
+    allow_writes: bool,
+    /// Add to the policy the keys that the trials call for, and enforce only the methods that then pass
+    #[arg(long)]
+    write: bool,
+    /// Do not time calls, and so do not load the server
+    #[arg(long)]
+    skip_timing: bool,
+    /// A shell command that restores the server's data; it runs before each pass
+    #[arg(long, value_name = "COMMAND")]
+    reset: Option<String>,
+    /// Do not compare this field; repeat it for several. Fields that vary between single calls need no flag
+    #[arg(long, value_name = "FIELD", value_delimiter = ',')]
+    ignore: Vec<String>,
+    /// Fail also if only metadata, or the text or details of an error, differ, if no shared batch succeeded,
+    /// or if the safety of a tested write is in question
+    #[arg(long)]
+    strict: bool,
+    /// Fail also if an enforced method was skipped or has no samples, if any question stayed open,
+    /// or if calls share errors without the advised settings
+    #[arg(long)]
+    complete: bool,
+    /// How many orders to try: as written, reversed, and then shuffled
+    #[arg(long, value_name = "N", default_value = "3", value_parser = at_least_one::<u32>)]
+    orders: u32,
+    /// Send this header with every call; repeat it for several
+    #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
+    header: Vec<Header>,
+    /// How long one call may take
+    #[arg(long, default_value = "30s", value_parser = parse_duration)]
+    timeout: Duration,
+    /// How to print the result
+    #[arg(long, value_enum, default_value = "text")]
+    format: Format,
+}
+
+impl Verify {
+    pub(super) async fn run(self) -> Result<ExitCode> {
+        let source = Source::new(self.policy.clone(), AddressOverrides::default());
+        let source = source.with_endpoints(Vec::from_iter(self.upstream.clone()));
+        let Described {
+            policy,
+            source,
+            descriptors,
+        } = Described::read(source, &self.header).await?;
+        let client = service::client(&policy)?;
+        let options = Options {
+            policy: self.policy,
+            samples: self.samples,
+            method: self.method,
+            allow_writes: self.allow_writes,
+            write: self.write,
+            skip_timing: self.skip_timing,
+            reset: self.reset,
+            ignore: self.ignore,
+            strict: self.strict,
+            complete: self.complete,
+            orders: self.orders,
+            headers: service::headers(&self.header),
+            timeout: self.timeout,
+        };
+        let verification = Verification {
+            options: &options,
+            source: &source,
+            policy: &policy,
+            descriptors: &descriptors,
+            client: &client,
+            host: Rc::new(CommandLine),
+        };
+        let report = match verification.run().await {
+            Ok(report) => report,
+            Err(error) if error.is::<Unreachable>() => {
+                return Err(service::with_cure(error, &policy, &client).await);
+            }
+            Err(error) => return Err(error),
+        };
+        match self.format {
+            Format::Json => super::print_json(&report.json)?,
+            Format::Text => super::print_result(report.text.as_bytes())?,
+        }
+        for hint in report.hints {
+            say(format_args!("hint: {hint}"));
+        }
+        Ok(if report.is_ok {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        })
+    }
+}
+
+struct CommandLine;
+
+impl Host for CommandLine {
+    fn say(&self, line: fmt::Arguments<'_>) {
+        say(line);
+    }
+
+    fn start_proxy<'a>(
+        &self,
+        policy: &'a Policy,
+        metrics: Metrics,
+    ) -> LocalBoxFuture<'a, Result<Started>> {
+        Box::pin(async move {
+            let stack = Stack::proxy(policy, None, metrics).await?;
+            let own = service::policy_for(&stack.local_addr().to_string(), "")?;
+            Ok(Started {
+                client: service::client(&own)?,
+                has_shared_answer: Box::new(move |path| stack.has_shared_answer(path)),
+            })
+        })
+    }
+}
