@@ -1,6 +1,7 @@
 //! The one table of what a status code is about. The limit, the breakers, recovery and the endpoints'
 //! health all read it.
 
+use http::HeaderMap;
 use tonic::{Code, Status};
 
 /// How servers in C++, Go, Java and Rust say that they will not handle a message because of its size.
@@ -67,4 +68,14 @@ pub(crate) fn is_denied(status: &Status) -> bool {
         status.code(),
         Code::PermissionDenied | Code::Unauthenticated
     )
+}
+
+/// The number of the status in `trailers`.
+pub(crate) fn code_in(trailers: &HeaderMap) -> Option<i32> {
+    trailers
+        .get(Status::GRPC_STATUS)?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
 }

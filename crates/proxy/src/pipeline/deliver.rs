@@ -23,7 +23,11 @@ use crate::{
     breaker::Trigger,
     call::{
         self, Asked, BatchMethod, BatchReply, Call, Cause, ReplyMetadata, Unbatched,
-        codes::is_too_large, of_entry, of_split, own_metadata::is_echo, status::PUSHBACK, tee::Tee,
+        codes::{code_in, is_too_large},
+        of_entry, of_split,
+        own_metadata::is_echo,
+        status::PUSHBACK,
+        tee::Tee,
     },
     learned::{Company, Knowledge, Meaning, Passage},
     upstream::pool::status_in,
@@ -177,7 +181,7 @@ impl Delivery<'_> {
             self.record(metadata, &reply);
             return Ok(reply);
         };
-        let code = relay::code_in(&metadata.trailers).unwrap_or(status.code() as i32);
+        let code = code_in(&metadata.trailers).unwrap_or(status.code() as i32);
         let mut kept = MetadataMap::new();
         if let Some(pushback) = status.metadata().get(PUSHBACK) {
             kept.insert(PUSHBACK, pushback.clone());

@@ -30,6 +30,7 @@ pub use grpc::{RemoteBatches, RemoteMethod, remote_upstream};
 pub use partition::{CallRules, MethodRules, Partition};
 pub use prune::Pruned;
 pub use record_calls::{RecordCalls, RecordCallsLayer, RecordedAnswer};
+pub use recover::resends_apart;
 pub use relay::DroppedKeys;
 pub(crate) use relay::write_status;
 pub use retry::{RetryLayer, RetryService};

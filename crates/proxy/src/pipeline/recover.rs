@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use ferry_layers::wire::{Plan, rules::Rules};
-use ferry_policy::{OnError, Retry};
-use tonic::Code;
+use ferry_policy::{Method, OnError, Retry};
+use tonic::{Code, Status};
 
 use crate::call::{
     Asked, Cause, Failure,
@@ -103,6 +103,37 @@ pub(super) fn recover(
             _ => Recovery::Answer,
         }
     }
+}
+
+/// Whether the calls of a shared batch of `method` get answers of their own, if the upstream keeps
+/// failing that batch with `status`. OK stands for a reply that lacks their parts.
+#[doc(hidden)]
+pub fn resends_apart(method: &Method, status: &Status) -> bool {
+    let errors = MethodErrors {
+        on_error: method.on_error.clone(),
+        plan: Some(method.plan.clone()),
+    };
+    let assumed = match status.code() {
+        Code::Ok => Cause::Unmatched { is_in_doubt: false },
+        code => Cause::Upstream {
+            code: code as i32,
+            sent: None,
+            form: Asked::Shared,
+        },
+    };
+    let mut failure = Failure::of(status);
+    failure.cause.get_or_insert(&assumed);
+    let last_attempt = Attempts {
+        calls: 2,
+        made: u32::MAX,
+        is_unbatched: false,
+        remains: Duration::MAX,
+        jitter: 0.0,
+    };
+    matches!(
+        recover(&errors, failure, &last_attempt),
+        Recovery::Bisect | Recovery::Isolate | Recovery::Singly(_)
+    )
 }
 
 impl MethodErrors {

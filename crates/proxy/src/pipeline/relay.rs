@@ -64,16 +64,6 @@ pub(super) fn keep_own(metadata: &mut ReplyMetadata, is_dropped: impl Fn(&Header
     }
 }
 
-/// The number of the status in `trailers`.
-pub(super) fn code_in(trailers: &HeaderMap) -> Option<i32> {
-    trailers
-        .get(Status::GRPC_STATUS)?
-        .to_str()
-        .ok()?
-        .parse()
-        .ok()
-}
-
 /// Shortens the message and the details in `trailers`, which are those of `status`, if clients
 /// would refuse them and report another code. An error that names each entry grows with its batch.
 pub(super) fn cut(trailers: &mut HeaderMap, status: &Status) {

@@ -1,18 +1,23 @@
 //! Calls that ferry makes for itself, with messages as bytes.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use http::{HeaderMap, uri::PathAndQuery};
+use http_body_util::BodyExt as _;
 use tokio::time::{Instant, timeout_at};
 use tonic::{
-    Extensions, Request, Status,
+    Code, Extensions, Request, Status,
     client::Grpc,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     metadata::MetadataMap,
 };
 
 use super::RemoteClient;
+use crate::call::{Asked, Cause, codes::code_in};
 
 /// The most bytes that all replies of one call may have.
 const MAX_REPLY_BYTES: usize = 64 << 20;
@@ -43,9 +48,28 @@ impl RemoteClient {
         let path = path.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let deadline = Instant::now() + timeout;
         let client = self.clone();
+        // tonic turns a code that is the service's own into UNKNOWN.
+        let sent_code = Arc::new(OnceLock::new());
+        let noted = sent_code.clone();
+        let note = move |headers: &HeaderMap| {
+            if let Some(code) = code_in(headers) {
+                _ = noted.set(code);
+            }
+        };
         let service = tower::service_fn(move |request| {
-            let client = client.clone();
-            async move { client.send(request, Some(deadline)).await }
+            let (client, note) = (client.clone(), note.clone());
+            async move {
+                let response = client.send(request, Some(deadline)).await?;
+                note(response.headers());
+                Ok::<_, Status>(response.map(|body| {
+                    body.map_frame(move |frame| {
+                        if let Some(trailers) = frame.trailers_ref() {
+                            note(trailers);
+                        }
+                        frame
+                    })
+                }))
+            }
         });
         let mut grpc = Grpc::new(service).max_decoding_message_size(MAX_REPLY_BYTES);
         let (metadata, requests) = (
@@ -76,7 +100,18 @@ impl RemoteClient {
             Ok(replies)
         };
         let late = |_| Status::deadline_exceeded(format!("no answer within {timeout:?}"));
-        timeout_at(deadline, call).await.map_err(late)?
+        let result = timeout_at(deadline, call).await.map_err(late)?;
+        result.map_err(|status| match sent_code.get() {
+            Some(&code) if code > Code::Unauthenticated as i32 => {
+                let cause = Cause::Upstream {
+                    code,
+                    sent: None,
+                    form: Asked::Shared,
+                };
+                cause.of(status)
+            }
+            _ => status,
+        })
     }
 }
 

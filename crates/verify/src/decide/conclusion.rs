@@ -11,6 +11,7 @@ use ferry_layers::wire::{
     rules::{Matching, Missing, ValueType},
 };
 use ferry_policy::{Effect, Method, Mode, Unaccounted, untried_fields};
+use ferry_proxy::pipeline::resends_apart;
 use serde::Serialize;
 use tonic::Code;
 
@@ -601,7 +602,7 @@ impl<'d> Inquiry<'_, 'd> {
                 cap.refused,
                 judge::shown(&cap.status)
             );
-            let need = match judge::recovers_from(rule, &cap.status) {
+            let need = match resends_apart(rule, &cap.status) {
                 true => Need::Useful,
                 false => Need::Urgent,
             };

@@ -9,6 +9,7 @@ use ferry_layers::wire::{
     rules::{Divided, Doubt, Failure, Findings, Trust},
 };
 use ferry_policy::{Method, compare::Difference};
+use ferry_proxy::pipeline::resends_apart;
 use serde::Serialize;
 use serde_json::json;
 use tonic::Status;
@@ -89,15 +90,6 @@ pub(crate) fn code(status: &Status) -> &'static str {
 
 pub(crate) fn shown(status: &Status) -> String {
     format!("{} {:?}", code(status), status.message())
-}
-
-/// Whether `rule` sends the calls of a batch again that has failed with `status`.
-pub(crate) fn recovers_from(rule: &Method, status: &Status) -> bool {
-    let rules = rule.plan.rules();
-    let mut unbatched = rules.unbatch_on.iter();
-    rules.read
-        || rule.on_error.bisect.contains(&status.code())
-        || unbatched.any(|it| status.message().contains(&it.message))
 }
 
 /// The calls of `trial` as `rule` reads them, unless it keeps some of them apart.
@@ -227,7 +219,7 @@ impl Judgement {
             return;
         }
         let in_reply = matches!(trial.reply, Reply::Batch(Ok(_)));
-        let is_recovered = in_reply || recovers_from(rule, &status);
+        let is_recovered = in_reply || resends_apart(rule, &status);
         let stored = trial.entries.iter().filter(|entry| entry.is_valid);
         let stored = stored.filter_map(|entry| Some((entry.call.template, entry.stored.as_ref()?)));
         let stores = stored.map(|(template, stored)| {
