@@ -16,7 +16,7 @@ use crate::{
     speed::{capacity::Capacity, cost::Cost},
     trials::{
         compare::{Answer, Comparison},
-        judge::Flaw,
+        flaw::Flaw,
     },
 };
 

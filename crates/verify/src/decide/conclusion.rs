@@ -21,7 +21,8 @@ use crate::{
     samples::oddity::Oddity,
     trials::{
         evidence::Evidence,
-        judge::{self, Flaw, Judgement, Order, Stores},
+        flaw::Flaw,
+        judge::{self, Judgement, Order, Stores},
         lab::Lab,
         trial::Purpose,
     },

@@ -8,22 +8,16 @@ use ferry_layers::wire::{
     frame::STATUS_NAMES,
     rules::{Divided, Doubt, Failure, Findings, Trust},
 };
-use ferry_policy::{Method, compare::Difference};
+use ferry_policy::Method;
 use ferry_proxy::pipeline::resends_apart;
-use serde::Serialize;
-use serde_json::json;
 use tonic::Status;
 
 use super::{
     compare::Answer,
+    flaw::Flaw,
     lab::{Lab, learn_stored, stored_difference},
     trial::{Entry, Purpose, Reply, Trial},
 };
-
-/// This begins the field of a difference in the stored records.
-const READ_BACK: &str = "read back: ";
-
-const KEPT_APART: &str = "the policy keeps them apart";
 
 /// What becomes of a trial's batch.
 pub(crate) enum Split {
@@ -32,18 +26,6 @@ pub(crate) enum Split {
     Refused(Status),
     /// Each call's answer, or `None` if ferry sends it again by itself.
     Parts(Vec<Option<Answer>>),
-}
-
-/// A way in which a batched call is not like a direct one.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Flaw {
-    pub(crate) trial: String,
-    #[serde(skip)]
-    pub(crate) purpose: Purpose,
-    /// Whether the caller is not told: it gets OK, or its write is applied twice.
-    pub(crate) is_wrong: bool,
-    #[serde(flatten)]
-    pub(crate) difference: Difference,
 }
 
 /// What a refused batch has stored of its valid calls.
@@ -194,8 +176,7 @@ impl Judgement {
         for trial in trials {
             match split(lab, trial, rule) {
                 Split::Prevented if trial.purpose == Purpose::Valid => {
-                    let flaw = Flaw::of_status(trial, "OK", KEPT_APART);
-                    judgement.flaws.push(flaw);
+                    judgement.flaws.push(Flaw::kept_apart(trial));
                 }
                 Split::Prevented => {}
                 Split::Refused(status) => judgement.on_refusal(lab, trial, rule, status),
@@ -212,8 +193,7 @@ impl Judgement {
 
     fn on_refusal(&mut self, lab: &Lab<'_>, trial: &Trial, rule: &Method, status: Status) {
         if trial.purpose == Purpose::Valid {
-            self.flaws
-                .push(Flaw::of_status(trial, "OK", &shown(&status)));
+            self.flaws.push(Flaw::refused(trial, &shown(&status)));
         }
         if lab.is_read() {
             return;
@@ -233,16 +213,7 @@ impl Judgement {
         });
         let stores = stores.max().unwrap_or(Stores::Unknown);
         if stores == Stores::Some && is_recovered {
-            self.flaws.push(Flaw {
-                trial: trial.name.clone(),
-                purpose: trial.purpose,
-                is_wrong: true,
-                difference: Difference {
-                    field: "stored".into(),
-                    single: json!("applied once"),
-                    batched: json!("applied by the refused batch, and again under on_error.atomic"),
-                },
-            });
+            self.flaws.push(Flaw::applied_twice(trial));
         }
         let second = trial.entries.last().and_then(|it| it.expected.as_ref());
         let is_own_error = second.is_some_and(|it| it.answer.status().0 == code(&status));
@@ -271,38 +242,10 @@ impl Judgement {
             }
         }
         if flaw.is_none() && resent > 0 && trial.purpose == Purpose::Valid {
-            let batched =
-                "no part of its own; if its record does not exist, create it in an earlier sample";
-            flaw = Some(Flaw::of_status(trial, "OK", batched));
+            flaw = Some(Flaw::no_part(trial));
         }
         self.flaws.extend(flaw);
         Ok(())
-    }
-}
-
-impl Flaw {
-    /// It has no values, which change from run to run.
-    pub(crate) fn reason(&self) -> String {
-        let (trial, field) = (&self.trial, &self.difference.field);
-        match field.strip_prefix(READ_BACK) {
-            Some(_) => format!("{trial}: the stored records differ from those of single calls"),
-            None if self.difference.batched == KEPT_APART => format!("{trial}: {KEPT_APART}"),
-            None if field == "stored" => format!("{trial}: the refused batch stored some of them"),
-            None => format!("{trial}: {field} differs from that of a single call"),
-        }
-    }
-
-    fn of_status(trial: &Trial, single: &str, batched: &str) -> Self {
-        Self {
-            trial: trial.name.clone(),
-            purpose: trial.purpose,
-            is_wrong: false,
-            difference: Difference {
-                field: "status.code".into(),
-                single: json!(single),
-                batched: json!(batched),
-            },
-        }
     }
 }
 
@@ -317,13 +260,7 @@ async fn first_flaw(
         let Some(part) = part else {
             continue;
         };
-        if let Some(difference) = difference(lab, entry, part).await? {
-            let flaw = Flaw {
-                trial: trial.name.clone(),
-                purpose: trial.purpose,
-                is_wrong: part.is_ok(),
-                difference,
-            };
+        if let Some(flaw) = flaw_of(lab, trial, entry, part).await? {
             if flaw.is_wrong {
                 return Ok(Some(flaw));
             }
@@ -334,7 +271,12 @@ async fn first_flaw(
 }
 
 /// How the answer to `entry`, or what is stored of it, differs from a direct call's.
-async fn difference(lab: &Lab<'_>, entry: &Entry, part: &Answer) -> Result<Option<Difference>> {
+async fn flaw_of(
+    lab: &Lab<'_>,
+    trial: &Trial,
+    entry: &Entry,
+    part: &Answer,
+) -> Result<Option<Flaw>> {
     let Some(expected) = &entry.expected else {
         return Ok(None);
     };
@@ -345,19 +287,18 @@ async fn difference(lab: &Lab<'_>, entry: &Entry, part: &Answer) -> Result<Optio
         learn_stored(&mut records, &expected.followed, &twin.followed);
     }
     let part = part.clone().masked(&entry.call.run);
-    let in_answer = answers.first(&expected.answer, &part);
-    let Some(stored) = entry.stored.as_ref().filter(|_| in_answer.is_none()) else {
-        return Ok(in_answer);
+    if let Some(difference) = answers.first(&expected.answer, &part) {
+        return Ok(Some(Flaw::in_answer(trial, &part, difference)));
+    }
+    let Some(stored) = &entry.stored else {
+        return Ok(None);
     };
     let mut in_store = stored_difference(&records, &expected.stored, stored);
     if in_store.is_none() {
         let followed = lab.follow(&entry.call, &part).await?;
         in_store = stored_difference(&records, &expected.followed, &followed);
     }
-    Ok(in_store.map(|difference| Difference {
-        field: [READ_BACK, &difference.field].concat(),
-        ..difference
-    }))
+    Ok(in_store.map(|difference| Flaw::in_records(trial, &part, difference)))
 }
 
 /// Whether the trials would have shown parts in another order: each caller is given its neighbour's.

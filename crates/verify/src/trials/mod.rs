@@ -2,6 +2,7 @@
 
 pub(crate) mod compare;
 pub(crate) mod evidence;
+pub(crate) mod flaw;
 pub(crate) mod judge;
 pub(crate) mod lab;
 pub(crate) mod server;

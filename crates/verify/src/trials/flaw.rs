@@ -1,0 +1,110 @@
+//! A way in which the calls of a trial are not like direct ones.
+
+use ferry_policy::compare::Difference;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{
+    compare::Answer,
+    trial::{Purpose, Trial},
+};
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Flaw {
+    pub(crate) trial: String,
+    #[serde(skip)]
+    pub(crate) purpose: Purpose,
+    #[serde(skip)]
+    pub(crate) kind: FlawKind,
+    /// Whether the caller is not told: it gets OK, or its write is applied twice.
+    pub(crate) is_wrong: bool,
+    #[serde(flatten)]
+    pub(crate) difference: Difference,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FlawKind {
+    /// A caller gets another status or reply.
+    Answer,
+    /// The records differ when they are read back.
+    Records,
+    /// A refused batch has stored calls that the rule sends again.
+    AppliedTwice,
+    /// The rule lets the valid calls share no batch.
+    KeptApart,
+    /// The reply has no part for a valid read.
+    NoPart,
+}
+
+const KEPT_APART: &str = "the policy keeps them apart";
+
+impl Flaw {
+    fn new(trial: &Trial, kind: FlawKind, is_wrong: bool, difference: Difference) -> Self {
+        Self {
+            trial: trial.name.clone(),
+            purpose: trial.purpose,
+            kind,
+            is_wrong,
+            difference,
+        }
+    }
+
+    /// A caller gets this `part`, which is not its direct answer.
+    pub(crate) fn in_answer(trial: &Trial, part: &Answer, difference: Difference) -> Self {
+        Self::new(trial, FlawKind::Answer, part.is_ok(), difference)
+    }
+
+    /// A caller gets this `part`, and its records are not those of a direct call.
+    pub(crate) fn in_records(trial: &Trial, part: &Answer, mut difference: Difference) -> Self {
+        difference.field.insert_str(0, "read back: ");
+        Self::new(trial, FlawKind::Records, part.is_ok(), difference)
+    }
+
+    pub(crate) fn applied_twice(trial: &Trial) -> Self {
+        let difference = Difference {
+            field: "stored".into(),
+            single: json!("applied once"),
+            batched: json!("applied by the refused batch, and again under on_error.atomic"),
+        };
+        Self::new(trial, FlawKind::AppliedTwice, true, difference)
+    }
+
+    /// Valid calls fail with this `status`.
+    pub(crate) fn refused(trial: &Trial, status: &str) -> Self {
+        Self::instead_of_ok(trial, FlawKind::Answer, status)
+    }
+
+    pub(crate) fn kept_apart(trial: &Trial) -> Self {
+        Self::instead_of_ok(trial, FlawKind::KeptApart, KEPT_APART)
+    }
+
+    pub(crate) fn no_part(trial: &Trial) -> Self {
+        let batched =
+            "no part of its own; if its record does not exist, create it in an earlier sample";
+        Self::instead_of_ok(trial, FlawKind::NoPart, batched)
+    }
+
+    fn instead_of_ok(trial: &Trial, kind: FlawKind, batched: &str) -> Self {
+        let difference = Difference {
+            field: "status.code".into(),
+            single: json!("OK"),
+            batched: json!(batched),
+        };
+        Self::new(trial, kind, false, difference)
+    }
+
+    /// It has no values, which change from run to run.
+    pub(crate) fn reason(&self) -> String {
+        let (trial, field) = (&self.trial, &self.difference.field);
+        match self.kind {
+            FlawKind::Records => {
+                format!("{trial}: the stored records differ from those of single calls")
+            }
+            FlawKind::KeptApart => format!("{trial}: {KEPT_APART}"),
+            FlawKind::AppliedTwice => format!("{trial}: the refused batch stored some of them"),
+            FlawKind::Answer | FlawKind::NoPart => {
+                format!("{trial}: {field} differs from that of a single call")
+            }
+        }
+    }
+}
