@@ -5,9 +5,8 @@
 use anyhow::Result;
 
 use crate::{
-    decide::conclusion::Case,
     edit::policy_file::Setting,
-    session::{Session, Verdict},
+    session::{Session, Tried, Verdict},
     speed::{
         capacity::{Capacity, GROUP_COMMIT, PROFILE},
         cost::{CHEAP_ENTRIES, Cost},
@@ -18,10 +17,10 @@ use crate::{
 /// An observed method gets its keys too, since the forecast uses them.
 pub(crate) async fn measure(
     session: &Session<'_>,
-    case: &Case<'_>,
+    case: &Tried<'_>,
     outcome: &mut Verdict<'_>,
 ) -> Result<()> {
-    let (lab, selector) = (&case.lab, case.selector());
+    let (lab, selector) = (&case.lab, case.lab.selector());
     let Some(found) = outcome.findings.iter_mut().find(|it| it.method == selector) else {
         return Ok(());
     };

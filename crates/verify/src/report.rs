@@ -11,10 +11,11 @@ use serde_json::json;
 use crate::{
     decide::{
         advice::Advice,
-        conclusion::{Case, Conclusion, Question},
+        conclusion::{Conclusion, Question},
     },
     speed::{capacity::Capacity, cost::Cost},
     trials::{
+        baseline::Baseline,
         compare::{Answer, Comparison},
         flaw::Flaw,
     },
@@ -119,12 +120,12 @@ impl Findings {
         }
     }
 
-    /// Adds what the trials of a `case` have come to.
-    pub(crate) fn on_trials(&mut self, case: &Case<'_>, conclusion: &Conclusion) {
+    /// Adds what the trials have come to.
+    pub(crate) fn on_trials(&mut self, baseline: &Baseline<'_>, conclusion: &Conclusion) {
         self.trials.extend(conclusion.flaws.iter().cloned());
         self.advice.extend(conclusion.advice.iter().cloned());
         self.open.extend(conclusion.open.iter().cloned());
-        self.is_timed &= !case.lab.rule.plan.rules().merges_equal;
+        self.is_timed &= !baseline.rule.plan.rules().merges_equal;
     }
 
     /// The policy has the `written` settings.

@@ -39,6 +39,23 @@ pub(crate) struct Session<'a> {
     pub(crate) original: &'a Draft<'a>,
 }
 
+/// A method whose trials have run.
+pub(crate) struct Tried<'a> {
+    pub(crate) lab: Lab<'a>,
+    pub(crate) evidence: Evidence,
+    keys: Keys,
+}
+
+impl Tried<'_> {
+    pub(crate) fn case(&self) -> Case<'_> {
+        Case {
+            baseline: &self.lab,
+            evidence: &self.evidence,
+            keys: &self.keys,
+        }
+    }
+}
+
 pub(crate) struct Verdict<'a> {
     pub(crate) findings: Vec<Findings>,
     pub(crate) limited: Vec<Timing>,
@@ -117,7 +134,7 @@ impl<'a> Session<'a> {
     }
 
     /// Verifies the policy as it is. Returns the methods that were tried.
-    async fn check(&self, findings: &mut [Findings]) -> Result<Vec<Case<'a>>> {
+    async fn check(&self, findings: &mut [Findings]) -> Result<Vec<Tried<'a>>> {
         let proxy = Proxy::start(self.host(), &self.original.policy, &[]).await?;
         self.passes(self.flags.strict)
             .compare(&proxy, findings)
@@ -129,7 +146,7 @@ impl<'a> Session<'a> {
                 self.progress(&found.method, place, count);
                 match self.try_method(&found.method, self.original).await? {
                     Some((case, conclusion)) => {
-                        found.on_trials(&case, &conclusion);
+                        found.on_trials(&case.lab, &conclusion);
                         cases.push(case);
                     }
                     None => found.open.push(Question::of_untried()),
@@ -191,7 +208,7 @@ impl<'a> Session<'a> {
         &self,
         selector: &str,
         draft: &Draft<'a>,
-    ) -> Result<Option<(Case<'a>, Conclusion)>> {
+    ) -> Result<Option<(Tried<'a>, Conclusion)>> {
         let rule = self.original.rule(selector);
         if !rule.plan.rules().read {
             self.server.reset()?;
@@ -207,17 +224,24 @@ impl<'a> Session<'a> {
             None => Keys::default(),
         };
         let is_open = conclusion::is_match_open(draft, selector);
-        let matches = is_open.then(|| conclusion::matches(draft, selector, &keys));
+        let mut matches = is_open.then(|| conclusion::matches(draft, selector, &keys));
         let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
         let rules = Vec::from_iter([rule].into_iter().chain(others));
         evidence.complete(&lab, &rules).await?;
-        let case = Case {
+        if evidence.needs_following() {
+            let all = matches.get_or_insert_with(|| conclusion::matches(draft, selector, &keys));
+            let others = all.iter().map(|it| it.draft.rule(selector));
+            evidence
+                .follow(&lab, &Vec::from_iter([rule].into_iter().chain(others)))
+                .await?;
+        }
+        let tried = Tried {
             lab,
             evidence,
             keys,
         };
-        let conclusion = case.conclude(draft, matches).await?;
-        Ok(Some((case, conclusion)))
+        let conclusion = tried.case().conclude(draft, matches);
+        Ok(Some((tried, conclusion)))
     }
 
     pub(crate) fn progress(&self, selector: &str, place: usize, count: usize) {

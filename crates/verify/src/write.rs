@@ -7,11 +7,11 @@ use anyhow::Result;
 use ferry_policy::{Mode, Policy};
 
 use crate::{
-    decide::conclusion::{Case, Conclusion, Question, sentence},
+    decide::conclusion::{Conclusion, Question, sentence},
     edit::{draft::Draft, policy_file::Setting},
     passes::Answers,
     report::Findings,
-    session::{Session, Verdict},
+    session::{Session, Tried, Verdict},
     trials::{judge::Judgement, server::Proxy},
 };
 
@@ -23,7 +23,7 @@ const PASSED: &str = "Batched calls got the same answers as single ones.";
 /// A method that `--write` may change.
 #[derive(Default)]
 struct Subject<'a> {
-    tried: Option<(Case<'a>, Conclusion)>,
+    tried: Option<(Tried<'a>, Conclusion)>,
     /// Why it is not enforced.
     obstacle: Option<String>,
     /// The keys that this run has added to its rule.
@@ -34,7 +34,7 @@ struct Subject<'a> {
 pub(crate) async fn run<'a>(
     session: &Session<'a>,
     answers: &Answers,
-) -> Result<(Verdict<'a>, Vec<Case<'a>>)> {
+) -> Result<(Verdict<'a>, Vec<Tried<'a>>)> {
     let succeeds = |selector: &str| {
         let mut lines = session.samples.of(selector).map(|sample| sample.line);
         lines.any(|line| matches!(answers.get(&line), Some(Ok(answer)) if answer.is_ok()))
@@ -74,7 +74,7 @@ pub(crate) async fn run<'a>(
         };
         found.observed.clone_from(&subject.obstacle);
         match &subject.tried {
-            Some((case, conclusion)) => found.on_trials(case, conclusion),
+            Some((case, conclusion)) => found.on_trials(&case.lab, conclusion),
             None => found.open.push(Question::of_untried()),
         }
         match with_mode(&draft, &found.method, subject.obstacle.as_deref()) {
@@ -117,7 +117,7 @@ async fn settle<'a>(
         }
         *draft = draft.with(selector, &conclusion.settings)?;
         added.append(&mut conclusion.settings);
-        conclusion = case.conclude(draft, None).await?;
+        conclusion = case.case().conclude(draft, None);
     }
     let unknown = conclusion.open.iter().find(|it| it.is_about_safety);
     let unknown = unknown.map(|question| format!("no trial could show {}", question.text));
@@ -194,7 +194,7 @@ async fn prove(
             {
                 let trials = Vec::from_iter(case.evidence.through(&case.lab, &proxy).await?);
                 let rule = draft.rule(&found.method);
-                found.trials = Judgement::of(&case.lab, &trials, rule).await?.flaws;
+                found.trials = Judgement::of(&case.lab, &trials, rule).flaws;
                 subject.obstacle = found.trials.first().map(|flaw| flaw.reason());
             }
             if subject.obstacle.is_some() {

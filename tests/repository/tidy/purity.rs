@@ -37,6 +37,10 @@ const PURE: &[&str] = &[
     "crates/proxy/src/upstream/pool/balance.rs",
     "crates/proxy/src/upstream/pool/liveness.rs",
     "crates/store/src/disk/keys.rs",
+    "crates/verify/src/decide/",
+    "crates/verify/src/trials/baseline.rs",
+    "crates/verify/src/trials/flaw.rs",
+    "crates/verify/src/trials/judge.rs",
 ];
 
 /// What lies in those folders and drives them.

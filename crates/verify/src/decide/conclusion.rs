@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Result;
 use ferry_layers::wire::{
     KeyUse,
     frame::STATUS_NAMES,
@@ -20,10 +19,10 @@ use crate::{
     edit::{draft::Draft, policy_file::Setting},
     samples::oddity::Oddity,
     trials::{
+        baseline::Baseline,
         evidence::Evidence,
         flaw::Flaw,
         judge::{self, Judgement, Order, Stores},
-        lab::Lab,
         trial::Purpose,
     },
 };
@@ -83,9 +82,9 @@ impl Question {
 
 /// One method, and all that is known of it.
 pub(crate) struct Case<'a> {
-    pub(crate) lab: Lab<'a>,
-    pub(crate) evidence: Evidence,
-    pub(crate) keys: Keys,
+    pub(crate) baseline: &'a Baseline<'a>,
+    pub(crate) evidence: &'a Evidence,
+    pub(crate) keys: &'a Keys,
 }
 
 /// A value for `reply.match`, and the policy with it.
@@ -168,16 +167,16 @@ pub(crate) fn is_match_open(draft: &Draft<'_>, selector: &str) -> bool {
 
 impl Case<'_> {
     pub(crate) fn selector(&self) -> &str {
-        &self.lab.rule.path[1..]
+        &self.baseline.rule.path[1..]
     }
 
     /// `matches` are those of `draft`, if they are known already.
-    pub(crate) async fn conclude<'d>(
+    pub(crate) fn conclude<'d>(
         &self,
         draft: &Draft<'d>,
         matches: Option<Vec<Match<'d>>>,
-    ) -> Result<Conclusion> {
-        let judgement = self.judge(draft).await?;
+    ) -> Conclusion {
+        let judgement = self.judge(draft);
         let mut inquiry = Inquiry {
             case: self,
             draft: draft.clone(),
@@ -185,25 +184,25 @@ impl Case<'_> {
             conclusion: Conclusion::default(),
         };
         inquiry.conclusion.flaws = inquiry.judgement.flaws.clone();
-        inquiry.equal_requests().await?;
-        if self.lab.rule.plan.rules().merges_equal {
-            return Ok(inquiry.conclusion);
+        inquiry.equal_requests();
+        if self.baseline.rule.plan.rules().merges_equal {
+            return inquiry.conclusion;
         }
         if inquiry.has_batches() {
-            inquiry.whose_part(matches).await?;
-            inquiry.absent_key().await?;
-            inquiry.key_twice().await?;
-            inquiry.refused_batch().await?;
-            inquiry.largest_batch().await?;
+            inquiry.whose_part(matches);
+            inquiry.absent_key();
+            inquiry.key_twice();
+            inquiry.refused_batch();
+            inquiry.largest_batch();
             inquiry.stored_whole();
             inquiry.untested_fields();
         }
-        Ok(inquiry.finish())
+        inquiry.finish()
     }
 
-    async fn judge(&self, draft: &Draft<'_>) -> Result<Judgement> {
+    fn judge(&self, draft: &Draft<'_>) -> Judgement {
         let rule = draft.rule(self.selector());
-        Judgement::of(&self.lab, &self.evidence.trials, rule).await
+        Judgement::of(self.baseline, &self.evidence.trials, rule)
     }
 }
 
@@ -253,7 +252,7 @@ impl<'d> Inquiry<'_, 'd> {
     }
 
     /// Advises `settings` for this reason, and goes on with them. Those that the policy has are not written.
-    async fn propose(&mut self, why: String, need: Need, settings: Vec<Setting>) -> Result<()> {
+    fn propose(&mut self, why: String, need: Need, settings: Vec<Setting>) {
         let selector = self.case.selector();
         if need != Need::Record {
             self.conclusion.advice.push(Advice {
@@ -275,11 +274,11 @@ impl<'d> Inquiry<'_, 'd> {
         let taken = settings.iter().find(is_taken).map(|setting| setting.path);
         let is_needed = need >= Need::Isolation;
         if taken.is_some() && !is_needed {
-            return Ok(());
+            return;
         }
         match self.draft.with(selector, &settings) {
             Ok(draft) => {
-                self.judgement = self.case.judge(&draft).await?;
+                self.judgement = self.case.judge(&draft);
                 self.draft = draft;
                 match taken {
                     Some(path) => self.obstruct(format!("{path} does not fit the server: {why}")),
@@ -289,7 +288,6 @@ impl<'d> Inquiry<'_, 'd> {
             Err(error) if is_needed => self.obstruct(format!("{why}, and {error}")),
             Err(_) => {}
         }
-        Ok(())
     }
 
     fn obstruct(&mut self, why: String) {
@@ -297,11 +295,11 @@ impl<'d> Inquiry<'_, 'd> {
     }
 
     fn has_batches(&mut self) -> bool {
-        let evidence = &self.case.evidence;
+        let evidence = self.case.evidence;
         if let Some(status) = &evidence.no_batch {
             let shown = judge::shown(status);
             self.obstruct(format!("a batch of two valid calls fails with {shown}"));
-            if status.code() == Code::Unimplemented && !self.case.lab.is_read() {
+            if status.code() == Code::Unimplemented && !self.case.baseline.is_read() {
                 let why = "the batch method answers UNIMPLEMENTED; if it is a stub, the first batches fail after each start of ferry, so do not enforce this method";
                 self.conclusion.advice.push(Advice::note(why.into(), None));
             }
@@ -313,20 +311,20 @@ impl<'d> Inquiry<'_, 'd> {
     }
 
     /// Are equal requests answered equally?
-    async fn equal_requests(&mut self) -> Result<()> {
-        let lab = &self.case.lab;
+    fn equal_requests(&mut self) {
+        let baseline = self.case.baseline;
         if let Some(statuses) = &self.case.evidence.changing {
             let why = format!("one sample was sent twice, and got {statuses}: it is no read");
             let settings = vec![setting("read", "false", "")];
-            return self.propose(why, Need::Urgent, settings).await;
+            return self.propose(why, Need::Urgent, settings);
         }
-        let answers = lab.answers.borrow().clone();
+        let answers = baseline.answers.borrow().clone();
         let fields = Vec::from_iter(answers.varying().filter(|field| !is_clock(field))).join(", ");
-        if !lab.is_read() || fields.is_empty() {
-            return Ok(());
+        if !baseline.is_read() || fields.is_empty() {
+            return;
         }
         let why = format!("one sample was sent twice, and the answers differ in {fields}");
-        if lab.rule.plan.rules().merges_equal {
+        if baseline.rule.plan.rules().merges_equal {
             let why = format!("{why}; if callers may share that, list it under audit.ignore");
             self.obstruct(why.clone());
             self.conclusion.advice.push(Advice {
@@ -336,28 +334,27 @@ impl<'d> Inquiry<'_, 'd> {
         } else if self.rule().plan.rules().deduplicates() {
             let evidence = format!("Equal requests got answers that differ in {fields}.");
             let settings = vec![setting("deduplicate", "false", &evidence)];
-            self.propose(why, Need::Urgent, settings).await?;
+            self.propose(why, Need::Urgent, settings);
         }
-        if !ferry_policy::has_no_side_effects(&lab.templates[0].sample.method) {
+        if !ferry_policy::has_no_side_effects(&baseline.templates[0].sample.method) {
             let text = format!(
                 "whether it is a read, since equal requests differ in {fields}; if it counts its calls, remove read: true"
             );
             self.ask(&text, false);
         }
-        Ok(())
     }
 
     /// Whose part is whose?
-    async fn whose_part(&mut self, known: Option<Vec<Match<'d>>>) -> Result<()> {
+    fn whose_part(&mut self, known: Option<Vec<Match<'d>>>) {
         let (case, selector) = (self.case, self.case.selector());
         if self.rule().plan.reply().split.is_none() {
-            return Ok(());
+            return;
         }
         let is_open = is_match_open(&self.draft, selector);
         let is_right = self.judgement.divides_rightly();
         if is_open || !is_right {
-            for found in known.unwrap_or_else(|| matches(&self.draft, selector, &case.keys)) {
-                let Some(settings) = self.fits(found).await? else {
+            for found in known.unwrap_or_else(|| matches(&self.draft, selector, case.keys)) {
+                let Some(settings) = self.fits(found) else {
                     continue;
                 };
                 let need = if is_right {
@@ -367,24 +364,23 @@ impl<'d> Inquiry<'_, 'd> {
                 };
                 let why = "with this, each caller gets its own part".to_owned();
                 let matching = lines(&settings[..1]);
-                self.propose(why, need, settings).await?;
+                self.propose(why, need, settings);
                 if is_open && self.fails_aliases() {
                     self.obstruct(format!(
                         "its parts do not line up with its entries, so a call that uses an alias of a key would be applied and then fail; if keys have no aliases, write {matching} and verify again"
                     ));
                 }
-                return Ok(());
+                return;
             }
         }
         let is_by_position = matches!(self.rule().plan.rules().matching, Matching::Position(_));
         if is_right
             && is_by_position
-            && judge::order(&case.lab, &case.evidence.trials, self.rule()).await? == Order::Unknown
+            && judge::order(case.baseline, &case.evidence.trials, self.rule()) == Order::Unknown
         {
             let text = "whether parts follow the order of the entries; add samples whose answers differ, or reads that use their replies";
             self.ask(text, is_open);
         }
-        Ok(())
     }
 
     /// Whether only the key finds the part of an update. No trial can guess a record's other names, such as
@@ -394,7 +390,7 @@ impl<'d> Inquiry<'_, 'd> {
         let Matching::Key(key) = &rules.matching else {
             return false;
         };
-        let effect = self.case.lab.templates[0].sample.effect;
+        let effect = self.case.baseline.templates[0].sample.effect;
         effect == Effect::Update
             && !rules.is_in_order
             && key
@@ -403,73 +399,61 @@ impl<'d> Inquiry<'_, 'd> {
     }
 
     /// The settings with which a `match` gives each caller its own part, if any do.
-    async fn fits(&self, found: Match<'d>) -> Result<Option<Vec<Setting>>> {
+    fn fits(&self, found: Match<'d>) -> Option<Vec<Setting>> {
         let (case, selector) = (self.case, self.case.selector());
         let mut settings = found.settings;
-        let mut is_right = case.judge(&found.draft).await?.divides_rightly();
+        let mut is_right = case.judge(&found.draft).divides_rightly();
         if settings[0].value == POSITION {
             let rule = found.draft.rule(selector);
             is_right = is_right
-                && judge::order(&case.lab, &case.evidence.trials, rule).await? == Order::Confirmed;
-            if is_right && let Some(checked) = self.checked_position().await? {
-                return Ok(Some(vec![checked]));
+                && judge::order(case.baseline, &case.evidence.trials, rule) == Order::Confirmed;
+            if is_right && let Some(checked) = self.checked_position() {
+                return Some(vec![checked]);
             }
         } else if !is_right && !self.has(MISSING) && self.has_single_calls() {
             let missing = [not_found()];
             if let Ok(draft) = found.draft.with(selector, &missing) {
-                is_right = case.judge(&draft).await?.divides_rightly();
+                is_right = case.judge(&draft).divides_rightly();
                 settings.extend(missing);
             }
         }
-        Ok(is_right.then_some(settings))
+        is_right.then_some(settings)
     }
 
     /// A server may order parts by a field that no sample sets, so a key checks their positions if there is one.
-    async fn checked_position(&self) -> Result<Option<Setting>> {
-        let Some(value) = self.case.keys.in_order() else {
-            return Ok(None);
-        };
+    fn checked_position(&self) -> Option<Setting> {
         let checked = setting(
             MATCH,
-            value,
+            self.case.keys.in_order()?,
             "The parts repeated this key, and always kept their sequence.",
         );
-        let Ok(draft) = self
+        let draft = self
             .draft
             .with(self.case.selector(), std::slice::from_ref(&checked))
-        else {
-            return Ok(None);
-        };
-        Ok(self
-            .case
-            .judge(&draft)
-            .await?
-            .divides_rightly()
-            .then_some(checked))
+            .ok()?;
+        self.case.judge(&draft).divides_rightly().then_some(checked)
     }
 
     /// What does an absent key give? Only a reply without pages can say that a record is absent.
-    async fn absent_key(&mut self) -> Result<()> {
+    fn absent_key(&mut self) {
         let rules = self.rule().plan.rules();
         let is_asked_again = rules.read && matches!(rules.missing, None | Some(Missing::Alone));
         let is_keyed = matches!(rules.matching, Matching::Key(_)) && self.has_single_calls();
         if !is_asked_again || !is_keyed || !rules.more.is_empty() || self.judgement.resent == 0 {
-            return Ok(());
+            return;
         }
         let Ok(draft) = self.draft.with(self.case.selector(), &[not_found()]) else {
-            return Ok(());
+            return;
         };
-        let judgement = self.case.judge(&draft).await?;
+        let judgement = self.case.judge(&draft);
         if judgement.flaws.is_empty() && judgement.resent < self.judgement.resent {
             let why = "the keys that batches left out do not exist, and the reply has no pages, so NOT_FOUND is safe; add the key to the method's reply section";
-            self.propose(why.into(), Need::Useful, vec![not_found()])
-                .await?;
+            self.propose(why.into(), Need::Useful, vec![not_found()]);
         }
-        Ok(())
     }
 
     /// May a key stand twice?
-    async fn key_twice(&mut self) -> Result<()> {
+    fn key_twice(&mut self) {
         let judgement = &self.judgement;
         let flaw = judgement
             .flaws
@@ -483,25 +467,24 @@ impl<'d> Inquiry<'_, 'd> {
                 "a batch with a repeated key fails with {}",
                 judge::code(&it.status)
             ),
-            (None, None) => return Ok(()),
+            (None, None) => return,
         };
         let need = flaw.map_or(Need::Isolation, |_| Need::Required);
         let mut settings = vec![setting("on_duplicate_key", "next_batch", &sentence(&why))];
         if !self.has("entry_key") {
             // Without a key, a refusal may still be bisected.
             let Some(key) = self.case.keys.entry_key() else {
-                return Ok(());
+                return;
             };
             settings.insert(0, setting("entry_key", key, ""));
         }
         if self.rule().plan.keys() != KeyUse::Distinct {
-            self.propose(why, need, settings).await?;
+            self.propose(why, need, settings);
         }
-        Ok(())
     }
 
     /// Is a refused batch atomic?
-    async fn refused_batch(&mut self) -> Result<()> {
+    fn refused_batch(&mut self) {
         let refusals = &self.judgement.refusals;
         let stores = refusals.iter().map(|it| it.stores).max();
         let partial = refusals.iter().filter(|it| it.stores == Stores::Some);
@@ -515,12 +498,12 @@ impl<'d> Inquiry<'_, 'd> {
             let text =
                 "whether a refused batch stores anything; add a read of what the samples write";
             self.ask(text, !shared.is_empty());
-        } else if !self.case.evidence.has_failing_call && !self.case.lab.is_read() {
+        } else if !self.case.evidence.has_failing_call && !self.case.baseline.is_read() {
             let text = "whether a refused batch stores anything, since no call failed; add a sample that the server refuses";
             self.ask(text, false);
         }
         if shared.is_empty() {
-            return Ok(());
+            return;
         }
         if stores == Some(Stores::Some) || MAY_FOLLOW_COMMIT.iter().any(is_unsafe) {
             let why = match stores {
@@ -533,7 +516,7 @@ impl<'d> Inquiry<'_, 'd> {
                 is_unsafe: true,
                 ..Advice::note(why, None)
             });
-            return Ok(());
+            return;
         }
         let mut codes = shared.clone();
         let listed = self.rule().on_error.bisect.iter();
@@ -560,7 +543,7 @@ impl<'d> Inquiry<'_, 'd> {
         if stores == Some(Stores::Nothing) {
             if fields.is_empty() || self.case.evidence.has_conflict {
                 let why = format!("{why}, and the server then stores nothing");
-                return self.propose(why, Need::Isolation, settings).await;
+                return self.propose(why, Need::Isolation, settings);
             }
             let text = format!(
                 "whether a batch that is refused for a bad {fields} stores anything; write on_error: {{atomic: true}} if a batch is one transaction, or set texts and positive numbers in the method's first sample to have them tried"
@@ -571,28 +554,27 @@ impl<'d> Inquiry<'_, 'd> {
         self.conclusion
             .advice
             .push(Advice::note(why, Some(lines(&settings))));
-        Ok(())
     }
 
     /// The fields for which a batch might be refused after a part of it is stored. A server may check
     /// some fields of all entries first, and then write them one by one without a transaction.
     fn may_fail_late(&self) -> Vec<String> {
-        let lab = &self.case.lab;
+        let baseline = self.case.baseline;
         let atomic = self.draft.file.get(self.case.selector(), "on_error.atomic");
-        if lab.is_read() || atomic == Some(true.into()) {
+        if baseline.is_read() || atomic == Some(true.into()) {
             return Vec::new();
         }
-        let sample = lab.templates[0].sample;
-        let spoiled = Oddity::spoiled_in(sample, &lab.shared);
+        let sample = baseline.templates[0].sample;
+        let spoiled = Oddity::spoiled_in(sample, &baseline.shared);
         untried_fields(&sample.method, &self.rule().plan, &spoiled)
     }
 
     /// How large may a batch be?
-    async fn largest_batch(&mut self) -> Result<()> {
-        let (evidence, rule) = (&self.case.evidence, self.rule());
+    fn largest_batch(&mut self) {
+        let (evidence, rule) = (self.case.evidence, self.rule());
         let allowed = rule.window.max_entries.get() as usize;
         if !evidence.has_tried_window {
-            let is_write = !self.case.lab.is_read();
+            let is_write = !self.case.baseline.is_read();
             self.ask(
                 "how large a batch may be; put {{run}} into the samples' keys",
                 is_write,
@@ -613,16 +595,15 @@ impl<'d> Inquiry<'_, 'd> {
                 cap.accepted.to_string(),
                 &evidence,
             )];
-            self.propose(why, need, settings).await?;
+            self.propose(why, need, settings);
         }
-        Ok(())
     }
 
     /// Is an accepted batch stored whole?
     fn stored_whole(&mut self) {
-        let lab = &self.case.lab;
-        if !lab.is_read() && !lab.can_read_back() {
-            let remedy = match lab.templates[0].sample.effect {
+        let baseline = self.case.baseline;
+        if !baseline.is_read() && !baseline.can_read_back() {
+            let remedy = match baseline.templates[0].sample.effect {
                 Effect::Read => "if it changes nothing, write read: true",
                 _ => "add a read of what the samples write, with {{run}} in the key",
             };
@@ -635,15 +616,18 @@ impl<'d> Inquiry<'_, 'd> {
 
     /// Has each field without a role been compared? Whoever has enforced the method vouches for them.
     fn untested_fields(&mut self) {
-        let lab = &self.case.lab;
-        if lab.rule.mode == Mode::Enforce {
+        let baseline = self.case.baseline;
+        if baseline.rule.mode == Mode::Enforce {
             return;
         }
-        let fields = Unaccounted::of(&lab.templates[0].sample.method, &self.rule().plan);
-        let comparison = lab.answers.borrow();
+        let fields = Unaccounted::of(&baseline.templates[0].sample.method, &self.rule().plan);
+        let comparison = baseline.answers.borrow();
         for field in fields.in_reply {
             let pointer = format!("/{}", field.replace('.', "/"));
-            let mut answers = lab.templates.iter().flat_map(|template| &template.answer);
+            let mut answers = baseline
+                .templates
+                .iter()
+                .flat_map(|template| &template.answer);
             let was_compared = answers.any(|answer| answer.reply().pointer(&pointer).is_some())
                 && !comparison.varies(&format!("reply.{field}"));
             if !was_compared && !is_clock(&field) && !comparison.ignores(&field) {

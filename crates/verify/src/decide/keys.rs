@@ -13,7 +13,7 @@ use crate::{
         run::{as_text, field_at},
     },
     trials::{
-        lab::Lab,
+        baseline::Baseline,
         trial::{Reply, Trial},
     },
 };
@@ -37,7 +37,7 @@ pub(crate) struct Keys {
 impl Keys {
     /// Looks at the `trial` of a method of `file`, whose batches go to `batch`.
     pub(crate) fn of(
-        lab: &Lab<'_>,
+        baseline: &Baseline<'_>,
         trial: &Trial,
         file: &PolicyFile,
         batch: &MethodDescriptor,
@@ -45,12 +45,15 @@ impl Keys {
         let Reply::Batch(Ok(reply)) = &trial.reply else {
             return Self::default();
         };
-        let written = |key| as_text(&file.get(&lab.rule.path[1..], key)?);
+        let written = |key| as_text(&file.get(&baseline.rule.path[1..], key)?);
         let pieces = Vec::from_iter(trial.entries.iter().map(|it| &it.call.piece));
-        let request = in_json(&lab.rule.plan.rewritten(&pieces, false), &batch.input());
+        let request = in_json(
+            &baseline.rule.plan.rewritten(&pieces, false),
+            &batch.input(),
+        );
         let reply = in_json(reply, &batch.output());
         let wrap = written("wrap").unwrap_or_default();
-        let reads = lab.templates[0].reads.iter();
+        let reads = baseline.templates[0].reads.iter();
         let read_by = reads.flat_map(|read| leaves(&read.request));
         Self {
             entries: distinct(&request, written("batched_field"), &wrap),

@@ -10,8 +10,9 @@ use ferry_policy::Method;
 use tonic::Status;
 
 use super::{
+    baseline::Call,
     judge::{self, Split},
-    lab::{Call, Lab, MAX_SAMPLES},
+    lab::{Lab, MAX_SAMPLES},
     server::Proxy,
     trial::{Entry, Purpose, Reply, Trial},
 };
@@ -116,7 +117,7 @@ impl Evidence {
             return Ok(evidence);
         }
         let trial = Trial::send(lab, None, valid("two valid calls"), entries).await?;
-        if let Split::Refused(status) = judge::split(lab, &trial, lab.rule) {
+        if let Split::Refused(status) = judge::split(lab, &trial, &lab.rule) {
             evidence.no_batch = Some(status);
         }
         evidence.trials.push(trial.look(lab).await?);
@@ -149,6 +150,23 @@ impl Evidence {
             self.selectors(lab, room).await?;
         }
         lab.learn_again().await
+    }
+
+    pub(crate) fn needs_following(&self) -> bool {
+        self.trials
+            .iter()
+            .flat_map(|trial| &trial.entries)
+            .any(Entry::needs_following)
+    }
+
+    /// Makes the reads that judging the trials under any of these `rules` needs.
+    pub(crate) async fn follow(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
+        for rule in rules {
+            for trial in &mut self.trials {
+                follow(lab, trial, rule).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn repeat_read(&mut self, lab: &Lab<'_>) -> Result<()> {
@@ -324,7 +342,7 @@ impl Evidence {
         let last = self
             .trials
             .last()
-            .map(|trial| judge::split(lab, trial, lab.rule));
+            .map(|trial| judge::split(lab, trial, &lab.rule));
         matches!(last, Some(Split::Refused(_)))
     }
 
@@ -368,7 +386,8 @@ impl Evidence {
             Purpose::Twice,
         );
         let trial = Trial::send(lab, Some(proxy), what, entries).await?;
-        let trial = trial.look(lab).await?;
+        let mut trial = trial.look(lab).await?;
+        follow(lab, &mut trial, &lab.rule).await?;
         lab.learn_again().await?;
         Ok(Some(trial))
     }
@@ -415,6 +434,26 @@ impl Odd {
             _ => self.oddity.to_string(),
         }
     }
+}
+
+/// Reads each call's record by its own part under `rule`, and by the part for which the judge exchanges that.
+async fn follow(lab: &Lab<'_>, trial: &mut Trial, rule: &Method) -> Result<()> {
+    let Split::Parts(own) = judge::split(lab, trial, rule) else {
+        return Ok(());
+    };
+    for parts in [judge::exchanged(trial, &own), own] {
+        for (entry, part) in trial.entries.iter_mut().zip(&parts) {
+            if let Some(part) = part
+                && let Some(reply) = part.bytes()
+                && entry.needs_following()
+                && !entry.followed.contains_key(reply)
+            {
+                let followed = lab.follow(&entry.call, part).await?;
+                entry.followed.insert(reply.clone(), followed);
+            }
+        }
+    }
+    Ok(())
 }
 
 fn valid(name: &str) -> (String, Purpose) {

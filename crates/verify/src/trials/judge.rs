@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use anyhow::Result;
 use ferry_layers::wire::{
     KeyUse, Piece, Scan,
     frame::STATUS_NAMES,
@@ -13,9 +12,9 @@ use ferry_proxy::pipeline::resends_apart;
 use tonic::Status;
 
 use super::{
+    baseline::{Baseline, learn_stored, stored_difference},
     compare::Answer,
     flaw::Flaw,
-    lab::{Lab, learn_stored, stored_difference},
     trial::{Entry, Purpose, Reply, Trial},
 };
 
@@ -95,7 +94,7 @@ fn pieces(trial: &Trial, rule: &Method) -> Option<Vec<Piece>> {
     (!is_sent_once).then_some(pieces)
 }
 
-pub(crate) fn split(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> Split {
+pub(crate) fn split(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> Split {
     let reply = match &trial.reply {
         Reply::Proxied(answers) => {
             return Split::Parts(answers.iter().cloned().map(Some).collect());
@@ -122,7 +121,7 @@ pub(crate) fn split(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> Split {
         Ok(Divided::Each(parts)) => parts,
         Err(error) => vec![Err(Failure::Unmatched(error.to_string())); pieces.len()],
     };
-    let kind = lab.templates[0].sample.method.output();
+    let kind = baseline.templates[0].sample.method.output();
     let answer = |(place, part)| {
         let part = match part {
             _ if findings.errors.iter().any(|it| it.0 == place) => return None,
@@ -137,23 +136,27 @@ pub(crate) fn split(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> Split {
 }
 
 /// Whether the batch itself gives each call of `trial` an OK answer under `rule`.
-pub(crate) fn answers_all(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> bool {
+pub(crate) fn answers_all(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> bool {
     let is_ok = |part: &Option<Answer>| part.as_ref().is_some_and(Answer::is_ok);
-    matches!(split(lab, trial, rule), Split::Parts(parts) if parts.iter().all(is_ok))
+    matches!(split(baseline, trial, rule), Split::Parts(parts) if parts.iter().all(is_ok))
 }
 
 /// Why the server does not take the valid calls of `trial` as one batch, if it does not. It may
 /// refuse them, page its reply, or leave parts out.
-pub(crate) fn refusal_of_size(lab: &Lab<'_>, trial: &Trial, rules: &[&Method]) -> Option<Status> {
+pub(crate) fn refusal_of_size(
+    baseline: &Baseline<'_>,
+    trial: &Trial,
+    rules: &[&Method],
+) -> Option<Status> {
     let reply = match &trial.reply {
         Reply::Batch(Ok(reply)) => reply,
         Reply::Batch(Err(status)) => return Some(status.clone()),
         Reply::Proxied(_) => return None,
     };
-    if rules.iter().any(|rule| answers_all(lab, trial, rule)) {
+    if rules.iter().any(|rule| answers_all(baseline, trial, rule)) {
         return None;
     }
-    let (plan, mut findings) = (&lab.rule.plan, Findings::default());
+    let (plan, mut findings) = (&baseline.rule.plan, Findings::default());
     let pieces = Vec::from_iter(trial.entries.iter().map(|it| &it.call.piece));
     let divided = plan.examine(
         reply,
@@ -165,25 +168,27 @@ pub(crate) fn refusal_of_size(lab: &Lab<'_>, trial: &Trial, rules: &[&Method]) -
     match (divided, findings.doubt) {
         (Ok(Divided::Rejected(error)), _) => Some(Status::new(error.code.into(), error.message)),
         (_, Some(more @ Doubt::More(_))) => Some(Status::ok(more.to_string())),
-        _ if lab.is_fresh() && !rules.is_empty() => Some(Status::ok("some calls got no answer")),
+        _ if baseline.is_fresh() && !rules.is_empty() => {
+            Some(Status::ok("some calls got no answer"))
+        }
         _ => None,
     }
 }
 
 impl Judgement {
-    pub(crate) async fn of(lab: &Lab<'_>, trials: &[Trial], rule: &Method) -> Result<Self> {
+    pub(crate) fn of(baseline: &Baseline<'_>, trials: &[Trial], rule: &Method) -> Self {
         let mut judgement = Self::default();
         for trial in trials {
-            match split(lab, trial, rule) {
+            match split(baseline, trial, rule) {
                 Split::Prevented if trial.purpose == Purpose::Valid => {
                     judgement.flaws.push(Flaw::kept_apart(trial));
                 }
                 Split::Prevented => {}
-                Split::Refused(status) => judgement.on_refusal(lab, trial, rule, status),
-                Split::Parts(parts) => judgement.on_parts(lab, trial, parts).await?,
+                Split::Refused(status) => judgement.on_refusal(baseline, trial, rule, status),
+                Split::Parts(parts) => judgement.on_parts(baseline, trial, parts),
             }
         }
-        Ok(judgement)
+        judgement
     }
 
     /// Whether it has no flaw, apart from what keeping equal keys apart would cure.
@@ -191,11 +196,17 @@ impl Judgement {
         self.flaws.iter().all(|flaw| flaw.purpose == Purpose::Twice)
     }
 
-    fn on_refusal(&mut self, lab: &Lab<'_>, trial: &Trial, rule: &Method, status: Status) {
+    fn on_refusal(
+        &mut self,
+        baseline: &Baseline<'_>,
+        trial: &Trial,
+        rule: &Method,
+        status: Status,
+    ) {
         if trial.purpose == Purpose::Valid {
             self.flaws.push(Flaw::refused(trial, &shown(&status)));
         }
-        if lab.is_read() {
+        if baseline.is_read() {
             return;
         }
         let in_reply = matches!(trial.reply, Reply::Batch(Ok(_)));
@@ -203,10 +214,10 @@ impl Judgement {
         let stored = trial.entries.iter().filter(|entry| entry.is_valid);
         let stored = stored.filter_map(|entry| Some((entry.call.template, entry.stored.as_ref()?)));
         let stores = stored.map(|(template, stored)| {
-            if !lab.shows_write(template) {
+            if !baseline.shows_write(template) {
                 return Stores::Unknown;
             }
-            match lab.stored_difference(&lab.unapplied[template], stored) {
+            match baseline.stored_difference(&baseline.unapplied[template], stored) {
                 Some(_) => Stores::Some,
                 None => Stores::Nothing,
             }
@@ -225,62 +236,58 @@ impl Judgement {
         });
     }
 
-    async fn on_parts(
-        &mut self,
-        lab: &Lab<'_>,
-        trial: &Trial,
-        mut parts: Vec<Option<Answer>>,
-    ) -> Result<()> {
+    fn on_parts(&mut self, baseline: &Baseline<'_>, trial: &Trial, parts: Vec<Option<Answer>>) {
         let resent = parts.iter().filter(|part| part.is_none()).count();
         self.resent += resent;
-        let mut flaw = first_flaw(lab, trial, &parts).await?;
-        if flaw.is_some() && trial.purpose == Purpose::Twice {
-            let last = parts.len() - 1;
-            parts.swap(0, last);
-            if first_flaw(lab, trial, &parts).await?.is_none() {
-                flaw = None;
-            }
+        let mut flaw = first_flaw(baseline, trial, &parts);
+        if flaw.is_some()
+            && trial.purpose == Purpose::Twice
+            && first_flaw(baseline, trial, &exchanged(trial, &parts)).is_none()
+        {
+            flaw = None;
         }
         if flaw.is_none() && resent > 0 && trial.purpose == Purpose::Valid {
             flaw = Some(Flaw::no_part(trial));
         }
         self.flaws.extend(flaw);
-        Ok(())
     }
 }
 
+/// The `parts` for other callers: two equal calls swap theirs, and in other trials each gets its neighbour's.
+pub(crate) fn exchanged(trial: &Trial, parts: &[Option<Answer>]) -> Vec<Option<Answer>> {
+    let mut others = parts.to_vec();
+    if trial.purpose == Purpose::Twice {
+        others.swap(0, parts.len() - 1);
+    } else {
+        others.rotate_left(1);
+    }
+    others
+}
+
 /// The worst flaw of these answers to the calls of `trial`.
-async fn first_flaw(
-    lab: &Lab<'_>,
-    trial: &Trial,
-    parts: &[Option<Answer>],
-) -> Result<Option<Flaw>> {
+fn first_flaw(baseline: &Baseline<'_>, trial: &Trial, parts: &[Option<Answer>]) -> Option<Flaw> {
     let mut found = None;
     for (entry, part) in trial.entries.iter().zip(parts) {
         let Some(part) = part else {
             continue;
         };
-        if let Some(flaw) = flaw_of(lab, trial, entry, part).await? {
+        if let Some(flaw) = flaw_of(baseline, trial, entry, part) {
             if flaw.is_wrong {
-                return Ok(Some(flaw));
+                return Some(flaw);
             }
             found = found.or(Some(flaw));
         }
     }
-    Ok(found)
+    found
 }
 
 /// How the answer to `entry`, or what is stored of it, differs from a direct call's.
-async fn flaw_of(
-    lab: &Lab<'_>,
-    trial: &Trial,
-    entry: &Entry,
-    part: &Answer,
-) -> Result<Option<Flaw>> {
-    let Some(expected) = &entry.expected else {
-        return Ok(None);
-    };
-    let (mut answers, mut records) = (lab.answers.borrow().clone(), lab.records.borrow().clone());
+fn flaw_of(baseline: &Baseline<'_>, trial: &Trial, entry: &Entry, part: &Answer) -> Option<Flaw> {
+    let expected = entry.expected.as_ref()?;
+    let (mut answers, mut records) = (
+        baseline.answers.borrow().clone(),
+        baseline.records.borrow().clone(),
+    );
     if let Some(twin) = &entry.twin {
         answers.learn(&expected.answer, &twin.answer);
         learn_stored(&mut records, &expected.stored, &twin.stored);
@@ -288,41 +295,39 @@ async fn flaw_of(
     }
     let part = part.clone().masked(&entry.call.run);
     if let Some(difference) = answers.first(&expected.answer, &part) {
-        return Ok(Some(Flaw::in_answer(trial, &part, difference)));
+        return Some(Flaw::in_answer(trial, &part, difference));
     }
-    let Some(stored) = &entry.stored else {
-        return Ok(None);
-    };
+    let stored = entry.stored.as_ref()?;
     let mut in_store = stored_difference(&records, &expected.stored, stored);
-    if in_store.is_none() {
-        let followed = lab.follow(&entry.call, &part).await?;
-        in_store = stored_difference(&records, &expected.followed, &followed);
+    if in_store.is_none()
+        && let Some(followed) = part.bytes().and_then(|reply| entry.followed.get(reply))
+    {
+        in_store = stored_difference(&records, &expected.followed, followed);
     }
-    Ok(in_store.map(|difference| Flaw::in_records(trial, &part, difference)))
+    in_store.map(|difference| Flaw::in_records(trial, &part, difference))
 }
 
 /// Whether the trials would have shown parts in another order: each caller is given its neighbour's.
-pub(crate) async fn order(lab: &Lab<'_>, trials: &[Trial], rule: &Method) -> Result<Order> {
+pub(crate) fn order(baseline: &Baseline<'_>, trials: &[Trial], rule: &Method) -> Order {
     let mut order = Order::Irrelevant;
     for purpose in [Purpose::Valid, Purpose::Odd] {
         for trial in trials.iter().filter(|trial| trial.purpose == purpose) {
-            let Split::Parts(mut parts) = split(lab, trial, rule) else {
+            let Split::Parts(parts) = split(baseline, trial, rule) else {
                 continue;
             };
             let bytes = |part: &Option<Answer>| part.as_ref().map(|it| it.bytes().cloned());
             if parts.iter().all(|part| bytes(part) == bytes(&parts[0])) {
                 continue;
             }
-            parts.rotate_left(1);
-            if first_flaw(lab, trial, &parts).await?.is_some() {
-                return Ok(Order::Confirmed);
+            if first_flaw(baseline, trial, &exchanged(trial, &parts)).is_some() {
+                return Order::Confirmed;
             }
             order = Order::Unknown;
         }
         // A failure in its place says nothing about valid parts that differ, or that were all empty.
-        if order == Order::Unknown || lab.is_read() {
-            return Ok(Order::Unknown);
+        if order == Order::Unknown || baseline.is_read() {
+            return Order::Unknown;
         }
     }
-    Ok(order)
+    order
 }

@@ -1,17 +1,18 @@
 //! Makes any number of calls from a method's samples, each about records of its own, and knows
 //! what each gets and stores when it is sent directly.
 
-use std::{cell::RefCell, rc::Rc};
+use std::{ops::Deref, rc::Rc};
 
 use anyhow::Result;
 use bytes::Bytes;
 use ferry_layers::wire::{Piece, Scan, rules::Audit};
-use ferry_policy::{Effect, Method, compare::Difference};
+use ferry_policy::{Effect, Method};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use super::{
-    compare::{Answer, Comparison},
+    baseline::{Baseline, Call, Outcome, Stored, Template, learn_stored},
+    compare::Answer,
     server::{Server, keep_reply},
 };
 use crate::samples::{
@@ -27,59 +28,22 @@ pub(crate) const MAX_SAMPLES: usize = 16;
 /// How many calls get their records at once.
 pub(crate) const PREPARED_AT_ONCE: usize = 16;
 
-/// A sample, and the others that are about its records.
-pub(crate) struct Template<'a> {
-    pub(crate) sample: &'a Sample,
-    /// They create what it needs.
-    setups: Vec<&'a Sample>,
-    /// They may show what it has stored.
-    pub(crate) reads: Vec<&'a Sample>,
-    /// Whether each of its calls has other keys.
-    pub(crate) is_fresh: bool,
-    /// Its answer to a direct call, with placeholders.
-    pub(crate) answer: Option<Answer>,
-}
-
-/// A call whose records exist, and which has not been sent.
-#[derive(Clone)]
-pub(crate) struct Call {
-    /// The place of its template.
-    pub(crate) template: usize,
-    pub(crate) run: Run,
-    pub(crate) piece: Piece,
-}
-
-/// What the server shows of a call's records: the answer to each read that could be made, and last,
-/// if no read shows a write, the answer to the call when it is made once more.
-pub(crate) type Stored = Vec<Option<Answer>>;
-
-/// What a direct call gets and does.
-pub(crate) struct Outcome {
-    pub(crate) answer: Answer,
-    pub(crate) stored: Stored,
-    /// The answers to the reads that need its reply, for an id that the server assigns.
-    pub(crate) followed: Stored,
-}
-
+/// A baseline, and the server at which it is taken.
 pub(crate) struct Lab<'a> {
     pub(crate) server: &'a Server,
-    pub(crate) rule: &'a Method,
-    /// How many templates make the valid calls. Those with fixed keys do so only if there are no others.
-    pub(crate) valid: usize,
-    /// Those, and then the others. All can share a batch.
-    pub(crate) templates: Vec<Template<'a>>,
-    /// The run that has created what all calls share, and what that is.
+    baseline: Baseline<'a>,
+    /// The run that has created what all calls share.
     common: Run,
-    pub(crate) shared: Needs,
     /// Whether only repeating a write shows that it was applied.
     repeats: bool,
-    /// For the method's own answers.
-    pub(crate) answers: RefCell<Comparison>,
-    /// For what is read back.
-    pub(crate) records: RefCell<Comparison>,
-    /// For each valid template: what the server shows without its call, and with it.
-    pub(crate) unapplied: Vec<Stored>,
-    pub(crate) applied: Vec<Rc<Outcome>>,
+}
+
+impl<'a> Deref for Lab<'a> {
+    type Target = Baseline<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.baseline
+    }
 }
 
 impl<'a> Lab<'a> {
@@ -87,25 +51,18 @@ impl<'a> Lab<'a> {
     pub(crate) async fn open(
         server: &'a Server,
         samples: &'a Samples,
-        rule: &'a Method,
+        rule: &Method,
         allowed: Audit,
     ) -> Result<Option<Self>> {
         let callable = Vec::from_iter(samples.all().filter(|it| server.may_call(it)));
-        let mut own = Vec::from_iter(samples.of(&rule.path[1..]));
+        let mut own = Vec::from_iter(samples.all().filter(|it| it.selector == rule.path[1..]));
         own.sort_by_key(|sample| sample.needs.is_empty());
         own.truncate(MAX_SAMPLES);
         let mut lab = Self {
             server,
-            rule,
-            valid: 0,
-            templates: Vec::new(),
+            baseline: Baseline::new(rule, allowed),
             common: Run::fresh(),
-            shared: Needs::default(),
             repeats: false,
-            answers: RefCell::new(Comparison::new(allowed.clone())),
-            records: RefCell::new(Comparison::new(allowed)),
-            unapplied: Vec::new(),
-            applied: Vec::new(),
         };
         let Some(first) = lab.find_scope(&own, &callable).await? else {
             return Ok(None);
@@ -113,7 +70,7 @@ impl<'a> Lab<'a> {
         for sample in own.iter().filter(|it| it.metadata == first.0.metadata) {
             lab.add_template(sample, &callable, &first.1).await?;
         }
-        lab.templates.sort_by_key(|it| {
+        lab.baseline.templates.sort_by_key(|it| {
             let is_valid = it.answer.as_ref().is_some_and(Answer::is_ok);
             (!is_valid, !it.is_fresh)
         });
@@ -121,40 +78,14 @@ impl<'a> Lab<'a> {
         let valid = valid.take_while(|it| it.answer.as_ref().is_some_and(Answer::is_ok));
         let valid = Vec::from_iter(valid.map(|it| it.is_fresh));
         let fresh = valid.iter().filter(|is_fresh| **is_fresh).count();
-        lab.valid = if fresh > 0 { fresh } else { valid.len() };
+        lab.baseline.valid = if fresh > 0 { fresh } else { valid.len() };
         if lab.valid > 0 && !lab.is_read() {
             // A write of a fixed key would meet its own earlier calls.
-            lab.templates.drain(lab.valid..valid.len());
+            let fixed = lab.valid..valid.len();
+            lab.baseline.templates.drain(fixed);
             lab.learn_writes().await?;
         }
         Ok((lab.valid > 0).then_some(lab))
-    }
-
-    pub(crate) fn is_read(&self) -> bool {
-        self.rule.plan.rules().read
-    }
-
-    pub(crate) fn is_fresh(&self) -> bool {
-        self.templates[0].is_fresh
-    }
-
-    /// How many valid calls can differ from each other.
-    pub(crate) fn distinct(&self) -> usize {
-        if self.is_fresh() {
-            usize::MAX
-        } else {
-            self.valid
-        }
-    }
-
-    /// Whether anything shows that an accepted write was stored.
-    pub(crate) fn can_read_back(&self) -> bool {
-        let mut followed = self.applied.iter().flat_map(|it| &it.followed).flatten();
-        (0..self.valid).any(|template| self.shows_write(template)) || followed.any(Answer::is_ok)
-    }
-
-    pub(crate) fn sample(&self, call: &Call) -> &'a Sample {
-        self.templates[call.template].sample
     }
 
     /// Creates what the calls of a batch must share, such as their parent. Returns the first sample
@@ -187,7 +118,7 @@ impl<'a> Lab<'a> {
             if self.rule.plan.rules().merges_equal {
                 shared = sample.needs.clone();
             }
-            self.shared = relations::with_sources(shared, all);
+            self.baseline.shared = relations::with_sources(shared, all);
             self.common = run;
             return Ok(Some((sample, piece.partition().clone())));
         }
@@ -201,19 +132,20 @@ impl<'a> Lab<'a> {
         partition: &Bytes,
     ) -> Result<()> {
         let setups = relations::setups(sample, all, &self.shared);
-        self.templates.push(Template {
+        let template = Template {
             sample,
             reads: relations::reads(sample, &setups, all, &self.shared),
             setups,
             is_fresh: !sample.needs.without(&self.shared).is_empty(),
             answer: None,
-        });
+        };
+        self.baseline.templates.push(template);
         let place = self.templates.len() - 1;
         match self.call(place, &Oddity::None).await? {
             Some(call) if call.piece.partition() == partition => {
-                self.templates[place].answer = Some(self.send(&call).await?);
+                self.baseline.templates[place].answer = Some(self.send(&call).await?);
             }
-            _ => _ = self.templates.pop(),
+            _ => _ = self.baseline.templates.pop(),
         }
         Ok(())
     }
@@ -229,17 +161,18 @@ impl<'a> Lab<'a> {
         }
         for repeats in [false, true] {
             self.repeats = repeats;
-            self.unapplied.clear();
-            self.applied.clear();
+            self.baseline.unapplied.clear();
+            self.baseline.applied.clear();
             for template in 0..self.valid {
                 let Some((unapplied, applied)) = self.both_states(template).await? else {
                     break;
                 };
-                self.unapplied.push(unapplied);
-                self.applied.push(Rc::new(applied));
+                self.baseline.unapplied.push(unapplied);
+                self.baseline.applied.push(Rc::new(applied));
             }
-            self.templates.drain(self.applied.len()..self.valid);
-            self.valid = self.applied.len();
+            let failing = self.applied.len()..self.valid;
+            self.baseline.templates.drain(failing);
+            self.baseline.valid = self.applied.len();
             self.learn_again().await?;
             if (0..self.valid).any(|template| self.shows_write(template)) {
                 break;
@@ -274,21 +207,6 @@ impl<'a> Lab<'a> {
             learn_stored(&mut records, &applied.followed, &now.followed);
         }
         Ok(())
-    }
-
-    /// Whether the server shows that a call of this valid `template` was applied, without its reply.
-    pub(crate) fn shows_write(&self, template: usize) -> bool {
-        let both = self.unapplied.get(template).zip(self.applied.get(template));
-        both.is_some_and(|(before, after)| self.stored_difference(before, &after.stored).is_some())
-    }
-
-    /// The first way in which what is `stored` is not as `expected`.
-    pub(crate) fn stored_difference(
-        &self,
-        expected: &Stored,
-        stored: &Stored,
-    ) -> Option<Difference> {
-        stored_difference(&self.records.borrow(), expected, stored)
     }
 
     fn piece(&self, sample: &Sample, oddity: &Oddity, run: &mut Run) -> Option<Piece> {
@@ -431,21 +349,4 @@ impl<'a> Lab<'a> {
         let answer = self.server.run(read, run).await?;
         Ok(answer.map(|answer| answer.masked(run)))
     }
-}
-
-pub(crate) fn learn_stored(records: &mut Comparison, one: &Stored, other: &Stored) {
-    for pair in one.iter().zip(other) {
-        if let (Some(one), Some(other)) = pair {
-            records.learn(one, other);
-        }
-    }
-}
-
-pub(crate) fn stored_difference(
-    records: &Comparison,
-    expected: &Stored,
-    stored: &Stored,
-) -> Option<Difference> {
-    let mut pairs = expected.iter().zip(stored);
-    pairs.find_map(|(expected, stored)| records.first(expected.as_ref()?, stored.as_ref()?))
 }

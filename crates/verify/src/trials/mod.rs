@@ -1,5 +1,6 @@
 //! Sends trial batches to the server, and says what their callers would get under a rule.
 
+pub(crate) mod baseline;
 pub(crate) mod compare;
 pub(crate) mod evidence;
 pub(crate) mod flaw;

@@ -1,6 +1,6 @@
 //! One trial: some calls that are sent together, and what the server answered and stored.
 
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
 use anyhow::Result;
 use bytes::{Bytes, BytesMut};
@@ -8,8 +8,9 @@ use futures_util::future::try_join_all;
 use tonic::Status;
 
 use super::{
+    baseline::{Baseline, Call, Outcome, Stored},
     compare::Answer,
-    lab::{Call, Lab, Outcome, Stored},
+    lab::Lab,
     server::Proxy,
 };
 
@@ -38,6 +39,8 @@ pub(crate) struct Entry {
     pub(crate) twin: Option<Rc<Outcome>>,
     /// What the server showed after the trial.
     pub(crate) stored: Option<Stored>,
+    /// For each reply that a rule might give its caller: the answers to the reads that use that reply.
+    pub(crate) followed: BTreeMap<Bytes, Stored>,
 }
 
 pub(crate) enum Reply {
@@ -55,14 +58,21 @@ pub(crate) struct Trial {
 }
 
 impl Entry {
-    pub(crate) fn valid(lab: &Lab<'_>, call: Call) -> Self {
+    /// Whether its record can be read only by a value in its reply, such as an assigned id.
+    pub(crate) fn needs_following(&self) -> bool {
+        let mut reads = self.expected.iter().flat_map(|direct| &direct.followed);
+        self.stored.is_some() && reads.any(Option::is_some)
+    }
+
+    pub(crate) fn valid(baseline: &Baseline<'_>, call: Call) -> Self {
         Self {
-            expected: lab.applied.get(call.template).cloned(),
+            expected: baseline.applied.get(call.template).cloned(),
             call,
             is_valid: true,
             is_checked: true,
             twin: None,
             stored: None,
+            followed: BTreeMap::new(),
         }
     }
 }
@@ -127,7 +137,7 @@ impl Trial {
 
 /// Sends `calls`, which are of one partition, straight to the batch method.
 async fn send_batch(lab: &Lab<'_>, calls: &[&Call]) -> Result<Result<Bytes, Status>> {
-    let (server, rule) = (lab.server, lab.rule);
+    let (server, rule) = (lab.server, &lab.rule);
     server.charge(calls.iter().map(|call| lab.sample(call).records()).sum())?;
     let pieces = Vec::from_iter(calls.iter().map(|call| &call.piece));
     let message = rule.plan.rewritten(&pieces, false).into();

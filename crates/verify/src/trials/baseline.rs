@@ -1,0 +1,140 @@
+//! What direct calls of a method get and store. Its trials are judged against that.
+
+use std::{cell::RefCell, rc::Rc};
+
+use ferry_layers::wire::{Piece, rules::Audit};
+use ferry_policy::{Method, compare::Difference};
+
+use super::compare::{Answer, Comparison};
+use crate::samples::{Sample, run::Run, template::Needs};
+
+/// A sample, and the others that are about its records.
+pub(crate) struct Template<'a> {
+    pub(crate) sample: &'a Sample,
+    /// They create what it needs.
+    pub(crate) setups: Vec<&'a Sample>,
+    /// They may show what it has stored.
+    pub(crate) reads: Vec<&'a Sample>,
+    /// Whether each of its calls has other keys.
+    pub(crate) is_fresh: bool,
+    /// Its answer to a direct call, with placeholders.
+    pub(crate) answer: Option<Answer>,
+}
+
+/// A call whose records exist, and which has not been sent.
+#[derive(Clone)]
+pub(crate) struct Call {
+    /// The place of its template.
+    pub(crate) template: usize,
+    pub(crate) run: Run,
+    pub(crate) piece: Piece,
+}
+
+/// What the server shows of a call's records: the answer to each read that could be made, and last,
+/// if no read shows a write, the answer to the call when it is made once more.
+pub(crate) type Stored = Vec<Option<Answer>>;
+
+/// What a direct call gets and does.
+pub(crate) struct Outcome {
+    pub(crate) answer: Answer,
+    pub(crate) stored: Stored,
+    /// The answers to the reads that need its reply, for an id that the server assigns.
+    pub(crate) followed: Stored,
+}
+
+pub(crate) struct Baseline<'a> {
+    /// The rule by which the trials' batches are made.
+    pub(crate) rule: Method,
+    /// How many templates make the valid calls. Those with fixed keys do so only if there are no others.
+    pub(crate) valid: usize,
+    /// Those, and then the others. All can share a batch.
+    pub(crate) templates: Vec<Template<'a>>,
+    /// What all calls share, such as their parent.
+    pub(crate) shared: Needs,
+    /// For the method's own answers.
+    pub(crate) answers: RefCell<Comparison>,
+    /// For what is read back.
+    pub(crate) records: RefCell<Comparison>,
+    /// For each valid template: what the server shows without its call, and with it.
+    pub(crate) unapplied: Vec<Stored>,
+    pub(crate) applied: Vec<Rc<Outcome>>,
+}
+
+impl<'a> Baseline<'a> {
+    /// Answers may differ in what is `allowed`.
+    pub(crate) fn new(rule: &Method, allowed: Audit) -> Self {
+        Self {
+            rule: rule.clone(),
+            valid: 0,
+            templates: Vec::new(),
+            shared: Needs::default(),
+            answers: RefCell::new(Comparison::new(allowed.clone())),
+            records: RefCell::new(Comparison::new(allowed)),
+            unapplied: Vec::new(),
+            applied: Vec::new(),
+        }
+    }
+
+    pub(crate) fn selector(&self) -> &str {
+        &self.rule.path[1..]
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        self.rule.plan.rules().read
+    }
+
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.templates[0].is_fresh
+    }
+
+    /// How many valid calls can differ from each other.
+    pub(crate) fn distinct(&self) -> usize {
+        if self.is_fresh() {
+            usize::MAX
+        } else {
+            self.valid
+        }
+    }
+
+    /// Whether anything shows that an accepted write was stored.
+    pub(crate) fn can_read_back(&self) -> bool {
+        let mut followed = self.applied.iter().flat_map(|it| &it.followed).flatten();
+        (0..self.valid).any(|template| self.shows_write(template)) || followed.any(Answer::is_ok)
+    }
+
+    pub(crate) fn sample(&self, call: &Call) -> &'a Sample {
+        self.templates[call.template].sample
+    }
+
+    /// Whether the server shows that a call of this valid `template` was applied, without its reply.
+    pub(crate) fn shows_write(&self, template: usize) -> bool {
+        let both = self.unapplied.get(template).zip(self.applied.get(template));
+        both.is_some_and(|(before, after)| self.stored_difference(before, &after.stored).is_some())
+    }
+
+    /// The first way in which what is `stored` is not as `expected`.
+    pub(crate) fn stored_difference(
+        &self,
+        expected: &Stored,
+        stored: &Stored,
+    ) -> Option<Difference> {
+        stored_difference(&self.records.borrow(), expected, stored)
+    }
+}
+
+pub(crate) fn learn_stored(records: &mut Comparison, one: &Stored, other: &Stored) {
+    for pair in one.iter().zip(other) {
+        if let (Some(one), Some(other)) = pair {
+            records.learn(one, other);
+        }
+    }
+}
+
+pub(crate) fn stored_difference(
+    records: &Comparison,
+    expected: &Stored,
+    stored: &Stored,
+) -> Option<Difference> {
+    let mut pairs = expected.iter().zip(stored);
+    pairs.find_map(|(expected, stored)| records.first(expected.as_ref()?, stored.as_ref()?))
+}
