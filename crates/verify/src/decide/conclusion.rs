@@ -9,7 +9,7 @@ use ferry_layers::wire::{
     frame::STATUS_NAMES,
     rules::{Matching, Missing, ValueType},
 };
-use ferry_policy::{Effect, Method, Mode, Unaccounted, untried_fields};
+use ferry_policy::{Effect, Method, Mode, Unaccounted, untried_fields, vocabulary::is_clock};
 use ferry_proxy::pipeline::resends_apart;
 use serde::Serialize;
 use tonic::Code;
@@ -32,17 +32,6 @@ const MISSING: &str = "reply.missing";
 const POSITION: &str = "position";
 /// Statuses that may also follow a commit. One batch that stored nothing does not show that none does.
 const MAY_FOLLOW_COMMIT: [Code; 2] = [Code::Internal, Code::DataLoss];
-/// Words of fields that hold a time. Equal reads at one moment may share it.
-const CLOCKS: [&str; 8] = [
-    "time",
-    "timestamp",
-    "at",
-    "date",
-    "duration",
-    "elapsed",
-    "latency",
-    "took",
-];
 
 /// What the trials of one method come to.
 #[derive(Default)]
@@ -656,10 +645,6 @@ impl<'d> Inquiry<'_, 'd> {
         }
         self.conclusion
     }
-}
-
-fn is_clock(field: &str) -> bool {
-    field.split(['.', '_']).any(|word| CLOCKS.contains(&word))
 }
 
 fn not_found() -> Setting {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferry_policy::{compare::in_json, is_key_name};
+use ferry_policy::{compare::in_json, is_key_name, vocabulary::key_rank};
 use prost_reflect::MethodDescriptor;
 use serde_json::Value;
 
@@ -20,8 +20,6 @@ use crate::{
 
 /// The most keys that are tried for `reply.match`.
 const MAX_MATCHES: usize = 3;
-/// The names of keys, the most reliable first. An event's `key` or `name` may be only its kind.
-const BEST_NAMES: [&str; 4] = ["id", "uuid", "name", "key"];
 
 /// For each field that differs in all entries, or in all parts: its path, and its values.
 type Distinct = BTreeMap<String, BTreeSet<String>>;
@@ -110,13 +108,9 @@ impl Keys {
         let mut paths = Vec::from_iter(self.entries.keys());
         paths.sort_by_key(|path| {
             let name = last_step(path);
-            let rank = BEST_NAMES.iter().position(|best| *best == name);
+
             let is_read_by = self.read_by.contains(&plain_name(path));
-            (
-                !is_read_by,
-                !is_key_name(name),
-                rank.unwrap_or(BEST_NAMES.len()),
-            )
+            (!is_read_by, !is_key_name(name), key_rank(name))
         });
         paths
     }

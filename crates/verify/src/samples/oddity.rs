@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use ferry_policy::{Effect, is_key_name};
+use ferry_policy::{Effect, is_key_name, vocabulary::is_range_word};
 use prost_reflect::Kind;
 use serde_json::{Value, json};
 
@@ -21,11 +21,6 @@ const MAX_SELECTORS: usize = 8;
 const INVALID: &str = "-\u{1} ";
 /// With digits of a seed after it, this is near the end of an int32, where no counter has been.
 const HIGH: &str = "20";
-/// Words of fields that bound a range of records. A changed bound could take in those of others.
-const RANGES: [&str; 14] = [
-    "start", "end", "from", "to", "min", "max", "prefix", "filter", "query", "before", "after",
-    "than", "range", "until",
-];
 
 /// How a call differs from its sample.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,9 +73,8 @@ impl Oddity {
         let is_fresh = is_own(&sample.request);
         let is_harmless = matches!(sample.effect, Effect::Read | Effect::Create);
         let mut values = leaves(&sample.request);
-        let has_range = |(pointer, _): &(String, &Value)| {
-            words(pointer).any(|word| RANGES.contains(&word.as_str()))
-        };
+        let has_range =
+            |(pointer, _): &(String, &Value)| words(pointer).any(|word| is_range_word(&word));
         if !is_harmless && sample.effect != Effect::Store && values.iter().any(has_range) {
             return Vec::new();
         }
