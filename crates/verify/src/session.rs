@@ -8,8 +8,9 @@ use ferry_policy::{Descriptors, Limited, Method, Policy};
 
 use crate::{
     decide::{
-        conclusion::{self, Case, Conclusion, Question},
+        conclusion::{Case, Conclusion, Question},
         keys::Keys,
+        matching,
     },
     edit::draft::{Draft, rule_of},
     host::Host,
@@ -223,13 +224,13 @@ impl<'a> Session<'a> {
             Some((trial, batch)) => Keys::of(&lab, trial, &draft.file, &batch),
             None => Keys::default(),
         };
-        let is_open = conclusion::is_match_open(draft, selector);
-        let mut matches = is_open.then(|| conclusion::matches(draft, selector, &keys));
+        let is_open = matching::is_match_open(draft, selector);
+        let mut matches = is_open.then(|| matching::matches(draft, selector, &keys));
         let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
         let rules = Vec::from_iter([rule].into_iter().chain(others));
         evidence.complete(&lab, &rules).await?;
         if evidence.needs_following() {
-            let all = matches.get_or_insert_with(|| conclusion::matches(draft, selector, &keys));
+            let all = matches.get_or_insert_with(|| matching::matches(draft, selector, &keys));
             let others = all.iter().map(|it| it.draft.rule(selector));
             evidence
                 .follow(&lab, &Vec::from_iter([rule].into_iter().chain(others)))

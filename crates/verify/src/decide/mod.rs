@@ -3,3 +3,4 @@
 pub(crate) mod advice;
 pub(crate) mod conclusion;
 pub(crate) mod keys;
+pub(crate) mod matching;

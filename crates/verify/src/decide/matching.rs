@@ -1,0 +1,207 @@
+//! Decides how each caller's part of a reply is found, and what a missing part means.
+
+use ferry_layers::wire::rules::{Matching, Missing, ValueType};
+use ferry_policy::Effect;
+
+use super::{
+    conclusion::{Inquiry, Need, lines, setting},
+    keys::Keys,
+};
+use crate::{
+    edit::{draft::Draft, policy_file::Setting},
+    trials::judge::{self, Order},
+};
+
+pub(super) const MATCH: &str = "reply.match";
+const MISSING: &str = "reply.missing";
+const POSITION: &str = "position";
+
+/// A value for `reply.match`, and the policy with it.
+pub(crate) struct Match<'a> {
+    settings: Vec<Setting>,
+    pub(crate) draft: Draft<'a>,
+}
+
+/// The values for `reply.match` that load, the preferred one first.
+///
+/// A read goes by key where it can, since a part in doubt is only asked again. A write in doubt
+/// fails, which an alias of its key would cause, so it goes by position if the server keeps the order.
+pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec<Match<'a>> {
+    let rule = draft.rule(selector);
+    if rule.plan.reply().split.is_none() {
+        return Vec::new();
+    }
+    let mut values = keys.matches();
+    if let Some(written) = draft.file.get(selector, MATCH)
+        && let Some(pairs) = written["key"].as_object()
+    {
+        let parts = Vec::from_iter(pairs.values().filter_map(|part| part.as_str()));
+        let pairs = pairs
+            .keys()
+            .zip(&parts)
+            .map(|(entry, part)| format!("{entry}: {part}"));
+        let value = format!("{{key: {{{}}}}}", Vec::from_iter(pairs).join(", "));
+        values.retain(|(other, _)| *other != value);
+        values.insert(0, (value, parts.join(" and ")));
+    }
+    let by_key = values.into_iter().map(|(value, part)| {
+        let evidence = format!("The {part} of each part was that of its entry, in every order.");
+        setting(MATCH, value, &evidence)
+    });
+    let mut all = Vec::from_iter(by_key);
+    let by_position = setting(
+        MATCH,
+        POSITION,
+        "The parts differed, and followed the entries in every order.",
+    );
+    all.insert(
+        if rule.plan.rules().read { all.len() } else { 0 },
+        by_position,
+    );
+    let loaded = |matching: Setting| {
+        let mut settings = vec![matching];
+        let mut loaded = draft.with(selector, &settings);
+        if loaded.is_err() && draft.has(selector, "sort") && !draft.has(selector, "entry_key") {
+            let written = draft.file.get(selector, MATCH)?;
+            let key = Vec::from_iter(written["key"].as_object()?.keys().cloned()).join(", ");
+            settings.push(setting(
+                "entry_key",
+                format!("[{key}]"),
+                "The key for sort.",
+            ));
+            loaded = draft.with(selector, &settings);
+        }
+        Some(Match {
+            settings,
+            draft: loaded.ok()?,
+        })
+    };
+    all.into_iter().filter_map(loaded).collect()
+}
+
+/// Whether `--write` may choose how the parts of `rule` are matched.
+pub(crate) fn is_match_open(draft: &Draft<'_>, selector: &str) -> bool {
+    let rule = draft.rule(selector);
+    let is_written = draft.has(selector, MATCH) && !rule.plan.rules().is_inferred;
+    rule.plan.reply().split.is_some() && !is_written
+}
+
+impl<'d> Inquiry<'_, 'd> {
+    /// Whose part is whose?
+    pub(super) fn whose_part(&mut self, known: Option<Vec<Match<'d>>>) {
+        let (case, selector) = (self.case, self.case.selector());
+        if self.rule().plan.reply().split.is_none() {
+            return;
+        }
+        let is_open = is_match_open(&self.draft, selector);
+        let is_right = self.judgement.divides_rightly();
+        if is_open || !is_right {
+            for found in known.unwrap_or_else(|| matches(&self.draft, selector, case.keys)) {
+                let Some(settings) = self.fits(found) else {
+                    continue;
+                };
+                let need = if is_right {
+                    Need::Record
+                } else {
+                    Need::Required
+                };
+                let why = "with this, each caller gets its own part".to_owned();
+                let matching = lines(&settings[..1]);
+                self.propose(why, need, settings);
+                if is_open && self.fails_aliases() {
+                    self.obstruct(format!(
+                        "its parts do not line up with its entries, so a call that uses an alias of a key would be applied and then fail; if keys have no aliases, write {matching} and verify again"
+                    ));
+                }
+                return;
+            }
+        }
+        let is_by_position = matches!(self.rule().plan.rules().matching, Matching::Position(_));
+        if is_right
+            && is_by_position
+            && judge::order(case.baseline, &case.evidence.trials, self.rule()) == Order::Unknown
+        {
+            let text = "whether parts follow the order of the entries; add samples whose answers differ, or reads that use their replies";
+            self.ask(text, is_open);
+        }
+    }
+
+    /// Whether only the key finds the part of an update. No trial can guess a record's other names, such as
+    /// `users/me`. A create names its record itself, and a delete can be repeated.
+    fn fails_aliases(&self) -> bool {
+        let rules = self.rule().plan.rules();
+        let Matching::Key(key) = &rules.matching else {
+            return false;
+        };
+        let effect = self.case.baseline.templates[0].sample.effect;
+        effect == Effect::Update
+            && !rules.is_in_order
+            && key
+                .iter()
+                .any(|pair| matches!(pair.entry.value, ValueType::Text))
+    }
+
+    /// The settings with which a `match` gives each caller its own part, if any do.
+    fn fits(&self, found: Match<'d>) -> Option<Vec<Setting>> {
+        let (case, selector) = (self.case, self.case.selector());
+        let mut settings = found.settings;
+        let mut is_right = case.judge(&found.draft).divides_rightly();
+        if settings[0].value == POSITION {
+            let rule = found.draft.rule(selector);
+            is_right = is_right
+                && judge::order(case.baseline, &case.evidence.trials, rule) == Order::Confirmed;
+            if is_right && let Some(checked) = self.checked_position() {
+                return Some(vec![checked]);
+            }
+        } else if !is_right && !self.has(MISSING) && self.has_single_calls() {
+            let missing = [not_found()];
+            if let Ok(draft) = found.draft.with(selector, &missing) {
+                is_right = case.judge(&draft).divides_rightly();
+                settings.extend(missing);
+            }
+        }
+        is_right.then_some(settings)
+    }
+
+    /// A server may order parts by a field that no sample sets, so a key checks their positions if there is one.
+    fn checked_position(&self) -> Option<Setting> {
+        let checked = setting(
+            MATCH,
+            self.case.keys.in_order()?,
+            "The parts repeated this key, and always kept their sequence.",
+        );
+        let draft = self
+            .draft
+            .with(self.case.selector(), std::slice::from_ref(&checked))
+            .ok()?;
+        self.case.judge(&draft).divides_rightly().then_some(checked)
+    }
+
+    /// What does an absent key give? Only a reply without pages can say that a record is absent.
+    pub(super) fn absent_key(&mut self) {
+        let rules = self.rule().plan.rules();
+        let is_asked_again = rules.read && matches!(rules.missing, None | Some(Missing::Alone));
+        let is_keyed = matches!(rules.matching, Matching::Key(_)) && self.has_single_calls();
+        if !is_asked_again || !is_keyed || !rules.more.is_empty() || self.judgement.resent == 0 {
+            return;
+        }
+        let Ok(draft) = self.draft.with(self.case.selector(), &[not_found()]) else {
+            return;
+        };
+        let judgement = self.case.judge(&draft);
+        if judgement.flaws.is_empty() && judgement.resent < self.judgement.resent {
+            let why = "the keys that batches left out do not exist, and the reply has no pages, so NOT_FOUND is safe; add the key to the method's reply section";
+            self.propose(why.into(), Need::Useful, vec![not_found()]);
+        }
+    }
+
+    /// Whether each call has one entry. A list that is partly absent may get another answer than its absent entries.
+    fn has_single_calls(&self) -> bool {
+        self.rule().plan.wrap().is_some()
+    }
+}
+
+fn not_found() -> Setting {
+    let evidence = "Batches left out the keys for which single calls got NOT_FOUND.";
+    setting(MISSING, "NOT_FOUND", evidence)
+}
