@@ -336,6 +336,15 @@ impl Init {
                 methods.join(", ")
             ));
         }
+        for (selector, item) in &inferred.unpaired {
+            say(format_args!(
+                "To batch {selector}, check that the method under `call` keeps the records that its list \
+                 leaves out. If it does, paste this under `methods`:"
+            ));
+            for line in item.lines() {
+                say(format_args!("{line}"));
+            }
+        }
         for (selector, why) in &inferred.doubtful {
             say(format_args!(
                 "check {selector} before you enforce it: {why}"

@@ -237,7 +237,7 @@ impl Entries {
         let (options, always): (Vec<_>, Vec<_>) =
             of_the_whole.partition(FieldDescriptor::supports_presence);
         let of_the_whole = always.first();
-        if own.takes_list_as_whole() || of_the_whole.is_some() {
+        if own.takes_list_as_whole() || own.may_replace_list() || of_the_whole.is_some() {
             let clue = of_the_whole.map_or("name".into(), |it| format!("field {}", it.name()));
             return Err(format!("by its {clue}, {} is one whole", list.name()));
         }

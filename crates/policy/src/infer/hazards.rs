@@ -4,6 +4,7 @@
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
+    effect::Effect,
     entries::Entries,
     fields::{maps_to, name, two_levels},
 };
@@ -20,6 +21,25 @@ fn relates_by_default(option: &FieldDescriptor) -> bool {
             && choices
                 .values()
                 .any(|choice| Name::of(choice.name()).relates_entries())
+}
+
+/// Why `batch` may replace a whole list. Even a trial of such a method can remove records.
+pub(super) fn replaces_list(batch: &MethodDescriptor) -> Option<String> {
+    let own = Name::of(batch.name());
+    if Effect::of(batch) == Effect::Read {
+        return None;
+    }
+    let clue = if own.may_replace_list() {
+        "name"
+    } else if maps_to(batch, "put") && !own.is_explicit_batch() {
+        "HTTP PUT"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "by its {clue}, {} may replace the whole list",
+        batch.name()
+    ))
 }
 
 /// Why a person should look before calls of `single` are joined in these `entries` of `batch`.

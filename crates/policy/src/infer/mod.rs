@@ -55,12 +55,33 @@ pub struct Inferred {
     pub skipped: Vec<(String, String)>,
     /// The methods that stay in observe mode until a person has looked, each with the reason.
     pub doubtful: Vec<(String, String)>,
+    /// The skipped methods whose batch form may replace a whole list, each with the item that would pair them.
+    pub unpaired: Vec<(String, String)>,
 }
 
 /// A draft that the loader accepts.
 struct Accepted {
     draft: Draft,
     notes: Vec<String>,
+}
+
+impl Accepted {
+    /// The item of `methods`, below its doubts and notes.
+    fn item(mut self, selector: &str, mode: &str) -> String {
+        let doubts = self.draft.doubts.join("; ");
+        if !doubts.is_empty() {
+            self.notes
+                .insert(0, format!("Check before you enforce it: {doubts}."));
+        }
+        self.draft.yaml(selector, mode, &self.notes)
+    }
+}
+
+/// A method that is left out.
+struct Skipped {
+    why: String,
+    /// The item that would pair it with a method that may replace a whole list.
+    withheld: Option<String>,
 }
 
 /// Finds the methods of `descriptors` that can batch. They are written in observe mode, unless they
@@ -80,9 +101,12 @@ pub fn infer_some(
     services.retain(|it| wanted(it.full_name()) && !is_infrastructure(it.full_name()));
     for method in services.iter().flat_map(|service| service.methods()) {
         let selector = selector(&method);
-        let Accepted { draft, mut notes } = match best(&method, descriptors) {
+        let accepted = match best(&method, descriptors) {
             Ok(accepted) => accepted,
-            Err(why) => {
+            Err(Skipped { why, withheld }) => {
+                inferred
+                    .unpaired
+                    .extend(withheld.map(|item| (selector.clone(), item)));
                 inferred
                     .equal_reads
                     .extend(equal_read(&method, descriptors));
@@ -90,14 +114,13 @@ pub fn infer_some(
                 continue;
             }
         };
-        let doubts = draft.doubts.join("; ");
+        let doubts = accepted.draft.doubts.join("; ");
         let is_enforced = enforce && doubts.is_empty();
         if !doubts.is_empty() {
-            notes.insert(0, format!("Check before you enforce it: {doubts}."));
             inferred.doubtful.push((selector.clone(), doubts));
         }
         let mode = if is_enforced { "enforce" } else { "observe" };
-        inferred.methods.push(draft.yaml(&selector, mode, &notes));
+        inferred.methods.push(accepted.item(&selector, mode));
     }
     inferred
 }
@@ -116,19 +139,30 @@ fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<St
 }
 
 /// The best way to batch `method`: through a twin, or by joining its own lists.
-fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted, String> {
+fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted, Skipped> {
     if method.is_client_streaming() || method.is_server_streaming() {
-        return Err(STREAM.into());
+        return Err(Skipped {
+            why: STREAM.into(),
+            withheld: None,
+        });
     }
     let (own, service) = (Name::of(method.name()), method.parent_service());
     let (mut twins, mut reasons) = (Vec::new(), Vec::new());
+    let mut withheld = None;
     let others = service
         .methods()
         .filter(|it| it != method && !it.is_client_streaming());
     for batch in others.filter(|_| !own.has_batch_word()) {
         let likeness = own.likeness(&Name::of(batch.name()));
         match twin(method, &batch, likeness, descriptors) {
-            Ok(accepted) => twins.extend(accepted.map(|it| (likeness, batch, it))),
+            Ok(Some(accepted)) => match hazards::replaces_list(&batch) {
+                Some(why) => {
+                    reasons.push(why);
+                    withheld.get_or_insert_with(|| accepted.item(&selector(method), "observe"));
+                }
+                None => twins.push((likeness, batch, accepted)),
+            },
+            Ok(None) => {}
             Err(why) => reasons.push(format!("{} does not fit: {why}", batch.name())),
         }
     }
@@ -165,9 +199,12 @@ fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted
         Ok(None) => {}
         Err(why) => reasons.push(why),
     }
-    Err(match reasons.is_empty() {
-        true => NO_BATCH_FORM.into(),
-        false => reasons.join("; "),
+    if reasons.is_empty() {
+        reasons.push(NO_BATCH_FORM.into());
+    }
+    Err(Skipped {
+        why: reasons.join("; "),
+        withheld,
     })
 }
 

@@ -583,3 +583,44 @@ fn no_key_lies_in_one_alternative_of_a_oneof() {
         assert_eq!(written, key, "{keys}");
     }
 }
+
+#[test]
+fn a_method_that_may_replace_its_list_is_not_paired() {
+    let put = "{ option (google.api.http) = {put: '/users'}; }";
+    for (single, batch, options) in [
+        ("SetUser", "SetUsers", ";"),
+        ("SetUser", "SetAllUsers", ";"),
+        ("SetUser", "SetUserList", ";"),
+        ("ReplaceUser", "ReplaceUsers", ";"),
+        ("SaveUser", "SaveUsers", put),
+    ] {
+        let methods = format!(
+            "rpc {single}(User) returns (None); rpc {batch}(Users) returns (None){options}"
+        );
+        let inferred = inferred(&methods, "", true);
+        assert!(inferred.skipped[0].1.contains("may replace"), "{batch}");
+        assert!(
+            !inferred.methods.concat().contains("mode: enforce"),
+            "{batch}"
+        );
+        let rule =
+            format!("  - selector: s.S/{single}\n    mode: observe\n    call: s.S/{batch}\n");
+        assert!(inferred.unpaired[0].1.contains(&rule), "{inferred:?}");
+    }
+}
+
+#[test]
+fn an_explicit_batch_of_sets_is_paired() {
+    for (single, batch) in [
+        ("SetUser", "BatchSetUsers"),
+        ("Set", "MSet"),
+        ("CreateSetUser", "CreateSetUsers"),
+    ] {
+        let methods = format!(
+            "rpc {single}(User) returns (None); rpc SetUsers(Users) returns (None);
+             rpc {batch}(Users) returns (None);"
+        );
+        let keys = first(&methods, "").unwrap();
+        assert!(keys.contains(&format!("call: s.S/{batch} ")), "{keys}");
+    }
+}

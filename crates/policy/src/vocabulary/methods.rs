@@ -55,6 +55,8 @@ const WHOLE: [&str; 9] = [
     "list",
     "search",
 ];
+/// Verbs whose list may take the place of all that was stored.
+const OVERWRITES: [&str; 5] = ["set", "replace", "sync", "prune", "overwrite"];
 /// Words of methods that are named like a read and may change something.
 const EFFECTS: [&str; 8] = [
     "or", "and", "next", "new", "random", "token", "lock", "lease",
@@ -159,6 +161,25 @@ impl Name {
     pub(crate) fn is_itemwise(&self) -> bool {
         let first = self.words().next().unwrap_or_default();
         self.has_batch_word() || self.verb().is_some() || ITEMWISE.contains(&first)
+    }
+
+    /// Whether a word marks it as a batch beyond doubt. The "All" of `SetAllLabels` does not.
+    pub(crate) fn is_explicit_batch(&self) -> bool {
+        self.words()
+            .any(|word| word != "all" && BATCH.contains(&word))
+    }
+
+    /// Whether a method that takes a list may remove the records which that list leaves out.
+    pub(crate) fn may_replace_list(&self) -> bool {
+        // The "Set" of `CreateRuleSetItems` is no verb.
+        let overwrites = self.begins_with(&OVERWRITES)
+            || self.has_word(&OVERWRITES) && self.verb().is_none() && !self.stores();
+        overwrites && !self.is_explicit_batch()
+    }
+
+    /// Whether it sets a single record, as `SetFlag` does.
+    pub(crate) fn sets_one(&self) -> bool {
+        self.begins_with(&["set"]) && !self.has_batch_word() && !self.words().any(is_plural)
     }
 
     pub(crate) fn takes_list_as_whole(&self) -> bool {

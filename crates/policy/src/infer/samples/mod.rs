@@ -164,7 +164,7 @@ impl<'a> Drafter<'a> {
 
     /// The records on which the samples of `method` act. No two methods delete the same.
     fn records_for(&mut self, method: &MethodDescriptor, purpose: Purpose) -> Vec<usize> {
-        let Some(creator) = creator(method, &noun(method)) else {
+        let Some(creator) = creator(method, &noun(method)).or_else(|| setter(method)) else {
             return Vec::new();
         };
         let mut places = self.made_by(&creator);
@@ -316,6 +316,16 @@ fn relatives(method: &MethodDescriptor, kind: &Name) -> Vec<MethodDescriptor> {
 fn creator(method: &MethodDescriptor, kind: &Name) -> Option<MethodDescriptor> {
     let mut all = relatives(method, kind).into_iter();
     all.find(|other| matches!(Effect::of(other), Effect::Create | Effect::Store))
+}
+
+/// The method that sets one record of the kind that `method` is about, and so may create it.
+fn setter(method: &MethodDescriptor) -> Option<MethodDescriptor> {
+    let kind = noun(method);
+    relatives(method, &kind).into_iter().find(|other| {
+        Name::of(other.name()).sets_one()
+            && noun(other).is_like(&kind)
+            && Effect::of(other) == Effect::Unknown
+    })
 }
 
 /// The methods that may read what `creator` stores, the most likely first.
