@@ -160,12 +160,16 @@ impl Init {
         if let Some(preset) = named.or_else(|| Preset::find(&described, is_served)) {
             let infer = |enforce, is_its: bool| {
                 let is_wanted = |name: &str| is_served(name) && preset.has(name) == is_its;
-                ferry_policy::infer_some(&described, enforce, is_wanted).methods
+                ferry_policy::infer_some(&described, enforce, is_wanted)
             };
             // A preset may leave a method of its own service out on purpose, so those are only observed.
-            let mut others = infer(false, true);
-            others.retain(|item| !preset.knows(item));
-            others.extend(infer(self.enforce && !preset.is_recipe(), false));
+            let mut added = infer(false, true);
+            added.retain(|item| !preset.knows(item));
+            let foreign = infer(self.enforce && !preset.is_recipe(), false);
+            added.methods.extend(foreign.methods);
+            added.doubtful.extend(foreign.doubtful);
+            added.unpaired.extend(foreign.unpaired);
+            let others = &added.methods;
             let descriptors = (preset.is_recipe() || !others.is_empty()).then_some(&*descriptors);
             let endpoint = self.upstream.as_ref().map(|_| quoted(&endpoint));
             let mut text = preset.policy(self.enforce, endpoint.as_deref(), &upstream, descriptors);
@@ -179,7 +183,8 @@ impl Init {
                 .load(&text)
             {
                 Ok(_) => {
-                    self.draft_samples(&text, reflected)?;
+                    self.draft_samples(&text, reflected, &added)?;
+                    report_unpaired(&added);
                     return self.print_preset(preset, &text, others.len());
                 }
                 Err(faults) if named.is_some() => return Err(faults.into()),
@@ -188,15 +193,20 @@ impl Init {
         }
         let inferred = ferry_policy::infer_some(&described, self.enforce, is_served);
         let text = self.policy(&endpoint, &upstream, &descriptors, &inferred);
-        self.draft_samples(&text, reflected)?;
+        self.draft_samples(&text, reflected, &inferred)?;
         super::print_result(text.as_bytes())?;
         self.report(&inferred);
         Ok(ExitCode::SUCCESS)
     }
 
-    fn draft_samples(&self, policy: &str, reflected: Option<Arc<[u8]>>) -> Result<()> {
+    fn draft_samples(
+        &self,
+        policy: &str,
+        reflected: Option<Arc<[u8]>>,
+        inferred: &Inferred,
+    ) -> Result<()> {
         match &self.samples {
-            Some(file) => samples::write(file, policy, reflected),
+            Some(file) => samples::write(file, policy, reflected, inferred),
             None => Ok(()),
         }
     }
@@ -336,15 +346,7 @@ impl Init {
                 methods.join(", ")
             ));
         }
-        for (selector, item) in &inferred.unpaired {
-            say(format_args!(
-                "To batch {selector}, check that the method under `call` keeps the records that its list \
-                 leaves out. If it does, paste this under `methods`:"
-            ));
-            for line in item.lines() {
-                say(format_args!("{line}"));
-            }
-        }
+        report_unpaired(inferred);
         for (selector, why) in &inferred.doubtful {
             say(format_args!(
                 "check {selector} before you enforce it: {why}"
@@ -372,6 +374,18 @@ impl Init {
             "{found} of {} methods can batch. {next}",
             found + skipped
         ));
+    }
+}
+
+fn report_unpaired(inferred: &Inferred) {
+    for (selector, item) in &inferred.unpaired {
+        say(format_args!(
+            "To batch {selector}, check that the method under `call` keeps the records that its list \
+             leaves out. If it does, paste this under `methods`:"
+        ));
+        for line in item.lines() {
+            say(format_args!("{line}"));
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{fs::File, io::Write as _, path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result, ensure};
-use ferry_policy::{AddressOverrides, Descriptors, Source};
+use ferry_policy::{AddressOverrides, Descriptors, Inferred, Source};
 
 use crate::cli::stderr::say;
 
@@ -18,11 +18,17 @@ pub(super) fn ensure_absent(file: &Path) -> Result<()> {
 }
 
 /// Drafts samples for the `policy` that `init` is about to print.
-pub(super) fn write(file: &Path, policy: &str, reflected: Option<Arc<[u8]>>) -> Result<()> {
+pub(super) fn write(
+    file: &Path,
+    policy: &str,
+    reflected: Option<Arc<[u8]>>,
+    inferred: &Inferred,
+) -> Result<()> {
     let source = Source::new("the policy".into(), AddressOverrides::default());
     let policy = source.with_reflected(reflected.clone()).load(policy)?;
     let descriptors = Descriptors::of(policy.descriptor_files(), reflected.as_deref());
-    let text = ferry_policy::draft_samples(&policy, &descriptors.map_err(anyhow::Error::msg)?);
+    let descriptors = descriptors.map_err(anyhow::Error::msg)?;
+    let text = ferry_policy::draft_samples(&policy, &descriptors, inferred);
     let name = file.display();
     if text.is_empty() {
         say(format_args!(

@@ -59,6 +59,17 @@ pub struct Inferred {
     pub unpaired: Vec<(String, String)>,
 }
 
+impl Inferred {
+    /// Keeps only the items that are `wanted`, and the doubts about those.
+    pub fn retain(&mut self, wanted: impl Fn(&str) -> bool) {
+        self.methods.retain(|item| wanted(item));
+        self.unpaired.retain(|(_, item)| wanted(item));
+        let items = self.methods.concat();
+        self.doubtful
+            .retain(|(selector, _)| items.contains(&format!("selector: {selector}\n")));
+    }
+}
+
 /// A draft that the loader accepts.
 struct Accepted {
     draft: Draft,

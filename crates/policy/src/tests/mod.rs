@@ -19,6 +19,7 @@ mod recipes;
 mod roles;
 mod routes;
 mod rows;
+mod samples;
 mod secrets;
 mod services;
 mod shapes;

@@ -5,6 +5,7 @@
 
 mod record;
 mod request;
+mod todo;
 
 use prost_reflect::MethodDescriptor;
 use serde_json::{Value, json};
@@ -12,8 +13,10 @@ use serde_json::{Value, json};
 use self::{
     record::Record,
     request::{Filled, Purpose, Request},
+    todo::Todo,
 };
 use super::{
+    Inferred,
     effect::{Effect, noun},
     fields::{selector, two_levels},
 };
@@ -26,19 +29,13 @@ use crate::{
 /// Two calls are the least that can share a batch. `verify` makes more from them.
 const SAMPLES_A_METHOD: usize = 2;
 
-const NO_CREATE: &str = "no method seems to create what this one needs. Add a sample that does, \
-    name its record here, and remove this note";
-
-const NO_KEY: &str = "this may overwrite a record, since no field seems to be its key. Put {{run}} \
-    or {{number}} into the key, and remove this note";
-const NEEDS_UNFILLED: &str =
-    "this uses a sample that has a todo. Fill that in, and remove this note";
-
-/// The samples for the methods of `policy`, one JSON object a line.
-pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
+/// The samples for the methods of `policy`, one JSON object a line. `inferred` names the methods that are
+/// in doubt or unpaired.
+pub fn draft_samples(policy: &Policy, descriptors: &Descriptors, inferred: &Inferred) -> String {
     let described = |rule| Some((described(rule, descriptors)?, rule));
     let mut drafter = Drafter {
         listed: policy.methods.iter().filter_map(described).collect(),
+        doubtful: &inferred.doubtful,
         records: Vec::new(),
         lines: Vec::new(),
     };
@@ -47,7 +44,16 @@ pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
     for method in &methods {
         drafter.draft(method);
     }
-    drafter.spread_todos();
+    let listed = drafter.lines.len();
+    for (selector, _) in &inferred.unpaired {
+        if let Ok(method) = descriptors.method(selector) {
+            drafter.draft(&method);
+        }
+    }
+    for line in &mut drafter.lines[listed..] {
+        line.todos.push(Todo::Unpaired);
+    }
+    todo::settle(&mut drafter.lines);
     drafter.text()
 }
 
@@ -68,12 +74,16 @@ struct Line {
     stage: Stage,
     method: MethodDescriptor,
     name: Option<String>,
-    todo: Option<&'static str>,
-    request: Value,
+    /// Whether the policy batches its method, and does not just merge equal calls.
+    is_batched: bool,
+    todos: Vec<Todo>,
+    filled: Filled,
 }
 
 struct Drafter<'a> {
     listed: Vec<(MethodDescriptor, &'a Method)>,
+    /// Selectors, each with the doubts about its method.
+    doubtful: &'a [(String, String)],
     records: Vec<Record>,
     lines: Vec<Line>,
 }
@@ -121,19 +131,37 @@ impl<'a> Drafter<'a> {
             let place = places.get(own).copied();
             let filled = self.fill(method, purpose, &label(place.unwrap_or(own)), place);
             let needs_record = purpose != Purpose::Read || filled.lacks_key;
-            let todo = (needs_record && !filled.names_record).then_some(NO_CREATE);
-            let line = Line {
-                stage,
-                method: method.clone(),
-                name: None,
-                todo,
-                request: filled.request,
-            };
+            let mut line = self.line(stage, method, filled);
+            if needs_record && !line.filled.names_record {
+                line.todos.push(Todo::NoCreate);
+            }
             let wanted = if merges_equal { number + 1 } else { 1 };
-            let is_same = |it: &&Line| it.method == line.method && it.request == line.request;
+            let is_same =
+                |it: &&Line| it.method == line.method && it.filled.request == line.filled.request;
             if self.lines.iter().filter(is_same).count() < wanted {
                 self.lines.push(line);
             }
+        }
+    }
+
+    /// An unnamed line, with the todos that any write may have.
+    fn line(&self, stage: Stage, method: &MethodDescriptor, filled: Filled) -> Line {
+        let mut todos = Vec::new();
+        if stage != Stage::Read {
+            let own = selector(method);
+            let doubted = self.doubtful.iter().find(|(doubted, _)| *doubted == own);
+            todos.extend(doubted.map(|(_, doubts)| Todo::Doubted(doubts.clone())));
+            todos.extend(todo::choices(&method.input(), &filled.request));
+        }
+        Line {
+            stage,
+            method: method.clone(),
+            name: None,
+            is_batched: self
+                .rule(method)
+                .is_some_and(|rule| !rule.plan.rules().merges_equal),
+            todos,
+            filled,
         }
     }
 
@@ -202,45 +230,25 @@ impl<'a> Drafter<'a> {
         let label = label(place);
         let filled = self.fill(method, Purpose::Create, &label, None);
         let only_adds = Effect::of(method) == Effect::Create || Name::of(method.name()).only_adds();
-        self.lines.push(Line {
-            stage: Stage::Create,
-            method: method.clone(),
-            name: Some(label.clone()),
-            todo: (!only_adds && !filled.names_record).then_some(NO_KEY),
-            request: filled.request,
-        });
+        let mut line = self.line(Stage::Create, method, filled);
+        line.name = Some(label.clone());
+        if !only_adds && !line.filled.names_record {
+            line.todos.push(Todo::NoKey);
+        }
         self.records.push(Record {
             label: label.clone(),
             creator: method.clone(),
-            values: filled.values,
+            values: line.filled.values.clone(),
             is_deleted: false,
         });
+        self.lines.push(line);
         let read = readers(method).into_iter().find_map(|reader| {
             let filled = self.fill(&reader, Purpose::Read, &label, Some(place));
-            (filled.names_record && !filled.lacks_key).then_some((reader, filled.request))
+            (filled.names_record && !filled.lacks_key)
+                .then(|| self.line(Stage::Read, &reader, filled))
         });
-        self.lines.extend(read.map(|(method, request)| Line {
-            stage: Stage::Read,
-            method,
-            name: None,
-            todo: None,
-            request,
-        }));
+        self.lines.extend(read);
         place
-    }
-
-    /// A sample cannot use the reply to one that is skipped.
-    fn spread_todos(&mut self) {
-        let mut skipped: Vec<String> = Vec::new();
-        for line in &mut self.lines {
-            let request = line.request.to_string();
-            if skipped.iter().any(|reference| request.contains(reference)) {
-                line.todo.get_or_insert(NEEDS_UNFILLED);
-            }
-            if let (Some(name), Some(_)) = (&line.name, line.todo) {
-                skipped.push(["{{", name, "."].concat());
-            }
-        }
     }
 
     fn text(&self) -> String {
@@ -265,10 +273,10 @@ impl<'a> Drafter<'a> {
             if let Some(name) = &line.name {
                 text += &format!(r#", "name": {}"#, json!(name));
             }
-            if let Some(todo) = line.todo {
-                text += &format!(r#", "todo": {}"#, json!(todo));
+            if !line.todos.is_empty() {
+                text += &format!(r#", "todo": {}"#, json!(todo::note(&line.todos)));
             }
-            text += &format!(", \"request\": {}}}\n", spaced(&line.request));
+            text += &format!(", \"request\": {}}}\n", spaced(&line.filled.request));
         }
         text
     }

@@ -1,6 +1,8 @@
 //! Fills the request of one drafted sample: its keys, its scope, what is declared as required, and
 //! one value by which records differ. All other fields stay unset.
 
+use std::collections::BTreeSet;
+
 use ferry_layers::wire::FieldState;
 use prost_reflect::{
     Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Syntax,
@@ -46,6 +48,8 @@ pub(super) struct Filled {
     pub(super) request: Value,
     /// Its keys and scopes.
     pub(super) values: Vec<Written>,
+    /// The labels of the records that it refers to.
+    pub(super) uses: BTreeSet<String>,
     /// Whether it has a key of the record that it is about.
     pub(super) names_record: bool,
     /// Whether it has a field for a key, and no value for any such field.
@@ -102,6 +106,17 @@ impl Request<'_> {
         let request = self.message(&self.method.input(), "", DEPTH, &mut filled);
         filled.lacks_key &= !filled.names_record;
         filled.request = Value::Object(request);
+        // A request without a placeholder has nothing of its record.
+        if let Some(record) = self.record
+            && filled.request.to_string().contains("{{")
+        {
+            filled.uses.insert(record.label.clone());
+        }
+        let scopes = filled.values.iter().filter(|written| !written.is_own);
+        let owners = scopes.filter_map(|scope| self.referred(&scope.field));
+        filled
+            .uses
+            .extend(owners.map(|(record, _)| record.label.clone()));
         filled
     }
 
@@ -284,13 +299,18 @@ impl Request<'_> {
         }
     }
 
-    /// A value that all samples share, so that they can merge.
-    fn scope(&self, field: &FieldDescriptor) -> Option<Written> {
+    /// The record of another kind that `field` refers to, and its key.
+    pub(super) fn referred(&self, field: &FieldDescriptor) -> Option<(&Record, Value)> {
         let owner = name(field).keyed_record();
         let mut records = self.records.iter();
-        let record = records.find(|it| !owner.is_empty() && noun(&it.creator).is_like(&owner));
-        let value = match record.and_then(|record| record.value_for(field)) {
-            Some(written) => written.value,
+        let record = records.find(|it| !owner.is_empty() && noun(&it.creator).is_like(&owner))?;
+        Some((record, record.value_for(field)?.value))
+    }
+
+    /// A value that all samples share, so that they can merge.
+    fn scope(&self, field: &FieldDescriptor) -> Option<Written> {
+        let value = match self.referred(field) {
+            Some((_, key)) => key,
             None if is_integer(field) => return None,
             None => {
                 let pattern = path_pattern(self.method, field.name());
@@ -313,6 +333,10 @@ impl Request<'_> {
         let value = match field.kind() {
             Kind::Message(_) => return None,
             Kind::Bool => return Some(json!(false)),
+            // The line gets a todo, since any other value may mean ADMIN.
+            Kind::Enum(values) if self.purpose != Purpose::Read => {
+                return Some(json!(values.default_value().name()));
+            }
             Kind::Enum(values) => return values.values().nth(1).map(|it| json!(it.name())),
             Kind::String | Kind::Bytes => {
                 let text = match (self.purpose, self.record) {
