@@ -1,6 +1,6 @@
 //! Which samples `init` drafts, and which of them wait for the user.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -106,11 +106,110 @@ fn no_write_guesses_an_enum() {
 #[test]
 fn a_create_that_no_batched_method_needs_has_a_todo() {
     let equal = "rpc GetItem(Id) returns (Item) { option idempotency_level = NO_SIDE_EFFECTS; }";
-    let doubted = "rpc DeleteItems(Ids) returns (Count);";
+    let doubted = "rpc BatchDeleteItems(Ids) returns (Count);";
     let types = format!("{ITEM} message Count {{ int32 deleted = 1; }}");
     for user in [equal, doubted] {
         let drafts = Drafts::new(&[CREATE, user], &types);
         drafts.assert_todo("CreateItem", "needs this write");
         assert!(drafts.0.iter().all(|line| line["todo"].is_string()));
     }
+}
+
+/// The drafts for an item with these `fields` after its id and title.
+fn with_fields(fields: &str) -> Drafts {
+    let types = format!("message Item {{ string id = 1; string title = 2; {fields} }}");
+    Drafts::new(&[WRITES, GETS], &types)
+}
+
+#[test]
+fn the_second_sample_of_a_write_is_full() {
+    let drafts = with_fields(
+        "optional string note = 3; bytes data = 4; double price = 5; repeated string tags = 6;
+         map<string, int32> counts = 7; google.protobuf.Int64Value stock = 8; string email = 9;
+         message Size { optional int32 width = 1; } Size size = 10; repeated Size boxes = 11;",
+    );
+    let full = json!({
+        "note": "note {{run}}-b", "data": "{{base64:data {{run}}-b}}", "price": 2,
+        "tags": ["{{run}}-b"], "counts": {"sample": 2}, "stock": 2,
+        "email": "{{run}}-b@example.invalid", "size": {"width": 2}, "boxes": [{"width": 2}],
+    });
+    assert_eq!(drafts.of("CreateItem")[1]["optional"], full);
+    let changed = &drafts.of("UpdateItem")[1]["optional"];
+    for (field, value) in full.as_object().unwrap() {
+        assert!(
+            changed.get(field).is_some_and(|new| new != value),
+            "{field}"
+        );
+    }
+    assert_eq!(
+        drafts.of("BatchUpdateItems")[1]["optional"],
+        json!({"items": [changed]})
+    );
+    let full_lines = drafts.0.iter().filter(|line| line["optional"].is_object());
+    assert_eq!(full_lines.count(), 4);
+}
+
+#[test]
+fn a_full_sample_has_nothing_that_may_do_harm() {
+    let drafts = with_fields(
+"bool force = 3; enum Kind { A = 0; B = 1; } Kind kind = 4; string etag = 5; int32 ttl = 6;
+         repeated string image_urls = 7; string state = 8 [(google.api.field_behavior) = OUTPUT_ONLY];
+         int32 role = 9; int32 access_level = 10; int64 user_id = 11; int64 parent_id = 12;
+         repeated int64 group_ids = 13; int64 owner = 14; int64 sku = 15; int64 expires_at = 16;
+         optional string namespace = 17; string request_id = 18; int64 lease_id = 19;
+         google.protobuf.BoolValue hidden = 20; repeated Item children = 21; int64 project_id = 22;");
+    for line in &drafts.0 {
+        assert!(line["optional"].is_null(), "{line}");
+    }
+}
+
+#[test]
+fn a_full_sample_keeps_its_partition_and_its_alternatives() {
+    let puts = "rpc PutItem(One) returns (Done); rpc BatchPutItems(Many) returns (Done);";
+    let types = "message One { string region = 1; Item item = 2; string comment = 3; }
+        message Many { string region = 1; repeated Item items = 2; }
+        message Item { string id = 1; oneof body { string text = 2; bytes data = 3; }
+          oneof size { int32 grams = 4; int32 litres = 5; } }";
+    let drafts = Drafts::new(&[puts], types);
+    assert_eq!(
+        drafts.of("PutItem")[1]["optional"],
+        json!({"item": {"grams": 2}})
+    );
+}
+
+#[test]
+fn an_update_with_a_shared_mask_stays_minimal() {
+    let updates = "rpc UpdateItem(One) returns (Item); rpc BatchUpdateItems(Many) returns (Items);";
+    let types = "message One { Item item = 1; google.protobuf.FieldMask update_mask = 2; }
+        message Many { repeated Item items = 1; google.protobuf.FieldMask update_mask = 2; }
+        message Item { string id = 1; string title = 2; string note = 3; }";
+    let drafts = Drafts::new(&[CREATE, updates], types);
+    assert!(drafts.0.iter().all(|line| line["optional"].is_null()));
+}
+
+#[test]
+fn a_numeric_reference_names_a_created_record_or_the_first() {
+    let types = "message Category { int32 id = 1; }
+        message Item { string id = 1; string title = 2; optional int32 category_id = 3; }";
+    let drafts = Drafts::new(&[WRITES], types);
+    assert_eq!(drafts.of("CreateItem")[1]["optional"]["category_id"], 1);
+    assert_eq!(
+        drafts.of("UpdateItem")[1]["request"]["category_id"],
+        "{{b.category_id}}"
+    );
+
+    let create = "rpc CreateCategory(Category) returns (Category);";
+    let drafts = Drafts::new(&[WRITES, create], types);
+    drafts.assert_finished();
+    assert_eq!(
+        drafts.of("CreateItem")[1]["optional"]["category_id"],
+        "{{a.id}}"
+    );
+}
+
+#[test]
+fn a_write_without_a_key_of_its_own_names_no_old_record() {
+    let adds = "rpc AddStock(Item) returns (Done); rpc BatchAddStock(Items) returns (Done);";
+    let types = "message Item { int32 pieces = 1; int32 product_id = 2; }";
+    assert!(Drafts::new(&[adds], types).of("AddStock")[1]["optional"].is_null());
 }

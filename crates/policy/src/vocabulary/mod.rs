@@ -15,6 +15,7 @@ mod name;
 mod replies;
 mod requests;
 mod scopes;
+mod values;
 
 pub(crate) use self::{
     comments::ends_counted_phrase,

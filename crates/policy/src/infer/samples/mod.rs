@@ -3,6 +3,7 @@
 //! A drafted write names only records that an earlier sample has created, or keys that are new in
 //! each run. Any other is left for the user to fill in.
 
+mod optional;
 mod record;
 mod request;
 mod todo;
@@ -180,7 +181,18 @@ impl<'a> Drafter<'a> {
             record: record.map(|place| &self.records[place]),
             records: &self.records,
         };
-        request.fill()
+        let mut filled = request.fill();
+        // The first sample stays minimal, since a batch method may also treat unset fields differently.
+        let is_second = self
+            .lines
+            .iter()
+            .filter(|line| line.method == *method)
+            .count()
+            == 1;
+        if is_second && matches!(purpose, Purpose::Create | Purpose::Update) {
+            optional::add(&request, &mut filled);
+        }
+        filled
     }
 
     fn made_by(&self, method: &MethodDescriptor) -> Vec<usize> {
@@ -276,7 +288,11 @@ impl<'a> Drafter<'a> {
             if !line.todos.is_empty() {
                 text += &format!(r#", "todo": {}"#, json!(todo::note(&line.todos)));
             }
-            text += &format!(", \"request\": {}}}\n", spaced(&line.filled.request));
+            text += &format!(r#", "request": {}"#, spaced(&line.filled.request));
+            if let Some(optional) = &line.filled.optional {
+                text += &format!(r#", "optional": {}"#, spaced(optional));
+            }
+            text += "}\n";
         }
         text
     }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// How many messages deep a request is filled.
-const DEPTH: usize = 4;
+pub(super) const DEPTH: usize = 4;
 
 /// What a sample is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,8 @@ pub(super) struct Request<'a> {
 #[derive(Default)]
 pub(super) struct Filled {
     pub(super) request: Value,
+    /// Further values in the shape of the request, if it is a full sample.
+    pub(super) optional: Option<Value>,
     /// Its keys and scopes.
     pub(super) values: Vec<Written>,
     /// The labels of the records that it refers to.
@@ -64,7 +66,7 @@ pub(super) fn is_key(field: &FieldDescriptor) -> bool {
     can_be_key && words.is_key_of_sample()
 }
 
-fn is_integer(field: &FieldDescriptor) -> bool {
+pub(super) fn is_integer(field: &FieldDescriptor) -> bool {
     !matches!(
         field.kind(),
         Kind::Message(_)
@@ -81,7 +83,7 @@ fn is_scope(field: &FieldDescriptor) -> bool {
     field.kind() == Kind::String && name(field).is_scope_of_sample()
 }
 
-fn is_mask(field: &FieldDescriptor) -> bool {
+pub(super) fn is_mask(field: &FieldDescriptor) -> bool {
     let kind = field.kind();
     kind.as_message()
         .is_some_and(|it| it.full_name() == "google.protobuf.FieldMask")
@@ -93,7 +95,7 @@ fn must_be_set(field: &FieldDescriptor) -> bool {
 }
 
 /// `text` as a value of `field`, which holds strings or bytes.
-fn text_for(field: &FieldDescriptor, text: &str) -> Value {
+pub(super) fn text_for(field: &FieldDescriptor, text: &str) -> Value {
     match field.kind() {
         Kind::Bytes => json!(["{{base64:", text, "}}"].concat()),
         _ => json!(text),
@@ -190,17 +192,21 @@ impl Request<'_> {
         let path = format!("{path}{}", field.name());
         let mut conditions = self.rule.iter().flat_map(|rule| rule.plan.alone_if());
         let keeps_apart = conditions.any(|(own, is)| *own == path && *is == FieldState::Present);
+        let is_optional = is_optional(field) && (self.purpose == Purpose::Create || !is_key(field));
+        !keeps_apart && !self.is_control(field) && !is_optional && !field.is_map()
+    }
+
+    /// Whether `field` steers the call, or points outside its record.
+    pub(super) fn is_control(&self, field: &FieldDescriptor) -> bool {
         let words = name(field);
-        let is_control = !is_key(field)
+        !is_key(field)
             && words.is_control()
             && !words.is_like(&noun(self.method))
             && field
                 .kind()
                 .as_message()
                 .is_none_or(|_| !words.has(&["order"]))
-            || words.holds_options();
-        let is_optional = is_optional(field) && (self.purpose == Purpose::Create || !is_key(field));
-        !keeps_apart && !is_control && !is_optional && !field.is_map()
+            || words.holds_options()
     }
 
     /// The one list among `fields` that gets an element. It is never empty, since that may mean "all".
@@ -219,7 +225,7 @@ impl Request<'_> {
     }
 
     /// Whether `field` is the key of this method's kind of record, and not of an owner.
-    fn is_own_key(&self, field: &FieldDescriptor) -> bool {
+    pub(super) fn is_own_key(&self, field: &FieldDescriptor) -> bool {
         let rest = name(field).keyed_record();
         let owner = Name::of(field.parent_message().name());
         let is_shared = self.rule.is_some_and(|rule| {
@@ -325,6 +331,15 @@ impl Request<'_> {
         })
     }
 
+    /// An address that reaches nobody: <https://www.rfc-editor.org/rfc/rfc2606#section-2>
+    pub(super) fn email(&self) -> String {
+        let host = match self.purpose {
+            Purpose::Update => "@changed.example.invalid",
+            _ => "@example.invalid",
+        };
+        ["{{run}}-", self.label, host].concat()
+    }
+
     /// A value that is no key.
     fn content(&self, field: &FieldDescriptor, filled: &mut Filled) -> Option<Value> {
         let is_update = self.purpose == Purpose::Update;
@@ -340,6 +355,7 @@ impl Request<'_> {
             Kind::Enum(values) => return values.values().nth(1).map(|it| json!(it.name())),
             Kind::String | Kind::Bytes => {
                 let text = match (self.purpose, self.record) {
+                    _ if name(field).is_email() => self.email(),
                     // A search for a record's key should find that record.
                     (Purpose::Read, Some(_)) => ["{{run}}-", self.label].concat(),
                     (Purpose::Read, None) => format!("sample {}", self.label),
@@ -356,7 +372,7 @@ impl Request<'_> {
 }
 
 /// Sets `field`, unless another member of its oneof is set.
-fn insert(set: &mut Map<String, Value>, field: &FieldDescriptor, value: Value) {
+pub(super) fn insert(set: &mut Map<String, Value>, field: &FieldDescriptor, value: Value) {
     let oneof = field.containing_oneof();
     let mut rivals = oneof.iter().flat_map(|oneof| oneof.fields());
     if !rivals.any(|rival| set.contains_key(rival.name())) {

@@ -1,0 +1,259 @@
+//! The `optional` values of a full sample: the further texts and numbers that a write can safely carry.
+//!
+//! Calls that set a field which no sample set stay unbatched. So a field that is left out here costs
+//! speed, while one too many may change somebody else's record.
+
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use serde_json::{Map, Value, json};
+
+use super::{
+    creator, readers,
+    request::{DEPTH, Filled, Purpose, Request, insert, is_integer, is_mask, text_for},
+};
+use crate::{
+    infer::{
+        effect::{Effect, noun},
+        fields::{is_output_only, is_single, name},
+    },
+    sections::Method,
+    vocabulary::{Name, Verb},
+};
+
+/// The numbers of creates and updates differ, so that a read shows an update that was lost.
+const CREATED_NUMBER: u32 = 2;
+const UPDATED_NUMBER: u32 = 3;
+/// The row that a table of categories or the like most likely has.
+const FIRST_ROW: u32 = 1;
+
+/// Adds the optional values to a write of a policy's method that was `filled` from this `request`.
+pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
+    let Some(rule) = request.rule else {
+        return;
+    };
+    let mut apart = Vec::from_iter(rule.plan.shared_names());
+    apart.extend(rule.plan.alone_if().iter().map(|(path, _)| path.clone()));
+    let input = request.method.input();
+    // `verify` extends the mask, and calls whose shared masks or columns differ do not merge.
+    let shares_mask = input.fields().any(|field| {
+        is_mask(&field)
+            && filled.request.get(field.name()).is_some()
+            && apart.iter().any(|path| path == field.name())
+    });
+    if shares_mask || rule.plan.rules().table.is_some() {
+        return;
+    }
+    let mut extras = Extras {
+        request,
+        rule,
+        apart,
+        read_by: read_by(request),
+        names_record: filled.names_record,
+        around: Vec::new(),
+        uses: Vec::new(),
+    };
+    filled.optional = extras.message(&input, "", &filled.request);
+    filled.uses.extend(extras.uses);
+}
+
+/// The fields by which the record of `request` is read back.
+fn read_by(request: &Request<'_>) -> Vec<String> {
+    let readers = readers(request.method);
+    let get = readers
+        .iter()
+        .find(|reader| Name::of(reader.name()).has_verb(Verb::Get));
+    let Some(input) = get.map(|reader| reader.input()) else {
+        return Vec::new();
+    };
+    // A read that takes the record's own type ignores most of it.
+    if get.is_some_and(|reader| reader.output() == input) {
+        return Vec::new();
+    }
+    input
+        .fields()
+        .map(|field| field.name().to_owned())
+        .collect()
+}
+
+struct Extras<'a> {
+    request: &'a Request<'a>,
+    rule: &'a Method,
+    /// The paths that would keep the sample unbatched, or put it into another partition.
+    apart: Vec<String>,
+    /// A value in one of these would move the record away from the samples that read it.
+    read_by: Vec<String>,
+    /// Whether the bare request has a key of the run's own.
+    names_record: bool,
+    /// The messages around the field that is being filled.
+    around: Vec<MessageDescriptor>,
+    /// The labels of the records that the values refer to.
+    uses: Vec<String>,
+}
+
+impl Extras<'_> {
+    /// The values that the `bare` form of a `message` lacks. The paths of its fields have this `prefix`.
+    fn message(
+        &mut self,
+        message: &MessageDescriptor,
+        prefix: &str,
+        bare: &Value,
+    ) -> Option<Value> {
+        if self.around.len() == DEPTH || self.around.contains(message) {
+            return None;
+        }
+        self.around.push(message.clone());
+        let mut set = Map::new();
+        for field in message.fields() {
+            let path = format!("{prefix}{}", field.name());
+            if self.apart.contains(&path) {
+                continue;
+            }
+            let value = match (bare.get(field.name()), own_message(&field)) {
+                (Some(given), Some(inner)) => {
+                    self.message(&inner, &format!("{path}."), given.get(0).unwrap_or(given))
+                }
+                (Some(_), None) => None,
+                (None, _) if has_rival(&field, bare) || !self.may_add(&field) => None,
+                (None, Some(_))
+                    if name(&field).is_owner() || name(&field).mentions_permission() =>
+                {
+                    None
+                }
+                (None, Some(inner)) => self.message(&inner, &format!("{path}."), &Value::Null),
+                (None, None) => self.value(&field),
+            };
+            if let Some(value) = value {
+                insert(&mut set, &field, value);
+            }
+        }
+        self.around.pop();
+        (!set.is_empty()).then_some(Value::Object(set))
+    }
+
+    fn may_add(&self, field: &FieldDescriptor) -> bool {
+        let words = name(field);
+        let stores = matches!(
+            Effect::of(self.request.method),
+            Effect::Create | Effect::Store
+        );
+        let selects = words.is_scope_of_sample()
+            || self.read_by.iter().any(|own| own == field.name())
+            || !stores && words.may_bound_range();
+        !selects && !is_output_only(field) && !self.request.is_control(field) && !words.may_steer()
+    }
+
+    /// The value of a scalar, a wrapper or a map, or an element for a list.
+    fn value(&mut self, field: &FieldDescriptor) -> Option<Value> {
+        let scalar = scalar_in(field)?;
+        if name(field).is_key_of_sample()
+            && !self.request.is_own_key(field)
+            && let Some((record, key)) = self.request.referred(field)
+        {
+            self.uses.push(record.label.clone());
+            return Some(key);
+        }
+        let value = match scalar.kind() {
+            Kind::Message(_) | Kind::Bool | Kind::Enum(_) => return None,
+            Kind::String | Kind::Bytes => text_for(&scalar, &self.text(field)?),
+            _ => json!(self.number(field, &scalar)?),
+        };
+        Some(if field.is_map() {
+            json!({"sample": value})
+        } else {
+            value
+        })
+    }
+
+    fn text(&self, field: &FieldDescriptor) -> Option<String> {
+        let words = name(field);
+        let is_key = words.is_key_of_sample();
+        let is_update = self.request.purpose == Purpose::Update;
+        // Another key would lead an update away from its record.
+        if is_update && self.is_entry_key(field) {
+            return None;
+        }
+        if words.is_email() {
+            return Some(self.request.email());
+        }
+        let word = ["{{run}}-", self.request.label].concat();
+        // Keys, tags and labels seldom allow spaces. Other texts name their field, so that a swap shows.
+        Some(if is_update && !is_key {
+            format!("changed {} {word}", field.name())
+        } else if is_key || !is_single(field) {
+            word
+        } else {
+            format!("{} {word}", field.name())
+        })
+    }
+
+    fn number(&self, field: &FieldDescriptor, scalar: &FieldDescriptor) -> Option<u32> {
+        let words = name(field);
+        if words.mentions_permission() || self.is_entry_key(field) {
+            return None;
+        }
+        if words.is_key_of_sample() {
+            return self.may_name_first_row(field).then_some(FIRST_ROW);
+        }
+        if is_integer(scalar) && (words.is_owner() || words.may_number_record()) {
+            return None;
+        }
+        Some(match self.request.purpose {
+            Purpose::Update => UPDATED_NUMBER,
+            _ => CREATED_NUMBER,
+        })
+    }
+
+    /// Whether `field` only classifies the sample's own record, by a kind that the service cannot create.
+    fn may_name_first_row(&self, field: &FieldDescriptor) -> bool {
+        let method = self.request.method;
+        let words = name(field);
+        let kind = words.keyed_record();
+        let record = field.parent_message();
+        let is_own_key = kind.is_empty()
+            || kind.has_end_of(&noun(method))
+            || Name::of(record.name()).ends_in(&kind);
+        let is_reference =
+            words.has(&["id"]) && !is_own_key && !words.is_alias() && !words.is_control();
+        // A message's first field may be its key under any name.
+        let is_first = record.fields().next().as_ref() == Some(field);
+        let has_own_record =
+            Name::of(method.name()).makes_new_record() || self.names_record && !is_first;
+        let can_be_created =
+            creator(method, &kind).is_some_and(|maker| noun(&maker).is_like(&kind));
+        is_reference
+            && has_own_record
+            && !can_be_created
+            && !words.mentions_owner()
+            && !kind.may_number_record()
+    }
+
+    fn is_entry_key(&self, field: &FieldDescriptor) -> bool {
+        let mut paths = self.rule.plan.entry_key().iter();
+        paths.any(|path| path.rsplit('.').next() == Some(field.name()))
+    }
+}
+
+/// The type of `field`, if it is a message whose JSON form lists its fields.
+fn own_message(field: &FieldDescriptor) -> Option<MessageDescriptor> {
+    let message = field.kind().as_message()?.clone();
+    (!field.is_map() && message.package_name() != "google.protobuf").then_some(message)
+}
+
+/// `field` itself, or the value in its wrapper type or in its map from strings.
+fn scalar_in(field: &FieldDescriptor) -> Option<FieldDescriptor> {
+    let Kind::Message(inner) = field.kind() else {
+        return Some(field.clone());
+    };
+    let holds_value = if field.is_map() {
+        inner.map_entry_key_field().kind() == Kind::String
+    } else {
+        inner.fields().len() == 1
+    };
+    holds_value.then(|| inner.get_field_by_name("value"))?
+}
+
+/// Whether the `bare` message sets a member of the oneof of `field`.
+fn has_rival(field: &FieldDescriptor, bare: &Value) -> bool {
+    field
+        .containing_oneof()
+        .is_some_and(|oneof| oneof.fields().any(|rival| bare.get(rival.name()).is_some()))
+}
