@@ -316,6 +316,7 @@ impl Init {
             "# Written by `ferry init`, from names and types alone.\n\
              # {mode}\n\
              # `ferry verify --write` tests it at a staging server, and enforces what passes.\n\
+             # Only you can say that a batch of writes is one transaction: `verify` asks, or takes --atomic METHOD.\n\
              version: 2\n\n\
              # Point clients here.\n\
              listen:\n  - address: 127.0.0.1:{port}\n\
