@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::{
     decide::advice::Advice,
     edit::draft::{Draft, rule_of},
-    passes::Answers,
+    passes::{Answers, has_succeeded},
     samples::Samples,
     session::Session,
     speed::{capacity::Capacity, timing},
@@ -41,8 +41,7 @@ pub(crate) async fn run(
 ) -> Result<Timing> {
     let selector = &method.path[1..];
     let mut samples = Vec::from_iter(session.samples.of(selector));
-    samples
-        .retain(|sample| matches!(answers.get(&sample.line), Some(Ok(answer)) if answer.is_ok()));
+    samples.retain(|sample| has_succeeded(answers, sample));
     let mut capacity = None;
     if let Some(sample) = samples.iter().min_by_key(|sample| sample.needs.is_empty()) {
         session

@@ -21,6 +21,10 @@ const AT_ONCE: usize = 100;
 /// The answer to each sample by its line, or why it could not be sent.
 pub(crate) type Answers = BTreeMap<usize, Result<Answer, String>>;
 
+pub(crate) fn has_succeeded(answers: &Answers, sample: &Sample) -> bool {
+    matches!(answers.get(&sample.line), Some(Ok(answer)) if answer.is_ok())
+}
+
 /// The samples of each group, in one order.
 type Pass<'a> = Vec<Vec<&'a Sample>>;
 
@@ -29,6 +33,8 @@ pub(crate) struct Passes<'a> {
     pub(crate) samples: &'a Samples,
     pub(crate) orders: u32,
     pub(crate) is_strict: bool,
+    /// The lines that are not sent.
+    pub(crate) left_out: BTreeSet<usize>,
 }
 
 impl Passes<'_> {
@@ -114,7 +120,9 @@ impl Passes<'_> {
         let groups = self.samples.groups.iter();
         let mut pass = Vec::from_iter(groups.map(|group| ordered(group, order)));
         for samples in &mut pass {
-            samples.retain(|sample| self.server.may_call(sample));
+            samples.retain(|sample| {
+                self.server.may_call(sample) && !self.left_out.contains(&sample.line)
+            });
         }
         pass
     }

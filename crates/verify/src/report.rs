@@ -56,6 +56,8 @@ pub(crate) struct Findings {
     pub(crate) open: Vec<Question>,
     /// Why `--write` does not enforce it.
     pub(crate) observed: Option<String>,
+    /// What the user should know, although it changes no mode.
+    pub(crate) warnings: Vec<String>,
     /// What an entry costs, if that could be measured.
     cost: Option<Cost>,
     pub(crate) capacity: Option<Capacity>,
@@ -207,14 +209,19 @@ impl Findings {
         !self.differences.is_empty()
     }
 
-    /// Why the samples themselves speak against enforcing it.
+    /// The first way in which a sample or a trial got another answer through the proxy.
     pub(crate) fn obstacle(&self) -> Option<String> {
-        if let Some(found) = self.differences.iter().find(|it| it.fails) {
-            let (line, field) = (found.line, &found.difference.field);
-            return Some(format!(
-                "for line {line}, {field} differs from that of a single call"
-            ));
-        }
+        let Some(found) = self.differences.iter().find(|it| it.fails) else {
+            return self.trials.first().map(Flaw::reason);
+        };
+        let (line, field) = (found.line, &found.difference.field);
+        Some(format!(
+            "for line {line}, {field} differs from that of a single call"
+        ))
+    }
+
+    /// Why its samples have shown nothing, if that is so.
+    pub(crate) fn doubt(&self) -> Option<String> {
         let no_answer = self
             .lacks_shared_answer()
             .then(|| "no shared batch succeeded".into());
@@ -318,6 +325,9 @@ impl fmt::Display for Findings {
                 "  capacity: not measured: concurrent calls failed, took too long, or would write the same keys"
             )?,
             None => {}
+        }
+        for warning in &self.warnings {
+            writeln!(to, "  warning: {warning}")?;
         }
         self.advice.iter().try_for_each(|advice| advice.fmt(to))
     }

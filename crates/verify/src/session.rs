@@ -16,7 +16,7 @@ use crate::{
     host::Host,
     limited::{self, Timing},
     options::Options,
-    passes::{Answers, Passes},
+    passes::{Answers, Passes, has_succeeded},
     profiles,
     report::Findings,
     samples::{Sample, Samples, relations, template::Needs},
@@ -194,6 +194,7 @@ impl<'a> Session<'a> {
             samples: self.samples,
             orders: self.flags.orders,
             is_strict,
+            left_out: BTreeSet::new(),
         }
     }
 
@@ -259,8 +260,7 @@ impl<'a> Session<'a> {
     /// Shows the samples that failed, if others need them or their method has no better ones.
     fn report_refusals(&self, answers: &Answers) {
         let answer = |sample: &Sample| answers.get(&sample.line);
-        let succeeds =
-            |it: &Sample| answer(it).is_some_and(|it| it.as_ref().is_ok_and(|it| it.is_ok()));
+        let succeeds = |sample: &Sample| has_succeeded(answers, sample);
         let mut shown = BTreeSet::new();
         for sample in self.samples.all().filter(|sample| !succeeds(sample)) {
             let is_needed = |other: &Sample| {

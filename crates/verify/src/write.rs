@@ -9,7 +9,7 @@ use ferry_policy::{Mode, Policy};
 use crate::{
     decide::conclusion::{Conclusion, Question, sentence},
     edit::{draft::Draft, policy_file::Setting},
-    passes::Answers,
+    passes::{Answers, has_succeeded},
     report::Findings,
     session::{Session, Tried, Verdict},
     trials::{judge::Judgement, server::Proxy},
@@ -28,6 +28,26 @@ struct Subject<'a> {
     obstacle: Option<String>,
     /// The keys that this run has added to its rule.
     added: Vec<Setting>,
+    was_enforced: bool,
+    warnings: Vec<String>,
+}
+
+impl Subject<'_> {
+    /// Only a failed trial ends batching, since the server may carry its load in no other way.
+    fn on_doubt(&mut self, why: String) {
+        if !self.was_enforced {
+            self.obstacle.get_or_insert(why);
+        } else if !self.warnings.contains(&why) {
+            self.warnings.push(why);
+        }
+    }
+
+    /// Whether an invalid call may fail others. Whoever has enforced such a rule accepts that.
+    fn shares_errors(&self) -> bool {
+        self.tried
+            .as_ref()
+            .is_none_or(|(_, conclusion)| conclusion.shares_errors)
+    }
 }
 
 /// `answers` are those of a direct pass. Also returns the methods that were tried.
@@ -36,8 +56,10 @@ pub(crate) async fn run<'a>(
     answers: &Answers,
 ) -> Result<(Verdict<'a>, Vec<Tried<'a>>)> {
     let succeeds = |selector: &str| {
-        let mut lines = session.samples.of(selector).map(|sample| sample.line);
-        lines.any(|line| matches!(answers.get(&line), Some(Ok(answer)) if answer.is_ok()))
+        session
+            .samples
+            .of(selector)
+            .any(|sample| has_succeeded(answers, sample))
     };
     let mut draft = session.original.clone();
     let blank = session.blank_findings();
@@ -55,10 +77,9 @@ pub(crate) async fn run<'a>(
     let mut subjects = BTreeMap::new();
     for (place, selector) in selectors.iter().enumerate() {
         session.progress(selector, place, selectors.len());
-        subjects.insert(
-            selector.clone(),
-            settle(session, selector, &mut draft).await?,
-        );
+        let subject = settle(session, selector, draft.clone()).await?;
+        draft = draft.with(selector, &subject.added)?;
+        subjects.insert(selector.clone(), subject);
     }
     if withdraw_refuted(&draft, &mut subjects) {
         draft = session.original.clone();
@@ -66,7 +87,7 @@ pub(crate) async fn run<'a>(
             draft = draft.with(selector, &subjects[selector].added)?;
         }
     }
-    let mut findings = prove(session, &draft, &mut subjects).await?;
+    let mut findings = prove(session, answers, &draft, &mut subjects).await?;
     let mut is_written = true;
     for found in &mut findings {
         let Some(subject) = subjects.get(&found.method) else {
@@ -76,6 +97,10 @@ pub(crate) async fn run<'a>(
         match &subject.tried {
             Some((case, conclusion)) => found.on_trials(&case.lab, conclusion),
             None => found.open.push(Question::of_untried()),
+        }
+        found.warnings.extend_from_slice(&subject.warnings);
+        if subject.was_enforced && subject.obstacle.is_none() && !subject.warnings.is_empty() {
+            continue;
         }
         match with_mode(&draft, &found.method, subject.obstacle.as_deref()) {
             Ok(changed) => draft = changed,
@@ -98,34 +123,34 @@ pub(crate) async fn run<'a>(
     Ok((outcome, tried.map(|(case, _)| case).collect()))
 }
 
-/// Runs the trials of a method, and adds keys to `draft` until they call for no more.
+/// Runs the trials of a method, and finds the keys that they call for.
 async fn settle<'a>(
     session: &Session<'a>,
     selector: &str,
-    draft: &mut Draft<'a>,
+    mut draft: Draft<'a>,
 ) -> Result<Subject<'a>> {
-    let Some((case, mut conclusion)) = session.try_method(selector, draft).await? else {
-        return Ok(Subject {
-            obstacle: Some("it has no valid sample that can merge".into()),
-            ..Subject::default()
-        });
+    let mut subject = Subject {
+        was_enforced: draft.rule(selector).mode == Mode::Enforce,
+        ..Subject::default()
     };
-    let mut added = Vec::new();
+    let Some((tried, mut conclusion)) = session.try_method(selector, &draft).await? else {
+        subject.on_doubt("it has no valid sample that can merge".into());
+        return Ok(subject);
+    };
     for _ in 0..MAX_ROUNDS {
         if conclusion.settings.is_empty() {
             break;
         }
-        *draft = draft.with(selector, &conclusion.settings)?;
-        added.append(&mut conclusion.settings);
-        conclusion = case.case().conclude(draft, None);
+        draft = draft.with(selector, &conclusion.settings)?;
+        subject.added.append(&mut conclusion.settings);
+        conclusion = tried.case().conclude(&draft, None);
     }
-    let unknown = conclusion.open.iter().find(|it| it.is_about_safety);
-    let unknown = unknown.map(|question| format!("no trial could show {}", question.text));
-    Ok(Subject {
-        obstacle: conclusion.obstacles.first().cloned().or(unknown),
-        tried: Some((case, conclusion)),
-        added,
-    })
+    subject.obstacle = conclusion.obstacles.first().cloned();
+    for doubt in &conclusion.doubts {
+        subject.on_doubt(doubt.clone());
+    }
+    subject.tried = Some((tried, conclusion));
+    Ok(subject)
 }
 
 /// Stops each rule that would bisect a status after which its batch method keeps a part of the batch.
@@ -159,12 +184,21 @@ fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'
 /// Sends the samples and all kinds of call through the proxy, until the methods that it batches pass.
 async fn prove(
     session: &Session<'_>,
+    answers: &Answers,
     draft: &Draft<'_>,
     subjects: &mut BTreeMap<String, Subject<'_>>,
 ) -> Result<Vec<Findings>> {
     session.host().say(format_args!(
         "ferry verify: sending the samples through the policy"
     ));
+    let mut passes = session.passes(false);
+    for (selector, _) in subjects.iter().filter(|(_, it)| it.shares_errors()) {
+        let invalid = session
+            .samples
+            .of(selector)
+            .filter(|sample| !has_succeeded(answers, sample));
+        passes.left_out.extend(invalid.map(|sample| sample.line));
+    }
     let mut settled = BTreeMap::new();
     let mut findings = Vec::new();
     for round in 1..=MAX_ROUNDS {
@@ -172,7 +206,7 @@ async fn prove(
         let observed = Vec::from_iter(observed.map(|(selector, _)| selector.as_str()));
         let proxy = Proxy::start(session.host(), &draft.policy, &observed).await?;
         findings = session.blank_findings();
-        session.passes(false).compare(&proxy, &mut findings).await?;
+        passes.compare(&proxy, &mut findings).await?;
         // A write that goes wrong makes later samples differ too, so only the first is blamed.
         let mut has_blamed = false;
         let mut must_repeat = false;
@@ -186,16 +220,16 @@ async fn prove(
                 continue;
             }
             has_blamed |= found.differs();
-            subject.obstacle = found.obstacle();
-            if let Some((case, _)) = subject
-                .tried
-                .as_ref()
-                .filter(|_| subject.obstacle.is_none())
+            if let Some((tried, _)) = &subject.tried
+                && !found.differs()
+                && !subject.shares_errors()
             {
-                let trials = Vec::from_iter(case.evidence.through(&case.lab, &proxy).await?);
-                let rule = draft.rule(&found.method);
-                found.trials = Judgement::of(&case.lab, &trials, rule).flaws;
-                subject.obstacle = found.trials.first().map(|flaw| flaw.reason());
+                let trials = Vec::from_iter(tried.evidence.through(&tried.lab, &proxy).await?);
+                found.trials = Judgement::of(&tried.lab, &trials, draft.rule(&found.method)).flaws;
+            }
+            subject.obstacle = found.obstacle();
+            if let Some(doubt) = found.doubt() {
+                subject.on_doubt(doubt);
             }
             if subject.obstacle.is_some() {
                 settled.insert(found.method.clone(), found.clone());

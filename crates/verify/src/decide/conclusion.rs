@@ -38,8 +38,12 @@ pub(crate) struct Conclusion {
     pub(crate) advice: Vec<Advice>,
     /// The keys that `--write` may set.
     pub(crate) settings: Vec<Setting>,
-    /// Why the method is not like direct calls even with those.
+    /// The trials that fail even with those.
     pub(crate) obstacles: Vec<String>,
+    /// Reasons not to begin batching. They do not end it, since production may rely on it.
+    pub(crate) doubts: Vec<String>,
+    /// Whether a trial gave valid calls the error of another.
+    pub(crate) shares_errors: bool,
     pub(crate) open: Vec<Question>,
     /// The statuses of the refused batches of which the server has kept a part.
     pub(crate) partial: Vec<Code>,
@@ -155,7 +159,18 @@ impl Inquiry<'_, '_> {
         self.draft.has(self.case.selector(), path)
     }
 
+    pub(super) fn is_enforced(&self) -> bool {
+        self.rule().mode == Mode::Enforce
+    }
+
+    pub(super) fn doubt(&mut self, why: String) {
+        self.conclusion.doubts.push(why);
+    }
+
     pub(super) fn ask(&mut self, text: &str, is_about_safety: bool) {
+        if is_about_safety {
+            self.doubt(format!("no trial could show {text}"));
+        }
         self.conclusion.open.push(Question {
             text: text.to_owned(),
             is_about_safety,
@@ -187,17 +202,27 @@ impl Inquiry<'_, '_> {
         if taken.is_some() && !is_needed {
             return;
         }
-        match self.draft.with(selector, &settings) {
+        let problem = match self.draft.with(selector, &settings) {
             Ok(draft) => {
-                self.judgement = self.case.judge(&draft);
-                self.draft = draft;
-                match taken {
-                    Some(path) => self.obstruct(format!("{path} does not fit the server: {why}")),
-                    None => self.conclusion.settings.extend(settings),
+                let judgement = self.case.judge(&draft);
+                let narrows = judgement.prevented > self.judgement.prevented;
+                if narrows && !is_needed && self.is_enforced() {
+                    return;
                 }
+                self.judgement = judgement;
+                self.draft = draft;
+                let Some(path) = taken else {
+                    return self.conclusion.settings.extend(settings);
+                };
+                format!("{path} does not fit the server: {why}")
             }
-            Err(error) if is_needed => self.obstruct(format!("{why}, and {error}")),
-            Err(_) => {}
+            Err(error) => format!("{why}, and {error}"),
+        };
+        if need >= Need::Required {
+            self.obstruct(problem);
+        } else if is_needed {
+            self.conclusion.shares_errors = true;
+            self.doubt(problem);
         }
     }
 
@@ -420,7 +445,7 @@ impl Inquiry<'_, '_> {
     /// Has each field without a role been compared? Whoever has enforced the method vouches for them.
     fn untested_fields(&mut self) {
         let baseline = self.case.baseline;
-        if baseline.rule.mode == Mode::Enforce {
+        if self.is_enforced() {
             return;
         }
         let fields = Unaccounted::of(&baseline.templates[0].sample.method, &self.rule().plan);
@@ -449,10 +474,17 @@ impl Inquiry<'_, '_> {
     }
 
     fn finish(mut self) -> Conclusion {
-        let flaws = &self.judgement.flaws;
-        let worst = flaws.iter().find(|flaw| flaw.is_wrong).or(flaws.first());
-        if let Some(flaw) = worst.filter(|_| self.case.evidence.no_batch.is_none()) {
-            self.conclusion.obstacles.insert(0, flaw.reason());
+        let flaws = self.judgement.flaws.iter();
+        let worst = flaws.min_by_key(|flaw| (!flaw.is_wrong, !flaw.is_failure()));
+        if let Some(flaw) = worst
+            && self.case.evidence.no_batch.is_none()
+        {
+            let reasons = if flaw.is_failure() {
+                &mut self.conclusion.obstacles
+            } else {
+                &mut self.conclusion.doubts
+            };
+            reasons.insert(0, flaw.reason());
         }
         if !self.conclusion.obstacles.is_empty() {
             self.conclusion.settings.clear();

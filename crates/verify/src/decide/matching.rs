@@ -109,9 +109,16 @@ impl<'d> Inquiry<'_, 'd> {
                 let matching = lines(&settings[..1]);
                 self.propose(why, need, settings);
                 if is_open && self.fails_aliases() {
-                    self.obstruct(format!(
+                    let why = format!(
                         "its parts do not line up with its entries, so a call that uses an alias of a key would be applied and then fail; if keys have no aliases, write {matching} and verify again"
-                    ));
+                    );
+                    if is_right {
+                        self.doubt(why);
+                    } else {
+                        self.obstruct(why);
+                    }
+                    // Once written, the key would pass for the user's own.
+                    self.conclusion.settings.retain(|it| it.path != MATCH);
                 }
                 return;
             }

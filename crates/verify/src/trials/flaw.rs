@@ -93,6 +93,11 @@ impl Flaw {
         Self::new(trial, kind, false, difference)
     }
 
+    /// Whether a caller is worse off. Otherwise the trial has only shown nothing.
+    pub(crate) const fn is_failure(&self) -> bool {
+        !matches!(self.kind, FlawKind::KeptApart | FlawKind::NoPart)
+    }
+
     /// It has no values, which change from run to run.
     pub(crate) fn reason(&self) -> String {
         let (trial, field) = (&self.trial, &self.difference.field);

@@ -52,6 +52,8 @@ pub(crate) struct Judgement {
     pub(crate) refusals: Vec<Refusal>,
     /// How many calls would have been sent again by themselves.
     pub(crate) resent: usize,
+    /// How many trials have unusual calls that the rule keeps apart.
+    pub(crate) prevented: usize,
 }
 
 /// What the trials show of the order of parts.
@@ -183,7 +185,7 @@ impl Judgement {
                 Split::Prevented if trial.purpose == Purpose::Valid => {
                     judgement.flaws.push(Flaw::kept_apart(trial));
                 }
-                Split::Prevented => {}
+                Split::Prevented => judgement.prevented += 1,
                 Split::Refused(status) => judgement.on_refusal(baseline, trial, rule, status),
                 Split::Parts(parts) => judgement.on_parts(baseline, trial, parts),
             }
