@@ -1,6 +1,13 @@
 //! The flags and the output of `ferry verify`. The crate `ferry-verify` does the work.
 
-use std::{fmt, path::PathBuf, process::ExitCode, rc::Rc, time::Duration};
+use std::{
+    fmt,
+    io::{self, IsTerminal as _, Write as _},
+    path::PathBuf,
+    process::ExitCode,
+    rc::Rc,
+    time::Duration,
+};
 
 use anyhow::Result;
 use ferry_policy::{AddressOverrides, Policy, Source};
@@ -39,6 +46,10 @@ pub(super) struct Verify {
     /// Add to the policy the keys that the trials call for, and enforce only the methods that then pass
     #[arg(long)]
     write: bool,
+    /// Promise that this batch method stores either all entries of a request or none; repeat it for several.
+    /// If that is false, writes can be applied twice
+    #[arg(long, value_name = "METHOD", value_delimiter = ',')]
+    atomic: Vec<String>,
     /// Do not time calls, and so do not load the server
     #[arg(long)]
     skip_timing: bool,
@@ -86,6 +97,7 @@ impl Verify {
             method: self.method,
             allow_writes: self.allow_writes,
             write: self.write,
+            atomic: self.atomic,
             skip_timing: self.skip_timing,
             reset: self.reset,
             ignore: self.ignore,
@@ -130,6 +142,16 @@ struct CommandLine;
 impl Host for CommandLine {
     fn say(&self, line: fmt::Arguments<'_>) {
         say(line);
+    }
+
+    fn confirm(&self, question: &str) -> bool {
+        if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+            return false;
+        }
+        let mut answer = String::new();
+        write!(io::stderr(), "{question} [y/N] ").is_ok()
+            && io::stdin().read_line(&mut answer).is_ok()
+            && matches!(&*answer.trim().to_lowercase(), "y" | "yes")
     }
 
     fn start_proxy<'a>(

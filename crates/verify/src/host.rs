@@ -12,6 +12,9 @@ pub trait Host {
     /// Shows a line of progress, or a warning.
     fn say(&self, line: fmt::Arguments<'_>);
 
+    /// Whether the user answers this question with yes. Without a terminal, it returns false at once.
+    fn confirm(&self, question: &str) -> bool;
+
     /// Starts the real proxy in this process.
     fn start_proxy<'a>(
         &self,

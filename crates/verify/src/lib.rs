@@ -13,6 +13,7 @@ mod limited;
 mod options;
 mod passes;
 mod profiles;
+mod promises;
 mod report;
 mod samples;
 mod session;

@@ -13,6 +13,7 @@ pub struct Options {
     pub method: Option<String>,
     pub allow_writes: bool,
     pub write: bool,
+    pub atomic: Vec<String>,
     pub skip_timing: bool,
     pub reset: Option<String>,
     pub ignore: Vec<String>,

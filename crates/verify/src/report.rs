@@ -58,6 +58,9 @@ pub(crate) struct Findings {
     pub(crate) observed: Option<String>,
     /// What the user should know, although it changes no mode.
     pub(crate) warnings: Vec<String>,
+    /// Its batch method, if the owner has yet to say whether that is atomic.
+    #[serde(skip)]
+    pub(crate) unconfirmed: Option<String>,
     /// What an entry costs, if that could be measured.
     cost: Option<Cost>,
     pub(crate) capacity: Option<Capacity>,
@@ -127,6 +130,9 @@ impl Findings {
         self.trials.extend(conclusion.flaws.iter().cloned());
         self.advice.extend(conclusion.advice.iter().cloned());
         self.open.extend(conclusion.open.iter().cloned());
+        self.unconfirmed = conclusion
+            .needs_promise
+            .then(|| baseline.rule.target[1..].to_owned());
         self.is_timed &= !baseline.rule.plan.rules().merges_equal;
     }
 

@@ -18,6 +18,7 @@ use crate::{
     options::Options,
     passes::{Answers, Passes, has_succeeded},
     profiles,
+    promises::Promises,
     report::Findings,
     samples::{Sample, Samples, relations, template::Needs},
     trials::{
@@ -38,6 +39,7 @@ pub(crate) struct Session<'a> {
     pub(crate) descriptors: &'a Descriptors,
     /// The policy as it is in its file.
     pub(crate) original: &'a Draft<'a>,
+    pub(crate) promises: &'a Promises,
 }
 
 /// A method whose trials have run.
@@ -45,6 +47,7 @@ pub(crate) struct Tried<'a> {
     pub(crate) lab: Lab<'a>,
     pub(crate) evidence: Evidence,
     keys: Keys,
+    is_promised: bool,
 }
 
 impl Tried<'_> {
@@ -53,6 +56,7 @@ impl Tried<'_> {
             baseline: &self.lab,
             evidence: &self.evidence,
             keys: &self.keys,
+            is_promised: self.is_promised,
         }
     }
 }
@@ -237,12 +241,17 @@ impl<'a> Session<'a> {
                 .follow(&lab, &Vec::from_iter([rule].into_iter().chain(others)))
                 .await?;
         }
-        let tried = Tried {
+        let mut tried = Tried {
             lab,
             evidence,
             keys,
+            is_promised: self.promises.covers(rule),
         };
-        let conclusion = tried.case().conclude(draft, matches);
+        let mut conclusion = tried.case().conclude(draft, matches);
+        if conclusion.needs_promise && self.flags.write && self.promises.ask(self.host(), rule) {
+            tried.is_promised = true;
+            conclusion = tried.case().conclude(draft, None);
+        }
         Ok(Some((tried, conclusion)))
     }
 

@@ -1,11 +1,11 @@
 //! What a pass of `ferry verify` does not cover.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use ferry_policy::{Mode, Policy};
 use serde::Serialize;
 
-use crate::{edit::draft::rule_of, report::Findings, samples::Samples};
+use crate::{edit::draft::rule_of, promises::atomic_question, report::Findings, samples::Samples};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
@@ -16,6 +16,11 @@ pub(crate) struct Summary {
     unadvised: Vec<String>,
     /// The lines of the samples that are marked `todo`.
     unfinished: Vec<usize>,
+    /// The batch methods of which the owner has yet to say whether they are atomic.
+    unconfirmed: BTreeSet<String>,
+    /// Whether `--write` has left the rule of such a method observed.
+    #[serde(skip)]
+    awaits_owner: bool,
     /// Whether some advice prevents a wrong answer or a lost write.
     #[serde(skip)]
     has_unsafe_method: bool,
@@ -59,6 +64,13 @@ impl Summary {
                 .any(|advice| advice.is_unsafe),
             unadvised: unadvised.map(|found| found.method.clone()).collect(),
             unfinished: samples.unfinished.clone(),
+            unconfirmed: findings
+                .iter()
+                .filter_map(|found| found.unconfirmed.clone())
+                .collect(),
+            awaits_owner: findings
+                .iter()
+                .any(|found| found.unconfirmed.is_some() && found.observed.is_some()),
             has_one_service: services.iter().all(|service| *service == services[0]),
         }
     }
@@ -70,7 +82,10 @@ impl Summary {
 
     /// Whether `--complete` passes.
     pub(crate) const fn is_complete(&self) -> bool {
-        self.unverified.is_empty() && self.open.is_empty() && self.unadvised.is_empty()
+        self.unverified.is_empty()
+            && self.open.is_empty()
+            && self.unadvised.is_empty()
+            && !self.awaits_owner
     }
 
     fn name<'a>(&self, selector: &'a str) -> &'a str {
@@ -111,6 +126,11 @@ impl fmt::Display for Summary {
                 "Left out, since they are marked todo: lines {}",
                 lines.join(", ")
             )?;
+        }
+        for method in &self.unconfirmed {
+            let method = self.name(method);
+            writeln!(to, "{}", atomic_question(method))?;
+            writeln!(to, "  If so, verify again with --write --atomic {method}")?;
         }
         Ok(())
     }

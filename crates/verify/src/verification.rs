@@ -11,6 +11,7 @@ use crate::{
     edit::{draft::Draft, policy_file::PolicyFile},
     host::Host,
     options::Options,
+    promises::Promises,
     report::Findings,
     samples::Samples,
     session::{self, Session},
@@ -56,6 +57,7 @@ impl Verification<'_> {
         let text = text.with_context(|| format!("cannot read {name}"))?;
         let method = options.method.as_deref();
         let samples = Samples::read(&options.samples, method, self.policy, self.descriptors)?;
+        let promises = Promises::of(&options.atomic, self.policy)?;
         let server = Server {
             host: self.host.clone(),
             direct: self.client.clone(),
@@ -73,6 +75,7 @@ impl Verification<'_> {
             samples: &samples,
             descriptors: self.descriptors,
             original: &original,
+            promises: &promises,
         };
         let outcome = session.run().await?;
         let difference = original.file.difference(&outcome.draft.file, &name);

@@ -88,7 +88,7 @@ pub(crate) async fn run<'a>(
         }
     }
     let mut findings = prove(session, answers, &draft, &mut subjects).await?;
-    let mut is_written = true;
+
     for found in &mut findings {
         let Some(subject) = subjects.get(&found.method) else {
             continue;
@@ -99,10 +99,13 @@ pub(crate) async fn run<'a>(
             None => found.open.push(Question::of_untried()),
         }
         found.warnings.extend_from_slice(&subject.warnings);
+    }
+    let mut is_written = true;
+    for (selector, subject) in &subjects {
         if subject.was_enforced && subject.obstacle.is_none() && !subject.warnings.is_empty() {
             continue;
         }
-        match with_mode(&draft, &found.method, subject.obstacle.as_deref()) {
+        match with_mode(&draft, selector, subject.obstacle.as_deref()) {
             Ok(changed) => draft = changed,
             Err(error) => {
                 session.host().say(format_args!("error: {error:#}"));
@@ -153,27 +156,28 @@ async fn settle<'a>(
     Ok(subject)
 }
 
-/// Stops each rule that would bisect a status after which its batch method keeps a part of the batch.
-/// The trials of another rule may have shown that. Returns whether it has withdrawn the keys of any.
+/// Stops each rule that resends the refused batches of a method which is not atomic. The trials of
+/// another rule may have shown that. Returns whether there is such a rule.
 fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'_>>) -> bool {
-    let mut seen = Vec::new();
-    for (selector, subject) in &*subjects {
-        let codes = subject.tried.iter().flat_map(|(_, it)| &it.partial);
-        seen.extend(codes.map(|code| (draft.rule(selector), *code)));
-    }
+    let tried = subjects.values().flat_map(|subject| &subject.tried);
+    let refuting = tried.filter(|(_, conclusion)| conclusion.refutes_atomic);
+    let refuting = Vec::from_iter(refuting.map(|(tried, _)| draft.rule(tried.lab.selector())));
     let mut has_withdrawn = false;
-    for (selector, subject) in subjects {
-        let rule = draft.rule(selector);
-        let refuting = seen.iter().find(|(other, code)| {
-            other.target == rule.target && rule.on_error.bisect.contains(code)
-        });
-        if let Some((other, _)) = refuting {
-            subject.obstacle.get_or_insert_with(|| {
-                format!(
-                    "the server keeps a part of a refused batch, as the samples of {} have shown",
-                    &other.path[1..]
-                )
-            });
+    for rule in &draft.policy.methods {
+        let selector = &rule.path[1..];
+        let Some(other) = refuting.iter().find(|other| other.target == rule.target) else {
+            continue;
+        };
+        if let Some((_, conclusion)) = subjects.get_mut(selector).and_then(|it| it.tried.as_mut()) {
+            conclusion.needs_promise = false;
+        }
+        let is_in_use = rule.mode == Mode::Enforce || subjects.contains_key(selector);
+        if is_in_use && !rule.plan.rules().read && !rule.on_error.bisect.is_empty() {
+            let subject = subjects.entry(selector.to_owned()).or_default();
+            subject.obstacle.get_or_insert(format!(
+                "the server keeps a part of a refused batch, as the samples of {} have shown",
+                &other.path[1..]
+            ));
             subject.added.clear();
             has_withdrawn = true;
         }

@@ -2,10 +2,8 @@
 //!
 //! Each question tries its keys on a draft of the policy, and judges the trials again under that.
 
-use std::collections::BTreeSet;
-
-use ferry_layers::wire::{KeyUse, frame::STATUS_NAMES};
-use ferry_policy::{Effect, Method, Mode, Unaccounted, untried_fields, vocabulary::is_clock};
+use ferry_layers::wire::KeyUse;
+use ferry_policy::{Effect, Method, Mode, Unaccounted, vocabulary::is_clock};
 use ferry_proxy::pipeline::resends_apart;
 use serde::Serialize;
 use tonic::Code;
@@ -17,18 +15,14 @@ use super::{
 };
 use crate::{
     edit::{draft::Draft, policy_file::Setting},
-    samples::oddity::Oddity,
     trials::{
         baseline::Baseline,
         evidence::Evidence,
         flaw::Flaw,
-        judge::{self, Judgement, Stores},
+        judge::{self, Judgement},
         trial::Purpose,
     },
 };
-
-/// Statuses that may also follow a commit. One batch that stored nothing does not show that none does.
-const MAY_FOLLOW_COMMIT: [Code; 2] = [Code::Internal, Code::DataLoss];
 
 /// What the trials of one method come to.
 #[derive(Default)]
@@ -45,8 +39,10 @@ pub(crate) struct Conclusion {
     /// Whether a trial gave valid calls the error of another.
     pub(crate) shares_errors: bool,
     pub(crate) open: Vec<Question>,
-    /// The statuses of the refused batches of which the server has kept a part.
-    pub(crate) partial: Vec<Code>,
+    /// Whether the server has kept a part of a refused batch.
+    pub(crate) refutes_atomic: bool,
+    /// Whether the owner has yet to say that the batch method is atomic.
+    pub(crate) needs_promise: bool,
 }
 
 /// Something that no trial could answer.
@@ -75,6 +71,8 @@ pub(crate) struct Case<'a> {
     pub(crate) baseline: &'a Baseline<'a>,
     pub(crate) evidence: &'a Evidence,
     pub(crate) keys: &'a Keys,
+    /// Whether the owner has said in this run that the batch method is atomic.
+    pub(crate) is_promised: bool,
 }
 
 pub(super) fn setting(path: &'static str, value: impl Into<String>, evidence: &str) -> Setting {
@@ -112,8 +110,9 @@ impl Case<'_> {
             inquiry.whose_part(matches);
             inquiry.absent_key();
             inquiry.key_twice();
-            inquiry.refused_batch();
+            inquiry.atomicity();
             inquiry.largest_batch();
+
             inquiry.stored_whole();
             inquiry.untested_fields();
         }
@@ -311,92 +310,6 @@ impl Inquiry<'_, '_> {
         }
     }
 
-    /// Is a refused batch atomic?
-    fn refused_batch(&mut self) {
-        let refusals = &self.judgement.refusals;
-        let stores = refusals.iter().map(|it| it.stores).max();
-        let partial = refusals.iter().filter(|it| it.stores == Stores::Some);
-        self.conclusion.partial = partial.map(|it| it.status.code()).collect();
-        let shared = refusals.iter().filter(|it| !it.is_recovered);
-        let shared = BTreeSet::from_iter(shared.map(|it| judge::code(&it.status)));
-        let named = Vec::from_iter(shared.iter().copied()).join(" or ");
-        let why = format!("one invalid call fails its whole batch with {named}");
-        let is_unsafe = |code: &Code| shared.contains(STATUS_NAMES[*code as usize]);
-        if stores == Some(Stores::Unknown) {
-            let text =
-                "whether a refused batch stores anything; add a read of what the samples write";
-            self.ask(text, !shared.is_empty());
-        } else if !self.case.evidence.has_failing_call && !self.case.baseline.is_read() {
-            let text = "whether a refused batch stores anything, since no call failed; add a sample that the server refuses";
-            self.ask(text, false);
-        }
-        if shared.is_empty() {
-            return;
-        }
-        if stores == Some(Stores::Some) || MAY_FOLLOW_COMMIT.iter().any(is_unsafe) {
-            let why = match stores {
-                Some(Stores::Some) => format!("{why}, and the server keeps a part of that batch"),
-                _ => format!("{why}, which may also follow a commit"),
-            };
-            self.obstruct(why.clone());
-            self.conclusion.advice.push(Advice {
-                is_required: true,
-                is_unsafe: true,
-                ..Advice::note(why, None)
-            });
-            return;
-        }
-        let mut codes = shared.clone();
-        let listed = self.rule().on_error.bisect.iter();
-        codes.extend(listed.map(|code| STATUS_NAMES[*code as usize]));
-        let fields = self.may_fail_late().join(", ");
-        let but = match fields.is_empty() {
-            true => String::new(),
-            false => format!(", but none had a bad {fields}"),
-        };
-        let settings = vec![
-            setting(
-                "on_error.atomic",
-                "true",
-                &format!(
-                    "Rejected batches stored nothing{but}. Confirm that a batch is one transaction."
-                ),
-            ),
-            setting(
-                "on_error.bisect",
-                format!("[{}]", Vec::from_iter(codes).join(", ")),
-                "The trials provoked only these statuses.",
-            ),
-        ];
-        if stores == Some(Stores::Nothing) {
-            if fields.is_empty() || self.case.evidence.has_conflict {
-                let why = format!("{why}, and the server then stores nothing");
-                return self.propose(why, Need::Isolation, settings);
-            }
-            let text = format!(
-                "whether a batch that is refused for a bad {fields} stores anything; write on_error: {{atomic: true}} if a batch is one transaction, or set texts and positive numbers in the method's first sample to have them tried"
-            );
-            self.ask(&text, true);
-        }
-        let why = format!("{why}; bisect if the server then applies nothing");
-        self.conclusion
-            .advice
-            .push(Advice::note(why, Some(lines(&settings))));
-    }
-
-    /// The fields for which a batch might be refused after a part of it is stored. A server may check
-    /// some fields of all entries first, and then write them one by one without a transaction.
-    fn may_fail_late(&self) -> Vec<String> {
-        let baseline = self.case.baseline;
-        let atomic = self.draft.file.get(self.case.selector(), "on_error.atomic");
-        if baseline.is_read() || atomic == Some(true.into()) {
-            return Vec::new();
-        }
-        let sample = baseline.templates[0].sample;
-        let spoiled = Oddity::spoiled_in(sample, &baseline.shared);
-        untried_fields(&sample.method, &self.rule().plan, &spoiled)
-    }
-
     /// How large may a batch be?
     fn largest_batch(&mut self) {
         let (evidence, rule) = (self.case.evidence, self.rule());
@@ -488,6 +401,7 @@ impl Inquiry<'_, '_> {
         }
         if !self.conclusion.obstacles.is_empty() {
             self.conclusion.settings.clear();
+            self.conclusion.needs_promise = false;
         }
         self.conclusion
     }

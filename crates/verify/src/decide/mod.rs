@@ -1,6 +1,7 @@
 //! Decides from the recorded trials which keys a rule needs, and whether to enforce it.
 
 pub(crate) mod advice;
+mod atomicity;
 pub(crate) mod conclusion;
 pub(crate) mod keys;
 pub(crate) mod matching;

@@ -105,19 +105,6 @@ impl Oddity {
         changes
     }
 
-    /// The JSON pointers of the values that `changes_of` can make invalid. It leaves alone a number that is not positive.
-    pub(crate) fn spoiled_in(sample: &Sample, shared: &Needs) -> Vec<String> {
-        let run = Run::fresh();
-        let pointer_of = |oddity| match oddity {
-            Self::Changed(pointer, change @ Change::Invalid) => change
-                .of(sample.request.pointer(&pointer)?, &run)
-                .map(|_| pointer),
-            _ => None,
-        };
-        let changes = Self::changes_of(sample, shared);
-        changes.into_iter().filter_map(pointer_of).collect()
-    }
-
     /// The most ways that `changes_of` finds.
     pub(crate) fn max_changes(sample: &Sample) -> usize {
         CHANGES_A_VALUE * leaves(&sample.request).len().min(MAX_VALUES)

@@ -34,8 +34,6 @@ const EQUAL_READS: usize = 3;
 const CALLS_A_SAMPLE: usize = 20;
 const CALLS_AN_ODDITY: usize = 14;
 const FURTHER_CALLS: usize = 50;
-/// Statuses that a server can give only after it has looked at its records.
-const CONFLICTS: [&str; 2] = ["NOT_FOUND", "ALREADY_EXISTS"];
 
 /// A refusal of batches above some size.
 pub(crate) struct Cap {
@@ -64,10 +62,7 @@ pub(crate) struct Evidence {
     pub(crate) has_tried_window: bool,
     /// The statuses of a read that was sent several times, if they differ.
     pub(crate) changing: Option<String>,
-    /// Whether some call failed when it was sent directly.
-    pub(crate) has_failing_call: bool,
-    /// Whether a batch was refused because of what the server had stored. No check of the request alone can do that.
-    pub(crate) has_conflict: bool,
+
     odd: Vec<Odd>,
 }
 
@@ -289,10 +284,9 @@ impl Evidence {
                 Some(outcome) => outcome.answer.clone(),
                 None => lab.send(&odd.model.call).await?,
             };
-            self.has_failing_call |= !answer.is_ok();
+
             let is_new = !answer.is_ok() && codes.insert(answer.status().0.to_owned());
-            let is_conflict = CONFLICTS.contains(&answer.status().0)
-                || odd.oddity == Oddity::Repeated && !answer.is_ok();
+
             let places: &[usize] = if is_new { &[1, 0, 2] } else { &[1] };
             for place in places {
                 // With fixed keys, the changed sample's own valid call comes last, if it is needed at all.
@@ -301,7 +295,6 @@ impl Evidence {
                     entries.insert((*place).min(entries.len()), entry);
                     let name = format!("{} among valid ones", odd.name(lab));
                     self.add(lab, (name, Purpose::Odd), entries).await?;
-                    self.has_conflict |= is_conflict && self.was_refused(lab);
                 }
             }
             if is_new && codes.len() <= REFUSED_WINDOWS && lab.is_fresh() && !lab.is_read() {

@@ -40,7 +40,7 @@ pub(crate) struct Refusal {
     /// Whether it had a key twice, and neither of two single calls gets this status.
     pub(crate) is_for_repetition: bool,
     pub(crate) status: Status,
-    pub(crate) stores: Stores,
+
     /// Whether the rule sends its calls again.
     pub(crate) is_recovered: bool,
 }
@@ -50,6 +50,8 @@ pub(crate) struct Refusal {
 pub(crate) struct Judgement {
     pub(crate) flaws: Vec<Flaw>,
     pub(crate) refusals: Vec<Refusal>,
+    /// The most that a refused batch has stored.
+    pub(crate) stores: Option<Stores>,
     /// How many calls would have been sent again by themselves.
     pub(crate) resent: usize,
     /// How many trials have unusual calls that the rule keeps apart.
@@ -185,7 +187,15 @@ impl Judgement {
                 Split::Prevented if trial.purpose == Purpose::Valid => {
                     judgement.flaws.push(Flaw::kept_apart(trial));
                 }
-                Split::Prevented => judgement.prevented += 1,
+                Split::Prevented => {
+                    judgement.prevented += 1;
+                    // The rule sends no such batch, but it can still show that there is no transaction.
+                    if matches!(trial.reply, Reply::Batch(Err(_)))
+                        && stored_by(baseline, trial) == Stores::Some
+                    {
+                        judgement.stores = Some(Stores::Some);
+                    }
+                }
                 Split::Refused(status) => judgement.on_refusal(baseline, trial, rule, status),
                 Split::Parts(parts) => judgement.on_parts(baseline, trial, parts),
             }
@@ -213,18 +223,8 @@ impl Judgement {
         }
         let in_reply = matches!(trial.reply, Reply::Batch(Ok(_)));
         let is_recovered = in_reply || resends_apart(rule, &status);
-        let stored = trial.entries.iter().filter(|entry| entry.is_valid);
-        let stored = stored.filter_map(|entry| Some((entry.call.template, entry.stored.as_ref()?)));
-        let stores = stored.map(|(template, stored)| {
-            if !baseline.shows_write(template) {
-                return Stores::Unknown;
-            }
-            match baseline.stored_difference(&baseline.unapplied[template], stored) {
-                Some(_) => Stores::Some,
-                None => Stores::Nothing,
-            }
-        });
-        let stores = stores.max().unwrap_or(Stores::Unknown);
+        let stores = stored_by(baseline, trial);
+        self.stores = self.stores.max(Some(stores));
         if stores == Stores::Some && is_recovered {
             self.flaws.push(Flaw::applied_twice(trial));
         }
@@ -233,7 +233,6 @@ impl Judgement {
         self.refusals.push(Refusal {
             is_for_repetition: trial.purpose == Purpose::Twice && !is_own_error,
             status,
-            stores,
             is_recovered,
         });
     }
@@ -253,6 +252,22 @@ impl Judgement {
         }
         self.flaws.extend(flaw);
     }
+}
+
+/// What the refused batch of `trial` has stored.
+fn stored_by(baseline: &Baseline<'_>, trial: &Trial) -> Stores {
+    let stored = trial.entries.iter().filter(|entry| entry.is_valid);
+    let stored = stored.filter_map(|entry| Some((entry.call.template, entry.stored.as_ref()?)));
+    let stores = stored.map(|(template, stored)| {
+        if !baseline.shows_write(template) {
+            return Stores::Unknown;
+        }
+        match baseline.stored_difference(&baseline.unapplied[template], stored) {
+            Some(_) => Stores::Some,
+            None => Stores::Nothing,
+        }
+    });
+    stores.max().unwrap_or(Stores::Unknown)
 }
 
 /// The `parts` for other callers: two equal calls swap theirs, and in other trials each gets its neighbour's.

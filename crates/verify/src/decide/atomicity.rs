@@ -1,0 +1,224 @@
+//! Decides what follows when a batch of writes is refused.
+//!
+//! No trial shows that a batch is one transaction: a server may check all that the trials provoke, and
+//! then loop. So only the owner can promise that, and trials can refute the promise.
+
+use std::collections::BTreeSet;
+
+use ferry_layers::wire::frame::STATUS_NAMES;
+use tonic::Code;
+
+use super::{
+    advice::Advice,
+    conclusion::{Inquiry, lines, setting},
+};
+use crate::{
+    edit::policy_file::Setting,
+    trials::{compare::Answer, judge::Stores},
+};
+
+const ATOMIC: &str = "on_error.atomic";
+const BISECT: &str = "on_error.bisect";
+
+/// The statuses that one entry can cause. Trials provoke only some of them.
+const ENTRY_STATUSES: [Code; 7] = [
+    Code::InvalidArgument,
+    Code::NotFound,
+    Code::AlreadyExists,
+    Code::FailedPrecondition,
+    Code::PermissionDenied,
+    Code::OutOfRange,
+    Code::Aborted,
+];
+
+impl Inquiry<'_, '_> {
+    /// Does a bad entry fail only its own caller?
+    pub(super) fn atomicity(&mut self) {
+        if self.case.baseline.is_read() {
+            return;
+        }
+        let needs_bisection = !self.gives_own_statuses() || !self.rule().on_error.bisect.is_empty();
+        self.conclusion.refutes_atomic = self.judgement.stores == Some(Stores::Some);
+        if self.conclusion.refutes_atomic {
+            if needs_bisection {
+                self.on_refuted();
+            }
+            return;
+        }
+        if self.judgement.stores == Some(Stores::Unknown) {
+            let text =
+                "whether a refused batch stores anything; add a read of what the samples write";
+            self.ask(text, false);
+        }
+        self.on_final_statuses();
+        if !self.unlisted().is_empty() {
+            // 0.1.4 inferred `atomic`, and wrote it with `bisect`. Widening that could apply writes twice.
+            if self.case.is_promised || self.is_declared() && !self.has(BISECT) {
+                self.bisect_all();
+            } else if needs_bisection {
+                self.ask_owner();
+            }
+        }
+        self.conclusion.shares_errors |= !self.shared().is_empty();
+    }
+
+    /// The statuses that valid calls got because of another.
+    fn shared(&self) -> Vec<Code> {
+        let refusals = self.judgement.refusals.iter();
+        refusals
+            .filter(|it| !it.is_recovered)
+            .map(|it| it.status.code())
+            .collect()
+    }
+
+    /// The statuses that an entry can cause, and that the rule neither bisects nor retries.
+    fn unlisted(&self) -> Vec<Code> {
+        let on_error = &self.rule().on_error;
+        let mut codes = ENTRY_STATUSES.to_vec();
+        codes.retain(|code| {
+            !on_error.bisect.contains(code)
+                && !on_error.retry.iter().any(|retry| retry.on.contains(code))
+        });
+        codes
+    }
+
+    /// Whether the file has `atomic: true`, and no comment says that ferry wrote it.
+    fn is_declared(&self) -> bool {
+        let (file, selector) = (&self.draft.file, self.case.selector());
+        file.get(selector, ATOMIC) == Some(true.into()) && !file.has_evidence(selector, ATOMIC)
+    }
+
+    /// Whether the reply has a status for each entry, some entry failed, and none failed its batch.
+    fn gives_own_statuses(&self) -> bool {
+        let rules = self.rule().plan.rules();
+        let has_statuses = !rules.statuses.is_empty() || !rules.status_lists.is_empty();
+        let paths = rules
+            .part_errors
+            .iter()
+            .flat_map(|error| error.codes.iter().chain([&error.at]).chain(&error.message));
+        let error_fields =
+            BTreeSet::from_iter(paths.filter_map(|path| path.name.rsplit('.').next()));
+        let baseline = self.case.baseline;
+        let reports_failure = |answer: &Answer| {
+            if !answer.is_ok() {
+                return has_statuses;
+            }
+            let differences = baseline
+                .answers
+                .borrow()
+                .differences(&baseline.applied[0].answer, answer);
+            let mut steps = differences.iter().flat_map(|it| it.field.split(['.', '[']));
+            steps.any(|step| error_fields.contains(step))
+        };
+        let trials = self.case.evidence.trials.iter();
+        let unusual = trials
+            .flat_map(|trial| &trial.entries)
+            .filter(|entry| !entry.is_valid);
+        self.judgement.refusals.is_empty()
+            && unusual
+                .flat_map(|entry| &entry.expected)
+                .any(|direct| reports_failure(&direct.answer))
+    }
+
+    fn on_refuted(&mut self) {
+        let why = "one invalid call fails its whole batch, and the server keeps a part of that batch, so it is not atomic";
+        self.obstruct(why.into());
+        self.conclusion.advice.push(Advice {
+            is_required: true,
+            is_unsafe: true,
+            ..Advice::note(why.into(), None)
+        });
+    }
+
+    /// Reports the shared statuses that no promise makes safe to bisect.
+    fn on_final_statuses(&mut self) {
+        let mut codes = self.shared();
+        codes.retain(|code| !self.unlisted().contains(code));
+        if codes.is_empty() {
+            return;
+        }
+        let named = names(&codes, " or ");
+        let why = format!(
+            "one invalid call fails its whole batch with {named}, which may also follow a commit"
+        );
+        self.doubt(why.clone());
+        self.conclusion.advice.push(Advice {
+            is_required: true,
+            is_unsafe: codes.contains(&Code::Internal) || codes.contains(&Code::DataLoss),
+            ..Advice::note(why, None)
+        });
+    }
+
+    /// Advises the `on_error` that a promise gives, and returns it.
+    fn advise_bisection(&mut self, remedy: &str) -> Vec<Setting> {
+        let (shared, unlisted) = (self.shared(), self.unlisted());
+        let why = if shared.is_empty() {
+            format!(
+                "a call that gets {} would fail its whole batch",
+                names(&unlisted, " or ")
+            )
+        } else {
+            format!(
+                "one invalid call fails its whole batch with {}",
+                names(&shared, " or ")
+            )
+        };
+        let all = [unlisted, self.rule().on_error.bisect.clone()].concat();
+        let settings = vec![
+            setting(
+                ATOMIC,
+                "true",
+                "Confirmed by you: a batch is one transaction.",
+            ),
+            setting(
+                BISECT,
+                format!("[{}]", names(&all, ", ")),
+                "Every status that an entry can cause.",
+            ),
+        ];
+        self.conclusion.advice.push(Advice {
+            is_required: !shared.is_empty(),
+            ..Advice::note(format!("{why}; {remedy}"), Some(lines(&settings)))
+        });
+        settings
+    }
+
+    fn bisect_all(&mut self) {
+        let mut settings = self.advise_bisection("since a batch is atomic, bisect it");
+        if self.is_declared() {
+            settings.retain(|setting| setting.path != ATOMIC);
+        }
+        match self.draft.with(self.case.selector(), &settings) {
+            Ok(draft) => {
+                self.judgement = self.case.judge(&draft);
+                self.draft = draft;
+                self.conclusion.settings.extend(settings);
+            }
+            Err(error) => self.doubt(error.to_string()),
+        }
+    }
+
+    fn ask_owner(&mut self) {
+        if self.draft.file.get(self.case.selector(), ATOMIC) == Some(false.into()) {
+            return self.doubt("a batch is not atomic, so its calls can share an error".into());
+        }
+        self.conclusion.needs_promise = true;
+        self.advise_bisection("if a batch is one transaction, bisect it");
+        if self.is_declared() && self.shared().is_empty() {
+            return;
+        }
+        let risk = if self.rule().on_error.bisect.is_empty() {
+            "its calls can share an error"
+        } else {
+            "on_error.bisect is not widened; if it is not one, remove on_error, which can then apply writes twice"
+        };
+        self.doubt(format!(
+            "you have not confirmed that a batch is one transaction, so {risk}"
+        ));
+    }
+}
+
+fn names(codes: &[Code], separator: &str) -> String {
+    let names = BTreeSet::from_iter(codes.iter().map(|code| STATUS_NAMES[*code as usize]));
+    Vec::from_iter(names).join(separator)
+}
