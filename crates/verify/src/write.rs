@@ -230,6 +230,10 @@ async fn prove(
             {
                 let trials = Vec::from_iter(tried.evidence.through(&tried.lab, &proxy).await?);
                 found.trials = Judgement::of(&tried.lab, &trials, draft.rule(&found.method)).flaws;
+                // The samples themselves may all have one key.
+                if proxy.has_merged(&found.method) {
+                    found.on_merged(proxy.has_shared_answer(&found.method));
+                }
             }
             subject.obstacle = found.obstacle();
             if let Some(doubt) = found.doubt() {

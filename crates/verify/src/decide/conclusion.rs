@@ -2,7 +2,7 @@
 //!
 //! Each question tries its keys on a draft of the policy, and judges the trials again under that.
 
-use ferry_layers::wire::KeyUse;
+use ferry_layers::wire::{KeyUse, rules::Matching};
 use ferry_policy::{Effect, Method, Mode, Unaccounted, vocabulary::is_clock};
 use ferry_proxy::pipeline::resends_apart;
 use serde::Serialize;
@@ -294,16 +294,40 @@ impl Inquiry<'_, '_> {
                 "a batch with a repeated key fails with {}",
                 judge::code(&it.status)
             ),
-            (None, None) => return,
+            (None, None) => return self.keep_keys_apart(),
         };
         let need = flaw.map_or(Need::Isolation, |_| Need::Required);
+        self.propose_next_batch(why, need);
+    }
+
+    /// Equal calls show little: a server may check all entries before it applies any, and so let two
+    /// withdrawals overdraw one account.
+    fn keep_keys_apart(&mut self) {
+        if self.case.baseline.is_read() || self.is_enforced() || self.has("on_duplicate_key") {
+            return;
+        }
+        let rules = self.rule().plan.rules();
+        // A match by that key keeps them apart already.
+        if let Matching::Key(pairs) = &rules.matching
+            && rules.generated_id.is_none()
+            && pairs
+                .iter()
+                .any(|pair| Some(&pair.entry.name) == self.case.keys.entry_key())
+        {
+            return;
+        }
+        let why = "two writes of one key might not see each other in a batch";
+        self.propose_next_batch(why.into(), Need::Record);
+    }
+
+    fn propose_next_batch(&mut self, why: String, need: Need) {
         let mut settings = vec![setting("on_duplicate_key", "next_batch", &sentence(&why))];
         if !self.has("entry_key") {
             // Without a key, a refusal may still be bisected.
             let Some(key) = self.case.keys.entry_key() else {
                 return;
             };
-            settings.insert(0, setting("entry_key", key, ""));
+            settings.insert(0, setting("entry_key", format!("[{key}]"), ""));
         }
         if self.rule().plan.keys() != KeyUse::Distinct {
             self.propose(why, need, settings);

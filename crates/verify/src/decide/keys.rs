@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferry_policy::{compare::in_json, is_key_name, vocabulary::key_rank};
+use ferry_policy::{Effect, compare::in_json, is_key_name, vocabulary::key_rank};
 use prost_reflect::MethodDescriptor;
 use serde_json::Value;
 
@@ -30,6 +30,9 @@ pub(crate) struct Keys {
     parts: Distinct,
     /// The names of the fields by which the samples read records back.
     read_by: BTreeSet<String>,
+    /// Those in which two samples agree, such as a tenant.
+    scopes: BTreeSet<String>,
+    creates: bool,
 }
 
 impl Keys {
@@ -53,7 +56,16 @@ impl Keys {
         let wrap = written("wrap").unwrap_or_default();
         let reads = baseline.templates[0].reads.iter();
         let read_by = reads.flat_map(|read| leaves(&read.request));
+        let first = baseline.templates[0].sample;
+        let second = baseline.templates.get(1).map(|it| &it.sample.request);
+        let mut scopes = leaves(&first.request);
+        scopes.retain(|(pointer, value)| second.and_then(|it| it.pointer(pointer)) == Some(*value));
         Self {
+            scopes: scopes
+                .iter()
+                .map(|(pointer, _)| plain_name(pointer))
+                .collect(),
+            creates: first.effect == Effect::Create,
             entries: distinct(&request, written("batched_field"), &wrap),
             parts: distinct(&reply, written("reply.subresponse_field"), ""),
             read_by: read_by.map(|(pointer, _)| plain_name(&pointer)).collect(),
@@ -98,10 +110,23 @@ impl Keys {
         path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
     }
 
-    /// The value for `entry_key`. One field of a composite key is enough: it only keeps more calls apart.
-    pub(crate) fn entry_key(&self) -> Option<String> {
-        let best = self.ranked().into_iter().find(|path| self.is_key(path))?;
-        Some(format!("[{best}]"))
+    /// The field for `entry_key`. One field of a composite key is enough: it only keeps more calls apart.
+    pub(crate) fn entry_key(&self) -> Option<&String> {
+        let keys = self
+            .ranked()
+            .into_iter()
+            .filter(|path| self.is_key(path) && !self.is_assigned(path));
+        keys.min_by_key(|path| self.scopes.contains(&plain_name(path)))
+    }
+
+    /// Whether the server replaces this field of an entry. Real clients then leave it empty, and would all have one key.
+    fn is_assigned(&self, path: &str) -> bool {
+        let has_sent = |value: &String| self.entries[path].iter().any(|sent| value.contains(sent));
+        let namesake = self
+            .parts
+            .iter()
+            .find(|(part, _)| last_step(part) == last_step(path));
+        self.creates && namesake.is_some_and(|(_, values)| !values.iter().any(has_sent))
     }
 
     fn ranked(&self) -> Vec<&String> {
