@@ -1,7 +1,7 @@
 //! Makes the calls that users forget from a valid one: invalid, absent, or spelled otherwise. Pure.
 //!
 //! No change makes a write name a record of someone else. Empty and zero values, which may mean
-//! "all", go only to reads and creates.
+//! "all" or name an old record, never replace the key of a write.
 
 use std::fmt;
 
@@ -9,7 +9,11 @@ use ferry_policy::{Effect, is_key_name, vocabulary::is_range_word};
 use prost_reflect::Kind;
 use serde_json::{Value, json};
 
-use super::{Sample, run::Run, template::Needs};
+use super::{
+    Sample,
+    run::{Run, as_text},
+    template::Needs,
+};
 
 /// The first so many values of a sample are changed, one at a time.
 const MAX_VALUES: usize = 32;
@@ -66,23 +70,40 @@ impl fmt::Display for Oddity {
 
 impl Oddity {
     /// The ways to change one value of `sample`, whose calls have the `shared` values in common.
-    pub(crate) fn changes_of(sample: &Sample, shared: &Needs) -> Vec<Self> {
+    /// The `reads` name its record.
+    pub(crate) fn changes_of(sample: &Sample, shared: &Needs, reads: &[&Sample]) -> Vec<Self> {
         let is_own = |value: &Value| !Needs::of(value).without(shared).is_empty();
         let is_key =
             |pointer: &str| is_key_name(&Vec::from_iter(words(field_name(pointer))).join("_"));
         let is_fresh = is_own(&sample.request);
-        let is_harmless = matches!(sample.effect, Effect::Read | Effect::Create);
+        let creates = matches!(sample.effect, Effect::Create | Effect::Store);
         let mut values = leaves(&sample.request);
         let has_range =
             |(pointer, _): &(String, &Value)| words(pointer).any(|word| is_range_word(&word));
-        if !is_harmless && sample.effect != Effect::Store && values.iter().any(has_range) {
+        if !creates && sample.effect != Effect::Read && values.iter().any(has_range) {
             return Vec::new();
         }
-        // A put under a new key is a create, as long as it keeps that key.
-        let has_own_key = values
-            .iter()
-            .any(|(pointer, value)| is_key(pointer) && is_own(value));
-        let creates = sample.effect == Effect::Store && has_own_key;
+        // A name does not show that a value is no key. A read that finds the record without it does.
+        let read_by = Vec::from_iter(reads.iter().flat_map(|read| leaves(&read.request)));
+        let is_read_by = |pointer: &str, value: &Value| {
+            read_by.iter().any(|(other, key)| {
+                let key = as_text(key).unwrap_or_default();
+                let name = field_name(pointer);
+                words(field_name(other)).eq(words(name))
+                    || key.contains(&format!(".{name}"))
+                    || as_text(value).is_some_and(|text| is_own(value) && key.contains(&text))
+            })
+        };
+        let has_own_key = values.iter().any(|(pointer, value)| {
+            is_own(value) && (is_read_by(pointer, value) || is_key(pointer))
+        });
+        let may_empty = |pointer: &str, value: &Value| {
+            creates
+                && has_own_key
+                && !reads.is_empty()
+                && !is_key(pointer)
+                && !is_read_by(pointer, value)
+        };
         values.sort_by_key(|(_, value)| Needs::of(value).is_empty());
         values.truncate(MAX_VALUES);
         let mut changes = Vec::new();
@@ -95,7 +116,7 @@ impl Oddity {
                 });
             }
             add(Change::Invalid);
-            if is_harmless || creates && !(is_key(&pointer) && is_own(value)) {
+            if sample.effect == Effect::Read || may_empty(&pointer, value) {
                 add(Change::Empty);
             }
             if is_own(value) {

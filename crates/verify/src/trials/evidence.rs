@@ -272,7 +272,11 @@ impl Evidence {
     async fn oddities(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
         let own = (lab.valid..lab.templates.len()).map(|template| (template, Oddity::None));
         let repeated = (lab.is_fresh() && !lab.is_read()).then_some(Oddity::Repeated);
-        let changes = Oddity::changes_of(lab.templates[0].sample, &lab.shared);
+        let changes = Oddity::changes_of(
+            lab.templates[0].sample,
+            &lab.shared,
+            &lab.templates[0].reads,
+        );
         let derived = repeated.into_iter().chain(changes).map(|it| (0, it));
         let mut codes = BTreeSet::new();
         let mut unused = Vec::new();
