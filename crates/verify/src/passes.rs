@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 
 use crate::{
@@ -11,7 +12,8 @@ use crate::{
     samples::{Group, Sample, Samples, run::Run},
     trials::{
         compare::Answer,
-        server::{Proxy, Server, keep_reply},
+        proxy::Proxy,
+        server::{Server, keep_reply},
     },
 };
 
@@ -129,6 +131,49 @@ impl Passes<'_> {
 
     /// Sends one group after the other: singly, or at once through a `proxy`.
     async fn send(&self, proxy: Option<&Proxy>, pass: &Pass<'_>) -> Result<Answers> {
+        self.server
+            .patiently(async || self.send_once(proxy, pass).await)
+            .await
+    }
+
+    /// A sample that has never succeeded may cause its status itself, which another sample of its method shows.
+    async fn call(&self, proxy: Option<&Proxy>, sample: &Sample, message: Bytes) -> Result<Answer> {
+        let server = self.server;
+        let has_succeeded = |sample: &Sample| server.troubles.borrow().has_succeeded(sample);
+        if proxy.is_some() || has_succeeded(sample) {
+            return server.call(proxy, sample, message).await;
+        }
+        let others = self
+            .samples
+            .of(&sample.selector)
+            .filter(|other| other.line != sample.line);
+        let Some(other) = others.max_by_key(|other| has_succeeded(other)) else {
+            return server.call(None, sample, message).await;
+        };
+        let result = server.call_once(None, sample, message).await;
+        let is_troubled = result.is_err();
+        let control = async || {
+            let mut run = server.fresh_run_for(other, self.samples).await?;
+            _ = server
+                .call_once(None, other, other.message(&mut run)?)
+                .await?;
+            Ok(())
+        };
+        let kind = format!("line {}", sample.line);
+        let result = server
+            .attribute(&sample.selector, &kind, result, control)
+            .await?;
+        if is_troubled {
+            server
+                .troubles
+                .borrow_mut()
+                .failing_lines
+                .insert(sample.line);
+        }
+        Ok(Answer::of(result, &sample.method.output()))
+    }
+
+    async fn send_once(&self, proxy: Option<&Proxy>, pass: &Pass<'_>) -> Result<Answers> {
         self.server.reset()?;
         let mut run = Run::fresh();
         let mut answers = Answers::new();
@@ -145,8 +190,7 @@ impl Passes<'_> {
                     }
                 }
                 let sending = calls.iter();
-                let sending =
-                    sending.map(|(it, message)| self.server.call(proxy, it, message.clone()));
+                let sending = sending.map(|(it, message)| self.call(proxy, it, message.clone()));
                 for ((sample, _), answer) in calls.iter().zip(try_join_all(sending).await?) {
                     keep_reply(sample, &answer, &mut run);
                     answers.insert(sample.line, Ok(answer));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use ferry_layers::{limit::Survey, wire::rules::Audit};
 use ferry_policy::{Descriptors, Limited, Method, Policy};
 
@@ -23,8 +23,10 @@ use crate::{
     samples::{Sample, Samples, relations, template::Needs},
     trials::{
         evidence::{self, Evidence},
+        judge::Judgement,
         lab::Lab,
-        server::{Proxy, Server},
+        proxy::Proxy,
+        server::Server,
     },
     write,
 };
@@ -51,6 +53,17 @@ pub(crate) struct Tried<'a> {
 }
 
 impl Tried<'_> {
+    /// Sends all kinds of call through `proxy`, and adds the differences to what was `found`.
+    pub(crate) async fn send_through(&self, proxy: &Proxy, found: &mut Findings) -> Result<()> {
+        let trials = self.evidence.through(&self.lab, proxy).await?;
+        found.trials = Judgement::of(&self.lab, &trials, &self.lab.rule).flaws;
+        // The samples themselves may all have one key.
+        if proxy.has_merged(&found.method) {
+            found.on_merged(proxy.has_shared_answer(&found.method));
+        }
+        Ok(())
+    }
+
     pub(crate) fn case(&self) -> Case<'_> {
         Case {
             baseline: &self.lab,
@@ -120,6 +133,7 @@ impl<'a> Session<'a> {
             let fails = |it: &Findings| it.fails() || self.flags.strict && it.lacks_shared_answer();
             outcome.is_ok = !outcome.findings.iter().any(fails);
         }
+        self.ensure_unchanged(&answers).await?;
         for case in cases.iter().filter(|_| !self.flags.skip_timing) {
             profiles::measure(self, case, &mut outcome).await?;
         }
@@ -136,6 +150,30 @@ impl<'a> Session<'a> {
                 .say(format_args!("ferry verify: sent {records} records"));
         }
         Ok(outcome)
+    }
+
+    /// Fails if the server has come to refuse samples that got these `first` answers, as it does once a token
+    /// has expired. A trial cannot see that, since an entry may cause the same statuses.
+    async fn ensure_unchanged(&self, first: &Answers) -> Result<()> {
+        let last = self.passes(false).single().await?;
+        for sample in self
+            .samples
+            .all()
+            .filter(|sample| has_succeeded(first, sample))
+        {
+            let can_repeat = sample.is_declared_read || !sample.needs.is_empty();
+            if can_repeat
+                && let Some(Ok(answer)) = last.get(&sample.line)
+                && let (code @ ("PERMISSION_DENIED" | "INTERNAL" | "UNKNOWN"), text) =
+                    answer.status()
+            {
+                let (line, method) = (sample.line, &sample.selector);
+                bail!(
+                    "{method} with the sample on line {line} gets {code} {text:?}, although it succeeded before; check the server and the credentials, and verify again"
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Verifies the policy as it is. Returns the methods that were tried.

@@ -1,6 +1,10 @@
 //! Reads the files of a verification, runs it, and saves the policy.
 
-use std::{cell::Cell, fs, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    fs,
+    rc::Rc,
+};
 
 use anyhow::{Context as _, Result};
 use ferry_policy::{Descriptors, Policy, Source};
@@ -16,7 +20,7 @@ use crate::{
     samples::Samples,
     session::{self, Session},
     summary::Summary,
-    trials::server::Server,
+    trials::{pace::Pace, server::Server},
     write,
 };
 
@@ -67,6 +71,8 @@ impl Verification<'_> {
             allows_writes: options.allow_writes,
             max_records: session::max_records(options, &samples, self.policy),
             records: Cell::new(0),
+            pace: Pace::default(),
+            troubles: RefCell::default(),
         };
         let original = Draft::new(self.source, PolicyFile::new(text), self.policy.clone());
         let session = Session {

@@ -12,7 +12,7 @@ use crate::{
     passes::{Answers, has_succeeded},
     report::Findings,
     session::{Session, Tried, Verdict},
-    trials::{judge::Judgement, server::Proxy},
+    trials::proxy::Proxy,
 };
 
 /// How often the samples go through the proxy at most, and how often one method's keys are revised.
@@ -228,12 +228,7 @@ async fn prove(
                 && !found.differs()
                 && !subject.shares_errors()
             {
-                let trials = Vec::from_iter(tried.evidence.through(&tried.lab, &proxy).await?);
-                found.trials = Judgement::of(&tried.lab, &trials, draft.rule(&found.method)).flaws;
-                // The samples themselves may all have one key.
-                if proxy.has_merged(&found.method) {
-                    found.on_merged(proxy.has_shared_answer(&found.method));
-                }
+                tried.send_through(&proxy, found).await?;
             }
             subject.obstacle = found.obstacle();
             if let Some(doubt) = found.doubt() {

@@ -201,3 +201,11 @@ pub fn from_upstream(status: Status) -> Status {
 pub(crate) fn is_from_upstream(status: &Status) -> bool {
     Failure::of(status).asked().is_some()
 }
+
+/// Whether `status` says only that the upstream cannot serve now, or that the call was lost.
+#[doc(hidden)]
+pub fn is_transient(status: &Status) -> bool {
+    let failure = Failure::of(status);
+    failure.topic().is_transient() && !is_too_large(status)
+        || matches!(failure.cause, Some(Cause::Lost(_) | Cause::LostBeyond(_)))
+}

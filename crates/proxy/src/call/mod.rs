@@ -40,10 +40,10 @@ pub(crate) use access_log::joined_ids;
 pub use access_log::{AccessLine, AccessLog};
 pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
 pub(crate) use decoders::DECODERS;
-pub use failure::from_upstream;
 pub(crate) use failure::{
     Asked, Cause, Failure, OUTCOME_UNKNOWN, as_direct, cause, is_from_upstream,
 };
+pub use failure::{from_upstream, is_transient};
 pub use grpc_timeout::timeout;
 pub(crate) use log_id::{LogId, batch_span};
 pub use record::{CallRecord, CallRecords, EXPLAIN, TRACEPARENT, explained};

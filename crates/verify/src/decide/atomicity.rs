@@ -122,6 +122,10 @@ impl Inquiry<'_, '_> {
 
     fn on_refuted(&mut self) {
         let why = "one invalid call fails its whole batch, and the server keeps a part of that batch, so it is not atomic";
+        // The rule may keep those calls apart, and resend nothing.
+        if self.judgement.refusals.is_empty() && self.rule().on_error.bisect.is_empty() {
+            return self.doubt(why.into());
+        }
         self.obstruct(why.into());
         self.conclusion.advice.push(Advice {
             is_required: true,

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
-    samples::{Sample, Samples, oddity::Oddity, relations, run::Run, template::Needs},
+    samples::{Sample, Samples, oddity::Oddity},
     trials::{
         evidence::Evidence,
         lab::{Lab, PREPARED_AT_ONCE},
@@ -80,13 +80,8 @@ pub(crate) async fn of_calls(
     if sample.effect != Effect::Read && sample.needs.is_empty() {
         return Ok(None);
     }
-    let callable = Vec::from_iter(samples.all().filter(|other| server.may_call(other)));
-    let setups = relations::setups(sample, &callable, &Needs::default());
     let request = async || {
-        let mut run = Run::fresh();
-        for setup in &setups {
-            server.run(setup, &mut run).await?;
-        }
+        let mut run = server.fresh_run_for(sample, samples).await?;
         anyhow::Ok(sample.message(&mut run).ok().map(|message| Request {
             sample,
             message,
@@ -144,6 +139,12 @@ async fn send(
     step: Step,
     requests: Vec<Request<'_>>,
 ) -> Result<Option<Vec<Duration>>> {
+    if requests
+        .iter()
+        .any(|request| request.sample.effect == Effect::Read)
+    {
+        server.pace.catch_up().await;
+    }
     let began = Instant::now();
     let unsent = RefCell::new(requests);
     let next = || unsent.borrow_mut().pop();

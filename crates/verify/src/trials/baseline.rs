@@ -6,7 +6,7 @@ use ferry_layers::wire::{Piece, rules::Audit};
 use ferry_policy::{Method, compare::Difference};
 
 use super::compare::{Answer, Comparison};
-use crate::samples::{Sample, run::Run, template::Needs};
+use crate::samples::{Sample, oddity::Oddity, run::Run, template::Needs};
 
 /// A sample, and the others that are about its records.
 pub(crate) struct Template<'a> {
@@ -28,6 +28,7 @@ pub(crate) struct Call {
     pub(crate) template: usize,
     pub(crate) run: Run,
     pub(crate) piece: Piece,
+    pub(crate) oddity: Oddity,
 }
 
 /// What the server shows of a call's records: the answer to each read that could be made, and last,

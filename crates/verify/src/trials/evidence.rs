@@ -2,7 +2,7 @@
 //! repeated and invalid keys among valid ones. These batches go straight to the server, so that
 //! their replies can be judged under any policy.
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::{collections::BTreeSet, mem, rc::Rc};
 
 use anyhow::Result;
 use ferry_layers::limit::Survey;
@@ -11,9 +11,10 @@ use tonic::Status;
 
 use super::{
     baseline::Call,
+    compare::Answer,
     judge::{self, Split},
     lab::{Lab, MAX_SAMPLES},
-    server::Proxy,
+    proxy::Proxy,
     trial::{Entry, Purpose, Reply, Trial},
 };
 use crate::samples::{Sample, Samples, oddity::Oddity, relations, template::Needs};
@@ -107,15 +108,13 @@ impl Evidence {
         if lab.rule.plan.rules().merges_equal {
             return Ok(evidence);
         }
-        let entries = valid_entries(lab, 0, 2, &Oddity::None).await?;
-        if entries.len() < 2 {
-            return Ok(evidence);
-        }
-        let trial = Trial::send(lab, None, valid("two valid calls"), entries).await?;
-        if let Split::Refused(status) = judge::split(lab, &trial, &lab.rule) {
+        let entries = async || valid_entries(lab, 0, 2, &Oddity::None).await;
+        evidence.add(lab, valid("two valid calls"), entries).await?;
+        if let Some(trial) = evidence.trials.first()
+            && let Split::Refused(status) = judge::split(lab, trial, &lab.rule)
+        {
             evidence.no_batch = Some(status);
         }
-        evidence.trials.push(trial.look(lab).await?);
         Ok(evidence)
     }
 
@@ -183,33 +182,39 @@ impl Evidence {
         Ok(())
     }
 
+    /// Runs a trial, if its `entries` can share a batch. Each attempt takes new ones.
     async fn add(
         &mut self,
         lab: &Lab<'_>,
         what: (String, Purpose),
-        entries: Vec<Entry>,
+        mut entries: impl AsyncFnMut() -> Result<Vec<Entry>>,
     ) -> Result<()> {
-        let partition = |entry: &Entry| entry.call.piece.partition().clone();
-        if entries.len() > 1
-            && entries
-                .iter()
-                .all(|it| partition(it) == partition(&entries[0]))
-        {
-            let trial = Trial::send(lab, None, what, entries).await?;
-            self.trials.push(trial.look(lab).await?);
-        }
+        let attempt = async || {
+            let entries = entries().await?;
+            let partitions =
+                BTreeSet::from_iter(entries.iter().map(|it| &it.call.piece.partition()[..]));
+            if entries.len() < 2 || partitions.len() > 1 {
+                return Ok(None);
+            }
+            let trial = Trial::send(lab, None, what.clone(), entries).await?;
+            trial.look(lab).await.map(Some)
+        };
+        self.trials.extend(lab.server.patiently(attempt).await?);
         Ok(())
     }
 
     /// Valid calls in the order in which their records were made, reversed, and shuffled.
     async fn orders(&mut self, lab: &Lab<'_>, count: usize) -> Result<()> {
         for name in ["in order", "reversed", "shuffled"] {
-            let mut entries = valid_entries(lab, 0, count, &Oddity::None).await?;
-            match name {
-                "reversed" => entries.reverse(),
-                "shuffled" => fastrand::shuffle(&mut entries),
-                _ => {}
-            }
+            let entries = async || {
+                let mut entries = valid_entries(lab, 0, count, &Oddity::None).await?;
+                match name {
+                    "reversed" => entries.reverse(),
+                    "shuffled" => fastrand::shuffle(&mut entries),
+                    _ => {}
+                }
+                Ok(entries)
+            };
             self.add(lab, valid(&format!("valid calls, {name}")), entries)
                 .await?;
         }
@@ -231,17 +236,36 @@ impl Evidence {
         let mut refusal = None;
         while count > taken && count <= allowance {
             allowance -= count;
-            let missing = count.saturating_sub(unused.len());
-            unused.extend(lab.calls(unused.len(), missing, &Oddity::None).await?);
             let partition = self.trials[0].entries[0].call.piece.partition();
-            unused.retain(|call| call.piece.partition() == partition);
-            if unused.len() < count {
+            let attempt = async || {
+                let mut calls = if lab.is_read() {
+                    unused.clone()
+                } else {
+                    mem::take(&mut unused)
+                };
+                let missing = count.saturating_sub(calls.len());
+                calls.extend(lab.calls(calls.len(), missing, &Oddity::None).await?);
+                calls.retain(|call| call.piece.partition() == partition);
+                if calls.len() < count {
+                    return Ok(None);
+                }
+                if lab.is_read() {
+                    unused.clone_from(&calls);
+                }
+                let name = format!("a batch of {count} valid calls");
+                let entries = window_entries(lab, &calls[..count]);
+                let mut trial = Trial::send(lab, None, valid(&name), entries).await?;
+                let refusal = judge::refusal_of_size(lab, &trial, rules);
+                if refusal.is_none() {
+                    trial = trial.look(lab).await?;
+                }
+                unused = calls;
+                Ok(Some((trial, refusal)))
+            };
+            let Some((trial, status)) = lab.server.patiently(attempt).await? else {
                 return Ok(());
-            }
-            let name = format!("a batch of {count} valid calls");
-            let entries = window_entries(lab, &unused[..count]);
-            let trial = Trial::send(lab, None, valid(&name), entries).await?;
-            match judge::refusal_of_size(lab, &trial, rules) {
+            };
+            match status {
                 Some(status) => {
                     refusal = Some((entries_of(&trial), status));
                     refused = count;
@@ -262,8 +286,8 @@ impl Evidence {
             refused,
             status,
         });
-        if let Some(trial) = largest.filter(|_| lab.is_fresh()) {
-            self.trials.push(trial.look(lab).await?);
+        if lab.is_fresh() {
+            self.trials.extend(largest);
         }
         Ok(())
     }
@@ -281,25 +305,25 @@ impl Evidence {
         let mut codes = BTreeSet::new();
         let mut unused = Vec::new();
         for (template, oddity) in own.chain(derived) {
-            let Some(odd) = Odd::of(lab, template, oddity).await? else {
+            let Some((odd, answer)) = Odd::of(lab, template, oddity).await? else {
                 continue;
-            };
-            let answer = match &odd.model.expected {
-                Some(outcome) => outcome.answer.clone(),
-                None => lab.send(&odd.model.call).await?,
             };
 
             let is_new = !answer.is_ok() && codes.insert(answer.status().0.to_owned());
 
             let places: &[usize] = if is_new { &[1, 0, 2] } else { &[1] };
             for place in places {
-                // With fixed keys, the changed sample's own valid call comes last, if it is needed at all.
-                let mut entries = valid_entries(lab, 1, 2.min(room - 1), &Oddity::None).await?;
-                if let Some(entry) = odd.entry(lab).await? {
+                let entries = async || {
+                    let Some(entry) = odd.entry(lab).await? else {
+                        return Ok(Vec::new());
+                    };
+                    // With fixed keys, the changed sample's own valid call comes last, if it is needed at all.
+                    let mut entries = valid_entries(lab, 1, 2.min(room - 1), &Oddity::None).await?;
                     entries.insert((*place).min(entries.len()), entry);
-                    let name = format!("{} among valid ones", odd.name(lab));
-                    self.add(lab, (name, Purpose::Odd), entries).await?;
-                }
+                    Ok(entries)
+                };
+                let name = format!("{} among valid ones", odd.name(lab));
+                self.add(lab, (name, Purpose::Odd), entries).await?;
             }
             if is_new && codes.len() <= REFUSED_WINDOWS && lab.is_fresh() && !lab.is_read() {
                 self.refused_window(lab, &odd, &mut unused).await?;
@@ -320,13 +344,18 @@ impl Evidence {
             return Ok(());
         }
         let largest = self.trials.iter().map(|trial| trial.entries.len()).max();
-        let missing = largest.unwrap_or(0).saturating_sub(unused.len() + 1);
-        unused.extend(lab.calls(0, missing, &Oddity::None).await?);
-        let mut entries = window_entries(lab, unused);
-        // Reading back may make a call again.
-        let unchecked = entries.iter().filter(|entry| !entry.is_checked);
-        *unused = unchecked.map(|entry| entry.call.clone()).collect();
-        entries.extend(odd.entry(lab).await?);
+        let mut reusable = mem::take(unused);
+        let entries = async || {
+            let mut calls = mem::take(&mut reusable);
+            let missing = largest.unwrap_or(0).saturating_sub(calls.len() + 1);
+            calls.extend(lab.calls(0, missing, &Oddity::None).await?);
+            let mut entries = window_entries(lab, &calls);
+            // Reading back may make a call again.
+            let unchecked = entries.iter().filter(|entry| !entry.is_checked);
+            *unused = unchecked.map(|entry| entry.call.clone()).collect();
+            entries.extend(odd.entry(lab).await?);
+            Ok(entries)
+        };
         let name = format!("{} at the end of a full batch", odd.name(lab));
         self.add(lab, (name, Purpose::Odd), entries).await?;
         if !self.was_refused(lab) {
@@ -345,20 +374,24 @@ impl Evidence {
 
     /// One call twice in a batch. Returns whether the server accepts that.
     async fn twice(&mut self, lab: &Lab<'_>, room: usize) -> Result<bool> {
-        let between = valid_entries(lab, 1, 1.min(room - 2), &Oddity::None).await?;
-        let Some(entries) = around_pair(lab, between).await? else {
-            return Ok(false);
+        let entries = async || {
+            let between = valid_entries(lab, 1, 1.min(room - 2), &Oddity::None).await?;
+            around_pair(lab, between).await
         };
         let what = ("one call twice".to_owned(), Purpose::Twice);
         self.add(lab, what, entries).await?;
-        let reply = self.trials.last().map(|trial| &trial.reply);
+        let own = self
+            .trials
+            .last()
+            .filter(|trial| trial.purpose == Purpose::Twice);
+        let reply = own.map(|trial| &trial.reply);
         Ok(matches!(reply, Some(Reply::Batch(Ok(_)))))
     }
 
     /// Reads with other fields set. A list that is one filter among others then answers more than its entries.
     async fn selectors(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
         for selector in Oddity::selectors_of(lab.templates[0].sample) {
-            let entries = valid_entries(lab, 0, room.min(3), &selector).await?;
+            let entries = async || valid_entries(lab, 0, room.min(3), &selector).await;
             self.add(lab, (selector.to_string(), Purpose::Odd), entries)
                 .await?;
         }
@@ -366,55 +399,69 @@ impl Evidence {
     }
 
     /// Sends all kinds of call at once through the real `proxy`, which resends and bisects by its policy.
-    pub(crate) async fn through(&self, lab: &Lab<'_>, proxy: &Proxy) -> Result<Option<Trial>> {
+    pub(crate) async fn through(&self, lab: &Lab<'_>, proxy: &Proxy) -> Result<Vec<Trial>> {
         if self.trials.is_empty() || !lab.is_fresh() && !lab.is_read() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let mut between = valid_entries(lab, 1, 2, &Oddity::None).await?;
-        for odd in &self.odd {
-            between.extend(odd.entry(lab).await?);
+        let mut trials = Vec::new();
+        let mut unsent = &self.odd[..];
+        let mut at_once = unsent.len();
+        loop {
+            let attempt = async || {
+                let trial = proxied(lab, proxy, &unsent[..at_once]).await;
+                // Bisection makes a burst of requests, which a rate limit may never admit.
+                if trial.is_err() {
+                    at_once = at_once.div_ceil(2);
+                }
+                trial
+            };
+            trials.extend(lab.server.patiently(attempt).await?);
+            unsent = &unsent[at_once..];
+            at_once = at_once.min(unsent.len());
+            if unsent.is_empty() {
+                break;
+            }
         }
-        fastrand::shuffle(&mut between);
-        let Some(entries) = around_pair(lab, between).await? else {
-            return Ok(None);
-        };
-        let what = (
-            "all kinds of call through the proxy".to_owned(),
-            Purpose::Twice,
-        );
-        let trial = Trial::send(lab, Some(proxy), what, entries).await?;
-        let mut trial = trial.look(lab).await?;
-        follow(lab, &mut trial, &lab.rule).await?;
         lab.learn_again().await?;
-        Ok(Some(trial))
+        Ok(trials)
     }
 }
 
 impl Odd {
-    async fn of(lab: &Lab<'_>, template: usize, oddity: Oddity) -> Result<Option<Self>> {
-        let Some(call) = lab.call(template, &oddity).await? else {
+    /// Also returns what such a call gets directly.
+    async fn of(lab: &Lab<'_>, template: usize, oddity: Oddity) -> Result<Option<(Self, Answer)>> {
+        let send = async |call: Call| {
+            let mut model = Entry {
+                is_valid: false,
+                expected: None,
+                ..Entry::valid(lab, call)
+            };
+            if lab.is_read() {
+                return Ok((lab.send(&model.call).await?, model));
+            }
+            let outcome = Rc::new(lab.outcome(&model.call).await?);
+            model.expected = Some(outcome.clone());
+            Ok((outcome.answer.clone(), model))
+        };
+        let Some((answer, mut model)) = lab.with_call(template, &oddity, send).await? else {
             return Ok(None);
         };
-        let mut model = Entry {
-            is_valid: false,
-            expected: None,
-            ..Entry::valid(lab, call)
-        };
-        if !lab.is_read() {
-            let outcome = lab.outcome(&model.call).await?;
-            // Further fields may vary, such as a key that the server chooses for an empty one.
-            if matches!(oddity, Oddity::Changed(..)) && outcome.answer.is_ok() {
-                model.twin = lab.outcome_of(template, &oddity).await?.map(Rc::new);
-            }
-            model.expected = Some(Rc::new(outcome));
+        // Further fields may vary, such as one that the server fills if it is empty.
+        if !lab.is_read() && matches!(oddity, Oddity::Changed(..)) && answer.is_ok() {
+            model.twin = lab.outcome_of(template, &oddity).await?.map(Rc::new);
         }
-        // An empty key that the server takes as it is exists from then on, so no two such calls are alike.
-        let statuses = [&model.expected, &model.twin].map(|it| Some(it.as_ref()?.answer.is_ok()));
-        Ok((statuses != [Some(true), Some(false)]).then_some(Self {
-            template,
-            oddity,
-            model,
-        }))
+        // A value that must be unique exists from then on, so no two such calls are alike.
+        if model.twin.as_ref().is_some_and(|twin| !twin.answer.is_ok()) {
+            return Ok(None);
+        }
+        Ok(Some((
+            Self {
+                template,
+                oddity,
+                model,
+            },
+            answer,
+        )))
     }
 
     async fn entry(&self, lab: &Lab<'_>) -> Result<Option<Entry>> {
@@ -431,6 +478,29 @@ impl Odd {
             _ => self.oddity.to_string(),
         }
     }
+}
+
+/// Sends these `kinds` of call, some valid ones and a pair of equal ones through `proxy`.
+async fn proxied(lab: &Lab<'_>, proxy: &Proxy, kinds: &[Odd]) -> Result<Option<Trial>> {
+    let mut between = valid_entries(lab, 1, 2, &Oddity::None).await?;
+    for odd in kinds {
+        between.extend(odd.entry(lab).await?);
+    }
+    fastrand::shuffle(&mut between);
+    let entries = around_pair(lab, between).await?;
+    if entries.is_empty() {
+        return Ok(None);
+    }
+    let what = (
+        "all kinds of call through the proxy".to_owned(),
+        Purpose::Twice,
+    );
+    let mut trial = Trial::send(lab, Some(proxy), what, entries)
+        .await?
+        .look(lab)
+        .await?;
+    follow(lab, &mut trial, &lab.rule).await?;
+    Ok(Some(trial))
 }
 
 /// Reads each call's record by its own part under `rule`, and by the part for which the judge exchanges that.
@@ -472,16 +542,16 @@ async fn valid_entries(
 }
 
 /// One valid call, the entries `between`, and the same call again.
-async fn around_pair(lab: &Lab<'_>, between: Vec<Entry>) -> Result<Option<Vec<Entry>>> {
+async fn around_pair(lab: &Lab<'_>, between: Vec<Entry>) -> Result<Vec<Entry>> {
     let Some(call) = lab.call(0, &Oddity::None).await? else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
     let first = Entry::valid(lab, call);
     let mut second = first.clone();
     if !lab.is_read() {
         second.expected = lab.outcome_of(0, &Oddity::Repeated).await?.map(Rc::new);
     }
-    Ok(Some([vec![first], between, vec![second]].concat()))
+    Ok([vec![first], between, vec![second]].concat())
 }
 
 /// `calls` in a random order, of which the first, the last and a few between are checked.

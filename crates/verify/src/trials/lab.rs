@@ -7,8 +7,10 @@ use anyhow::Result;
 use bytes::Bytes;
 use ferry_layers::wire::{Piece, Scan, rules::Audit};
 use ferry_policy::{Effect, Method};
+use ferry_proxy::upstream::Replies;
 use futures_util::future::try_join_all;
 use serde_json::Value;
+use tonic::Status;
 
 use super::{
     baseline::{Baseline, Call, Outcome, Stored, Template, learn_stored},
@@ -96,17 +98,18 @@ impl<'a> Lab<'a> {
         all: &[&'a Sample],
     ) -> Result<Option<(&'a Sample, Bytes)>> {
         for sample in own {
-            let mut run = Run::fresh();
-            for setup in relations::setups(sample, all, &Needs::default()) {
-                self.server.run(setup, &mut run).await?;
-            }
-            let Some(piece) = self.piece(sample, &Oddity::None, &mut run) else {
+            let setups = relations::setups(sample, all, &Needs::default());
+            let attempt = async || {
+                let mut run = self.server.set_up(&setups, Run::fresh()).await?;
+                let Some(piece) = self.piece(sample, &Oddity::None, &mut run) else {
+                    return Ok(None);
+                };
+                let answer = self.server.call(None, sample, piece.message().clone());
+                Ok(answer.await?.is_ok().then_some((run, piece)))
+            };
+            let Some((mut run, piece)) = self.server.patiently(attempt).await? else {
                 continue;
             };
-            let answer = self.server.call(None, sample, piece.message().clone());
-            if !answer.await?.is_ok() {
-                continue;
-            }
             let mut shared = Needs::default();
             for (pointer, value) in leaves(&sample.request) {
                 let unknown = Oddity::Changed(pointer, Change::Unknown { is_fresh: true });
@@ -141,11 +144,14 @@ impl<'a> Lab<'a> {
         };
         self.baseline.templates.push(template);
         let place = self.templates.len() - 1;
-        match self.call(place, &Oddity::None).await? {
-            Some(call) if call.piece.partition() == partition => {
-                self.baseline.templates[place].answer = Some(self.send(&call).await?);
-            }
-            _ => _ = self.baseline.templates.pop(),
+        let attempt = async || match self.call(place, &Oddity::None).await? {
+            Some(call) if call.piece.partition() == partition => self.send(&call).await.map(Some),
+            _ => Ok(None),
+        };
+        let answer = self.server.patiently(attempt).await?;
+        match answer {
+            Some(_) => self.baseline.templates[place].answer = answer,
+            None => _ = self.baseline.templates.pop(),
         }
         Ok(())
     }
@@ -153,10 +159,11 @@ impl<'a> Lab<'a> {
     /// Finds out what varies between equal writes, and how to see whether one was applied.
     async fn learn_writes(&mut self) -> Result<()> {
         for template in 0..self.valid {
-            if let Some(call) = self.call(template, &Oddity::None).await? {
-                let first = self.templates[template].answer.as_ref();
-                let second = self.send(&call).await?;
-                first.inspect(|first| self.answers.borrow_mut().learn(first, &second));
+            let send = async |call: Call| self.send(&call).await;
+            if let Some(second) = self.with_call(template, &Oddity::None, send).await?
+                && let Some(first) = &self.templates[template].answer
+            {
+                self.answers.borrow_mut().learn(first, &second);
             }
         }
         for repeats in [false, true] {
@@ -182,10 +189,10 @@ impl<'a> Lab<'a> {
     }
 
     async fn both_states(&self, template: usize) -> Result<Option<(Stored, Outcome)>> {
-        let Some(unsent) = self.call(template, &Oddity::None).await? else {
+        let read = async |unsent: Call| self.read_back(&unsent).await;
+        let Some(unapplied) = self.with_call(template, &Oddity::None, read).await? else {
             return Ok(None);
         };
-        let unapplied = self.read_back(&unsent).await?;
         let applied = self.outcome_of(template, &Oddity::None).await?;
         let applied = applied.filter(|outcome| outcome.answer.is_ok());
         Ok(applied.map(|applied| (unapplied, applied)))
@@ -219,11 +226,30 @@ impl<'a> Lab<'a> {
 
     /// A new call of a `template`. `None` if it cannot be made, or would be sent unbatched.
     pub(crate) async fn call(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
+        self.with_call(template, oddity, async |call| Ok(call))
+            .await
+    }
+
+    /// What `step` returns for such a call. After a trouble, it gets another.
+    pub(crate) async fn with_call<T>(
+        &self,
+        template: usize,
+        oddity: &Oddity,
+        step: impl AsyncFn(Call) -> Result<T>,
+    ) -> Result<Option<T>> {
+        let attempt = async || match self.prepare(template, oddity).await? {
+            Some(call) => step(call).await.map(Some),
+            None => Ok(None),
+        };
+        self.server.patiently(attempt).await
+    }
+
+    async fn prepare(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
         let Template { sample, setups, .. } = &self.templates[template];
-        let mut run = self.common.sharing(&self.shared);
-        for setup in setups {
-            self.server.run(setup, &mut run).await?;
-        }
+        let mut run = self
+            .server
+            .set_up(setups, self.common.sharing(&self.shared))
+            .await?;
         let Some(piece) = self.piece(sample, oddity, &mut run) else {
             return Ok(None);
         };
@@ -235,15 +261,17 @@ impl<'a> Lab<'a> {
         {
             return Ok(None);
         }
-        let call = Call {
+        if *oddity == Oddity::Repeated {
+            self.server
+                .call(None, sample, piece.message().clone())
+                .await?;
+        }
+        Ok(Some(Call {
             template,
             run,
             piece,
-        };
-        if *oddity == Oddity::Repeated {
-            self.send(&call).await?;
-        }
-        Ok(Some(call))
+            oddity: oddity.clone(),
+        }))
     }
 
     /// So many valid calls, of the valid templates in turn, beginning with the `first`.
@@ -264,9 +292,62 @@ impl<'a> Lab<'a> {
 
     /// Sends `call` directly.
     pub(crate) async fn send(&self, call: &Call) -> Result<Answer> {
+        let (server, sample) = (self.server, self.sample(call));
         let message = call.piece.message().clone();
-        let answer = self.server.call(None, self.sample(call), message).await?;
-        Ok(answer.masked(&call.run))
+        if call.oddity == Oddity::None {
+            return Ok(server.call(None, sample, message).await?.masked(&call.run));
+        }
+        let result = server.call_once(None, sample, message).await;
+        let control = async || {
+            if let Some(valid) = self.prepare(0, &Oddity::None).await? {
+                _ = server
+                    .call_once(None, self.sample(&valid), valid.piece.message().clone())
+                    .await?;
+            }
+            Ok(())
+        };
+        let kind = call.oddity.to_string();
+        let result = server
+            .attribute(self.selector(), &kind, result, control)
+            .await?;
+        Ok(Answer::of(result, &sample.method.output()).masked(&call.run))
+    }
+
+    /// Sends `calls`, which are of one partition, straight to the batch method. `kind` names such batches.
+    pub(crate) async fn send_batch(
+        &self,
+        kind: &str,
+        calls: &[&Call],
+    ) -> Result<Result<Replies, Status>> {
+        let result = self.batch_once(calls).await;
+        let control = async || {
+            if let [one, other] = &self.calls(0, 2, &Oddity::None).await?[..] {
+                _ = self.batch_once(&[one, other]).await?;
+            }
+            Ok(())
+        };
+        // Such a batch is the control itself.
+        if calls.len() == 2
+            && calls[0].piece.message() != calls[1].piece.message()
+            && calls
+                .iter()
+                .all(|call| call.oddity == Oddity::None && call.template < self.valid)
+        {
+            return result;
+        }
+        self.server
+            .attribute(self.selector(), kind, result, control)
+            .await
+    }
+
+    async fn batch_once(&self, calls: &[&Call]) -> Result<Result<Replies, Status>> {
+        self.server
+            .charge(calls.iter().map(|call| self.sample(call).records()).sum())?;
+        let pieces = Vec::from_iter(calls.iter().map(|call| &call.piece));
+        let message = self.rule.plan.rewritten(&pieces, false).into();
+        self.server
+            .send(None, &self.rule.target, self.sample(calls[0]), message)
+            .await
     }
 
     /// What a direct write of this kind gets and does.
@@ -275,10 +356,8 @@ impl<'a> Lab<'a> {
         template: usize,
         oddity: &Oddity,
     ) -> Result<Option<Outcome>> {
-        match self.call(template, oddity).await? {
-            Some(call) => self.outcome(&call).await.map(Some),
-            None => Ok(None),
-        }
+        self.with_call(template, oddity, async |call| self.outcome(&call).await)
+            .await
     }
 
     /// Makes a write directly, and reads it back.
@@ -303,7 +382,11 @@ impl<'a> Lab<'a> {
             stored.push(self.read(read, &mut run).await?);
         }
         if self.repeats {
-            stored.push(Some(self.send(call).await?));
+            let again = Call {
+                oddity: Oddity::Repeated,
+                ..call.clone()
+            };
+            stored.push(Some(self.send(&again).await?));
         }
         Ok(stored)
     }

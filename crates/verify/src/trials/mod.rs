@@ -6,5 +6,8 @@ pub(crate) mod evidence;
 pub(crate) mod flaw;
 pub(crate) mod judge;
 pub(crate) mod lab;
+pub(crate) mod pace;
+pub(crate) mod proxy;
 pub(crate) mod server;
 pub(crate) mod trial;
+pub(crate) mod troubles;

@@ -1,33 +1,36 @@
 //! Sends the calls of `ferry verify`, and keeps them within the announced number of records.
 
-use std::{cell::Cell, net::Ipv4Addr, process::Command, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    process::Command,
+    rc::Rc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
-use ferry_layers::{
-    batch::Close,
-    limit::{Algorithm, LimitSettings},
-};
-use ferry_policy::{Listen, Mode, Policy};
+use ferry_policy::Effect;
 use ferry_proxy::{
-    call::EXPLAIN,
-    telemetry::Metrics,
+    call::{EXPLAIN, is_transient},
     upstream::{RemoteClient, Replies},
 };
 use http::{HeaderMap, HeaderValue};
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::compare::Answer;
+use super::{
+    compare::Answer,
+    pace::Pace,
+    proxy::Proxy,
+    troubles::{STRIKES, Sent, Trouble, Troubles},
+};
 use crate::{
-    edit::draft::rule_of,
-    host::{Host, Started},
-    samples::{Sample, run::Run},
+    host::Host,
+    samples::{Sample, Samples, relations, run::Run, template::Needs},
 };
 
-/// How long a window waits, so that all calls that are sent at once share it.
-const LINGER: Duration = Duration::from_millis(100);
-/// More than all samples have, so that the proxy sheds none.
-const ROOM_BYTES: usize = usize::MAX >> 4;
+/// The pause before a trial is repeated. It doubles with each attempt.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 /// No connection to the server can be made, for this reason.
 #[derive(Debug, thiserror::Error)]
@@ -47,13 +50,8 @@ pub(crate) struct Server {
     pub(crate) max_records: usize,
     /// How many have been.
     pub(crate) records: Cell<usize>,
-}
-
-/// The real proxy, started in this process with windows that wait.
-pub(crate) struct Proxy {
-    started: Started,
-    metrics: Metrics,
-    pub(crate) policy: Policy,
+    pub(crate) pace: Pace,
+    pub(crate) troubles: RefCell<Troubles>,
 }
 
 impl Server {
@@ -71,17 +69,144 @@ impl Server {
         Ok(())
     }
 
-    /// Calls the method of `sample` with `message`, directly or through a `proxy`.
+    /// Makes an `attempt` until it meets no [`Trouble`], for about as long as one call may take.
+    /// A write that has met one may have been applied, so each attempt must use new keys.
+    pub(crate) async fn patiently<T>(
+        &self,
+        mut attempt: impl AsyncFnMut() -> Result<T>,
+    ) -> Result<T> {
+        let mut troubled_since = None;
+        let mut holds = Vec::new();
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let trouble = match Box::pin(attempt()).await {
+                Ok(result) => return Ok(result),
+                Err(error) => error.downcast::<Trouble>()?,
+            };
+            let waited = troubled_since.get_or_insert_with(Instant::now).elapsed();
+            if holds.len() == STRIKES as usize {
+                self.host
+                    .say(format_args!("ferry verify: {trouble}; waiting"));
+            }
+            if holds.len() >= STRIKES as usize {
+                ensure!(
+                    trouble.status.code() != Code::Unauthenticated,
+                    "{trouble}, although it succeeded before; renew the credentials, and verify again"
+                );
+                ensure!(
+                    waited + pause < self.timeout,
+                    "{trouble}, also after a wait. That says nothing about batching; verify again once the server has recovered, or wait longer with --timeout"
+                );
+            }
+            holds.push(self.pace.slow_down());
+            sleep(pause).await;
+            pause *= 2;
+        }
+    }
+
+    /// The `result` of an unusual `kind` of request. Its [`Trouble`] becomes its answer if the request is the cause.
+    /// `control` makes a valid request of the same method.
+    pub(crate) async fn attribute(
+        &self,
+        selector: &str,
+        kind: &str,
+        result: Result<Result<Replies, Status>>,
+        control: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<Result<Replies, Status>> {
+        let acquit = || self.troubles.borrow_mut().acquit(selector, kind);
+        let trouble = match result {
+            Ok(answer) => {
+                acquit();
+                return Ok(answer);
+            }
+            Err(error) => error.downcast::<Trouble>()?,
+        };
+        Box::pin(control()).await.inspect_err(|_| acquit())?;
+        if self
+            .troubles
+            .borrow_mut()
+            .strike(selector, kind, trouble.status.code())
+        {
+            return Ok(Err(trouble.status));
+        }
+        Err(trouble.into())
+    }
+
+    /// Calls the method of `sample` with `message`, directly or through a `proxy`. A direct read outlasts troubles.
     pub(crate) async fn call(
         &self,
         proxy: Option<&Proxy>,
         sample: &Sample,
         message: Bytes,
     ) -> Result<Answer> {
-        self.charge(sample.records())?;
-        let path = format!("/{}", sample.selector);
-        let result = self.exchange(proxy, &path, sample, message).await?;
+        let attempt = async || self.call_once(proxy, sample, message.clone()).await;
+        let result = if sample.effect == Effect::Read && proxy.is_none() {
+            self.patiently(attempt).await?
+        } else {
+            attempt().await?
+        };
         Ok(Answer::of(result, &sample.method.output()))
+    }
+
+    /// The same in one attempt.
+    pub(crate) async fn call_once(
+        &self,
+        proxy: Option<&Proxy>,
+        sample: &Sample,
+        message: Bytes,
+    ) -> Result<Result<Replies, Status>> {
+        self.charge(sample.records())?;
+        self.send(proxy, &format!("/{}", sample.selector), sample, message)
+            .await
+    }
+
+    /// Like [`Self::exchange`], but at the server's pace. A [`Trouble`] is an error.
+    pub(crate) async fn send(
+        &self,
+        proxy: Option<&Proxy>,
+        path: &str,
+        sample: &Sample,
+        message: Bytes,
+    ) -> Result<Result<Replies, Status>> {
+        if sample.effect == Effect::Read {
+            self.pace.catch_up().await;
+        }
+        // Calls through the proxy have to arrive together.
+        if proxy.is_none() {
+            self.pace.turn().await;
+        }
+        let result = self.exchange(proxy, path, sample, message).await?;
+        let sent = Sent {
+            line: sample.line,
+            path: path.to_owned(),
+        };
+        if let Err(status) = &result
+            && self
+                .troubles
+                .borrow()
+                .is_trouble(&sent, status, proxy.is_some())
+        {
+            let status = status.clone();
+            bail!(Trouble { sent, status });
+        }
+        self.pace.on_answer();
+        Ok(result)
+    }
+
+    /// A new run in which the records exist that `sample` needs.
+    pub(crate) async fn fresh_run_for(&self, sample: &Sample, samples: &Samples) -> Result<Run> {
+        let callable = Vec::from_iter(samples.all().filter(|other| self.may_call(other)));
+        let setups = relations::setups(sample, &callable, &Needs::default());
+        self.patiently(async || self.set_up(&setups, Run::fresh()).await)
+            .await
+    }
+
+    /// `run`, after the samples that create its records.
+    pub(crate) async fn set_up(&self, setups: &[&Sample], mut run: Run) -> Result<Run> {
+        for setup in setups {
+            self.run(setup, &mut run).await?;
+        }
+        Ok(run)
     }
 
     /// Sends `sample` directly, and keeps its reply in `run`.
@@ -109,12 +234,19 @@ impl Server {
         }
         let to = proxy.map_or(&self.direct, |proxy| &proxy.started.client);
         let result = to.exchange(path, headers, message, self.timeout).await;
-        if result
-            .as_ref()
-            .is_err_and(|it| it.code() == Code::Unavailable)
-            && let Some(why) = to.unreachable()
+        if sample.effect != Effect::Read {
+            self.pace.on_write();
+        }
+        let sent = Sent {
+            line: sample.line,
+            path: path.to_owned(),
+        };
+        let mut troubles = self.troubles.borrow_mut();
+        troubles.on_result(sent, result.as_ref().err());
+        if result.as_ref().is_err_and(is_transient)
+            && let Some(why) = self.direct.unreachable()
         {
-            bail!(Unreachable(why));
+            bail!(Unreachable(why + &troubles.last_samples()));
         }
         Ok(result)
     }
@@ -138,69 +270,5 @@ pub(crate) fn keep_reply(sample: &Sample, answer: &Answer, run: &mut Run) {
         && let Some(reply) = answer.whole_reply()
     {
         run.on_reply(name, reply);
-    }
-}
-
-impl Proxy {
-    /// Starts `policy` on the loopback, one batch at a time. It batches every method whatever its
-    /// mode, except the `forwarded` ones.
-    pub(crate) async fn start(
-        host: &dyn Host,
-        policy: &Policy,
-        forwarded: &[&str],
-    ) -> Result<Self> {
-        let mut policy = policy.clone().always_merging();
-        policy.listen = vec![Listen::from(std::net::SocketAddr::from((
-            Ipv4Addr::LOCALHOST,
-            0,
-        )))];
-        (policy.admin, policy.guards) = (None, ferry_policy::Guards::default());
-        policy.guards.max_unfinished_bytes = ROOM_BYTES;
-        (policy.telemetry.explain, policy.telemetry.traces) = (true, None);
-        policy.limit = LimitSettings {
-            algorithm: Algorithm::Fixed,
-            min: 1,
-            max: 1,
-        };
-        for method in &mut policy.methods {
-            method.mode = match forwarded.contains(&&method.path[1..]) {
-                true => Mode::Off,
-                false => Mode::Enforce,
-            };
-            (method.window.close, method.window.linger) = (Close::Fixed, LINGER);
-            method.queue.max_wait = Duration::from_secs(3_600);
-            method.queue.max_bytes = ROOM_BYTES;
-        }
-        let metrics = Metrics::default();
-        Ok(Self {
-            started: host.start_proxy(&policy, metrics.clone()).await?,
-            metrics,
-            policy,
-        })
-    }
-
-    /// Whether any batch of this method held more than one call.
-    pub(crate) fn has_merged(&self, selector: &str) -> bool {
-        use ferry_base::telemetry::names::{BATCH_ENTRIES, QUEUE_SECONDS};
-        let families = self.metrics.registry().gather();
-        let count = |name: &str| -> u64 {
-            let series = families
-                .iter()
-                .filter(|it| it.name() == name)
-                .flat_map(|it| it.get_metric());
-            let own = series.filter(|it| {
-                it.get_label()
-                    .iter()
-                    .any(|label| label.value().ends_with(selector))
-            });
-            own.map(|it| it.get_histogram().get_sample_count()).sum()
-        };
-        count(QUEUE_SECONDS) > count(BATCH_ENTRIES)
-    }
-
-    /// Whether such a batch has succeeded.
-    pub(crate) fn has_shared_answer(&self, selector: &str) -> bool {
-        let rule = rule_of(&self.policy, selector);
-        rule.is_some_and(|rule| (self.started.has_shared_answer)(&rule.path))
     }
 }

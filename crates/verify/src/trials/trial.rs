@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use anyhow::Result;
 use bytes::{Bytes, BytesMut};
+use ferry_policy::Method;
+use ferry_proxy::upstream::Replies;
 use futures_util::future::try_join_all;
 use tonic::Status;
 
@@ -11,7 +13,7 @@ use super::{
     baseline::{Baseline, Call, Outcome, Stored},
     compare::Answer,
     lab::Lab,
-    server::Proxy,
+    proxy::Proxy,
 };
 
 /// What a trial is for.
@@ -97,7 +99,16 @@ impl Trial {
         }
         let calls = Vec::from_iter(entries.iter().map(|entry| &entry.call));
         let reply = match proxy {
-            None => Reply::Batch(send_batch(lab, &calls).await?),
+            None => {
+                // Batches of valid calls differ only in their size.
+                let kind = if purpose == Purpose::Valid {
+                    "many valid calls"
+                } else {
+                    &name
+                };
+                let replies = lab.send_batch(kind, &calls).await?;
+                Reply::Batch(replies.map(|replies| joined(&replies, &lab.rule)))
+            }
             Some(_) => {
                 let sending = calls.iter().map(|call| {
                     let message = call.piece.message().clone();
@@ -135,21 +146,14 @@ impl Trial {
     }
 }
 
-/// Sends `calls`, which are of one partition, straight to the batch method.
-async fn send_batch(lab: &Lab<'_>, calls: &[&Call]) -> Result<Result<Bytes, Status>> {
-    let (server, rule) = (lab.server, &lab.rule);
-    server.charge(calls.iter().map(|call| lab.sample(call).records()).sum())?;
-    let pieces = Vec::from_iter(calls.iter().map(|call| &call.piece));
-    let message = rule.plan.rewritten(&pieces, false).into();
-    let replies = server.exchange(None, &rule.target, lab.sample(calls[0]), message);
-    Ok(replies.await?.map(|replies| {
-        let mut all = BytesMut::new();
-        for message in &replies.messages {
-            match rule.plan.rules().stream {
-                Some(stream) => stream.append(message, &mut all),
-                None => all.extend_from_slice(message),
-            }
+/// The messages of a reply as one.
+fn joined(replies: &Replies, rule: &Method) -> Bytes {
+    let mut all = BytesMut::new();
+    for message in &replies.messages {
+        match rule.plan.rules().stream {
+            Some(stream) => stream.append(message, &mut all),
+            None => all.extend_from_slice(message),
         }
-        all.freeze()
-    }))
+    }
+    all.freeze()
 }
