@@ -178,23 +178,34 @@ impl<'a> Session<'a> {
 
     /// Verifies the policy as it is. Returns the methods that were tried.
     async fn check(&self, findings: &mut [Findings]) -> Result<Vec<Tried<'a>>> {
-        let proxy = Proxy::start(self.host(), &self.original.policy, &[]).await?;
+        let mut results = Vec::new();
+        for (place, found) in findings.iter().enumerate() {
+            if found.skipped {
+                results.push(None);
+                continue;
+            }
+            self.progress(&found.method, place, findings.len());
+            results.push(self.try_method(&found.method, self.original).await?);
+        }
+        let tried = results.iter().flatten().map(|(tried, _)| tried);
+        let harmful = tried.filter(|tried| tried.evidence.removes_records);
+        let forwarded = Vec::from_iter(harmful.map(|tried| tried.lab.selector()));
+        let proxy = Proxy::start(self.host(), &self.original.policy, &forwarded).await?;
         self.passes(self.flags.strict)
             .compare(&proxy, findings)
             .await?;
-        let count = findings.len();
         let mut cases = Vec::new();
-        for (place, found) in findings.iter_mut().enumerate() {
-            if proxy.has_merged(&found.method) {
-                self.progress(&found.method, place, count);
-                match self.try_method(&found.method, self.original).await? {
-                    Some((case, conclusion)) => {
-                        found.on_trials(&case.lab, &conclusion);
-                        cases.push(case);
-                    }
-                    None => found.open.push(Question::of_untried()),
-                }
+        for (found, result) in findings.iter_mut().zip(results) {
+            let has_merged = proxy.has_merged(&found.method);
+            let Some((tried, conclusion)) = result else {
+                found.open.extend(has_merged.then(Question::of_untried));
+                continue;
+            };
+            if !has_merged && !conclusion.shares_errors && !tried.lab.is_read() {
+                tried.send_through(&proxy, found).await?;
             }
+            found.on_trials(&tried.lab, &conclusion);
+            cases.push(tried);
         }
         Ok(cases)
     }
@@ -262,6 +273,9 @@ impl<'a> Session<'a> {
             return Ok(None);
         };
         let mut evidence = Evidence::begin(&lab).await?;
+        if evidence.removes_records {
+            self.host().say(format_args!("warning: {} removed an earlier record, so its trials stop. It may have removed others in the samples' scope", &rule.target[1..]));
+        }
         let batch = self.descriptors.method(&rule.target[1..]).ok();
         let keys = match evidence.trials.first().zip(batch) {
             Some((trial, batch)) => Keys::of(&lab, trial, &draft.file, &batch),

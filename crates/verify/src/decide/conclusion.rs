@@ -231,7 +231,16 @@ impl Inquiry<'_, '_> {
 
     fn has_batches(&mut self) -> bool {
         let evidence = self.case.evidence;
-        if let Some(status) = &evidence.no_batch {
+        if evidence.removes_records {
+            let why = "a batch removed a record that was written before it, so the method replaces a whole list, and is no batch";
+            self.obstruct(why.into());
+            self.conclusion.advice.push(Advice {
+                fails: true,
+                is_required: true,
+                is_unsafe: true,
+                ..Advice::note(format!("{why}; remove this rule"), None)
+            });
+        } else if let Some(status) = &evidence.no_batch {
             let shown = judge::shown(status);
             self.obstruct(format!("a batch of two valid calls fails with {shown}"));
             if status.code() == Code::Unimplemented && !self.case.baseline.is_read() {

@@ -59,6 +59,8 @@ pub(crate) struct Evidence {
     pub(crate) cap: Option<Cap>,
     /// Why no batch of valid calls succeeded, if none did.
     pub(crate) no_batch: Option<Status>,
+    /// Whether a batch removed a record that it did not name. No further one is sent then.
+    pub(crate) removes_records: bool,
     /// Whether the largest batch could be looked for.
     pub(crate) has_tried_window: bool,
     /// The statuses of a read that was sent several times, if they differ.
@@ -99,13 +101,15 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
 }
 
 impl Evidence {
-    /// Sends a read several times, and one batch of two calls.
+    /// Sends a read several times, or sees whether a batch of writes keeps other records. Then sends a batch of two calls.
     pub(crate) async fn begin(lab: &Lab<'_>) -> Result<Self> {
         let mut evidence = Self::default();
         if lab.is_read() {
             evidence.repeat_read(lab).await?;
+        } else if lab.is_fresh() {
+            evidence.removes_records = lab.batch_removes_records().await?;
         }
-        if lab.rule.plan.rules().merges_equal {
+        if evidence.removes_records || lab.rule.plan.rules().merges_equal {
             return Ok(evidence);
         }
         let entries = async || valid_entries(lab, 0, 2, &Oddity::None).await;
