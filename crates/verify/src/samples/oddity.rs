@@ -32,6 +32,8 @@ pub(crate) enum Oddity {
     None,
     /// It was sent once before, so its record exists, or is gone.
     Repeated,
+    /// The sample on this line has updated or deleted its record.
+    After(usize),
     /// The value at this JSON pointer is changed.
     Changed(String, Change),
     /// A field of the request has this value.
@@ -54,6 +56,7 @@ impl fmt::Display for Oddity {
         match self {
             Self::None => write!(to, "a valid call"),
             Self::Repeated => write!(to, "a call that was made before"),
+            Self::After(line) => write!(to, "a call after the write on line {line}"),
             Self::Selector(field, value) => write!(to, "calls with {field}: {value}"),
             Self::Changed(pointer, change) => {
                 let field = field_name(pointer);
@@ -159,7 +162,7 @@ impl Oddity {
     /// Changes a `request` of this `run`. `None` if that makes no difference.
     pub(crate) fn apply(&self, mut request: Value, run: &Run) -> Option<Value> {
         match self {
-            Self::None | Self::Repeated => {}
+            Self::None | Self::Repeated | Self::After(_) => {}
             Self::Selector(field, value) => {
                 request
                     .as_object_mut()?

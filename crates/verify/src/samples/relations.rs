@@ -96,3 +96,20 @@ pub(crate) fn with_sources(mut shared: Needs, all: &[&Sample]) -> Needs {
     }
     shared
 }
+
+/// The writes among `all` that update or delete the records which the samples `made` create, and need no others.
+pub(crate) fn later_writes<'a>(
+    made: &[&Sample],
+    all: &[&'a Sample],
+    shared: &Needs,
+) -> Vec<&'a Sample> {
+    let is_made = |sample: &&Sample| made.iter().any(|own| own.line == sample.line);
+    let mut writes = all.to_vec();
+    writes
+        .retain(|write| !matches!(write.effect, Effect::Read | Effect::Create) && !is_made(write));
+    writes.retain(|write| {
+        let needed = setups(write, all, shared);
+        !needed.is_empty() && needed.iter().all(is_made)
+    });
+    writes
+}

@@ -15,6 +15,8 @@ pub(crate) struct Template<'a> {
     pub(crate) setups: Vec<&'a Sample>,
     /// They may show what it has stored.
     pub(crate) reads: Vec<&'a Sample>,
+    /// They update or delete its records.
+    pub(crate) later_writes: Vec<&'a Sample>,
     /// Whether each of its calls has other keys.
     pub(crate) is_fresh: bool,
     /// Its answer to a direct call, with placeholders.

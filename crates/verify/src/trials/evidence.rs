@@ -2,22 +2,27 @@
 //! repeated and invalid keys among valid ones. These batches go straight to the server, so that
 //! their replies can be judged under any policy.
 
-use std::{collections::BTreeSet, mem, rc::Rc};
+use std::{cmp::Reverse, collections::BTreeSet, mem, rc::Rc};
 
 use anyhow::Result;
 use ferry_layers::limit::Survey;
-use ferry_policy::Method;
+use ferry_policy::{Effect, Method};
 use tonic::Status;
 
 use super::{
-    baseline::Call,
+    baseline::{Baseline, Call},
     compare::Answer,
     judge::{self, Split},
     lab::{Lab, MAX_SAMPLES},
     proxy::Proxy,
     trial::{Entry, Purpose, Reply, Trial},
 };
-use crate::samples::{Sample, Samples, oddity::Oddity, relations, template::Needs};
+use crate::samples::{
+    Sample, Samples,
+    oddity::{Oddity, leaves},
+    relations,
+    template::Needs,
+};
 
 /// The most calls of a batch that is tried.
 const MAX_CALLS: usize = 5_000;
@@ -222,6 +227,13 @@ impl Evidence {
             self.add(lab, valid(&format!("valid calls, {name}")), entries)
                 .await?;
         }
+        // A field counts as covered only if its sample was read back after a batch.
+        for first in (count..lab.valid).step_by(count) {
+            if lab.is_fresh() && !lab.is_read() {
+                let entries = async || valid_entries(lab, first, count, &Oddity::None).await;
+                self.add(lab, valid("further valid calls"), entries).await?;
+            }
+        }
         Ok(())
     }
 
@@ -298,17 +310,9 @@ impl Evidence {
 
     /// Puts each unusual call between valid ones. The first to fail with each status also goes first and last.
     async fn oddities(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
-        let own = (lab.valid..lab.templates.len()).map(|template| (template, Oddity::None));
-        let repeated = (lab.is_fresh() && !lab.is_read()).then_some(Oddity::Repeated);
-        let changes = Oddity::changes_of(
-            lab.templates[0].sample,
-            &lab.shared,
-            &lab.templates[0].reads,
-        );
-        let derived = repeated.into_iter().chain(changes).map(|it| (0, it));
         let mut codes = BTreeSet::new();
         let mut unused = Vec::new();
-        for (template, oddity) in own.chain(derived) {
+        for (template, oddity) in unusual_calls(lab) {
             let Some((odd, answer)) = Odd::of(lab, template, oddity).await? else {
                 continue;
             };
@@ -482,6 +486,35 @@ impl Odd {
             _ => self.oddity.to_string(),
         }
     }
+}
+
+/// The unusual calls that are tried, each with the place of its template.
+fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
+    let own = baseline.valid..baseline.templates.len();
+    let mut calls = Vec::from_iter(own.map(|template| (template, Oddity::None)));
+    if baseline.is_fresh() && !baseline.is_read() {
+        calls.push((0, Oddity::Repeated));
+    }
+    let valid = || baseline.templates[..baseline.valid].iter().enumerate();
+    let fresh = valid().filter(|(_, template)| template.is_fresh);
+    let fullest = fresh.min_by_key(|(_, template)| Reverse(leaves(&template.sample.request).len()));
+    let (place, template) = fullest.unwrap_or((0, &baseline.templates[0]));
+    let changes = Oddity::changes_of(template.sample, &baseline.shared, &template.reads);
+    calls.extend(changes.into_iter().map(|change| (place, change)));
+
+    // A batch method may have a query of its own, which finds records that were deleted softly.
+    let mut methods = BTreeSet::from([baseline.selector()]);
+    for (place, template) in valid() {
+        for write in &template.later_writes {
+            let updates_deleted =
+                template.sample.effect == Effect::Update && write.effect == Effect::Delete;
+            let matters = baseline.is_read() || updates_deleted;
+            if matters && methods.insert(&write.selector) {
+                calls.push((place, Oddity::After(write.line)));
+            }
+        }
+    }
+    calls
 }
 
 /// Sends these `kinds` of call, some valid ones and a pair of equal ones through `proxy`.

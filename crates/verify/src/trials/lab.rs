@@ -135,8 +135,10 @@ impl<'a> Lab<'a> {
         partition: &Bytes,
     ) -> Result<()> {
         let setups = relations::setups(sample, all, &self.shared);
+        let made = [&setups[..], &[sample]].concat();
         let template = Template {
             sample,
+            later_writes: relations::later_writes(&made, all, &self.shared),
             reads: relations::reads(sample, &setups, all, &self.shared),
             setups,
             is_fresh: !sample.needs.without(&self.shared).is_empty(),
@@ -245,11 +247,22 @@ impl<'a> Lab<'a> {
     }
 
     async fn prepare(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
-        let Template { sample, setups, .. } = &self.templates[template];
+        let Template {
+            sample,
+            setups,
+            later_writes,
+            ..
+        } = &self.templates[template];
         let mut run = self
             .server
             .set_up(setups, self.common.sharing(&self.shared))
             .await?;
+        if let Some(write) = later_writes
+            .iter()
+            .find(|write| *oddity == Oddity::After(write.line))
+        {
+            self.server.run(write, &mut run).await?;
+        }
         let Some(piece) = self.piece(sample, oddity, &mut run) else {
             return Ok(None);
         };
