@@ -210,6 +210,12 @@ impl Findings {
         self.differences.iter().any(|it| it.fails) || self.trials.iter().any(|it| it.is_wrong)
     }
 
+    pub(crate) fn has_failed_trial(&self) -> bool {
+        self.differs()
+            || !self.trials.is_empty()
+            || self.advice.iter().any(|advice| advice.is_unsafe)
+    }
+
     /// Whether anything differs, also metadata or the text of an error.
     pub(crate) const fn has_differences(&self) -> bool {
         !self.differences.is_empty()

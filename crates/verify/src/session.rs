@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use ferry_layers::{limit::Survey, wire::rules::Audit};
-use ferry_policy::{Descriptors, Limited, Method, Policy};
+use ferry_policy::{Descriptors, Effect, Limited, Method, Policy, Upstream};
 
 use crate::{
     decide::{
@@ -25,12 +25,15 @@ use crate::{
         evidence::{self, Evidence},
         judge::Judgement,
         lab::Lab,
+        lag::{self, FIRST_PROBES, THOROUGH_PROBES},
         proxy::Proxy,
         server::Server,
     },
     write,
 };
 
+/// How often the trials run at most, each time with a longer wait for lagging reads.
+const MAX_RUNS: usize = 3;
 /// The most characters of a refused sample that are shown.
 const SHOWN_CHARS: usize = 300;
 
@@ -94,7 +97,9 @@ pub(crate) fn max_records(flags: &Options, samples: &Samples, policy: &Policy) -
         .map(|method| Survey::MAX_CALLS * evidence::records_a_call(samples, &method.path[1..]));
     let rounds = if flags.write { write::MAX_ROUNDS } else { 1 };
     // One more round covers the first pass, which finds refused samples.
-    trials.chain(limited).sum::<usize>() + (rounds + 1) * Passes::max_records(samples, flags.orders)
+    trials.chain(limited).sum::<usize>()
+        + lag::max_records(samples)
+        + (rounds + 1) * Passes::max_records(samples, flags.orders)
 }
 
 fn timed_limited<'a>(flags: &Options, samples: &Samples, policy: &'a Policy) -> Vec<&'a Limited> {
@@ -105,41 +110,102 @@ fn timed_limited<'a>(flags: &Options, samples: &Samples, policy: &'a Policy) -> 
 }
 
 impl<'a> Session<'a> {
-    pub(crate) async fn run(&self) -> Result<Verdict<'a>> {
-        let mut outcome = Verdict {
+    fn has_batches(&self) -> bool {
+        self.blank_findings().iter().any(|found| !found.skipped)
+    }
+
+    /// Whether any sample is sent.
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_batches()
+            || !timed_limited(self.flags, self.samples, &self.original.policy).is_empty()
+    }
+
+    /// Says where the trials will write, and allows them so many further `records`.
+    pub(crate) fn announce(&self, records: usize) {
+        let policy = &self.original.policy;
+        self.server
+            .max_records
+            .set(self.server.records.get() + records);
+        let Upstream::Remote { endpoints, .. } = &policy.upstream else {
+            return;
+        };
+        let mut methods = BTreeSet::new();
+        for sample in self
+            .samples
+            .all()
+            .filter(|sample| !sample.is_declared_read && self.server.may_call(sample))
+        {
+            let rule = rule_of(policy, &sample.selector);
+            if sample.effect != Effect::Read || rule.is_some() {
+                methods.insert(&*sample.selector);
+                methods.extend(rule.map(|rule| &rule.target[1..]));
+            }
+        }
+        if !methods.is_empty() {
+            let server = Vec::from_iter(endpoints.iter().map(ToString::to_string)).join(", ");
+            let methods = Vec::from_iter(methods).join(", ");
+            self.host().say(format_args!(
+                "ferry verify: this writes at most {records} records to {server}, with {methods}"
+            ));
+        }
+    }
+
+    /// Runs the trials and the passes. `answers` are those of a direct pass. Also returns the methods that were tried.
+    async fn compare(&self, answers: &Answers) -> Result<(Verdict<'a>, Vec<Tried<'a>>)> {
+        if self.has_batches() && self.flags.write {
+            return write::run(self, answers).await;
+        }
+        let mut verdict = self.blank_verdict();
+        let mut cases = Vec::new();
+        if self.has_batches() {
+            cases = self.check(&mut verdict.findings).await?;
+            let fails = |it: &Findings| it.fails() || self.flags.strict && it.lacks_shared_answer();
+            verdict.is_ok = !verdict.findings.iter().any(fails);
+        }
+        Ok((verdict, cases))
+    }
+
+    fn blank_verdict(&self) -> Verdict<'a> {
+        Verdict {
             findings: self.blank_findings(),
             draft: self.original.clone(),
             limited: Vec::new(),
             is_ok: false,
-        };
-        let has_batches = outcome.findings.iter().any(|found| !found.skipped);
-        let limited = timed_limited(self.flags, self.samples, &self.original.policy);
-        if !has_batches && limited.is_empty() {
-            return Ok(outcome);
         }
-        if self.server.max_records > 0 {
-            let most = self.server.max_records;
-            self.host().say(format_args!(
-                "ferry verify: this writes at most {most} records"
-            ));
+    }
+
+    pub(crate) async fn run(&self) -> Result<Verdict<'a>> {
+        if !self.has_work() {
+            return Ok(self.blank_verdict());
         }
-        let answers = self.passes(false).single().await?;
-        self.report_refusals(&answers);
-        let mut cases = Vec::new();
-        if has_batches && self.flags.write {
-            (outcome, cases) = write::run(self, &answers).await?;
-        } else if has_batches {
-            cases = self.check(&mut outcome.findings).await?;
-            let fails = |it: &Findings| it.fails() || self.flags.strict && it.lacks_shared_answer();
-            outcome.is_ok = !outcome.findings.iter().any(fails);
+        lag::measure(self.server, self.samples, FIRST_PROBES).await?;
+        for _ in 0..MAX_RUNS {
+            let answers = self.passes(false).single().await?;
+            self.report_refusals(&answers);
+            let (verdict, cases) = self.compare(&answers).await?;
+            self.ensure_unchanged(&answers).await?;
+            let has_failed = verdict.findings.iter().any(Findings::has_failed_trial);
+            if !has_failed || !lag::measure(self.server, self.samples, THOROUGH_PROBES).await? {
+                return self.finish(verdict, &cases, &answers).await;
+            }
+            self.announce(max_records(self.flags, self.samples, &self.original.policy));
         }
-        self.ensure_unchanged(&answers).await?;
+        bail!("the server's reads lag ever further behind its writes; verify at the primary")
+    }
+
+    /// Times the methods.
+    async fn finish(
+        &self,
+        mut outcome: Verdict<'a>,
+        cases: &[Tried<'a>],
+        answers: &Answers,
+    ) -> Result<Verdict<'a>> {
         for case in cases.iter().filter(|_| !self.flags.skip_timing) {
             profiles::measure(self, case, &mut outcome).await?;
         }
-        for method in limited {
-            let timing = limited::run(self, method, &answers, &mut outcome.draft).await?;
-            outcome.is_ok |= !has_batches && timing.capacity.is_some();
+        for method in timed_limited(self.flags, self.samples, &self.original.policy) {
+            let timing = limited::run(self, method, answers, &mut outcome.draft).await?;
+            outcome.is_ok |= !self.has_batches() && timing.capacity.is_some();
             outcome.limited.push(timing);
         }
         if self.flags.write {

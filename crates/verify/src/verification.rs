@@ -69,7 +69,7 @@ impl Verification<'_> {
             timeout: options.timeout,
             reset: options.reset.clone(),
             allows_writes: options.allow_writes,
-            max_records: session::max_records(options, &samples, self.policy),
+            max_records: Cell::new(0),
             records: Cell::new(0),
             pace: Pace::default(),
             troubles: RefCell::default(),
@@ -83,6 +83,9 @@ impl Verification<'_> {
             original: &original,
             promises: &promises,
         };
+        if session.has_work() {
+            session.announce(session::max_records(options, &samples, self.policy));
+        }
         let outcome = session.run().await?;
         let difference = original.file.difference(&outcome.draft.file, &name);
         if !difference.is_empty() {

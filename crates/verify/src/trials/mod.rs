@@ -6,6 +6,7 @@ pub(crate) mod evidence;
 pub(crate) mod flaw;
 pub(crate) mod judge;
 pub(crate) mod lab;
+pub(crate) mod lag;
 pub(crate) mod pace;
 pub(crate) mod proxy;
 pub(crate) mod server;

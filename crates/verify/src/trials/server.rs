@@ -47,7 +47,7 @@ pub(crate) struct Server {
     pub(crate) reset: Option<String>,
     pub(crate) allows_writes: bool,
     /// The most records that may be written.
-    pub(crate) max_records: usize,
+    pub(crate) max_records: Cell<usize>,
     /// How many have been.
     pub(crate) records: Cell<usize>,
     pub(crate) pace: Pace,
@@ -255,9 +255,9 @@ impl Server {
     pub(crate) fn charge(&self, records: usize) -> Result<()> {
         let total = self.records.get() + records;
         ensure!(
-            total <= self.max_records,
+            total <= self.max_records.get(),
             "stopped, to write no more than the {} records that were announced",
-            self.max_records
+            self.max_records.get()
         );
         self.records.set(total);
         Ok(())

@@ -1,0 +1,177 @@
+//! Finds out how long the server's reads take to show a write, as those of a replica do.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::{Result, ensure};
+use ferry_policy::Effect;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    compare::{Answer, Comparison},
+    evidence,
+    server::Server,
+};
+use crate::samples::{Sample, Samples, relations, run::Run, template::Needs};
+
+/// How many writes of each method are watched before the trials.
+pub(crate) const FIRST_PROBES: usize = 2;
+/// The same after a failed trial, since only one of several replicas may lag.
+pub(crate) const THOROUGH_PROBES: usize = 20;
+/// The trials wait hundreds of times, so a longer lag is an error.
+const MAX_LAG: Duration = Duration::from_secs(2);
+/// How long a read may fail to find a new record before the samples count as the cause.
+const MAX_ABSENCE: Duration = Duration::from_secs(6);
+const MIN_POLL: Duration = Duration::from_millis(10);
+/// Reads wait so many times as long as the longest lag that was seen.
+const MARGIN: f64 = 1.5;
+
+/// A write, and a read of its record.
+struct Probe<'a> {
+    server: &'a Server,
+    samples: &'a Samples,
+    write: &'a Sample,
+    read: &'a Sample,
+    /// The read's answer without that write, unless it needs the write's reply.
+    unwritten: Option<Answer>,
+    comparison: Comparison,
+}
+
+/// The most records that all probes of a run write.
+pub(crate) fn max_records(samples: &Samples) -> usize {
+    let selectors = BTreeSet::from_iter(samples.all().map(|sample| &sample.selector));
+    let records = selectors
+        .iter()
+        .map(|selector| evidence::records_a_call(samples, selector));
+    2 * THOROUGH_PROBES * records.sum::<usize>()
+}
+
+/// Watches `count` writes of each method. Returns whether reads now wait longer than before.
+pub(crate) async fn measure(server: &Server, samples: &Samples, count: usize) -> Result<bool> {
+    let all = Vec::from_iter(samples.all().filter(|sample| server.may_call(sample)));
+    let known = server.pace.lag.get();
+    let mut methods = BTreeSet::new();
+    for write in all.iter().filter(|sample| sample.effect != Effect::Read) {
+        let setups = relations::setups(write, &all, &Needs::default());
+        let reads = relations::reads(write, &setups, &all, &Needs::default());
+        let Some(read) = reads.first() else {
+            continue;
+        };
+        if !methods.insert(&write.selector) {
+            continue;
+        }
+        let mut probe = Probe {
+            server,
+            samples,
+            write,
+            read,
+            unwritten: None,
+            comparison: Comparison::default(),
+        };
+        probe.learn_unwritten().await?;
+        for _ in 0..count {
+            let Some(lag) = server.patiently(async || probe.lag().await).await? else {
+                break;
+            };
+            ensure!(
+                lag <= MAX_LAG,
+                "the read on line {} showed the write on line {} only after {lag:.1?}; verify at a server whose reads lag by less than {MAX_LAG:?}, such as the primary",
+                read.line,
+                write.line
+            );
+            server
+                .pace
+                .lag
+                .update(|known| known.max(lag.mul_f64(MARGIN)));
+        }
+    }
+    let lag = server.pace.lag.get();
+    if lag > known {
+        server.host.say(format_args!(
+            "ferry verify: reads lag behind writes, so they wait {} ms",
+            lag.as_millis()
+        ));
+    }
+    Ok(lag > known)
+}
+
+impl Probe<'_> {
+    async fn read(&self, run: &mut Run) -> Result<Option<Answer>> {
+        let answer = self.server.run(self.read, run).await?;
+        Ok(answer.map(|answer| answer.masked(run)))
+    }
+
+    /// Uses records that are never written, since a cache may remember that one was absent.
+    async fn learn_unwritten(&mut self) -> Result<()> {
+        for _ in 0..2 {
+            let mut run = self.server.fresh_run_for(self.write, self.samples).await?;
+            let answer = self.read(&mut run).await?;
+            if let Some((one, other)) = self.unwritten.as_ref().zip(answer.as_ref()) {
+                self.comparison.learn(one, other);
+            }
+            self.unwritten = answer;
+        }
+        Ok(())
+    }
+
+    fn shows_write(&self, answer: &Answer) -> bool {
+        match &self.unwritten {
+            Some(unwritten) => self.comparison.first(unwritten, answer).is_some(),
+            None => {
+                answer.status().0 != "NOT_FOUND"
+                    && answer
+                        .reply()
+                        .as_object()
+                        .is_none_or(|fields| !fields.is_empty())
+            }
+        }
+    }
+
+    /// Zero if the first read shows a write, and `None` if none does.
+    async fn lag(&self) -> Result<Option<Duration>> {
+        let mut run = self.server.fresh_run_for(self.write, self.samples).await?;
+        if !self
+            .server
+            .run(self.write, &mut run)
+            .await?
+            .is_some_and(|answer| answer.is_ok())
+        {
+            return Ok(None);
+        }
+        let written_at = Instant::now();
+        let mut lag = Duration::ZERO;
+        while let Some(answer) = self.read(&mut run).await? {
+            if self.shows_write(&answer) {
+                return Ok(
+                    (lag.is_zero() || !self.drifts(&answer, &mut run, lag).await?).then_some(lag),
+                );
+            }
+            let patience = if answer.status().0 == "NOT_FOUND" {
+                MAX_ABSENCE
+            } else {
+                MAX_LAG
+            };
+            if lag >= patience {
+                break;
+            }
+            sleep(MIN_POLL.max(lag / 4)).await;
+            lag = written_at.elapsed();
+        }
+        Ok(None)
+    }
+
+    /// Whether the read changes from this `answer` without any write, as one with a clock does.
+    async fn drifts(&self, answer: &Answer, run: &mut Run, lag: Duration) -> Result<bool> {
+        if self
+            .unwritten
+            .as_ref()
+            .is_none_or(|unwritten| unwritten.is_ok() != answer.is_ok())
+        {
+            return Ok(false);
+        }
+        sleep(lag + Duration::from_secs(1)).await;
+        let later = self.read(run).await?;
+        Ok(later.is_some_and(|later| {
+            self.shows_write(&later) && self.comparison.first(answer, &later).is_some()
+        }))
+    }
+}
