@@ -59,6 +59,9 @@ impl Verification<'_> {
         let name = options.policy.display().to_string();
         let text = fs::read_to_string(&options.policy);
         let text = text.with_context(|| format!("cannot read {name}"))?;
+        if options.write {
+            PolicyFile::ensure_writable(&options.policy)?;
+        }
         let method = options.method.as_deref();
         let samples = Samples::read(&options.samples, method, self.policy, self.descriptors)?;
         let promises = Promises::of(&options.atomic, self.policy)?;

@@ -11,7 +11,7 @@ mod tests;
 
 use std::{
     fs,
-    io::Write,
+    io::{ErrorKind, Write},
     os::unix::fs::{MetadataExt, fchown},
     path::Path,
 };
@@ -133,6 +133,13 @@ impl PolicyFile {
         diff.unified_diff().header(name, name).to_string()
     }
 
+    /// Fails if [`Self::save`] would, as far as that shows in advance.
+    pub(crate) fn ensure_writable(path: &Path) -> Result<()> {
+        replacement_for(path)
+            .map(drop)
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
     /// Atomically replaces the file at `path`, which must still hold this text, with `new`.
     pub(crate) fn save(&self, new: &Self, path: &Path) -> Result<()> {
         self.replace_file(new, path)
@@ -142,10 +149,9 @@ impl PolicyFile {
     fn replace_file(&self, new: &Self, path: &Path) -> Result<()> {
         let path = fs::canonicalize(path)?;
         let metadata = fs::metadata(&path)?;
-        ensure!(metadata.is_file(), "it is not a regular file");
         let directory = path.parent().context("it has no directory")?;
 
-        let mut temporary = tempfile::NamedTempFile::new_in(directory)?;
+        let mut temporary = replacement_for(&path)?;
         temporary.write_all(new.text.as_bytes())?;
         let file = temporary.as_file();
         // Only root may change the owner, but any member of the group may keep the group.
@@ -206,6 +212,21 @@ impl<'a> Target<'a> {
         }
         Ok(value)
     }
+}
+
+/// An empty file that can be renamed to the one at `path`.
+fn replacement_for(path: &Path) -> Result<tempfile::NamedTempFile> {
+    let path = fs::canonicalize(path)?;
+    ensure!(path.is_file(), "it is not a regular file");
+    let directory = path.parent().context("it has no directory")?;
+    let temporary = tempfile::NamedTempFile::new_in(directory)?;
+    // A hard link crosses no mount point, and neither does a rename.
+    let link = tempfile::Builder::new().make_in(directory, |link| fs::hard_link(&path, link));
+    ensure!(
+        !link.is_err_and(|error| error.kind() == ErrorKind::CrossesDevices),
+        "it is a mount point, which cannot be replaced; mount its directory instead"
+    );
+    Ok(temporary)
 }
 
 const BOM: char = '\u{feff}';
