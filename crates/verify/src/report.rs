@@ -58,6 +58,9 @@ pub(crate) struct Findings {
     pub(crate) observed: Option<String>,
     /// What the user should know, although it changes no mode.
     pub(crate) warnings: Vec<String>,
+    /// The fields that keep a call unbatched, since no sample has set them.
+    #[serde(skip)]
+    pub(crate) uncovered: Vec<String>,
     /// Its batch method, if the owner has yet to say whether that is atomic.
     #[serde(skip)]
     pub(crate) unconfirmed: Option<String>,
@@ -134,6 +137,15 @@ impl Findings {
             .needs_promise
             .then(|| baseline.rule.target[1..].to_owned());
         self.is_timed &= !baseline.rule.plan.rules().merges_equal;
+    }
+
+    /// Calls that set an `unbatched` field do not merge. No trial had the `unset` ones.
+    pub(crate) fn on_coverage(&mut self, unbatched: Vec<String>, mut unset: Vec<String>) {
+        unset.retain(|field| !unbatched.contains(field));
+        if !unset.is_empty() {
+            self.warnings.push(format!("no sample set {}, which the batch method may drop; add a sample that does, or use unbatchable_if", unset.join(", ")));
+        }
+        self.uncovered = unbatched;
     }
 
     /// The policy has the `written` settings.

@@ -271,6 +271,10 @@ impl<'a> Session<'a> {
                 tried.send_through(&proxy, found).await?;
             }
             found.on_trials(&tried.lab, &conclusion);
+            found.on_coverage(
+                self.original.uncovered(&found.method),
+                tried.case().uncovered(),
+            );
             cases.push(tried);
         }
         Ok(cases)
@@ -330,7 +334,7 @@ impl<'a> Session<'a> {
         selector: &str,
         draft: &Draft<'a>,
     ) -> Result<Option<(Tried<'a>, Conclusion)>> {
-        let rule = self.original.rule(selector);
+        let rule = draft.rule(selector);
         if !rule.plan.rules().read {
             self.server.reset()?;
         }

@@ -1,6 +1,9 @@
 //! What a pass of `ferry verify` does not cover.
 
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use ferry_policy::{Mode, Policy};
 use serde::Serialize;
@@ -16,6 +19,8 @@ pub(crate) struct Summary {
     unadvised: Vec<String>,
     /// The lines of the samples that are marked `todo`.
     unfinished: Vec<usize>,
+    /// For each method, the fields that keep a call unbatched since no sample has set them.
+    uncovered: BTreeMap<String, Vec<String>>,
     /// The batch methods of which the owner has yet to say whether they are atomic.
     unconfirmed: BTreeSet<String>,
     /// Whether `--write` has left the rule of such a method observed.
@@ -64,6 +69,11 @@ impl Summary {
                 .any(|advice| advice.is_unsafe),
             unadvised: unadvised.map(|found| found.method.clone()).collect(),
             unfinished: samples.unfinished.clone(),
+            uncovered: findings
+                .iter()
+                .filter(|found| !found.uncovered.is_empty())
+                .map(|found| (found.method.clone(), found.uncovered.clone()))
+                .collect(),
             unconfirmed: findings
                 .iter()
                 .filter_map(|found| found.unconfirmed.clone())
@@ -125,6 +135,14 @@ impl fmt::Display for Summary {
                 to,
                 "Left out, since they are marked todo: lines {}",
                 lines.join(", ")
+            )?;
+        }
+        for (method, fields) in &self.uncovered {
+            writeln!(
+                to,
+                "Unbatched until a sample sets the field: {} with {}",
+                self.name(method),
+                fields.join(", ")
             )?;
         }
         for method in &self.unconfirmed {

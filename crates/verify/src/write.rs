@@ -28,11 +28,28 @@ struct Subject<'a> {
     obstacle: Option<String>,
     /// The keys that this run has added to its rule.
     added: Vec<Setting>,
+    /// The fields that keep a call unbatched since no sample set them, if this run decides that.
+    uncovered: Option<Vec<String>>,
     was_enforced: bool,
     warnings: Vec<String>,
 }
 
 impl Subject<'_> {
+    /// `draft` with the keys of this method.
+    fn applied_to<'d>(&mut self, draft: &Draft<'d>, selector: &str) -> Result<Draft<'d>> {
+        let draft = draft.with(selector, &self.added)?;
+        let (Some(fields), None) = (&self.uncovered, &self.obstacle) else {
+            return Ok(draft);
+        };
+        draft.with_uncovered(selector, fields).or_else(|error| {
+            let fields = self.uncovered.take().unwrap_or_default().join(", ");
+            self.on_doubt(format!(
+                "no sample set {fields}, and such calls cannot be kept apart: {error}"
+            ));
+            Ok(draft.clone())
+        })
+    }
+
     /// Only a failed trial ends batching, since the server may carry its load in no other way.
     fn on_doubt(&mut self, why: String) {
         if !self.was_enforced {
@@ -77,14 +94,16 @@ pub(crate) async fn run<'a>(
     let mut subjects = BTreeMap::new();
     for (place, selector) in selectors.iter().enumerate() {
         session.progress(selector, place, selectors.len());
-        let subject = settle(session, selector, draft.clone()).await?;
-        draft = draft.with(selector, &subject.added)?;
+        let mut subject = settle_and_cover(session, selector, &draft).await?;
+        draft = subject.applied_to(&draft, selector)?;
         subjects.insert(selector.clone(), subject);
     }
     if withdraw_refuted(&draft, &mut subjects) {
         draft = session.original.clone();
         for selector in &selectors {
-            draft = draft.with(selector, &subjects[selector].added)?;
+            if let Some(subject) = subjects.get_mut(selector) {
+                draft = subject.applied_to(&draft, selector)?;
+            }
         }
     }
     let mut findings = prove(session, answers, &draft, &mut subjects).await?;
@@ -95,7 +114,13 @@ pub(crate) async fn run<'a>(
         };
         found.observed.clone_from(&subject.obstacle);
         match &subject.tried {
-            Some((case, conclusion)) => found.on_trials(&case.lab, conclusion),
+            Some((tried, conclusion)) => {
+                found.on_trials(&tried.lab, conclusion);
+                if subject.obstacle.is_none() {
+                    let unbatched = subject.uncovered.clone().unwrap_or_default();
+                    found.on_coverage(unbatched, tried.case().uncovered());
+                }
+            }
             None => found.open.push(Question::of_untried()),
         }
         found.warnings.extend_from_slice(&subject.warnings);
@@ -105,7 +130,15 @@ pub(crate) async fn run<'a>(
         if subject.was_enforced && subject.obstacle.is_none() && !subject.warnings.is_empty() {
             continue;
         }
-        match with_mode(&draft, selector, subject.obstacle.as_deref()) {
+        let mut changed = with_mode(&draft, selector, subject.obstacle.as_deref());
+        let has_conditions = subject
+            .uncovered
+            .as_ref()
+            .is_some_and(|fields| !fields.is_empty());
+        if has_conditions && subject.obstacle.is_none() && !subject.was_enforced {
+            changed = changed.and_then(|draft| draft.with_limited(selector));
+        }
+        match changed {
             Ok(changed) => draft = changed,
             Err(error) => {
                 session.host().say(format_args!("error: {error:#}"));
@@ -124,6 +157,48 @@ pub(crate) async fn run<'a>(
     };
     let tried = subjects.into_values().filter_map(|subject| subject.tried);
     Ok((outcome, tried.map(|(case, _)| case).collect()))
+}
+
+/// Settles a method without the conditions that its samples now cover, and finds those that it still needs.
+async fn settle_and_cover<'a>(
+    session: &Session<'a>,
+    selector: &str,
+    draft: &Draft<'a>,
+) -> Result<Subject<'a>> {
+    let is_set = |field: &String| {
+        session
+            .samples
+            .of(selector)
+            .any(|sample| sample.sets(field))
+    };
+    let (mut lifted, mut kept): (Vec<_>, Vec<_>) =
+        draft.uncovered(selector).into_iter().partition(is_set);
+    let mut subject = settle(session, selector, draft.with_uncovered(selector, &kept)?).await?;
+    if !lifted.is_empty()
+        && let Some(why) = subject
+            .obstacle
+            .clone()
+            .or(subject.warnings.first().cloned())
+    {
+        // That says nothing against the rule as it is written.
+        subject = settle(session, selector, draft.clone()).await?;
+        subject.warnings.push(format!(
+            "calls that set {} stay unbatched: {why}",
+            lifted.join(" or ")
+        ));
+        kept.append(&mut lifted);
+    }
+    if let Some((tried, _)) = &subject.tried {
+        let was_kept = |field: &String| {
+            lifted
+                .iter()
+                .any(|own| field == own || field.starts_with(&format!("{own}.")))
+        };
+        let unset = tried.case().uncovered().into_iter();
+        kept.extend(unset.filter(|field| !subject.was_enforced || was_kept(field)));
+        subject.uncovered = Some(kept);
+    }
+    Ok(subject)
 }
 
 /// Runs the trials of a method, and finds the keys that they call for.

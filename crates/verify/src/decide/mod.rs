@@ -3,5 +3,6 @@
 pub(crate) mod advice;
 mod atomicity;
 pub(crate) mod conclusion;
+mod coverage;
 pub(crate) mod keys;
 pub(crate) mod matching;

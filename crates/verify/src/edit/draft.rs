@@ -30,6 +30,11 @@ impl<'a> Draft<'a> {
         for setting in settings {
             file = file.with(selector, setting)?;
         }
+        self.with_file(file)
+    }
+
+    /// The policy that an edited `file` has.
+    pub(crate) fn with_file(&self, file: PolicyFile) -> Result<Self> {
         if file.text() == self.file.text() {
             return Ok(self.clone());
         }

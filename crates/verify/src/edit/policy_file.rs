@@ -4,6 +4,7 @@
 //! unless exactly that value changed. See docs/dev/decisions/0010-editing-yaml.md.
 
 mod evidence;
+mod list;
 mod splice;
 mod syntax;
 #[cfg(test)]
@@ -70,13 +71,21 @@ impl PolicyFile {
         (!value.is_null()).then_some(value)
     }
 
-    /// Whether the key has a comment that [`Self::with`] wrote.
-    pub(crate) fn has_evidence(&self, selector: &str, path: &str) -> bool {
+    /// The key's comment that [`Self::with`] wrote, on one line. It is empty if there is none.
+    pub(crate) fn evidence(&self, selector: &str, path: &str) -> String {
         let search = || {
             let target = Target::find(&parse_policy(&self.text)?, selector, path)?;
-            evidence::exists(&Document::parse(&self.text)?, &target)
+            evidence::read(&Document::parse(&self.text)?, &target)
         };
-        search().unwrap_or(false)
+        search().unwrap_or_default()
+    }
+
+    pub(crate) fn has_evidence(&self, selector: &str, path: &str) -> bool {
+        !self.evidence(selector, path).is_empty()
+    }
+
+    fn is_json(&self) -> bool {
+        serde_json::from_str::<Value>(self.text.trim_start_matches(BOM)).is_ok()
     }
 
     /// The file with the key added, or its value replaced. JSON stays JSON, so it gets no comment.
@@ -102,7 +111,7 @@ impl PolicyFile {
         let is_unchanged = *slot == value;
         *slot = value.clone();
 
-        let is_json = serde_json::from_str::<Value>(self.text.trim_start_matches(BOM)).is_ok();
+        let is_json = self.is_json();
         let old = Document::parse(&self.text)?;
         let mut edited = if is_unchanged && old.entry(&target).is_ok() {
             splice::Edited::from(self.text.clone())

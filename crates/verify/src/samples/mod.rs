@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use self::{
-    run::Run,
+    run::{Run, field_at},
     template::{Needs, is_word_char},
 };
 
@@ -205,6 +205,22 @@ impl Sample {
     /// A `request` without placeholders, as a message of its method.
     pub(crate) fn encode(&self, request: &Value) -> Result<Bytes> {
         Ok(encoded(&request.to_string(), &self.method.input())?.into())
+    }
+
+    /// Whether it has a value for the field at a dotted `path`, in any element of the lists on the way.
+    pub(crate) fn sets(&self, path: &str) -> bool {
+        let mut values = vec![&self.request];
+        for step in path.split('.') {
+            let found = values.into_iter().filter_map(|value| field_at(value, step));
+            values = found
+                .flat_map(|value| {
+                    value
+                        .as_array()
+                        .map_or(std::slice::from_ref(value), Vec::as_slice)
+                })
+                .collect();
+        }
+        values.iter().any(|value| !value.is_null())
     }
 
     /// The most records that it writes: as many as its longest list has elements.

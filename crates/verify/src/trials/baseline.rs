@@ -6,7 +6,7 @@ use ferry_layers::wire::{Piece, rules::Audit};
 use ferry_policy::{Method, compare::Difference};
 
 use super::compare::{Answer, Comparison};
-use crate::samples::{Sample, oddity::Oddity, run::Run, template::Needs};
+use crate::samples::{Sample, Samples, oddity::Oddity, run::Run, template::Needs};
 
 /// A sample, and the others that are about its records.
 pub(crate) struct Template<'a> {
@@ -48,6 +48,8 @@ pub(crate) struct Outcome {
 pub(crate) struct Baseline<'a> {
     /// The rule by which the trials' batches are made.
     pub(crate) rule: Method,
+    /// All samples of its method.
+    pub(crate) samples: Vec<&'a Sample>,
     /// How many templates make the valid calls. Those with fixed keys do so only if there are no others.
     pub(crate) valid: usize,
     /// Those, and then the others. All can share a batch.
@@ -65,9 +67,13 @@ pub(crate) struct Baseline<'a> {
 
 impl<'a> Baseline<'a> {
     /// Answers may differ in what is `allowed`.
-    pub(crate) fn new(rule: &Method, allowed: Audit) -> Self {
+    pub(crate) fn new(rule: &Method, samples: &'a Samples, allowed: Audit) -> Self {
         Self {
             rule: rule.clone(),
+            samples: samples
+                .all()
+                .filter(|sample| sample.selector == rule.path[1..])
+                .collect(),
             valid: 0,
             templates: Vec::new(),
             shared: Needs::default(),

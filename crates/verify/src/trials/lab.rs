@@ -57,12 +57,13 @@ impl<'a> Lab<'a> {
         allowed: Audit,
     ) -> Result<Option<Self>> {
         let callable = Vec::from_iter(samples.all().filter(|it| server.may_call(it)));
-        let mut own = Vec::from_iter(samples.all().filter(|it| it.selector == rule.path[1..]));
+        let baseline = Baseline::new(rule, samples, allowed);
+        let mut own = baseline.samples.clone();
         own.sort_by_key(|sample| sample.needs.is_empty());
         own.truncate(MAX_SAMPLES);
         let mut lab = Self {
             server,
-            baseline: Baseline::new(rule, allowed),
+            baseline,
             common: Run::fresh(),
             repeats: false,
         };

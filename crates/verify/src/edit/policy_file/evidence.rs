@@ -14,8 +14,14 @@ const MAX_COLUMNS: usize = 100;
 /// Columns that the text gets even behind a deep indentation or a long selector.
 const MIN_TEXT_COLUMNS: usize = 20;
 
-pub(super) fn exists(document: &Document, target: &Target) -> Result<bool> {
-    Ok(!Place::of(document, target)?.lines.is_empty())
+pub(super) fn read(document: &Document, target: &Target) -> Result<String> {
+    let place = Place::of(document, target)?;
+    let lines = place
+        .lines
+        .iter()
+        .rev()
+        .map(|line| document.text[line.clone()].trim());
+    Ok(Vec::from_iter(lines.map(|line| line.trim_start_matches(&place.prefix))).join(" "))
 }
 
 /// Puts the `displaced` comments and `evidence` above the key, in place of its earlier evidence.

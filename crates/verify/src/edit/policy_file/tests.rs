@@ -290,3 +290,43 @@ fn save_keeps_links_permissions_and_newer_edits() {
     assert_eq!(fs::read_to_string(&path).unwrap(), new.text());
     assert_eq!(fs::read_dir(&directory).unwrap().count(), 2);
 }
+
+#[test]
+fn an_item_is_added_and_removed_in_the_style_of_its_list() {
+    let head = "methods:\n  - selector: a.B/Get\n";
+    for (before, after) in [
+        ("", "    when:\n      - {a: 1}\n"),
+        ("    when: [x]  # mine\n", "    when: [x, {a: 1}]  # mine\n"),
+        (
+            "    when:\n    - b: 2  # mine\n      c: 3\n    read: true\n",
+            "    when:\n    - b: 2  # mine\n      c: 3\n    - {a: 1}\n    read: true\n",
+        ),
+    ] {
+        for newline in ["\n", "\r\n"] {
+            let [before, after] =
+                [before, after].map(|text| [head, text].concat().replace('\n', newline));
+            let item = setting("when", "{a: 1}", "");
+            let added = PolicyFile::new(before.clone())
+                .with_item(GET, &item)
+                .unwrap();
+            assert_eq!(added.text(), after);
+            assert_eq!(added.without_item(GET, &item).unwrap().text(), before);
+        }
+    }
+}
+
+#[test]
+fn an_item_joins_a_shorthand_or_json() {
+    for text in [
+        "limited: a.B/Put\n",
+        "limited: [a.B/Put]\n",
+        r#"{"limited": ["a.B/Put"]}"#,
+    ] {
+        let item = setting("limited", "{selector: a.B/Get}", "");
+        let file = PolicyFile::new(text.into()).with_item("", &item).unwrap();
+        assert_eq!(
+            file.get("", "limited").unwrap(),
+            json!([{"selector": "a.B/Put"}, {"selector": GET}])
+        );
+    }
+}

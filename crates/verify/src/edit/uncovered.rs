@@ -1,0 +1,109 @@
+//! Writes and lifts the conditions that keep calls unbatched if they set a field which no sample set.
+//!
+//! The comment on `unbatchable_if` names these fields. Any other condition is the user's, and stays.
+
+use anyhow::Result;
+
+use super::{
+    draft::{Draft, rule_of},
+    policy_file::Setting,
+};
+
+const CONDITIONS: &str = "unbatchable_if";
+const NO_SAMPLE_SET: &str = "No sample set ";
+
+impl Draft<'_> {
+    /// The fields for which a rule has such a condition.
+    pub(crate) fn uncovered(&self, selector: &str) -> Vec<String> {
+        let evidence = self.file.evidence(selector, CONDITIONS);
+        let named = evidence.strip_prefix(NO_SAMPLE_SET).unwrap_or_default();
+        let written = self.file.get(selector, CONDITIONS).unwrap_or_default();
+        let has_condition = |field: &&str| {
+            written
+                .as_array()
+                .into_iter()
+                .flatten()
+                .any(|condition| condition["field"] == *field)
+        };
+        named
+            .trim_end_matches('.')
+            .split(", ")
+            .filter(has_condition)
+            .map(String::from)
+            .collect()
+    }
+
+    /// The policy with such conditions for exactly these `fields`.
+    pub(crate) fn with_uncovered(&self, selector: &str, fields: &[String]) -> Result<Self> {
+        let evidence = if fields.is_empty() {
+            String::new()
+        } else {
+            format!("{NO_SAMPLE_SET}{}.", fields.join(", "))
+        };
+        let condition = |field: &String| Setting {
+            path: CONDITIONS,
+            value: format!("{{field: {field}, is: present}}"),
+            evidence: evidence.clone(),
+        };
+        let present = self.uncovered(selector);
+        let mut file = self.file.clone();
+        for field in fields.iter().filter(|field| !present.contains(field)) {
+            file = file.with_item(selector, &condition(field))?;
+        }
+        for field in present.iter().filter(|field| !fields.contains(field)) {
+            file = file.without_item(selector, &condition(field))?;
+        }
+        self.with_file(file)?.with_inheritance_of(self, selector)
+    }
+
+    /// The batch method's own rule inherits no `on_error` from one with further conditions, so it gets
+    /// a copy of what it inherited in the `former` policy.
+    fn with_inheritance_of(self, former: &Self, selector: &str) -> Result<Self> {
+        let batch = &former.rule(selector).target[1..];
+        let inherits = |draft: &Self| {
+            rule_of(&draft.policy, batch)
+                .is_some_and(|rule| !rule.plan.rules().inherited_from.is_empty())
+        };
+        if !inherits(former) || inherits(&self) {
+            return Ok(self);
+        }
+        let paths = [
+            "on_error.atomic",
+            "on_error.bisect",
+            "on_error.bisect_codes",
+            "on_error.unbatch_on",
+        ];
+        let copy = |path| {
+            let mut value = former.file.get(selector, path)?.to_string();
+            if path == "on_error.bisect" {
+                value = value.replace('"', "").replace(',', ", ");
+            }
+            Some(Setting {
+                path,
+                value,
+                evidence: former.file.evidence(selector, path),
+            })
+        };
+        self.with(batch, &Vec::from_iter(paths.into_iter().filter_map(copy)))
+    }
+
+    /// The policy under which the unbatched calls of a method wait for the limit too.
+    pub(crate) fn with_limited(&self, selector: &str) -> Result<Self> {
+        let is_limited = self
+            .policy
+            .resolve()
+            .limited
+            .iter()
+            .any(|method| method.path[1..] == *selector);
+        // The embedded store refuses the key, which --upstream would hide.
+        if is_limited || self.has("", "upstream.embedded") {
+            return Ok(self.clone());
+        }
+        let item = Setting {
+            path: "limited",
+            value: format!("{{selector: {selector}}}"),
+            evidence: "Unbatched calls wait for the concurrency limit too.".into(),
+        };
+        self.with_file(self.file.with_item("", &item)?)
+    }
+}
