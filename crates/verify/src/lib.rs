@@ -8,6 +8,7 @@
 
 mod decide;
 mod edit;
+mod filling;
 mod host;
 mod limited;
 mod options;

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     edit::{draft::Draft, policy_file::PolicyFile},
+    filling,
     host::Host,
     options::Options,
     promises::Promises,
@@ -78,7 +79,8 @@ impl Verification<'_> {
             troubles: RefCell::default(),
         };
         let original = Draft::new(self.source, PolicyFile::new(text), self.policy.clone());
-        let session = Session {
+        let filled;
+        let mut session = Session {
             flags: options,
             server: &server,
             samples: &samples,
@@ -87,7 +89,10 @@ impl Verification<'_> {
             promises: &promises,
         };
         if session.has_work() {
-            session.announce(session::max_records(options, &samples, self.policy));
+            let records = session::max_records(options, &samples.full(), self.policy);
+            session.announce(records + filling::max_records(&samples));
+            filled = filling::filled(&session).await?;
+            session.samples = &filled;
         }
         let outcome = session.run().await?;
         let difference = original.file.difference(&outcome.draft.file, &name);

@@ -1,6 +1,7 @@
 //! Reads the sample requests of `ferry verify`.
 
 pub(crate) mod oddity;
+pub(crate) mod optional;
 pub(crate) mod relations;
 pub(crate) mod run;
 pub(crate) mod template;
@@ -14,14 +15,16 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use self::{
+    optional::Extra,
     run::{Run, field_at},
     template::{Needs, is_word_char},
 };
 
 /// The samples of a file.
+#[derive(Clone)]
 pub(crate) struct Samples {
     /// In the order in which they run.
     pub(crate) groups: Vec<Group>,
@@ -30,12 +33,14 @@ pub(crate) struct Samples {
 }
 
 /// Samples of one method that can be sent at once.
+#[derive(Clone)]
 pub(crate) struct Group {
     pub(crate) selector: String,
     pub(crate) samples: Vec<Sample>,
 }
 
 /// One request.
+#[derive(Clone)]
 pub(crate) struct Sample {
     /// Its line in the file, from 1.
     pub(crate) line: usize,
@@ -47,6 +52,8 @@ pub(crate) struct Sample {
     /// Whether the policy or the descriptors say that it changes nothing.
     pub(crate) is_declared_read: bool,
     pub(crate) request: Value,
+    /// Further values for the request, which it gets if the server accepts them.
+    pub(crate) optional: Vec<Extra>,
     pub(crate) needs: Needs,
     pub(crate) metadata: HeaderMap,
 }
@@ -60,6 +67,8 @@ struct Line {
     name: Option<String>,
     todo: Option<String>,
     request: Value,
+    #[serde(default)]
+    optional: Map<String, Value>,
     #[serde(default, alias = "headers")]
     metadata: BTreeMap<String, String>,
 }
@@ -67,6 +76,23 @@ struct Line {
 impl Samples {
     pub(crate) fn all(&self) -> impl Iterator<Item = &Sample> + Clone {
         self.groups.iter().flat_map(|group| &group.samples)
+    }
+
+    /// The same with all optional values.
+    pub(crate) fn full(&self) -> Self {
+        let mut full = self.clone();
+        for sample in self.all().filter(|sample| !sample.optional.is_empty()) {
+            full.replace(sample.with(&sample.optional));
+        }
+        full
+    }
+
+    /// Puts `sample` in the place of the one on its line.
+    pub(crate) fn replace(&mut self, sample: Sample) {
+        let mut all = self.groups.iter_mut().flat_map(|group| &mut group.samples);
+        if let Some(own) = all.find(|own| own.line == sample.line) {
+            *own = sample;
+        }
     }
 
     /// Those of one method.
@@ -142,6 +168,10 @@ impl Samples {
             })?;
             earliest = earliest.max(group + 1);
         }
+        let full = sample.with(&sample.optional);
+        for group in full.needs.replies.iter().filter_map(group_of) {
+            earliest = earliest.max(group + 1);
+        }
         let mut groups = self.groups[earliest..].iter_mut();
         match groups.rfind(|group| group.selector == sample.selector) {
             Some(group) => group.samples.push(sample),
@@ -174,8 +204,10 @@ impl Sample {
             both.ok_or_else(|| anyhow!("metadata {name}: must be a key with one line of text"))
         };
         let mut request = line.request;
+        let mut optional = Value::Object(line.optional);
         if !has_names {
             escape_references(&mut request);
+            escape_references(&mut optional);
         }
         let sample = Self {
             line: number,
@@ -188,12 +220,16 @@ impl Sample {
             method,
             is_declared_read,
             needs: Needs::of(&request),
+            optional: Extra::all(&optional, &request),
             request,
             metadata: line.metadata.iter().map(header).collect::<Result<_>>()?,
         };
-        let mut known = sample.request.clone();
-        drop_references(&mut known);
-        sample.encode(&Run::fresh().expand(&known)?)?;
+        for mut known in [sample.request.clone(), optional] {
+            if known != Value::Object(Map::new()) {
+                drop_references(&mut known);
+                sample.encode(&Run::fresh().expand(&known)?)?;
+            }
+        }
         Ok(sample)
     }
 
@@ -280,6 +316,7 @@ fn parse(json: &str, default: Option<&str>) -> Result<Line> {
             name: None,
             todo: None,
             request,
+            optional: Map::new(),
             metadata: BTreeMap::new(),
         }),
         (Err(error), None) => bail!(

@@ -1,0 +1,113 @@
+//! Gives the samples those of their optional values that the server accepts.
+
+use anyhow::Result;
+use ferry_layers::wire::Scan;
+use ferry_policy::Method;
+
+use crate::{
+    edit::draft::rule_of,
+    samples::{Sample, Samples, optional::Extra},
+    session::Session,
+    trials::{evidence, server::Server},
+};
+
+/// A value in a unique column is refused only the second time.
+const ATTEMPTS: usize = 2;
+
+/// The most records that [`filled`] writes.
+pub(crate) fn max_records(samples: &Samples) -> usize {
+    let full = samples.full();
+    let records = |sample: &Sample| {
+        ATTEMPTS * (sample.optional.len() + 2) * evidence::records_a_call(&full, &sample.selector)
+    };
+    samples
+        .all()
+        .filter(|sample| !sample.optional.is_empty())
+        .map(records)
+        .sum()
+}
+
+pub(crate) async fn filled(session: &Session<'_>) -> Result<Samples> {
+    let server = session.server;
+    let mut samples = session.samples.clone();
+    for sample in session
+        .samples
+        .all()
+        .filter(|sample| !sample.optional.is_empty() && server.may_call(sample))
+    {
+        let mut draft = session.original.clone();
+        if session.flags.write && rule_of(&draft.policy, &sample.selector).is_some() {
+            draft = draft.with_uncovered(&sample.selector, &[])?;
+        }
+        let filler = Filler {
+            server,
+            samples: &samples,
+            sample,
+            rule: rule_of(&draft.policy, &sample.selector),
+        };
+        let extras = filler.accepted().await?;
+        samples.replace(sample.with(&extras));
+    }
+    Ok(samples)
+}
+
+struct Filler<'a> {
+    server: &'a Server,
+    samples: &'a Samples,
+    sample: &'a Sample,
+    rule: Option<&'a Method>,
+}
+
+impl Filler<'_> {
+    async fn accepted(&self) -> Result<Vec<Extra>> {
+        let all = &self.sample.optional;
+        // A value without which the write fails may say what it acts on, and must not be guessed.
+        if !self.accepts(&[]).await? {
+            return Ok(Vec::new());
+        }
+        if self.accepts(all).await? {
+            return Ok(all.clone());
+        }
+        let mut accepted = Vec::new();
+        let mut dropped = Vec::new();
+        for extra in all {
+            accepted.push(extra.clone());
+            if !self.accepts(&accepted).await? {
+                accepted.pop();
+                dropped.push(extra.path.join("."));
+            }
+        }
+        self.server.host.say(format_args!(
+            "ferry verify: line {}: leaving out the optional {}, with which the call fails or cannot merge",
+            self.sample.line, dropped.join(", ")
+        ));
+        Ok(accepted)
+    }
+
+    /// Whether the sample succeeds with these `extras`, and can still share the same batches.
+    async fn accepts(&self, extras: &[Extra]) -> Result<bool> {
+        let full = self.sample.with(extras);
+        let attempt = async || {
+            let mut run = self.server.fresh_run_for(&full, self.samples).await?;
+            let mut partition =
+                |sample: &Sample| match self.rule?.plan.scan(&sample.message(&mut run).ok()?) {
+                    Ok(Scan::Merge(piece)) => Some(piece.partition().clone()),
+                    _ => None,
+                };
+            if partition(&full) != partition(self.sample) {
+                return Ok(false);
+            }
+            Ok(self
+                .server
+                .run(&full, &mut run)
+                .await?
+                .is_some_and(|answer| answer.is_ok()))
+        };
+        for _ in 0..ATTEMPTS {
+            if !self.server.patiently(&attempt).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
