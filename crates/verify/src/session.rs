@@ -193,7 +193,7 @@ impl<'a> Session<'a> {
         bail!("the server's reads lag ever further behind its writes; verify at the primary")
     }
 
-    /// Times the methods.
+    /// Times the methods, and deletes their records.
     async fn finish(
         &self,
         mut outcome: Verdict<'a>,
@@ -210,6 +210,14 @@ impl<'a> Session<'a> {
         }
         if self.flags.write {
             profiles::declare_group_commit(self, &mut outcome);
+        }
+        for case in cases {
+            if let Err(error) = case.lab.clean_up().await {
+                self.host().say(format_args!(
+                    "warning: cannot delete the records of the trials: {error:#}"
+                ));
+                break;
+            }
         }
         if let records @ 1.. = self.server.records.get() {
             self.host()

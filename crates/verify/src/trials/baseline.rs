@@ -3,7 +3,7 @@
 use std::{cell::RefCell, rc::Rc};
 
 use ferry_layers::wire::{Piece, rules::Audit};
-use ferry_policy::{Method, compare::Difference};
+use ferry_policy::{Effect, Method, compare::Difference};
 
 use super::compare::{Answer, Comparison};
 use crate::samples::{Sample, Samples, oddity::Oddity, run::Run, template::Needs};
@@ -21,6 +21,15 @@ pub(crate) struct Template<'a> {
     pub(crate) is_fresh: bool,
     /// Its answer to a direct call, with placeholders.
     pub(crate) answer: Option<Answer>,
+}
+
+impl<'a> Template<'a> {
+    /// The samples that delete its records.
+    pub(crate) fn deletes(&self) -> Vec<&'a Sample> {
+        let mut writes = [&[self.sample], &self.later_writes[..]].concat();
+        writes.retain(|write| write.effect == Effect::Delete && self.is_fresh);
+        writes
+    }
 }
 
 /// A call whose records exist, and which has not been sent.

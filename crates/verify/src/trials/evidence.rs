@@ -102,7 +102,8 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
     };
     let window = windows * (rule.window.max_entries.get() as usize).min(MAX_CALLS);
     let timed = if is_timed { Survey::MAX_CALLS } else { 0 };
-    (small + window + timed) * records_a_call(samples, &rule.path[1..])
+    let deleted = usize::from(samples.all().any(|sample| sample.effect == Effect::Delete));
+    (1 + deleted) * (small + window + timed) * records_a_call(samples, &rule.path[1..])
 }
 
 impl Evidence {

@@ -1,7 +1,7 @@
 //! Makes any number of calls from a method's samples, each about records of its own, and knows
 //! what each gets and stores when it is sent directly.
 
-use std::{ops::Deref, rc::Rc};
+use std::{cell::RefCell, ops::Deref, rc::Rc};
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -38,6 +38,8 @@ pub(crate) struct Lab<'a> {
     common: Run,
     /// Whether only repeating a write shows that it was applied.
     repeats: bool,
+    /// The calls whose records a sample can delete.
+    deletable: RefCell<Vec<Call>>,
 }
 
 impl<'a> Deref for Lab<'a> {
@@ -66,6 +68,7 @@ impl<'a> Lab<'a> {
             baseline,
             common: Run::fresh(),
             repeats: false,
+            deletable: RefCell::default(),
         };
         let Some(first) = lab.find_scope(&own, &callable).await? else {
             return Ok(None);
@@ -280,12 +283,34 @@ impl<'a> Lab<'a> {
                 .call(None, sample, piece.message().clone())
                 .await?;
         }
-        Ok(Some(Call {
+        let call = Call {
             template,
             run,
             piece,
             oddity: oddity.clone(),
-        }))
+        };
+        if !self.templates[template].deletes().is_empty() {
+            self.deletable.borrow_mut().push(call.clone());
+        }
+        Ok(Some(call))
+    }
+
+    /// Deletes the records of all calls so far, as far as the samples' own deletes can. It takes no id from
+    /// the reply to a batch, which might be that of another record.
+    pub(crate) async fn clean_up(&self) -> Result<()> {
+        let delete = async |call: &Call| {
+            let mut run = self.with_predicted(call);
+            for delete in self.templates[call.template].deletes() {
+                self.server
+                    .patiently(async || self.server.run(delete, &mut run).await)
+                    .await?;
+            }
+            anyhow::Ok(())
+        };
+        for calls in self.deletable.take().chunks(PREPARED_AT_ONCE) {
+            try_join_all(calls.iter().map(&delete)).await?;
+        }
+        Ok(())
     }
 
     /// So many valid calls, of the valid templates in turn, beginning with the `first`.
@@ -437,10 +462,7 @@ impl<'a> Lab<'a> {
     /// What the server shows of the records of a write. This may make the call again, so it is done once.
     pub(crate) async fn read_back(&self, call: &Call) -> Result<Stored> {
         let template = &self.templates[call.template];
-        let mut run = call.run.clone();
-        if let Some((name, reply)) = template.sample.name.as_ref().zip(self.predicted(call)) {
-            run.on_reply(name, reply);
-        }
+        let mut run = self.with_predicted(call);
         let mut stored = Vec::new();
         for read in &template.reads {
             stored.push(self.read(read, &mut run).await?);
@@ -453,6 +475,14 @@ impl<'a> Lab<'a> {
             stored.push(Some(self.send(&again).await?));
         }
         Ok(stored)
+    }
+
+    fn with_predicted(&self, call: &Call) -> Run {
+        let mut run = call.run.clone();
+        if let Some((name, reply)) = self.sample(call).name.as_ref().zip(self.predicted(call)) {
+            run.on_reply(name, reply);
+        }
+        run
     }
 
     /// The fields of a valid call's reply that follow from its request. A refused batch has no reply to take them from.
