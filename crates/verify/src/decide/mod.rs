@@ -6,3 +6,5 @@ pub(crate) mod conclusion;
 mod coverage;
 pub(crate) mod keys;
 pub(crate) mod matching;
+#[cfg(test)]
+mod tests;

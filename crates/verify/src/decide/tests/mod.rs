@@ -1,0 +1,235 @@
+//! The conclusions from recorded trials.
+
+mod recorded;
+
+use tonic::Code;
+
+use self::recorded::Recorded;
+use super::conclusion::Conclusion;
+use crate::trials::flaw::FlawKind;
+
+const ALL: &str = "[ABORTED, ALREADY_EXISTS, FAILED_PRECONDITION, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED]";
+const NARROW: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}";
+
+impl Conclusion {
+    fn writes(&self, path: &str) -> Option<&str> {
+        self.settings
+            .iter()
+            .find(|setting| setting.path == path)
+            .map(|setting| &*setting.value)
+    }
+
+    fn passes(&self) -> bool {
+        self.obstacles.is_empty() && self.doubts.is_empty()
+    }
+}
+
+fn refusing() -> Recorded {
+    Recorded {
+        refusal: Some(Code::InvalidArgument),
+        ..Recorded::default()
+    }
+}
+
+fn promised() -> Recorded {
+    Recorded {
+        is_promised: true,
+        ..refusing()
+    }
+}
+
+#[test]
+fn no_trial_proves_atomicity() {
+    for refusal in [None, Some(Code::InvalidArgument), Some(Code::AlreadyExists)] {
+        let conclusion = Recorded {
+            refusal,
+            ..Recorded::default()
+        }
+        .conclusion();
+        assert!(conclusion.needs_promise && !conclusion.passes());
+        assert_eq!(conclusion.writes("on_error.atomic"), None);
+        assert!(
+            conclusion
+                .advice
+                .iter()
+                .flat_map(|advice| &advice.lines)
+                .any(|lines| lines.contains(ALL))
+        );
+    }
+}
+
+#[test]
+fn a_promise_bisects_every_status_of_an_entry() {
+    for recorded in [
+        promised(),
+        Recorded {
+            rule: "on_error: {atomic: true}",
+            ..refusing()
+        },
+        Recorded {
+            rule: NARROW,
+            ..promised()
+        },
+    ] {
+        let conclusion = recorded.conclusion();
+        assert!(
+            conclusion.passes() && !conclusion.shares_errors,
+            "{:?}",
+            conclusion.doubts
+        );
+        assert_eq!(conclusion.writes("on_error.bisect"), Some(ALL));
+    }
+}
+
+#[test]
+fn a_written_bisect_waits_for_a_new_promise() {
+    let inferred = "on_error:\n  # verify: Rejected batches stored nothing.\n  atomic: true";
+    for (rule, passes) in [(NARROW, true), (inferred, false)] {
+        let conclusion = Recorded { rule, ..refusing() }.conclusion();
+        assert_eq!(conclusion.writes("on_error.bisect"), None);
+        assert!(conclusion.needs_promise && conclusion.obstacles.is_empty());
+        assert_eq!(conclusion.passes(), passes);
+    }
+}
+
+#[test]
+fn an_owner_who_said_no_is_not_asked() {
+    let conclusion = Recorded {
+        rule: "on_error: {atomic: false}",
+        ..refusing()
+    }
+    .conclusion();
+    assert!(!conclusion.needs_promise && !conclusion.passes());
+}
+
+#[test]
+fn a_retried_status_is_not_bisected() {
+    let conclusion = Recorded {
+        rule: "on_error: {retry: {on: [ABORTED], idempotent: true}}",
+        ..promised()
+    }
+    .conclusion();
+    assert_eq!(
+        conclusion.writes("on_error.bisect"),
+        Some(&*ALL.replace("ABORTED, ", ""))
+    );
+}
+
+#[test]
+fn a_stored_part_refutes_the_promise() {
+    let conclusion = Recorded {
+        keeps_part: true,
+        ..promised()
+    }
+    .conclusion();
+    assert!(conclusion.refutes_atomic && !conclusion.obstacles.is_empty());
+    assert!(conclusion.settings.is_empty() && !conclusion.needs_promise);
+}
+
+#[test]
+fn any_resend_of_a_stored_part_is_a_double_write() {
+    for rule in [
+        NARROW,
+        "on_error: {atomic: true, unbatch_on: [{message: bad}]}",
+    ] {
+        let conclusion = Recorded {
+            rule,
+            keeps_part: true,
+            ..refusing()
+        }
+        .conclusion();
+        assert_eq!(conclusion.flaws[0].kind, FlawKind::AppliedTwice);
+    }
+}
+
+#[test]
+fn a_status_that_may_follow_a_commit_stays_shared() {
+    for code in [Code::Unknown, Code::Internal] {
+        let conclusion = Recorded {
+            refusal: Some(code),
+            ..promised()
+        }
+        .conclusion();
+        assert!(conclusion.shares_errors && !conclusion.passes());
+        assert_eq!(conclusion.writes("on_error.bisect"), Some(ALL));
+    }
+}
+
+#[test]
+fn parts_are_matched_as_the_server_orders_them() {
+    for (reverses_parts, matching) in [
+        (false, "{key: {id: id}, in_order: true}"),
+        (true, "{key: {id: id}}"),
+    ] {
+        let conclusion = Recorded {
+            reverses_parts,
+            ..promised()
+        }
+        .conclusion();
+        assert_eq!(conclusion.writes("reply.match"), Some(matching));
+        assert_eq!(conclusion.writes("on_duplicate_key"), None);
+    }
+}
+
+#[test]
+fn swapped_lost_and_removed_records_are_failed_trials() {
+    for recorded in [
+        Recorded {
+            reverses_parts: true,
+            is_by_position: true,
+            ..promised()
+        },
+        Recorded {
+            loses_records: true,
+            ..promised()
+        },
+        Recorded {
+            removes_records: true,
+            ..promised()
+        },
+    ] {
+        let conclusion = recorded.conclusion();
+        assert!(!conclusion.obstacles.is_empty() && conclusion.settings.is_empty());
+    }
+}
+
+#[test]
+fn a_new_rule_keeps_one_key_apart_unless_it_says_otherwise() {
+    for (rule, written) in [("", Some("next_batch")), ("on_duplicate_key: keep", None)] {
+        let conclusion = Recorded {
+            rule,
+            is_by_position: true,
+            ..promised()
+        }
+        .conclusion();
+        assert_eq!(conclusion.writes("on_duplicate_key"), written);
+        assert_eq!(conclusion.writes("entry_key"), written.and(Some("[id]")));
+    }
+}
+
+#[test]
+fn only_a_failed_trial_narrows_an_enforced_rule() {
+    let enforced = Recorded {
+        is_enforced: true,
+        ..refusing()
+    };
+    let conclusion = enforced.conclusion();
+    assert!(conclusion.obstacles.is_empty() && conclusion.shares_errors);
+    assert_eq!(conclusion.settings, []);
+    let capped = Recorded {
+        max_entries: Some(12),
+        ..enforced
+    }
+    .conclusion();
+    assert_eq!(capped.writes("window.max_entries"), Some("12"));
+}
+
+#[test]
+fn unset_fields_are_found_also_within_lists() {
+    let uncovered = |rule| Recorded { rule, ..promised() }.with_case(|case, _| case.uncovered());
+    assert_eq!(uncovered(""), ["tags.weight", "is_pinned"]);
+    assert_eq!(
+        uncovered("unbatchable_if: [{field: is_pinned, is: present}]"),
+        ["tags.weight"]
+    );
+}
