@@ -1,14 +1,29 @@
 //! `ferry init --samples` and `ferry verify --write`, in front of servers with one quirk each.
 
 mod notes;
+mod safety;
+mod troubles;
 
 use serde_json::{Value, json};
+use tonic::Code;
 
 use self::notes::{BYSTANDER, CAP, Notes, Quirk};
 use super::desk::{Desk, Ran};
 
 const VERIFY: &str =
     "verify --policy policy.yaml --allow-writes --skip-timing --orders 1 samples.jsonl";
+
+fn entry_statuses() -> Value {
+    json!([
+        "ABORTED",
+        "ALREADY_EXISTS",
+        "FAILED_PRECONDITION",
+        "INVALID_ARGUMENT",
+        "NOT_FOUND",
+        "OUT_OF_RANGE",
+        "PERMISSION_DENIED"
+    ])
+}
 
 /// A server, and the drafts of `init` for its single methods.
 struct Staging {
@@ -57,7 +72,21 @@ impl Staging {
         );
     }
 
+    fn gate(&self, gate: impl FnMut(&str, &Value) -> Option<Code> + Send + 'static) {
+        self.notes.state.lock().unwrap().gate = Some(Box::new(gate));
+    }
+
+    /// The owner promises that every batch of writes is atomic.
     async fn write(&self) -> Ran {
+        let policy = self.desk.read("policy.yaml");
+        let mut batches = vec!["BatchCreateNotes", "BatchUpdateNotes", "BatchDeleteNotes"];
+        batches.retain(|method| policy.contains(method));
+        self.desk
+            .succeeds(&format!("{VERIFY} --write --atomic {}", batches.join(",")))
+            .await
+    }
+
+    async fn write_unpromised(&self) -> Ran {
         self.desk.succeeds(&format!("{VERIFY} --write")).await
     }
 
@@ -128,11 +157,13 @@ async fn verify_keeps_to_its_own_records_and_its_bound() {
         "{told}"
     );
     assert_eq!(state.notes[BYSTANDER], json!({"id": BYSTANDER}));
+    assert!(
+        state.notes.len() < state.writes.len() / 10,
+        "{} notes are left",
+        state.notes.len()
+    );
     for (verb, entry) in &state.writes {
-        assert!(
-            verb == "Create" || entry["id"].is_string(),
-            "{verb} {entry}"
-        );
+        assert!(entry["id"].is_string(), "{verb} {entry}");
         assert!(entry["forwardTo"].is_null(), "{entry}");
     }
 }

@@ -58,7 +58,8 @@ def policy(server, tmp_path_factory):
         for line in samples.read_text().splitlines()
     ]
     samples.write_text("".join(f"{line}\n" for line in lines))
-    policy.verify(samples, "-H", f"authorization:{TOKEN}")
+    atomic = "--atomic=CreateTask,UpdateTask,DeleteTask"
+    policy.verify(samples, atomic, "-H", f"authorization:{TOKEN}")
     return policy
 
 

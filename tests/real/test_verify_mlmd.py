@@ -26,7 +26,7 @@ def policy(tmp_path_factory):
     descriptors = verified.save_descriptors(home, DESCRIPTOR)
     with mlmd(home) as server:
         policy = verified.Policy(home, server, "--descriptors", descriptors)
-        policy.verify(verified.SAMPLES / "mlmd.jsonl")
+        policy.verify(verified.SAMPLES / "mlmd.jsonl", "--atomic=PutArtifacts")
     return policy
 
 

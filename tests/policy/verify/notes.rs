@@ -5,6 +5,7 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     sync::{Arc, Mutex},
+    time::{Duration, Instant},
 };
 
 use prost_reflect::{DynamicMessage, ReflectMessage as _};
@@ -15,6 +16,7 @@ use crate::support::{described, root};
 
 /// The most entries of a batch.
 pub(super) const CAP: usize = 12;
+const LAG: Duration = Duration::from_millis(100);
 /// The id of a note that someone else has stored.
 pub(super) const BYSTANDER: &str = "bystander";
 
@@ -47,14 +49,28 @@ pub(super) enum Quirk {
     Denies,
     /// The batch methods are generated stubs.
     HasStubs,
+    /// A batch of creates stores no `forward_to`.
+    DropsField,
+    /// A batch of creates removes all other notes.
+    ReplacesAll,
+    /// A batch of reads also finds deleted notes.
+    FindsDeleted,
+    /// Reads find a note only some time after it was created.
+    Lags,
 }
+
+/// It sees each method and request first, and may refuse it.
+pub(super) type Gate = Box<dyn FnMut(&str, &Value) -> Option<Code> + Send>;
 
 #[derive(Default)]
 pub(super) struct State {
     pub(super) notes: BTreeMap<String, Value>,
     /// The method and the entry of each write that has arrived.
     pub(super) writes: Vec<(String, Value)>,
+    pub(super) gate: Option<Gate>,
     clock: u64,
+    deleted: BTreeMap<String, Value>,
+    created_at: BTreeMap<String, Instant>,
 }
 
 pub(super) struct Notes {
@@ -101,6 +117,9 @@ fn is_invalid(entry: &Value) -> bool {
 
 impl State {
     fn answer(&mut self, quirk: Quirk, method: &str, asked: &Value) -> Result<Value, Code> {
+        if let Some(code) = self.gate.as_mut().and_then(|gate| gate(method, asked)) {
+            return Err(code);
+        }
         if quirk == Quirk::Denies {
             return Err(Code::PermissionDenied);
         }
@@ -145,7 +164,21 @@ impl State {
         }
         let before = self.notes.clone();
         let mut parts = Vec::new();
-        for entry in entries {
+        let creates_many = is_batch && verb == "Create";
+        if quirk == Quirk::ReplacesAll && creates_many {
+            self.notes.clear();
+        }
+        for mut entry in entries {
+            if quirk == Quirk::DropsField && creates_many {
+                entry.as_object_mut().unwrap().remove("forwardTo");
+            }
+            if quirk == Quirk::FindsDeleted
+                && method == "BatchGetNotes"
+                && let Some(note) = self.deleted.get(&id_of(&entry))
+            {
+                parts.push(note.clone());
+                continue;
+            }
             match self.apply(quirk, verb, entry) {
                 Ok(part) => parts.push(part),
                 Err(Code::NotFound)
@@ -191,11 +224,20 @@ impl State {
         match (verb, self.notes.get(&id).cloned()) {
             ("Create", Some(_)) if !replaces => Err(Code::AlreadyExists),
             ("Create", _) | ("Update", Some(_)) => {
+                self.created_at
+                    .entry(id.clone())
+                    .or_insert_with(Instant::now);
                 self.notes.insert(id.clone(), entry.clone());
                 Ok(if assigns { json!({"id": id}) } else { entry })
             }
             (_, None) => Err(Code::NotFound),
-            ("Delete", Some(_)) => Ok(self.notes.remove(&id).unwrap()),
+            ("Delete", Some(note)) => {
+                self.deleted.extend(self.notes.remove_entry(&id));
+                Ok(note)
+            }
+            _ if quirk == Quirk::Lags && self.created_at[&id].elapsed() < LAG => {
+                Err(Code::NotFound)
+            }
             (_, Some(note)) => Ok(note),
         }
     }
