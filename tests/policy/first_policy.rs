@@ -123,7 +123,10 @@ async fn verify_advises_on_every_status_that_fails_a_batch() {
         .run("verify --allow-writes --policy policy.yaml samples", &[])
         .await;
     assert!(
-        ran.out.contains("bisect: [ALREADY_EXISTS, NOT_FOUND]"),
+        ran.out.contains("batch with ALREADY_EXISTS or NOT_FOUND")
+            && ran
+                .out
+                .contains("bisect: [ABORTED, ALREADY_EXISTS, FAILED_PRECONDITION,"),
         "{}{}",
         ran.out,
         ran.told

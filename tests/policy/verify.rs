@@ -120,7 +120,7 @@ async fn write_enforces_what_it_saw_and_then_changes_nothing() {
     assert_eq!(create["window"]["max_entries"], CAP);
     assert_eq!(
         create["on_error"],
-        json!({"atomic": true, "bisect": ["ALREADY_EXISTS", "INVALID_ARGUMENT"]})
+        json!({"atomic": true, "bisect": entry_statuses()})
     );
     assert_eq!(
         staging.rule("GetNote")["reply"]["match"],
@@ -128,14 +128,14 @@ async fn write_enforces_what_it_saw_and_then_changes_nothing() {
     );
     assert_eq!(
         staging.rule("DeleteNote")["on_error"]["bisect"],
-        json!(["INVALID_ARGUMENT", "NOT_FOUND"])
+        entry_statuses()
     );
     assert_eq!(staging.rule("BatchGetNotes")["mode"], "observe");
     assert!(ran.out.contains("+    mode: enforce"), "{}", ran.out);
     assert!(ran.out.contains("too: reply.change_time"), "{}", ran.out);
 
     let written = staging.desk.read("policy.yaml");
-    assert!(written.contains("none had a bad forward_to"), "{written}");
+    assert!(written.contains("Confirmed by you"), "{written}");
     for comment in draft.lines().filter(|line| line.trim().starts_with('#')) {
         assert!(written.contains(comment), "{comment}");
     }
@@ -211,8 +211,8 @@ async fn checks_of_some_fields_show_no_transaction() {
     ] {
         let staging = Staging::with(quirk).await;
         staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
-        let ran = staging.write().await;
-        assert!(ran.out.contains("a bad forward_to stores"), "{}", ran.out);
+        let ran = staging.write_unpromised().await;
+        assert!(ran.out.contains("--atomic BatchCreateNotes"), "{}", ran.out);
         assert_eq!(staging.rule("CreateNote")["mode"], "observe");
         assert!(staging.rule("CreateNote")["on_error"].is_null());
 
@@ -255,10 +255,10 @@ async fn a_policy_can_vouch_for_the_transaction() {
     let staging = Staging::with(Quirk::Upserts).await;
     staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
     staging.edit_create("    mode: observe\n    on_error: {atomic: true}\n");
-    let ran = staging.write().await;
+    let ran = staging.write_unpromised().await;
     let create = staging.rule("CreateNote");
     assert_eq!(create["mode"], "enforce", "{}", ran.out);
-    assert_eq!(create["on_error"]["bisect"], json!(["INVALID_ARGUMENT"]));
+    assert_eq!(create["on_error"]["bisect"], entry_statuses());
 }
 
 #[tokio::test]
@@ -342,12 +342,12 @@ async fn the_summary_names_what_was_not_verified() {
     staging.edit("mode: observe", "mode: enforce");
     let ran = staging.write().await;
     // Only a read can show what an update has stored.
-    assert_eq!(
-        staging.modes(),
-        ["enforce", "enforce", "observe", "enforce"],
+    assert!(
+        ran.out.contains("warning: no trial could show"),
         "{}",
         ran.out
     );
+    assert_eq!(staging.modes(), ["enforce"; 4], "{}", ran.out);
     assert!(
         ran.out
             .contains("no samples were sent: GetNote, DeleteNote"),
