@@ -213,3 +213,11 @@ fn a_write_without_a_key_of_its_own_names_no_old_record() {
     let types = "message Item { int32 pieces = 1; int32 product_id = 2; }";
     assert!(Drafts::new(&[adds], types).of("AddStock")[1]["optional"].is_null());
 }
+
+#[test]
+fn records_do_not_differ_by_a_numeric_role() {
+    let types = "message Item { string id = 1; int32 role = 2; int32 age = 3; }";
+    let drafts = Drafts::new(&[WRITES], types);
+    let request = &drafts.of("CreateItem")[0]["request"];
+    assert_eq!(*request, json!({"id": "{{run}}-a", "age": 1}));
+}

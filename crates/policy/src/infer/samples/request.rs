@@ -169,6 +169,8 @@ impl Request<'_> {
             Purpose::Delete => false,
         };
         others.retain(|field| !matches!(field.kind(), Kind::Bool | Kind::Enum(_)));
+        // A role of 1 is as much a guess as the first value of an enum.
+        others.retain(|field| !is_integer(field) || !name(field).mentions_permission());
         others.sort_by_key(|field| !matches!(field.kind(), Kind::String | Kind::Bytes));
         if let Some(field) = others.first()
             && needs_content
