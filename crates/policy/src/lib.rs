@@ -43,7 +43,7 @@ pub use {
     describe::{KeyRow, key_rows, other_routes, summary, warnings},
     infer::{
         Effect, Inferred, Unaccounted, draft_samples, has_no_side_effects, infer, infer_some,
-        untried_fields,
+        is_output_only,
     },
     method::Descriptors,
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},

@@ -156,7 +156,8 @@ pub(super) fn is_optional(field: &FieldDescriptor) -> bool {
         || is_output_only(field)
 }
 
-pub(super) fn is_output_only(field: &FieldDescriptor) -> bool {
+/// Whether `field` is declared as one that servers ignore in a request.
+pub fn is_output_only(field: &FieldDescriptor) -> bool {
     has_behavior(field, OUTPUT_ONLY)
 }
 

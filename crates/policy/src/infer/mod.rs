@@ -17,7 +17,6 @@ mod replies;
 mod roles;
 mod samples;
 mod sorting;
-mod untried;
 
 use std::{cmp::Reverse, path::Path};
 
@@ -30,8 +29,10 @@ use self::{
     replies::Pairing,
 };
 pub use self::{
-    effect::Effect, fields::has_no_side_effects, roles::Unaccounted, samples::draft_samples,
-    untried::untried_fields,
+    effect::Effect,
+    fields::{has_no_side_effects, is_output_only},
+    roles::Unaccounted,
+    samples::draft_samples,
 };
 use crate::{
     method::{self, Descriptors},

@@ -25,7 +25,6 @@ mod services;
 mod shapes;
 mod spellings;
 mod tiers;
-mod untried;
 mod value_keys;
 
 use std::path::Path;

@@ -31,12 +31,8 @@ const OF_THE_WHOLE: [&str; 6] = ["page", "limit", "offset", "cursor", "etag", "t
 const ORDERS: [&str; 2] = ["etag", "ordering"];
 /// Words of options that only say how much of each record is returned.
 const PROJECTIONS: &[&str] = &["mask", "view"];
-/// A server ignores a caller's value in such a number, or reports a conflict. That has another status than an invalid entry.
+/// A server ignores a caller's value in such a number, or reports a conflict.
 const VERSIONS: &[&str] = &["version", "revision", "generation"];
-/// First words of the times that a server sets itself.
-const CHANGES: &[&str] = &[
-    "create", "created", "update", "updated", "change", "modified",
-];
 /// Words of fields that steer a call, or that point outside its record.
 const CONTROLS: [&str; 28] = [
     "etag",
@@ -114,10 +110,6 @@ impl Name {
 
     pub(crate) fn is_version(&self) -> bool {
         self.has_only(VERSIONS)
-    }
-
-    pub(crate) fn is_change_time(&self) -> bool {
-        self.begins_with(CHANGES) && self.ends_in_one_of(&["time", "at"])
     }
 
     pub(crate) fn is_control(&self) -> bool {
