@@ -221,3 +221,13 @@ fn records_do_not_differ_by_a_numeric_role() {
     let request = &drafts.of("CreateItem")[0]["request"];
     assert_eq!(*request, json!({"id": "{{run}}-a", "age": 1}));
 }
+
+#[test]
+fn a_batched_read_gets_a_delete_of_its_own_records() {
+    let drafts = Drafts::new(&[CREATE, GETS, "rpc DeleteItem(Id) returns (Done);"], ITEM);
+    drafts.assert_finished();
+    assert_eq!(
+        drafts.of("DeleteItem")[0]["request"],
+        json!({"id": "{{a.id}}"})
+    );
+}

@@ -45,6 +45,9 @@ pub fn draft_samples(policy: &Policy, descriptors: &Descriptors, inferred: &Infe
     for method in &methods {
         drafter.draft(method);
     }
+    for method in &methods {
+        drafter.draft_delete_for(method);
+    }
     let listed = drafter.lines.len();
     for (selector, _) in &inferred.unpaired {
         if let Ok(method) = descriptors.method(selector) {
@@ -75,8 +78,8 @@ struct Line {
     stage: Stage,
     method: MethodDescriptor,
     name: Option<String>,
-    /// Whether the policy batches its method, and does not just merge equal calls.
-    is_batched: bool,
+    /// Whether it tests a method that the policy batches, and of which it does not just merge equal calls.
+    is_needed: bool,
     todos: Vec<Todo>,
     filled: Filled,
 }
@@ -145,6 +148,34 @@ impl<'a> Drafter<'a> {
         }
     }
 
+    /// A batch method may still find deleted records, so a `read` that goes there needs a delete of its own.
+    fn draft_delete_for(&mut self, read: &MethodDescriptor) {
+        let is_paired = self
+            .rule(read)
+            .is_some_and(|rule| rule.plan.rules().read && rule.path != rule.target);
+        let is_finished = self
+            .lines
+            .iter()
+            .any(|line| line.method == *read && line.todos.is_empty());
+        let kind = noun(read);
+        let mut deletes = relatives(read, &kind);
+        deletes.retain(|other| {
+            Name::of(other.name()).has_verb(Verb::Delete) && noun(other).is_like(&kind)
+        });
+        let is_drafted = self.lines.iter().any(|line| deletes.contains(&line.method));
+        if let Some(delete) = deletes.first()
+            && is_paired
+            && is_finished
+            && !is_drafted
+        {
+            let earlier = self.lines.len();
+            self.draft(delete);
+            for line in &mut self.lines[earlier..] {
+                line.is_needed = true;
+            }
+        }
+    }
+
     /// An unnamed line, with the todos that any write may have.
     fn line(&self, stage: Stage, method: &MethodDescriptor, filled: Filled) -> Line {
         let mut todos = Vec::new();
@@ -158,7 +189,7 @@ impl<'a> Drafter<'a> {
             stage,
             method: method.clone(),
             name: None,
-            is_batched: self
+            is_needed: self
                 .rule(method)
                 .is_some_and(|rule| !rule.plan.rules().merges_equal),
             todos,

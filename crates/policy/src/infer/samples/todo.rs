@@ -105,7 +105,7 @@ fn spread(lines: &mut [Line]) {
 fn mark_unneeded(lines: &mut [Line]) {
     let mut used = BTreeSet::new();
     for line in lines.iter_mut().rev().filter(|line| line.todos.is_empty()) {
-        if line.is_batched || line.name.as_ref().is_some_and(|name| used.contains(name)) {
+        if line.is_needed || line.name.as_ref().is_some_and(|name| used.contains(name)) {
             used.extend(line.filled.uses.iter().cloned());
         } else if line.stage != Stage::Read {
             line.todos.push(Todo::Unneeded);
