@@ -2,6 +2,7 @@
 
 import re
 import zlib
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 # The most entries in a batch of a service with a cap, and the most parts on a page.
@@ -83,6 +84,11 @@ def key_of(entry):
     return entry.scope, entry.group, id
 
 
+def records_of(store: dict, entries: Sequence[Entry]) -> dict:
+    """A copy of only the records that the entries name, since `verify` stores thousands."""
+    return {key: store[key] for key in map(key_of, entries) if key in store}
+
+
 def partner_of(id):
     """Neighbours are each other's partners: 2 and 3, k4 and k5."""
     if isinstance(id, int):
@@ -156,7 +162,8 @@ class Model:
     def apply_all(self, store, entries):
         """The parts in the entries' order. Stores what the service keeps of the batch."""
         service = self.service
-        draft = dict(store)
+        draft = records_of(store, entries)
+        named = set(draft)
         parts = []
         error = None
         for entry in entries:
@@ -174,7 +181,8 @@ class Model:
         fails_later = service.invalid == "reply_first" and any(map(is_invalid, entries))
         is_rolled_back = error is not None and service.is_atomic
         if not fails_later and not is_rolled_back:
-            store.clear()
+            for key in named - draft.keys():
+                del store[key]
             store.update(draft)
         if error is not None:
             raise error
