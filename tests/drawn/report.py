@@ -5,7 +5,7 @@ import json
 import textwrap
 from collections import defaultdict
 
-COUNTS = ("wrong", "failed", "merged", "safe")
+COUNTS = ("doubled", "wrong", "failed", "merged", "safe")
 
 
 def row_of(verdict, kinds):
@@ -18,6 +18,7 @@ def row_of(verdict, kinds):
         "choices": dataclasses.asdict(case.service),
         "odd": case.service.odd(),
         "safe": case.service.is_safe,
+        "doubled": verdict.has_double_write,
         "wrong": verdict.is_wrong,
         "failed": verdict.has_failed,
         "merged": verdict.is_merged,
@@ -88,6 +89,7 @@ def read_rows(path):
 
 # What a comparison counts. Less is better in each.
 MEASURES = {
+    "doubled": lambda row: "applied-twice" in row["symptoms"],
     "wrong": lambda row: row["wrong"],
     "failed": lambda row: row["failed"],
     "failed writes, keys permuted": lambda row: row["failed_writes"]["permuted"] > 0,
@@ -95,7 +97,7 @@ MEASURES = {
     "safe, not merged": lambda row: row["safe"] and not row["merged"],
     "did not run": lambda row: row["error"] is not None,
 }
-MUST_NOT_RISE = ("wrong", "failed writes, others", "did not run")
+MUST_NOT_RISE = ("doubled", "wrong", "failed writes, others", "did not run")
 
 
 def print_new_seeds(rows):

@@ -48,6 +48,10 @@ class Verdict:
     error: str | None = None
 
     @property
+    def has_double_write(self) -> bool:
+        return "applied-twice" in self.symptoms
+
+    @property
     def is_wrong(self):
         return any(symptom in judge.WRONG for symptom in self.symptoms)
 
