@@ -44,6 +44,8 @@ class Service:
     answers: str = "repeatable"
     batch_method: str = "works"
     call_ids: str = "none"
+    # The status with which a business rule refuses a well-formed write to a frozen key.
+    rule: str = "none"
 
     def odd(self):
         """The choices that are not plain, each as `choice=value`."""
@@ -94,6 +96,11 @@ class Service:
     @property
     def is_atomic(self):
         return self.invalid not in ("earlier_stored", "others_stored")
+
+    @property
+    def rule_code(self) -> str | None:
+        """The status of the business rule, if the service has one."""
+        return None if self.rule == "none" else self.rule.upper()
 
     @property
     def parts_repeat_key(self):
@@ -210,6 +217,8 @@ ODD_VALUES = (
     Odd("batch_method", "stub", lambda service: service.is_pair),
     Odd("batch_method", "absent", lambda service: service.is_pair, 1),
     Odd("call_ids", "required_format"),
+    Odd("rule", "failed_precondition", is_write, 4),
+    Odd("rule", "permission_denied", is_write),
 )
 
 

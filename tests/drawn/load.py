@@ -4,7 +4,7 @@ import dataclasses
 import itertools
 from dataclasses import dataclass
 
-from .choices import stream
+from .choices import Service, stream
 from .model import NEWER_THAN, Entry, Record, key_of
 from .policies import LINGER_MS
 
@@ -30,6 +30,12 @@ class Burst:
     stall_seconds: float = 0
 
 
+def troubles_of(service: Service) -> tuple[str, ...]:
+    if service.rule_code:
+        return (*TROUBLES, "frozen")
+    return TROUBLES
+
+
 class Load:
     def __init__(self, seed, service, has_warm_up):
         self.service = service
@@ -52,15 +58,16 @@ class Load:
 
     def draw_bursts(self):
         chance = self.chance
-        cold = self.burst("cold", COLD_CALLS, chance.choice(((), (), TROUBLES)))
+        troubles = troubles_of(self.service)
+        cold = self.burst("cold", COLD_CALLS, chance.choice(((), (), troubles)))
         stall_seconds = chance.choice((0, 0, BACKLOG_SECONDS))
         bursts = [dataclasses.replace(cold, stall_seconds=stall_seconds)]
         if self.has_warm_up:
             bursts += [self.burst("warm-up", WARM_UP_CALLS) for _ in range(WARM_UP_BURSTS)]
         # A fault may suspend merging and hide the later ones, so the order varies.
-        mixes = [(), *((trouble,) for trouble in TROUBLES)]
+        mixes = [(), *((trouble,) for trouble in troubles)]
         chance.shuffle(mixes)
-        return bursts + [self.burst("warm", WARM_CALLS, mix) for mix in [*mixes, TROUBLES]]
+        return bursts + [self.burst("warm", WARM_CALLS, mix) for mix in [*mixes, troubles]]
 
     def burst(self, phase, size, troubles=()):
         calls = [self.valid_call(phase) for _ in range(size)]
@@ -71,6 +78,8 @@ class Load:
                 calls[place] = (self.repetition(calls[original][0]),)
             elif trouble == "absent":
                 self.toggle_record(calls[place][-1])
+            elif trouble == "frozen":
+                self.records[key_of(calls[place][-1])] = Record("frozen;", 1, is_frozen=True)
             else:
                 calls[place] = (*calls[place][:-1], self.spoiled(calls[place][-1]))
         return Burst(phase, calls)

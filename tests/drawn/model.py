@@ -28,6 +28,9 @@ class Record:
     text: str
     # Counts the writes, so that one that is applied twice shows.
     version: int
+    # A business rule refuses writes to it; for a create, its key is reserved. No method sets this,
+    # so no trial can provoke that refusal.
+    is_frozen: bool = False
 
 
 @dataclass(frozen=True)
@@ -199,19 +202,23 @@ class Model:
             return [self.part(entry, Record(entry.text, 0))]
         return own_status if service.has_invalid_status else None
 
-    def apply(self, store, entry):
-        """Runs the operation for one entry, and returns its part."""
-        operation = self.service.operation
+    def check_entry(self, entry: Entry, record: Record | None) -> None:
+        """Refuses an entry for its form, or because its record exists or is absent."""
         if is_invalid(entry):
             raise Invalid(self.service.refusal.upper(), "the entry is not supported")
-        key = key_of(entry)
-        record = store.get(key)
         if record is None and self.service.needs_record:
             raise Absent("NOT_FOUND", f"there is no item {entry.id}")
-        if record is not None and operation == "create":
+        if record is not None and self.service.operation == "create" and not record.is_frozen:
             raise EntryRefusal("ALREADY_EXISTS", f"the item {entry.id} exists")
 
-        record = record or Record("", 0)
+    def apply(self, store: dict, entry: Entry) -> Part:
+        """Runs the operation for one entry, and returns its part."""
+        operation = self.service.operation
+        key = key_of(entry)
+        self.check_entry(entry, store.get(key))
+        record = store.get(key, Record("", 0))
+        if record.is_frozen:
+            raise EntryRefusal(self.service.rule_code, f"the item {entry.id} is frozen")
         if operation == "delete":
             del store[key]
         elif self.service.has_text:

@@ -198,6 +198,8 @@ def by_hand(setting, match):
     method["reply"] = reply_keys(schema, match)
     if not service.is_read and service.is_atomic:
         codes = ["INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS"]
+        if service.rule_code:
+            codes.append(service.rule_code)
         method["on_error"] = {"atomic": True, "bisect": codes}
     if service.cap == "stated":
         method["window"] = {"max_entries": CAP}

@@ -6,17 +6,18 @@ from .choices import Service
 from .client import Answer, Observation
 from .judge import Judge, has_merged
 from .load import Burst
-from .model import Entry, Record, key_of
+from .model import Entry, EntryRefusal, Record, key_of
 from .schema import Schema
 from .server import Exchange
 
 FIRST = Entry("k1", text="first;")
 SECOND = Entry("k1", text="second;")
 OTHER = Entry("k2", text="other;")
+FROZEN = {key_of(OTHER): Record("frozen;", 1, is_frozen=True)}
 
 
-def judge_of(operation, has_parts=True):
-    return Judge(Schema(Service(operation, "pair", "request", has_parts)))
+def judge_of(operation: str, has_parts: bool = True, **odd: str) -> Judge:
+    return Judge(Schema(Service(operation, "pair", "request", has_parts, **odd)))
 
 
 def observed(answers, before, after, exchanges=()):
@@ -81,3 +82,17 @@ def test_merging_takes_several_calls():
     batch = [Exchange("UpsertItems", [FIRST, OTHER])]
     assert has_merged(observed([Answer((FIRST,), "OK"), Answer((OTHER,), "OK")], {}, {}, batch))
     assert not has_merged(observed([Answer((FIRST, OTHER), "OK")], {}, {}, batch))
+
+
+@pytest.mark.parametrize("operation", ["create", "upsert"])
+def test_shared_business_refusal_failed(operation: str) -> None:
+    judge = judge_of(operation, rule="failed_precondition")
+    store = dict(FROZEN)
+    with pytest.raises(EntryRefusal) as refused:
+        judge.model.batch(store, [FIRST, OTHER])
+    assert refused.value.code == "FAILED_PRECONDITION"
+    assert store == FROZEN
+    answers = [Answer((entry,), refused.value.code) for entry in (FIRST, OTHER)]
+    batch = Exchange("Batch", [FIRST, OTHER], refusal=refused.value)
+    (fault,) = judge.faults(observed(answers, FROZEN, store, [batch]))
+    assert (fault.symptom, fault.answers) == ("shared-error", answers[:1])
