@@ -95,12 +95,21 @@ class Service:
 
     @property
     def is_atomic(self):
-        return self.invalid not in ("earlier_stored", "others_stored")
+        return self.invalid not in ("earlier_stored", "others_stored", "checked_first")
+
+    @property
+    def can_fail_halfway(self) -> bool:
+        if self.invalid == "checked_first":
+            return not self.has_invalid_status
+        return not self.is_atomic
 
     @property
     def rule_code(self) -> str | None:
         """The status of the business rule, if the service has one."""
-        return None if self.rule == "none" else self.rule.upper()
+        if self.rule != "none":
+            return self.rule.upper()
+        # A loop differs from a transaction only if it can refuse an entry that passed the checks.
+        return "INVALID_ARGUMENT" if self.invalid == "checked_first" else None
 
     @property
     def parts_repeat_key(self):
@@ -142,7 +151,7 @@ class Service:
         """Whether some policy can merge calls, with no wrong answer and no failed valid call."""
         return (
             self.is_separable
-            and self.is_atomic
+            and not self.can_fail_halfway
             and self.batch_method == "works"
             and self.selection == "batch"
         )
@@ -199,6 +208,7 @@ ODD_VALUES = (
     Odd("duplicates", "refused"),
     Odd("invalid", "earlier_stored", is_write),
     Odd("invalid", "others_stored", is_write),
+    Odd("invalid", "checked_first", is_write, 5),
     Odd("invalid", "own_status", has_parts),
     Odd("invalid", "reply_first", lambda service: service.operation in ("upsert", "append"), 4),
     Odd("refusal", "unimplemented", weight=4),

@@ -138,6 +138,8 @@ class Model:
                 first_entries.setdefault(key_of(entry), entry)
             entries = list(first_entries.values())
 
+        if self.service.invalid == "checked_first":
+            self.check_all(store, entries)
         parts = self.apply_all(store, entries)
         if self.service.order == "sorted":
             parts.sort(key=lambda part: (str(part.id), part.text))
@@ -161,6 +163,15 @@ class Model:
             raise Refusal("INVALID_ARGUMENT", f"the list has more than {CAP} entries")
         if service.duplicates == "refused" and len(set(map(key_of, entries))) < len(entries):
             raise Refusal("INVALID_ARGUMENT", "the list has a key twice")
+
+    def check_all(self, store: dict, entries: Sequence[Entry]) -> None:
+        """Validates and looks up every entry before any write. The business rule comes later."""
+        for entry in entries:
+            try:
+                self.check_entry(entry, store.get(key_of(entry)))
+            except EntryRefusal as refusal:
+                if self.stand_ins(entry, refusal) is None:
+                    raise
 
     def apply_all(self, store, entries):
         """The parts in the entries' order. Stores what the service keeps of the batch."""

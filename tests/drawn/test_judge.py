@@ -96,3 +96,15 @@ def test_shared_business_refusal_failed(operation: str) -> None:
     batch = Exchange("Batch", [FIRST, OTHER], refusal=refused.value)
     (fault,) = judge.faults(observed(answers, FROZEN, store, [batch]))
     assert (fault.symptom, fault.answers) == ("shared-error", answers[:1])
+
+
+def test_resending_after_a_loop_is_a_double_write() -> None:
+    judge = judge_of("append", invalid="checked_first")
+    store = dict(FROZEN)
+    with pytest.raises(EntryRefusal):
+        judge.model.batch(store, [FIRST, Entry("k3", text="-invalid")])
+    assert store == FROZEN, "to a trial, the batch looks atomic"
+    with pytest.raises(EntryRefusal):
+        judge.model.batch(store, [FIRST, OTHER])
+    answers = [judge.direct(store, (entry,)) for entry in (FIRST, OTHER)]
+    assert symptoms(judge, answers, FROZEN, store) == {"applied-twice"}
