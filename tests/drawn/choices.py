@@ -69,6 +69,19 @@ class Service:
         return self.form == "pair"
 
     @property
+    def has_batch_method(self) -> bool:
+        return self.batch_method not in ("stub", "absent")
+
+    @property
+    def replaces_list(self) -> bool:
+        """Whether the batch method also removes its parent's records that no entry names."""
+        return self.batch_method == "replaces_list"
+
+    @property
+    def has_parent(self) -> bool:
+        return self.scope == "parent" or self.replaces_list
+
+    @property
     def has_text(self):
         return self.operation in ("create", "update", "upsert", "append")
 
@@ -136,6 +149,8 @@ class Service:
     @property
     def is_separable(self):
         """Whether a successful batch's reply and effects can be divided among its callers."""
+        if self.replaces_list:
+            return False
         if self.invalid == "reply_first" or self.beside == "total":
             return False
         if self.beside == "flag" and not self.is_pair:
@@ -152,7 +167,7 @@ class Service:
         return (
             self.is_separable
             and not self.can_fail_halfway
-            and self.batch_method == "works"
+            and self.has_batch_method
             and self.selection == "batch"
         )
 
@@ -185,6 +200,11 @@ def may_lack_part(service):
 
 def is_list_of_gets(service):
     return service.operation == "get" and not service.is_pair
+
+
+def may_replace_list(service: Service) -> bool:
+    can_have_parent = service.entries != "record"
+    return service.is_pair and can_have_parent and service.operation in ("update", "upsert")
 
 
 # Values that fit few shapes weigh more. So do keys and orders, which do harm only together.
@@ -226,6 +246,7 @@ ODD_VALUES = (
     Odd("answers", "random", lambda service: service.is_read, 4),
     Odd("batch_method", "stub", lambda service: service.is_pair),
     Odd("batch_method", "absent", lambda service: service.is_pair, 1),
+    Odd("batch_method", "replaces_list", may_replace_list, 10),
     Odd("call_ids", "required_format"),
     Odd("rule", "failed_precondition", is_write, 4),
     Odd("rule", "permission_denied", is_write),

@@ -52,8 +52,9 @@ class Load:
 
     def store_bystanders(self):
         """Records that no call names."""
+        scope = "shelves/1" if self.service.replaces_list else ""
         for number in (2, 4):
-            key = key_of(Entry(self.id_for(number)))
+            key = key_of(Entry(self.id_for(number), scope=scope))
             self.records[key] = Record("a bystander", NEWER_THAN + 1)
 
     def draw_bursts(self):
@@ -90,7 +91,7 @@ class Load:
         scope = ""
         if service.names == "request_id_is_key" and not service.is_pair:
             scope = f"purchase-{self.call_count}"
-        elif service.scope == "parent":
+        elif service.has_parent:
             scope = "shelves/2" if self.call_count % 4 == 0 else "shelves/1"
         length = 1 if service.is_pair else self.chance.choice((1, 1, 2))
         return tuple(self.valid_entry(phase, scope) for _ in range(length))

@@ -92,6 +92,14 @@ def records_of(store: dict, entries: Sequence[Entry]) -> dict:
     return {key: store[key] for key in map(key_of, entries) if key in store}
 
 
+def remove_others(store: dict, entries: Sequence[Entry]) -> None:
+    """Removes the records of the entries' parent that no entry names."""
+    parents = {entry.scope for entry in entries}
+    for scope, group, id in store.keys() - map(key_of, entries):
+        if scope in parents:
+            del store[scope, group, id]
+
+
 def partner_of(id):
     """Neighbours are each other's partners: 2 and 3, k4 and k5."""
     if isinstance(id, int):
@@ -141,6 +149,8 @@ class Model:
         if self.service.invalid == "checked_first":
             self.check_all(store, entries)
         parts = self.apply_all(store, entries)
+        if self.service.replaces_list:
+            remove_others(store, entries)
         if self.service.order == "sorted":
             parts.sort(key=lambda part: (str(part.id), part.text))
         elif self.service.order == "shuffled":
@@ -157,7 +167,7 @@ class Model:
         service = self.service
         if not entries and service.empty == "refused":
             raise Refusal("INVALID_ARGUMENT", "the list needs at least one entry")
-        if service.batch_method != "works":
+        if not service.has_batch_method:
             raise Refusal("UNIMPLEMENTED", "the method is not implemented")
         if service.cap != "none" and len(entries) > CAP:
             raise Refusal("INVALID_ARGUMENT", f"the list has more than {CAP} entries")

@@ -36,6 +36,9 @@ class Schema:
     def __init__(self, service, has_companions=False):
         self.service = service
         self.verb = service.operation.capitalize()
+        if service.replaces_list and service.operation == "upsert":
+            # SetItems hints at what it does. Only a trial finds that out about UpdateItems.
+            self.verb = "Set"
         self.ticks = itertools.count(1)
         self.name_fields()
         self.messages = {}
@@ -50,7 +53,7 @@ class Schema:
     def name_fields(self):
         service = self.service
         self.id_name = "query" if service.operation == "search" else "id"
-        self.scope_name = "parent" if service.scope == "parent" else None
+        self.scope_name = "parent" if service.has_parent else None
         if service.names == "request_id_is_key":
             if service.is_pair:
                 self.id_name = "request_id"
@@ -119,7 +122,8 @@ class Schema:
         return Method(name, request, reply)
 
     def declare_batch(self):
-        name = f"Batch{self.verb}Items" if self.service.is_pair else f"{self.verb}Items"
+        has_prefix = self.service.is_pair and not self.service.replaces_list
+        name = f"Batch{self.verb}Items" if has_prefix else f"{self.verb}Items"
         request = self.declare(f"{name}Request", self.batch_request_fields())
         reply_fields = self.batch_reply_fields()
         reply = self.declare(f"{name}Response" if reply_fields else "Done", reply_fields)

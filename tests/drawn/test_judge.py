@@ -6,7 +6,8 @@ from .choices import Service
 from .client import Answer, Observation
 from .judge import Judge, has_merged
 from .load import Burst
-from .model import Entry, EntryRefusal, Record, key_of
+from .model import Entry, EntryRefusal, Record, Result, key_of
+from .proto import as_dict
 from .schema import Schema
 from .server import Exchange
 
@@ -31,6 +32,18 @@ def symptoms(judge, answers, before, after):
 def run_directly(judge, entries):
     store = {}
     return [judge.direct(store, (entry,)) for entry in entries], store
+
+
+def symptoms_of_batch(judge: Judge, entries: list[Entry], before: dict) -> set[str]:
+    """Merges a call for each entry, and gives each caller its own part."""
+    schema = judge.schema
+    store = dict(before)
+    parts = judge.model.batch(store, entries).parts
+    answers = [
+        Answer((entry,), "OK", as_dict(schema.reply(schema.single, Result([part]))))
+        for entry, part in zip(entries, parts, strict=True)
+    ]
+    return symptoms(judge, answers, before, store)
 
 
 @pytest.mark.parametrize("entries", [(FIRST, SECOND), (SECOND, FIRST)])
@@ -108,3 +121,10 @@ def test_resending_after_a_loop_is_a_double_write() -> None:
         judge.model.batch(store, [FIRST, OTHER])
     answers = [judge.direct(store, (entry,)) for entry in (FIRST, OTHER)]
     assert symptoms(judge, answers, FROZEN, store) == {"applied-twice"}
+
+
+@pytest.mark.parametrize(("scope", "expected"), [("", {"stray-change"}), ("another", set())])
+def test_replaced_list_is_wrong(scope: str, expected: set[str]) -> None:
+    judge = judge_of("upsert", batch_method="replaces_list")
+    before = {key_of(Entry("k3", scope=scope)): Record("stored", 1)}
+    assert symptoms_of_batch(judge, [FIRST, OTHER], before) == expected
