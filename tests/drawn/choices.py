@@ -78,6 +78,11 @@ class Service:
         return self.batch_method == "replaces_list"
 
     @property
+    def drops_field(self) -> bool:
+        """Whether entries have an optional description, which only the single method stores."""
+        return self.batch_method == "drops_field"
+
+    @property
     def has_parent(self) -> bool:
         return self.scope == "parent" or self.replaces_list
 
@@ -247,6 +252,7 @@ ODD_VALUES = (
     Odd("batch_method", "stub", lambda service: service.is_pair),
     Odd("batch_method", "absent", lambda service: service.is_pair, 1),
     Odd("batch_method", "replaces_list", may_replace_list, 10),
+    Odd("batch_method", "drops_field", lambda service: service.is_pair and service.has_text, 5),
     Odd("call_ids", "required_format"),
     Odd("rule", "failed_precondition", is_write, 4),
     Odd("rule", "permission_denied", is_write),

@@ -3,6 +3,7 @@
 `ferry verify` needs them. They have no batch form and no oddity, and the load never calls them.
 """
 
+from .choices import Service
 from .model import Absent, Entry, EntryRefusal, Record, key_of
 from .proto import Method
 
@@ -16,12 +17,17 @@ def key_names(schema):
     return {"id" if held == "id" else name: held for name, held in schema.key_names.items()}
 
 
+def record_names(service: Service) -> dict[str, str]:
+    names = ["text", "version", "description"] if service.drops_field else ["text", "version"]
+    return {name: name for name in names}
+
+
 def declare(schema):
     """Adds their messages to the schema, and returns those methods that the service lacks."""
     service = schema.service
     keys = schema.scope_fields() + schema.fields(key_names(schema))
     text = schema.fields({"text": "text"})
-    stored = schema.declare("StoredItem", keys + text + schema.fields({"version": "version"}))
+    stored = schema.declare("StoredItem", keys + schema.fields(record_names(service)))
     methods = []
     if service.needs_record or service.is_read:
         methods.append(Method(CREATE, schema.declare("NewItem", keys + text), stored))
@@ -43,4 +49,5 @@ def answer(schema, method, store, request):
         raise Absent("NOT_FOUND", f"there is no item {entry.id}")
     _, group, id = key
     values = {name: {"id": id, "group": group}[held] for name, held in names.items()}
-    return schema.classes[method.reply](text=store[key].text, version=store[key].version, **values)
+    values |= {name: getattr(store[key], name) for name in record_names(schema.service)}
+    return schema.classes[method.reply](**values)

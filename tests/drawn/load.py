@@ -110,6 +110,7 @@ class Load:
             scope=scope,
             kind=("click", "view", "view")[number % 3] if service.names == "key_is_kind" else "",
             text=self.new_text(),
+            description=f"about {number}" if service.drops_field and number % 3 == 0 else "",
         )
         if service.operation != "create" and entry.id != "":
             self.toggle_record(entry)

@@ -3,7 +3,7 @@
 import re
 import zlib
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 # The most entries in a batch of a service with a cap, and the most parts on a page.
 CAP = 5
@@ -21,6 +21,7 @@ class Entry:
     scope: str = ""
     kind: str = ""
     text: str = ""
+    description: str = ""
 
 
 @dataclass(frozen=True)
@@ -28,6 +29,7 @@ class Record:
     text: str
     # Counts the writes, so that one that is applied twice shows.
     version: int
+    description: str = ""
     # A business rule refuses writes to it; for a create, its key is reserved. No method sets this,
     # so no trial can provoke that refusal.
     is_frozen: bool = False
@@ -43,6 +45,7 @@ class Part:
     text: str = ""
     version: int = 0
     error: str | None = None
+    description: str = ""
 
 
 @dataclass
@@ -146,6 +149,8 @@ class Model:
                 first_entries.setdefault(key_of(entry), entry)
             entries = list(first_entries.values())
 
+        if self.service.drops_field:
+            entries = [replace(entry, description="") for entry in entries]
         if self.service.invalid == "checked_first":
             self.check_all(store, entries)
         parts = self.apply_all(store, entries)
@@ -244,7 +249,7 @@ class Model:
             del store[key]
         elif self.service.has_text:
             text = record.text + entry.text if operation == "append" else entry.text
-            record = Record(text, record.version + 1)
+            record = Record(text, record.version + 1, entry.description or record.description)
             store[key] = record
         return self.part(entry, record)
 
@@ -252,7 +257,7 @@ class Model:
         _, group, id = key_of(entry)
         if self.service.names == "partner_id":
             id = partner_of(id)
-        return Part(id, group, entry.kind, record.text, record.version, error)
+        return Part(id, group, entry.kind, record.text, record.version, error, record.description)
 
     def newer_parts(self, store):
         return [

@@ -211,6 +211,8 @@ def request_keys(schema):
     keys = {"batched_field": schema.list_path}
     if service.selection == "filter":
         keys["unbatchable_if"] = [{"field": "version_greater_than", "is": "present"}]
+    if service.drops_field:
+        keys["unbatchable_if"] = [{"field": "description", "is": "present"}]
     if not service.is_pair:
         return keys
     keys["call"] = schema.batch.selector

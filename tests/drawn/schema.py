@@ -73,6 +73,9 @@ class Schema:
         self.item_names = kind_names | self.key_names | {"text": "text", "version": "version"}
         if service.operation == "search":
             self.item_names = {"snippet": "text"}
+        if service.drops_field:
+            self.entry_names["description"] = "description"
+            self.item_names["description"] = "description"
 
         scalar_list = "queries" if self.id_name == "query" else f"{self.id_name}s"
         lists = {"request": "requests", "fields": "entries", "record": "items"}

@@ -128,3 +128,11 @@ def test_replaced_list_is_wrong(scope: str, expected: set[str]) -> None:
     judge = judge_of("upsert", batch_method="replaces_list")
     before = {key_of(Entry("k3", scope=scope)): Record("stored", 1)}
     assert symptoms_of_batch(judge, [FIRST, OTHER], before) == expected
+
+
+@pytest.mark.parametrize(("has_parts", "symptom"), [(True, "wrong-reply"), (False, "lost-write")])
+def test_dropped_field_is_wrong(has_parts: bool, symptom: str) -> None:
+    judge = judge_of("create", has_parts, batch_method="drops_field")
+    described = Entry("k3", text="third;", description="kept")
+    assert symptoms_of_batch(judge, [FIRST, OTHER], {}) == set()
+    assert symptoms_of_batch(judge, [FIRST, described], {}) == {symptom}
