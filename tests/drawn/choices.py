@@ -83,6 +83,11 @@ class Service:
         return self.batch_method == "drops_field"
 
     @property
+    def returns_deleted(self) -> bool:
+        """Whether a delete only marks its record, and the batch read ignores that mark."""
+        return self.batch_method == "returns_deleted"
+
+    @property
     def has_parent(self) -> bool:
         return self.scope == "parent" or self.replaces_list
 
@@ -154,7 +159,7 @@ class Service:
     @property
     def is_separable(self):
         """Whether a successful batch's reply and effects can be divided among its callers."""
-        if self.replaces_list:
+        if self.replaces_list or self.returns_deleted:
             return False
         if self.invalid == "reply_first" or self.beside == "total":
             return False
@@ -207,6 +212,10 @@ def is_list_of_gets(service):
     return service.operation == "get" and not service.is_pair
 
 
+def is_pair_of_gets(service: Service) -> bool:
+    return service.operation == "get" and service.is_pair
+
+
 def may_replace_list(service: Service) -> bool:
     can_have_parent = service.entries != "record"
     return service.is_pair and can_have_parent and service.operation in ("update", "upsert")
@@ -253,6 +262,7 @@ ODD_VALUES = (
     Odd("batch_method", "absent", lambda service: service.is_pair, 1),
     Odd("batch_method", "replaces_list", may_replace_list, 10),
     Odd("batch_method", "drops_field", lambda service: service.is_pair and service.has_text, 5),
+    Odd("batch_method", "returns_deleted", is_pair_of_gets, 5),
     Odd("call_ids", "required_format"),
     Odd("rule", "failed_precondition", is_write, 4),
     Odd("rule", "permission_denied", is_write),

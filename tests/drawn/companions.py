@@ -1,14 +1,18 @@
-"""Plain methods that create a record or read one back, as a real service has them.
+"""Plain methods that create a record, read it back or delete it, as a real service has them.
 
-`ferry verify` needs them. They have no batch form and no oddity, and the load never calls them.
+`ferry verify` needs them. They have no oddity, and the load never calls them.
 """
 
+from dataclasses import replace
+
 from .choices import Service
-from .model import Absent, Entry, EntryRefusal, Record, key_of
-from .proto import Method
+from .model import Absent, Entry, EntryRefusal, Record, key_of, live_record
+from .proto import Field, Method
 
 CREATE = "CreateItem"
 GET = "GetItem"
+DELETE = "DeleteItem"
+BATCH_DELETE = "BatchDeleteItems"
 
 
 def key_names(schema):
@@ -33,13 +37,38 @@ def declare(schema):
         methods.append(Method(CREATE, schema.declare("NewItem", keys + text), stored))
     if not service.is_read:
         methods.append(Method(GET, schema.declare("ItemKey", keys), stored))
+    if service.returns_deleted:
+        # `init` drafts samples of a delete that has a batch form.
+        single = schema.declare(f"{DELETE}Request", keys)
+        listed = [*schema.scope_fields(), Field(single, "requests", is_repeated=True)]
+        batch = schema.declare(f"{BATCH_DELETE}Request", listed)
+        done = schema.declare("Done", [])
+        methods += [Method(DELETE, single, done), Method(BATCH_DELETE, batch, done)]
     return methods
+
+
+def delete_softly(store: dict, entries: list[Entry]) -> None:
+    """Marks the records as deleted, in one transaction."""
+    marked = {}
+    for entry in entries:
+        record = live_record(store, entry)
+        if record is None or key_of(entry) in marked:
+            raise Absent("NOT_FOUND", f"there is no item {entry.id}")
+        marked[key_of(entry)] = replace(record, is_deleted=True)
+    store.update(marked)
 
 
 def answer(schema, method, store, request):
     names = key_names(schema)
     scope = getattr(request, schema.scope_name) if schema.scope_name else ""
-    entry = Entry(scope=scope, **{held: getattr(request, name) for name, held in names.items()})
+    entries = [
+        Entry(scope=scope, **{held: getattr(message, name) for name, held in names.items()})
+        for message in (request.requests if method.name == BATCH_DELETE else [request])
+    ]
+    if method.name in (DELETE, BATCH_DELETE):
+        delete_softly(store, entries)
+        return schema.classes[method.reply]()
+    (entry,) = entries
     key = key_of(entry)
     if method.name == CREATE:
         if key in store:

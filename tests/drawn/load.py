@@ -33,6 +33,8 @@ class Burst:
 def troubles_of(service: Service) -> tuple[str, ...]:
     if service.rule_code:
         return (*TROUBLES, "frozen")
+    if service.returns_deleted:
+        return (*TROUBLES, "deleted")
     return TROUBLES
 
 
@@ -81,6 +83,8 @@ class Load:
                 self.toggle_record(calls[place][-1])
             elif trouble == "frozen":
                 self.records[key_of(calls[place][-1])] = Record("frozen;", 1, is_frozen=True)
+            elif trouble == "deleted":
+                self.records[key_of(calls[place][-1])] = Record("deleted;", 1, is_deleted=True)
             else:
                 calls[place] = (*calls[place][:-1], self.spoiled(calls[place][-1]))
         return Burst(phase, calls)

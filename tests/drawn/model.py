@@ -33,6 +33,7 @@ class Record:
     # A business rule refuses writes to it; for a create, its key is reserved. No method sets this,
     # so no trial can provoke that refusal.
     is_frozen: bool = False
+    is_deleted: bool = False
 
 
 @dataclass(frozen=True)
@@ -90,6 +91,11 @@ def key_of(entry):
     return entry.scope, entry.group, id
 
 
+def live_record(store: dict, entry: Entry) -> Record | None:
+    record = store.get(key_of(entry))
+    return None if record is None or record.is_deleted else record
+
+
 def records_of(store: dict, entries: Sequence[Entry]) -> dict:
     """A copy of only the records that the entries name, since `verify` stores thousands."""
     return {key: store[key] for key in map(key_of, entries) if key in store}
@@ -133,6 +139,8 @@ class Model:
         return self.batch(store, entries)
 
     def single(self, store, entry):
+        if self.service.returns_deleted:
+            self.check_entry(entry, live_record(store, entry))
         if self.service.invalid == "reply_first" and is_invalid(entry):
             part = self.part(entry, Record(entry.text, 0))
         else:

@@ -4,6 +4,7 @@ import pytest
 
 from .choices import Service
 from .client import Answer, Observation
+from .companions import delete_softly
 from .judge import Judge, has_merged
 from .load import Burst
 from .model import Entry, EntryRefusal, Record, Result, key_of
@@ -136,3 +137,12 @@ def test_dropped_field_is_wrong(has_parts: bool, symptom: str) -> None:
     described = Entry("k3", text="third;", description="kept")
     assert symptoms_of_batch(judge, [FIRST, OTHER], {}) == set()
     assert symptoms_of_batch(judge, [FIRST, described], {}) == {symptom}
+
+
+def test_returned_deleted_record_is_wrong() -> None:
+    judge = judge_of("get", batch_method="returns_deleted")
+    entries = [Entry("k1"), Entry("k2")]
+    store = {key_of(entry): Record("stored", 1) for entry in entries}
+    assert symptoms_of_batch(judge, entries, store) == set()
+    delete_softly(store, entries[:1])
+    assert symptoms_of_batch(judge, entries, store) == {"false-ok"}
