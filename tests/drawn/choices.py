@@ -121,6 +121,14 @@ class Service:
         return self.invalid not in ("earlier_stored", "others_stored", "checked_first")
 
     @property
+    def is_transaction(self) -> bool:
+        """Whether the batch write is one transaction. It is not if each entry fails by itself."""
+        absence_fails_batch = self.needs_record and self.absent == "fails"
+        if self.has_invalid_status and not absence_fails_batch:
+            return False
+        return not self.is_read and self.has_batch_method and self.is_atomic
+
+    @property
     def can_fail_halfway(self) -> bool:
         if self.invalid == "checked_first":
             return not self.has_invalid_status

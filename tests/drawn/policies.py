@@ -9,6 +9,7 @@ from pathlib import Path
 import yaml
 
 from .choices import stream
+from .companions import BATCH_DELETE
 from .model import CAP
 from .proxy import run_ferry
 from .schema import Schema
@@ -42,14 +43,29 @@ async def by_init(setting):
     return yaml.load(init.stdout, yaml.CSafeLoader)
 
 
-async def verified(setting):
-    """The README's commands, with the drafted samples."""
+def with_promises(policy: str, schema: Schema) -> str:
+    """The policy's text after a truthful owner has declared each transaction atomic."""
+    atomic = [method.selector for method in schema.companions if method.name == BATCH_DELETE]
+    if schema.service.is_transaction:
+        atomic.append(schema.batch.selector)
+    for rule in yaml.load(policy, yaml.CSafeLoader).get("methods") or []:
+        if rule.get("call", rule["selector"]) not in atomic:
+            continue
+        line = f"\n  - selector: {rule['selector']}\n"
+        if line not in policy:
+            raise RuntimeError(f"the policy has no line {line.strip()!r}:\n{policy}")
+        policy = policy.replace(line, line + "    on_error: {atomic: true}\n")
+    return policy
+
+
+async def verified(setting: Setting) -> dict:
+    """The README's commands, with the drafted samples and a truthful owner."""
     arguments = ["init", f"--upstream=http://{setting.upstream}", f"--samples={SAMPLES_FILE}"]
     init = await run_ferry([*arguments, "--descriptors", PROTO_FILE], setting.home)
     if init.returncode != 0:
         raise RuntimeError(f"ferry init failed:\n{init.stderr}")
     file = setting.home / "verified.yaml"
-    file.write_text(init.stdout)
+    file.write_text(with_promises(init.stdout, setting.schema))
     setting.notes.append(init.stderr)
     samples = setting.home / SAMPLES_FILE
     if samples.exists():
