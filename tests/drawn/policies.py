@@ -72,7 +72,8 @@ async def verified(setting: Setting) -> dict:
         flags = [f"--policy={file}", "--allow-writes", "--write", "--skip-timing"]
         verify = await run_ferry(["verify", *flags, SAMPLES_FILE], setting.home)
         setting.notes.extend([samples.read_text(), verify.stderr, verify.stdout])
-        if not verify.stdout and "todo" not in verify.stderr:
+        # With 1, verify declines, and the policy that it leaves is judged. A panic is 101.
+        if verify.returncode not in (0, 1):
             raise RuntimeError(f"ferry verify failed:\n{verify.stderr}")
     return yaml.load(file.read_text(), yaml.CSafeLoader)
 
