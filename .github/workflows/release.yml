@@ -22,6 +22,7 @@ env:
 jobs:
   check:
     runs-on: ubuntu-24.04
+    timeout-minutes: 5
     steps:
       - uses: actions/checkout@v5
       - name: Check the versions and variables before the long builds
@@ -36,6 +37,7 @@ jobs:
   test:
     needs: check
     runs-on: ubuntu-24.04
+    timeout-minutes: 100
     container:
       image: rust:1.95-bookworm
       # Reaps the servers that tests kill.
@@ -60,6 +62,7 @@ jobs:
           - {arch: amd64, runner: ubuntu-24.04}
           - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
+    timeout-minutes: 180
     # The full binary needs the glibc that it was built with, or a newer one.
     container: rust:1.95-bookworm
     steps:
@@ -90,6 +93,7 @@ jobs:
           - {arch: amd64, runner: ubuntu-24.04}
           - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
     env:
       TARGET: ${{ matrix.target }}
       ARCH: ${{ matrix.arch }}
@@ -116,6 +120,7 @@ jobs:
   publish:
     needs: [packages, images]
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     permissions:
       contents: write
     steps:
