@@ -1,5 +1,7 @@
 //! `scripts/setup`, with a cargo in the PATH that does nothing but note its arguments.
 
+mod packages;
+
 use std::{
     env,
     fs::{self, File},
@@ -27,9 +29,11 @@ fn what_another_checkout_has_built_is_left_to_it_and_this_one_builds_its_own() {
     for (checkout, anew) in [("one", true), ("one", false), ("two", true), ("one", true)] {
         let script = path(checkout).join("scripts/setup");
         fs::copy(root().join("scripts/setup"), &script).expect("it ships with ferry");
-        let rocksdb = path(checkout).join("scripts/rocksdb");
-        fs::remove_file(&rocksdb).ok();
-        symlink(root().join("scripts/rocksdb"), rocksdb).expect("it is writable");
+        for helper in ["scripts/rocksdb", "scripts/libclang"] {
+            let link = path(checkout).join(helper);
+            fs::remove_file(&link).ok();
+            symlink(root().join(helper), link).expect("it is writable");
+        }
         let first = File::create(path(checkout).join("build.rs")).expect("it is writable");
         let old = SystemTime::UNIX_EPOCH;
         first.set_modified(old).expect("it is ours");
