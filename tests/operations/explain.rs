@@ -2,11 +2,12 @@
 //! answer's metadata what became of its call. An operator sees where the time of a slow
 //! batch went, and can have a log line for each call.
 
-use std::fs;
+use std::{fs, sync::LazyLock};
 
 use serde_json::Value;
 use tempfile::NamedTempFile;
 use tonic::Code;
+use tracing::{Dispatch, subscriber::NoSubscriber};
 
 use crate::support::{
     admin,
@@ -115,6 +116,10 @@ struct Log(NamedTempFile);
 
 impl Log {
     fn keep(&self) -> tracing::subscriber::DefaultGuard {
+        // With a single subscriber, tracing caches the interest of the first thread that reaches
+        // an event, and that may be another test's.
+        static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
+        LazyLock::force(&SECOND);
         let log = tracing_subscriber::fmt()
             .json()
             .flatten_event(true)
