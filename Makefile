@@ -1,7 +1,8 @@
 # The commands that the documents name. Each installs what it needs (scripts/setup).
 #
 # What people run and what is measured is built with cargo's release profile; tests, clippy and doc
-# use the dev profile, and the demo has its own. scripts/dev is cargo with one RocksDB for all.
+# use the dev profile; the demo and the simulator's slow tests have their own.
+# scripts/dev is cargo with one RocksDB for all.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -22,7 +23,8 @@ export CARGO_NET_RETRY ?= 10
 # Property tests draw the same cases on each run; another seed draws others.
 export PROPTEST_RNG_SEED ?= 1
 # Many tests wait for timers or other processes, so more of them run than there are cores.
-export NEXTEST_TEST_THREADS ?= $(or $(RUST_TEST_THREADS),$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 4))))
+TEST_THREADS := $(or $(RUST_TEST_THREADS),$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 4))))
+export NEXTEST_TEST_THREADS ?= $(TEST_THREADS)
 
 CARGO_FLAGS := --release --locked
 # The library core alone: no RocksDB, no sidecar.
@@ -32,11 +34,15 @@ SIDECAR := --no-default-features --features proxy
 # Flags for the programs themselves: `make demo DEMO_ARGS='--count 100000'`.
 DEMO_ARGS ?=
 
-# The environment of the tests: their clients, and cargo-nextest.
-TEST_ENV := FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" \
-	PATH="$$PATH:$$(dirname "$$(scripts/tool cargo-nextest)")"
+# The quick tests are those that plain cargo runs: all without `#[ignore]`.
+QUICK := --locked --no-fail-fast $(FILTER) -- --quiet --test-threads=$(TEST_THREADS)
+# All tests, with their clients. .config/nextest.toml leaves out the long checks.
+NEXTEST := FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" \
+	PATH="$$PATH:$$(dirname "$$(scripts/tool cargo-nextest)")" \
+	scripts/dev nextest run --locked --run-ignored all $(if $(FILTER),--no-tests=warn)
 # The examples have no test harness, so nextest cannot list them.
 TEST_TARGETS := --lib --test '*'
+SIMULATOR := --package ferry-simulator --lib --cargo-profile simulator
 # All of the sidecar, and nothing that needs RocksDB.
 SIDECAR_CRATES := --workspace --exclude ferry-store --no-default-features --features ferry/proxy
 
@@ -51,17 +57,24 @@ ISOLATED := unshare -rn sh -c 'PATH=$$PATH:/usr/sbin && ip link set lo up && exe
 demo:
 	scripts/dev run --profile demo --locked --bin ferry -- demo $(DEMO_ARGS)
 
-##: check        formatting, clippy and the sidecar's tests, without RocksDB (FILTER=batching::)
+##: check        formatting, clippy and the sidecar's quick tests, without RocksDB (FILTER=batching::)
 .PHONY: check
-check: setup-check test-clients
+check: setup-check
 	cargo fmt --all --check
 	cargo clippy --locked $(SIDECAR_CRATES) --all-targets -- -D warnings
-	$(TEST_ENV) cargo nextest run --locked $(SIDECAR_CRATES) $(TEST_TARGETS) $(FILTER)
+	cargo test $(SIDECAR_CRATES) --tests $(QUICK)
 
-##: test         the unit, integration and documentation tests (FILTER=store:: for only some)
+##: test         the quick tests of every crate; needs only what the demo needs (FILTER=store::)
 .PHONY: test
-test: test-build
-	$(TEST_ENV) scripts/dev nextest run --locked --workspace $(TEST_TARGETS) $(FILTER)
+test:
+	scripts/dev test --workspace --tests $(QUICK)
+	@echo 'Left out: slow tests, doctests, the demo, and tests that need etcd, Prometheus, Chromium, Python, Node.js, OpenSSL or git. `make test-all` runs them.'
+
+##: test-all     also the slow tests, and those with etcd, Prometheus, Chromium and other clients (FILTER=store::)
+.PHONY: test-all
+test-all: test-build
+	$(NEXTEST) --workspace $(TEST_TARGETS) --filterset 'not package(ferry-simulator)' $(FILTER)
+	$(NEXTEST) $(SIMULATOR) $(FILTER)
 ifndef FILTER
 	scripts/dev test --locked --workspace --examples
 	scripts/dev test --locked --workspace --doc
@@ -86,7 +99,7 @@ $(CARGO_DEB):
 
 ##: test-real    real servers with their own clients, such as etcd, PostgreSQL, Milvus and Triton; installs several GB
 .PHONY: test-real
-test-real: test-real-quick setup-real $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done mlmd/.done optuna/.done)
+test-real: setup-real test-real-quick $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done mlmd/.done optuna/.done)
 	$(ISOLATED) $(call real-test,etcd) tests/real/test_interop.py
 	$(ISOLATED) MILVUS_SERVER="$(REAL)-milvus-server/bin/milvus-server" \
 	  $(call real-test,milvus) tests/real/test_milvus_server.py
@@ -111,7 +124,7 @@ drawn: $(DRAWN_NEEDS)
 
 ##: lint         all linters, cargo-deny and rustdoc
 .PHONY: lint
-lint: lint-files lint-rust deny-fixed doc
+lint: setup-build+lint lint-files lint-rust deny-fixed doc
 
 ##: clean        deletes the build cache and the virtual environments
 .PHONY: clean
@@ -149,7 +162,7 @@ doc:
 	RUSTDOCFLAGS='-D warnings' scripts/dev doc --locked --workspace --no-deps
 
 .PHONY: test-real-quick
-test-real-quick: debug-binary setup-clients setup-working setup-java $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
+test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
 	$(call real-test,buildgrid) tests/real/test_buildgrid.py tests/real/test_verify_buildgrid.py & failed=0; \
 	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_equal_reads.py tests/real/test_helm.py \
 	    tests/real/test_verify_etcd.py || failed=1; \
@@ -167,8 +180,8 @@ test-drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds 0..30 --limit permit,window --check --policy verified
 
 .PHONY: test-scoreboard
-test-scoreboard: debug-binary
-	$(TEST_ENV) scripts/dev nextest run --locked --workspace --lib --run-ignored only many_seeds
+test-scoreboard:
+	$(NEXTEST) $(SIMULATOR) --ignore-default-filter many_seeds
 
 # With the tests' features, so that nothing is compiled twice.
 .PHONY: debug-binary
@@ -177,10 +190,10 @@ debug-binary:
 
 # Downloads run beside the compiler.
 .PHONY: test-build test-clients
-test-build: setup-build
+test-build: setup-build+clients
 	$(MAKE) test-clients & failed=0; $(MAKE) debug-binary || failed=1; wait $$! && exit $$failed
 
-test-clients: setup-clients $(VENV)/.test $(NODE)/.done
+test-clients: $(VENV)/.test $(NODE)/.done
 	@scripts/tool cargo-nextest >/dev/null
 
 .PHONY: lint-files
@@ -191,8 +204,9 @@ include tests/long.mk benches/benches.mk
 
 # ---- set-up
 
+# Several targets, as in setup-build+clients, report all their missing tools together.
 setup-%:
-	@scripts/setup $*
+	@scripts/setup $(subst +, ,$*)
 
 # A list of packages is installed again when it has changed. pip goes back to a download that does
 # not begin, but not to one that breaks off, so it is started again; what has come whole is kept.

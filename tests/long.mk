@@ -69,7 +69,7 @@ SEED ?=
 .PHONY: crash
 crash:
 	FERRY_CRASH_CYCLES=$(CYCLES) $(if $(SEED),FERRY_CRASH_SEED=$(SEED)) \
-	  scripts/dev test --locked --test main -- --nocapture crash::
+	  scripts/dev test --locked --test main -- --include-ignored --nocapture crash::
 
 .PHONY: drawn-known
 drawn-known: $(DRAWN_NEEDS)

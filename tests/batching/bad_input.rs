@@ -139,6 +139,7 @@ async fn an_empty_client_id_in_a_batch_is_named_by_its_place_and_disturbs_nobody
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_over_long_client_id_is_refused_and_disturbs_nobody() {
     let long = "x".repeat(NAME_MAX + 1);
     let words = ["client_id: 65536 bytes", "at most 65535", "shorten it"];

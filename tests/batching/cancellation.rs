@@ -223,6 +223,7 @@ async fn a_connection_lost_after_its_batch_was_sent_cancels_nobody_elses() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_batch_ends_with_the_last_of_its_callers_and_not_with_the_first() {
     let stage = Stage::set().await;
     // Long enough for both to be sent in time, even if the machine stands still for a few seconds.

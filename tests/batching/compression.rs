@@ -150,6 +150,7 @@ async fn run(server: Server, version: u8, setting: &str, encodings: &[&str], cod
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn batches_are_compressed_as_the_policy_says() {
     let mixed = ["gzip", PLAIN, "deflate", "gzip", PLAIN];
     for (version, setting, handled) in [
@@ -174,6 +175,7 @@ async fn a_resend_keeps_its_encoding() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_server_without_the_encoding_gets_plain_batches() {
     for server in [Server::Lists, Server::Words] {
         assert_eq!(
@@ -184,6 +186,7 @@ async fn a_server_without_the_encoding_gets_plain_batches() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_handler_that_speaks_of_an_encoding_is_not_called_twice() {
     for server in [Server::FailsAfterWork, Server::ListsAfterWork] {
         assert_eq!(
@@ -194,6 +197,7 @@ async fn a_handler_that_speaks_of_an_encoding_is_not_called_twice() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn plain_calls_join_gzip_once_that_has_succeeded() {
     let calls = [
         "gzip", "then", PLAIN, "gzip", PLAIN, "deflate", "then", PLAIN,

@@ -45,6 +45,7 @@ async fn order(upstream: &Upstream, calls: Vec<Call>) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn identities_take_turns_at_the_permits() {
     let batched = "queue: {max_wait: 50s}\n    window: {max_entries: 2}";
     let overflowing = "queue: {max_wait: 50s, max_partitions: 1}\n    window: {max_entries: 2}";
@@ -71,6 +72,7 @@ async fn identities_take_turns_at_the_permits() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_flood_that_fills_the_queue_is_shed_and_others_are_not() {
     let queue = "queue: {max_wait: 50s, max_bytes: 64KiB}";
     let keys = format!("{queue}\n    window: {{max_bytes: 16KiB}}");

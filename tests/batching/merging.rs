@@ -338,7 +338,7 @@ async fn a_call_whose_message_is_not_protobuf_goes_alone_and_as_it_came() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn a_single_form_that_goes_alone_is_lifted_whatever_the_reason() {
     let upstream = Upstream::answering().await;
     let (served, embedded) = (
@@ -450,7 +450,7 @@ async fn what_goes_alone_keeps_its_encoding_unless_it_is_lifted() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn a_client_that_compresses_may_call_all_of_the_embedded_group() {
     let served = Served::embedded().await;
     let line = served.line().await;
@@ -473,6 +473,7 @@ async fn a_client_that_compresses_may_call_all_of_the_embedded_group() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_decompression_bomb_is_refused_within_its_bound_and_disturbs_nobody() {
     let upstream = Upstream::answering().await;
     let served = Served::before(upstream.address).await;
@@ -547,6 +548,7 @@ async fn a_bad_call_with_unknown_metadata_is_refused_at_the_door_too() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_batch_is_bounded_in_entries_and_bytes_and_what_is_larger_goes_alone() {
     let upstream = Upstream::holding().await;
     let served = Served::before(upstream.address).await;

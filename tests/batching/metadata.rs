@@ -51,6 +51,7 @@ fn no_shipped_policy_keeps_calls_with_equal_headers_apart() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_log_and_the_plan_name_every_key_that_keeps_calls_apart_and_no_value() {
     for rules in [RULES, ""] {
         let upstream = Upstream::answering().await;

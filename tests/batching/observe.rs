@@ -104,6 +104,7 @@ async fn an_observed_call_is_passed_on_byte_for_byte_and_answered_as_the_upstrea
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_is_kept_of_observed_calls_is_bounded_and_they_are_passed_on_all_the_same() {
     /// Just below the largest message that is allowed; together these are larger than 64 MiB.
     const SESSION: usize = (4 << 20) - (1 << 10);
@@ -134,6 +135,7 @@ async fn what_is_kept_of_observed_calls_is_bounded_and_they_are_passed_on_all_th
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_is_kept_of_observed_calls_counts_under_the_next_policy_too() {
     /// As many of these messages as fit into 64 MiB, and one.
     const CALLS: usize = 17;
@@ -293,7 +295,7 @@ async fn a_method_changes_its_mode_while_ferry_runs() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn an_embedded_group_takes_as_large_a_message_whatever_the_methods_mode() {
     let served = Served::embedded_by("", |policy| policy.methods[0].max_message_bytes = 8 << 20);
     let served = served.await;
@@ -310,6 +312,7 @@ async fn an_embedded_group_takes_as_large_a_message_whatever_the_methods_mode() 
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn an_observed_etcd_gets_every_put_as_it_came_with_a_revision_of_its_own() {
     let etcd = Etcd::start().await;
     let sidecar = etcd

@@ -20,6 +20,7 @@ use crate::support::{
 };
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_abandoned_batch_is_cancelled_and_keeps_its_permit_for_a_while() {
     let upstream = Upstream::holding().await;
     let served = Served::before(upstream.address).await;
@@ -125,6 +126,7 @@ async fn is_answered(call: Call, expected: &[Code]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn at_three_times_the_capacity_the_upstream_does_nothing_in_vain_and_memory_stays_flat() {
     let upstream = Upstream::holding().await;
     let sidecar = Sidecar::with_policy(&in_front_of(upstream.address)).await;
@@ -188,6 +190,7 @@ async fn at_three_times_the_capacity_the_upstream_does_nothing_in_vain_and_memor
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn twenty_thousand_patient_callers_are_all_served_and_each_once() {
     const LINES: u32 = 4;
     const EACH: u32 = 5_000;

@@ -193,6 +193,7 @@ async fn a_rejected_read_is_bisected_and_its_caller_gets_the_words_of_its_own_me
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn reads_whose_reply_is_too_large_go_in_smaller_batches_from_then_on() {
     // The bound is the policy's, or the upstream's own.
     let refuses = |names: &[String]| match names.len() > 3 {
@@ -257,6 +258,7 @@ async fn a_reply_that_fits_no_rule_is_an_error_with_a_metric_and_a_line_in_the_l
 }
 
 #[test]
+#[ignore = "slow"]
 fn strict_fails_on_a_warning_and_upstream_replaces_the_policys_endpoints() {
     let home = tempfile::tempdir().unwrap();
     let keys = "call: store.Store/Listed, reply: {subresponse_field: records}";

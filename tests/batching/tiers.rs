@@ -164,6 +164,7 @@ async fn each_caller_gets_its_own_answer() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn identities_stay_apart() {
     let upstream = Upstream::holding().await;
     let fleet = Fleet::before(&upstream, "").await;
@@ -179,6 +180,7 @@ async fn identities_stay_apart() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_latest_deadline_reaches_the_upstream() {
     let upstream = Upstream::holding().await;
     let fleet = Fleet::before(&upstream, "").await;
@@ -198,6 +200,7 @@ async fn the_latest_deadline_reaches_the_upstream() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_that_end_at_the_gateway_are_not_proposed() {
     let upstream = Upstream::holding().await;
     let fleet = Fleet::before(&upstream, "").await;
@@ -215,6 +218,7 @@ async fn calls_that_end_at_the_gateway_are_not_proposed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_gateways_pushback_reaches_the_caller() {
     let upstream = Upstream::holding().await;
     let small = policy(&upstream).replace("64MiB", "1KiB") + "    window: {max_bytes: 1KiB}\n";
@@ -233,6 +237,7 @@ async fn the_gateways_pushback_reaches_the_caller() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn both_tiers_obey_the_upstreams_pushback() {
     let upstream = Upstream::answering().await;
     let fleet = Fleet::before(&upstream, RETRY).await;
@@ -245,6 +250,7 @@ async fn both_tiers_obey_the_upstreams_pushback() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn retries_do_not_multiply() {
     // With UNKNOWN, batches carry write ids, and it is the gateway that retries.
     for retry in [
@@ -263,6 +269,7 @@ async fn retries_do_not_multiply() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_in_doubt_is_not_sent_again() {
     let upstream = Upstream::holding().await;
     let fleet = Fleet::before(&upstream, RETRY).await;
@@ -273,6 +280,7 @@ async fn a_write_in_doubt_is_not_sent_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_merged_write_is_retried_under_one_id() {
     let upstream = Upstream::holding().await;
     let fleet = Fleet::before(
@@ -295,6 +303,7 @@ async fn a_merged_write_is_retried_under_one_id() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_gateway_reports_batches_that_it_forwards() {
     let upstream = Upstream::answering().await;
     let etcd = include_str!("../../policies/etcd.yaml")

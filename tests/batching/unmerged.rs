@@ -38,6 +38,7 @@ async fn calls_with_a_token_each_are_forwarded_as_they_came() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_of_a_method_with_retries_stay_batches_of_one() {
     let upstream = Upstream::answering().await;
     let retries = "on_error: {retry: {on: [UNAVAILABLE], idempotent: true}}\n    queue:";
@@ -49,6 +50,7 @@ async fn calls_of_a_method_with_retries_stay_batches_of_one() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_plan_advises_a_linger_for_a_quota_but_not_for_metadata_that_differs() {
     use crate::support::{
         admin,

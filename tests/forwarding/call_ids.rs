@@ -42,6 +42,7 @@ async fn in_pairs(upstream: &Upstream, more: &str, callers: &[&[(&str, &str)]]) 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_attempt_has_a_fresh_uuid_under_its_callers_id_headers() {
     let uuid = Regex::new(UUID).unwrap();
     let callers: [&[_]; 2] = [
@@ -112,6 +113,7 @@ async fn a_probe_has_the_id_of_its_batch() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_numeric_id_keeps_its_shape() {
     for (id, shape) in [
         ("7", "^1[0-9]{17}$"),
@@ -132,6 +134,7 @@ async fn a_numeric_id_keeps_its_shape() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_attempt_has_an_id_in_its_callers_format() {
     let formats = [
         (

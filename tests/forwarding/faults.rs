@@ -89,6 +89,7 @@ async fn small_frames_of_a_reply_that_came_together_go_on_together() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_upstream_that_ends_each_reply_with_an_empty_frame_keeps_its_connection() {
     // As Tomcat does. A hundred empty frames in a row would be a flood.
     let says = |_, stream| {
@@ -235,6 +236,7 @@ async fn a_streaming_call_finds_the_successor_of_an_upstream_that_is_going_away(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_comes_late_of_calls_that_were_left_costs_nobody_the_connection() {
     const LEFT: usize = 1_200;
     let left = Arc::<Mutex<Vec<u32>>>::default();
@@ -265,6 +267,7 @@ async fn what_comes_late_of_calls_that_were_left_costs_nobody_the_connection() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn callers_that_leave_long_listings_cost_nobody_the_connection() {
     const LISTINGS: usize = 6;
     // ferry's window for one reply takes them. Those of all listings are just more than its
@@ -298,6 +301,7 @@ async fn callers_that_leave_long_listings_cost_nobody_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_upload_that_its_caller_gave_up_is_never_whole_for_the_upstream() {
     const UPLOADS: usize = 500;
     // An upstream that listens and never answers.
@@ -336,6 +340,7 @@ async fn a_call_whose_connection_is_lost_is_marked_and_never_sent_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_upstream_that_hangs_up_on_each_call_gets_one_now_and_then_while_another_answers() {
     let hangs_up = Odd::start(|_, _| Act::HangUp).await;
     let answers = Odd::start(|_, stream| Act::Say(ok(stream))).await;
@@ -463,6 +468,7 @@ async fn a_client_that_talks_while_it_reads_loses_nothing_of_its_answer_to_a_dra
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn clients_that_end_their_calls_after_the_answers_keep_their_connection() {
     // Like servers in Go, it does not wait for the end of a call.
     let upstream = Odd::start(|_, stream| Act::Say(ok(stream))).await;
@@ -482,6 +488,7 @@ async fn end_their_calls_late(served: &Served) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_client_whose_uploads_are_refused_halfway_keeps_its_connection() {
     let upstream = Odd::start(|_, stream| Act::Say(ok(stream))).await;
     let served = Served::before(upstream.address).await;

@@ -68,6 +68,7 @@ async fn the_sidecars_own_health_is_its_readiness_and_that_of_what_it_batches() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_sidecar_is_ready_as_long_as_its_upstream_is_there_and_again_once_it_is_back() {
     let port = Kept::port();
     let behind = Upstream::answering().await;
@@ -110,7 +111,7 @@ async fn a_service_whose_methods_are_switched_off_is_as_healthy_as_before() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn a_method_of_health_that_ferry_does_not_answer_is_told_as_such() {
     let upstream = Upstream::answering().await;
     for served in [own(upstream.address).await, Served::embedded().await] {
@@ -124,7 +125,7 @@ async fn a_method_of_health_that_ferry_does_not_answer_is_told_as_such() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn an_embedded_groups_health_is_told_by_ferry() {
     let served = Served::embedded().await;
     let line = served.line().await;

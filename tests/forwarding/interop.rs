@@ -47,7 +47,7 @@ const CASES: [&str; 18] = [
 /// standard input ends.
 async fn python_server() -> (Child, u16) {
     let python = env::var_os("FERRY_PYTHON")
-        .expect("FERRY_PYTHON is not set: run `make test`, which installs grpcio and sets it");
+        .expect("FERRY_PYTHON is not set: run `make test-all`, which installs grpcio and sets it");
     let mut server = Command::new(python)
         .arg(root().join("tests/python/interop_server.py"))
         .stdin(Stdio::piped())
@@ -63,6 +63,7 @@ async fn python_server() -> (Child, u16) {
 }
 
 #[tokio::test]
+#[ignore = "needs Python"]
 async fn every_interop_case_of_pythons_client_passes_through_to_tonics_server() {
     let served = Served::before(service::serve().await).await;
     let target = served.address().to_string();
@@ -71,6 +72,7 @@ async fn every_interop_case_of_pythons_client_passes_through_to_tonics_server() 
 }
 
 #[tokio::test]
+#[ignore = "needs Python"]
 async fn every_interop_case_of_tonics_client_passes_through_to_pythons_server() {
     let (_server, port) = python_server().await;
     let served = Served::before(([127, 0, 0, 1], port).into()).await;

@@ -69,6 +69,7 @@ async fn calls_wait_and_pass_unchanged_unless_their_callers_have_left() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_caller_that_leaves_after_its_call_was_sent_cancels_it_and_frees_the_permit() {
     let (upstream, served, line, first) = held().await;
     let _next = remove(&line, "next", &[]).await;

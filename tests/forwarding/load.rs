@@ -39,6 +39,7 @@ async fn settled(what: &str, counted: impl Fn() -> usize) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_caller_that_does_not_read_holds_bounded_memory_and_holds_up_nobody() {
     let upstream = Upstream::answering().await;
     let served = Served::before(upstream.address).await;
@@ -60,6 +61,7 @@ async fn a_caller_that_does_not_read_holds_bounded_memory_and_holds_up_nobody() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn three_hundred_replies_that_nobody_reads_hold_up_nobody_else() {
     let upstream = Upstream::answering().await;
     let served = Served::before(upstream.address).await;
@@ -125,6 +127,7 @@ async fn an_upstream_that_does_not_read_holds_its_caller_up() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_upload_that_its_handler_does_not_read_holds_up_nobody_elses_calls() {
     let upstream = Upstream::answering().await;
     let served = Served::before(upstream.address).await;
@@ -137,6 +140,7 @@ async fn an_upload_that_its_handler_does_not_read_holds_up_nobody_elses_calls() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn ten_thousand_dialogues_at_once_are_all_carried() {
     const LINES: usize = 10;
     const EACH: usize = 1_000;

@@ -102,6 +102,7 @@ async fn clients_of_tls_1_2_and_1_3_are_told_that_http2_follows() {
 
 /// Messages that are larger than what a socket and TLS take at once, in both directions.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_large_message_comes_whole_through_tls_though_nothing_follows_it() {
     let authority = Authority::new();
     authority.sign("server");
@@ -290,6 +291,7 @@ async fn an_upstream_is_told_within_tls_whom_ferry_calls_and_that_http2_follows(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_certificate_that_is_replaced_is_shown_to_the_upstream_too() {
     let (authority, stranger) = (Authority::new(), Authority::new());
     for name in ["server", "client"] {

@@ -139,6 +139,7 @@ async fn a_forwarded_dialogue_goes_back_and_forth() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_message_of_64_mebibytes_is_forwarded_whole_both_ways() {
     let (_upstream, _served, line) = served().await;
     // Without optimisation, a byte at a time would take seconds.

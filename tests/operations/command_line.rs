@@ -132,7 +132,7 @@ fn a_bench_without_a_server_says_where_there_is_none() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn a_bench_whose_server_dies_in_the_run_fails() {
     let sidecar = Sidecar::start().await;
     let port = sidecar.address.port().to_string();

@@ -116,6 +116,7 @@ async fn a_call_outside_batches_has_its_reason() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_shed_call_has_its_reason() {
     let upstream = Upstream::holding().await;
     let logged = Logged::start(&upstream, |policy| {

@@ -36,6 +36,7 @@ fn logged(upstream: &Upstream) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_log_that_nobody_reads_holds_up_no_call_and_no_end() {
     let upstream = Upstream::answering().await;
     let (sidecar, _told) = Sidecar::unread(&logged(&upstream)).await;

@@ -16,6 +16,7 @@ use crate::support::{
 const LIMIT: f64 = (64 << 20) as f64;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_does_not_fit_is_shed_unsent_and_the_rest_is_answered() {
     let upstream = Upstream::holding().await;
     let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address));
@@ -59,11 +60,13 @@ async fn what_does_not_fit_is_shed_unsent_and_the_rest_is_answered() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_batch_is_sent_while_unread_answers_fill_the_budget() {
     leave_answers_unread(1).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn batches_in_flight_finish_while_unread_answers_fill_the_budget() {
     leave_answers_unread(4).await;
 }
@@ -106,6 +109,7 @@ async fn leave_answers_unread(in_flight: usize) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn waiting_calls_share_their_token_on_every_route() {
     const CALLS: usize = 300;
     const TOKEN_BYTES: usize = 12_000;

@@ -37,7 +37,7 @@ impl Look<'_> {
     /// Opens the page, and returns what it shows once `until` holds.
     async fn at(&self, admin: SocketAddr) -> Value {
         let python = env::var_os("FERRY_PYTHON")
-            .expect("FERRY_PYTHON is not set: run `make test`, which sets it");
+            .expect("FERRY_PYTHON is not set: run `make test-all`, which sets it");
         let script = crate::support::root().join("tests/python/browser.py");
         let mut browser = Command::new(python);
         browser
@@ -81,7 +81,7 @@ fn assert_sound(shown: &Value) {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "needs Chromium"]
 async fn the_live_page_at_rest_says_that_nothing_is_sent_and_fits_a_phone() {
     let sidecar = Sidecar::start().await;
     let look = Look {
@@ -108,7 +108,7 @@ async fn the_live_page_at_rest_says_that_nothing_is_sent_and_fits_a_phone() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "needs Chromium"]
 async fn the_live_page_under_load_says_how_many_proposals_are_saved() {
     let sidecar = Sidecar::start().await;
     let loading = Loading::start(sidecar.address, "page-");
@@ -147,6 +147,7 @@ async fn the_live_page_under_load_says_how_many_proposals_are_saved() {
 }
 
 #[tokio::test]
+#[ignore = "needs Chromium"]
 async fn the_live_page_counts_what_the_upstream_counts() {
     const MERGED: usize = 10;
     const UNBATCHED: usize = 40;
@@ -193,6 +194,7 @@ async fn the_live_page_counts_what_the_upstream_counts() {
 }
 
 #[tokio::test]
+#[ignore = "needs Chromium"]
 async fn the_live_page_counts_forwarded_calls_that_fail() {
     let upstream = Upstream::answering().await;
     let sidecar = hurried(upstream.address).await;
@@ -216,6 +218,7 @@ async fn the_live_page_counts_forwarded_calls_that_fail() {
 }
 
 #[tokio::test]
+#[ignore = "needs Chromium"]
 async fn the_live_page_after_an_absence_shows_what_is_and_not_the_mean_since_then() {
     // Not over a group: its disk may write nothing for as long as the page counts.
     let upstream = Upstream::answering().await;
@@ -244,7 +247,7 @@ async fn the_live_page_after_an_absence_shows_what_is_and_not_the_mean_since_the
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "needs Chromium"]
 async fn the_live_page_counts_no_proposal_as_saved_because_a_call_brings_many_entries() {
     let sidecar = Sidecar::start().await;
     let line = Line::open(sidecar.address).await;
@@ -273,7 +276,7 @@ async fn the_live_page_counts_no_proposal_as_saved_because_a_call_brings_many_en
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "needs Chromium"]
 async fn the_live_page_of_a_node_or_of_a_sidecar_that_observes_says_what_it_serves_and_not_idle() {
     let mut nodes = Nodes::new();
     nodes.found(&[1]).await;
@@ -302,7 +305,7 @@ async fn the_live_page_of_a_node_or_of_a_sidecar_that_observes_says_what_it_serv
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "needs Chromium"]
 async fn the_live_page_lists_busy_methods_first_says_why_they_are_unbatched_and_keeps_its_history()
 {
     let shipped = include_str!("../../policies/embedded.yaml");
@@ -352,6 +355,7 @@ async fn hurried(upstream: SocketAddr) -> Sidecar {
 }
 
 #[tokio::test]
+#[ignore = "needs Chromium"]
 async fn the_live_page_while_shedding_names_the_reason_in_words_and_not_by_colour_alone() {
     let upstream = Upstream::holding().await;
     let sidecar = hurried(upstream.address).await;
@@ -378,6 +382,7 @@ async fn the_live_page_while_shedding_names_the_reason_in_words_and_not_by_colou
 }
 
 #[tokio::test]
+#[ignore = "needs Chromium"]
 async fn the_live_page_with_the_upstream_refusing_lists_the_failed_batches() {
     let upstream = Upstream::answering().await;
     // The sidecar finds its upstream ready; from then on every batch is refused.
@@ -400,6 +405,7 @@ async fn the_live_page_with_the_upstream_refusing_lists_the_failed_batches() {
 }
 
 #[tokio::test]
+#[ignore = "needs Chromium"]
 async fn the_live_page_with_the_upstream_down_says_which_endpoint_cannot_be_reached() {
     let port = Kept::port();
     let nobody = port.address;

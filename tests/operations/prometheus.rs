@@ -92,13 +92,14 @@ fn what_a_sidecar_and_its_nodes_both_count_is_shown_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus"]
 async fn the_alerts_fire_in_trouble_and_only_then() {
     let test = Command::new("promtool")
         .args(["test", "rules"])
         .arg(shipped("prometheus/alerts_test.yml"))
         .output()
         .await
-        .expect("make test installs Prometheus");
+        .expect("make test-all installs Prometheus");
     let said = String::from_utf8_lossy(&test.stdout);
     let complained = String::from_utf8_lossy(&test.stderr);
     assert!(test.status.success(), "{said}{complained}");
@@ -155,7 +156,7 @@ impl Prometheus {
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .spawn()
-            .expect("make test installs Prometheus");
+            .expect("make test-all installs Prometheus");
         until("Prometheus is ready", async || {
             matches!(admin::fetch(address, "/-/ready").await, Ok((200, _)))
         })
@@ -180,7 +181,7 @@ impl Prometheus {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "needs Prometheus"]
 async fn every_panel_of_the_dashboard_has_data_after_a_run_and_the_metrics_are_well_formed() {
     let sidecar = Sidecar::start().await;
     let loading = Loading::start(sidecar.address, "prometheus-");
@@ -219,7 +220,7 @@ async fn every_panel_of_the_dashboard_has_data_after_a_run_and_the_metrics_are_w
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .expect("make test installs Prometheus");
+        .expect("make test-all installs Prometheus");
     let mut stdin = promtool.stdin.take().expect("it is piped");
     stdin.write_all(text.as_bytes()).await.expect("it reads");
     drop(stdin);

@@ -132,6 +132,7 @@ fn calling(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn in_a_rolling_restart_under_load_not_one_call_fails() {
     let upstream = Upstream::answering().await;
     let sockets = [(); 2].map(|()| StdListener::bind("127.0.0.1:0").expect("a free port"));
@@ -185,6 +186,7 @@ async fn in_a_rolling_restart_under_load_not_one_call_fails() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_open_stream_holds_up_no_restart_on_a_kept_socket() {
     let upstream = Upstream::answering().await;
     let sockets = [(); 2].map(|()| StdListener::bind("127.0.0.1:0").expect("a free port"));
@@ -212,6 +214,7 @@ async fn an_open_stream_holds_up_no_restart_on_a_kept_socket() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn new_clients_are_served_while_calls_hold_up_a_restart() {
     let upstream = Upstream::holding().await;
     let sockets = [(); 2].map(|()| StdListener::bind("127.0.0.1:0").expect("a free port"));
@@ -282,6 +285,7 @@ async fn a_socket_that_is_handed_over_and_that_no_listener_names_is_refused_by_i
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_process_that_cannot_start_takes_nobody_from_the_line_of_a_kept_socket() {
     let sockets = [(); 2].map(|()| StdListener::bind("127.0.0.1:0").expect("a free port"));
     let [address, taken] = sockets

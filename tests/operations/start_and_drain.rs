@@ -137,7 +137,7 @@ async fn ended_by(process: Child, signals: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn a_sigterm_that_comes_while_groups_are_opened_is_kept_and_ends_it_in_order() {
     for arguments in WITH_GROUPS {
         let home = home_of_groups();
@@ -151,7 +151,7 @@ async fn a_sigterm_that_comes_while_groups_are_opened_is_kept_and_ends_it_in_ord
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn a_second_signal_ends_it_while_groups_are_opened() {
     for arguments in WITH_GROUPS {
         let home = home_of_groups();
@@ -314,6 +314,7 @@ async fn a_drain_tells_streams_that_are_passed_on_from_calls_that_were_not_answe
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_drain_ends_no_dialogue_in_which_the_client_has_said_more_than_it_was_answered() {
     let upstream = Upstream::answering().await;
     let sidecar = Served::before(upstream.address).await;
@@ -381,7 +382,7 @@ async fn a_unix_socket_is_open_to_all_who_reach_its_folder_whatever_the_umask() 
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn a_sidecar_whose_embedded_group_has_stopped_ends_and_loses_nothing() {
     let policy = served::policy_file(
         served::ANY,

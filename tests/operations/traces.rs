@@ -316,6 +316,7 @@ async fn where_no_collector_answers_calls_go_on() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_collector_that_takes_connections_and_never_answers_is_told_of_in_the_log() {
     let (silent, upstream) = (TcpListener::bind(ANY).await, Upstream::answering().await);
     let silent = silent.expect("loopback has ports");

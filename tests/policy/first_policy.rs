@@ -94,6 +94,7 @@ async fn init_adds_what_it_infers_to_a_preset() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn verify_advises_on_every_status_that_fails_a_batch() {
     let (desk, proto) = (Desk::new(), root().join("tests/proto/orders.proto"));
     let pool = described::compiled(&proto);
@@ -134,6 +135,7 @@ async fn verify_advises_on_every_status_that_fails_a_batch() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn init_reads_v1alpha_over_tls_with_a_header_that_it_does_not_print() {
     let (users, desk) = (
         Users::start(Reflection::V1Alpha("secret")).await,
@@ -225,6 +227,7 @@ async fn a_policy_with_reflection_starts_while_its_upstream_is_away() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn verify_passes_the_inferred_policy_and_calls_writes_only_when_told_to() {
     let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
     let written = desk.init(&format!("--upstream {}", users.address)).await;

@@ -69,6 +69,7 @@ impl PolicyFile {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_hundred_reloads_under_load_lose_nothing_and_send_and_answer_nothing_twice() {
     let upstream = Upstream::answering().await;
     let file = PolicyFile::new(upstream.address);
@@ -318,6 +319,7 @@ async fn a_stream_that_has_said_nothing_yet_keeps_no_worker_of_an_old_policy() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_policy_that_names_a_file_which_comes_later_is_in_force_once_it_is_there() {
     let upstream = Upstream::answering().await;
     let file = PolicyFile::new(upstream.address);
@@ -455,6 +457,7 @@ async fn what_changes_ferry_is_refused_to_a_web_page_that_does_not_bring_the_tok
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_token_that_is_replaced_opens_nothing_any_more() {
     let upstream = Upstream::answering().await;
     let file = PolicyFile::new(upstream.address);

@@ -41,6 +41,7 @@ fn policies_in(folder: &Path) -> Vec<(String, Value)> {
 }
 
 #[tokio::test]
+#[ignore = "needs Python"]
 async fn every_ready_policy_is_one_by_the_schema_and_names_it_to_editors() {
     let policies = policies_in(&root().join("policies"));
     assert!(policies.len() >= 5, "{}", policies.len());
@@ -56,6 +57,7 @@ async fn every_ready_policy_is_one_by_the_schema_and_names_it_to_editors() {
 }
 
 #[tokio::test]
+#[ignore = "needs Python"]
 async fn a_policy_that_the_schema_refuses_is_told_where() {
     let sound = as_json(&policies::newest(
         "upstream: {endpoints: [http://127.0.0.1:1]}\nmethods:\n  \

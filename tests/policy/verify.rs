@@ -107,6 +107,7 @@ impl Staging {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn write_enforces_what_it_saw_and_then_changes_nothing() {
     let staging = Staging::with(Quirk::None).await;
     let draft = staging.desk.read("policy.yaml");
@@ -147,6 +148,7 @@ async fn write_enforces_what_it_saw_and_then_changes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn verify_keeps_to_its_own_records_and_its_bound() {
     let staging = Staging::with(Quirk::None).await;
     let told = staging.write().await.told;
@@ -169,6 +171,7 @@ async fn verify_keeps_to_its_own_records_and_its_bound() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn reordered_parts_are_matched_by_key() {
     let staging = Staging::with(Quirk::Sorts).await;
     let ran = staging.write().await;
@@ -187,6 +190,7 @@ async fn reordered_parts_are_matched_by_key() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn assigned_ids_are_followed_to_their_records() {
     let in_order = Staging::with(Quirk::AssignsIds).await;
     let ran = in_order.write().await;
@@ -204,6 +208,7 @@ async fn assigned_ids_are_followed_to_their_records() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn checks_of_some_fields_show_no_transaction() {
     for (quirk, mode, atomic) in [
         (Quirk::Upserts, "enforce", json!(true)),
@@ -227,6 +232,7 @@ async fn checks_of_some_fields_show_no_transaction() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_batch_that_is_not_atomic_is_so_for_every_rule() {
     let staging = Staging::with(Quirk::ChecksThenCreates).await;
     staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
@@ -262,6 +268,7 @@ async fn a_policy_can_vouch_for_the_transaction() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_refusal_that_stores_is_never_bisected() {
     let staging = Staging::with(Quirk::KeepsEarlier).await;
     staging.write().await;
@@ -283,6 +290,7 @@ async fn a_refusal_that_stores_is_never_bisected() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn lost_writes_and_false_successes_are_found() {
     for (quirk, method) in [
         (Quirk::AnswersFirst, "CreateNote"),
@@ -303,6 +311,7 @@ async fn lost_writes_and_false_successes_are_found() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_key_that_may_not_repeat_waits_for_the_next_batch() {
     let staging = Staging::with(Quirk::RefusesRepeats).await;
     // A match by key would keep equal keys apart by itself.
@@ -316,6 +325,7 @@ async fn a_key_that_may_not_repeat_waits_for_the_next_batch() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn written_keys_are_reported_and_off_stays_off() {
     let staging = Staging::with(Quirk::Sorts).await;
     staging.edit_create("    mode: off\n");
@@ -336,6 +346,7 @@ async fn written_keys_are_reported_and_off_stays_off() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_summary_names_what_was_not_verified() {
     let staging = Staging::with(Quirk::None).await;
     staging.keep_samples(|line| line.contains("CreateNote") || line.contains("UpdateNote"));
@@ -368,6 +379,7 @@ async fn the_summary_names_what_was_not_verified() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn methods_without_samples_fail_only_a_complete_check() {
     let staging = Staging::with(Quirk::None).await;
     staging.write().await;
@@ -380,6 +392,7 @@ async fn methods_without_samples_fail_only_a_complete_check() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_shared_error_fails_a_strict_check_only_if_a_part_is_stored() {
     for (quirk, strict) in [(Quirk::None, 0), (Quirk::KeepsEarlier, 1)] {
         let staging = Staging::with(quirk).await;
@@ -396,6 +409,7 @@ async fn a_shared_error_fails_a_strict_check_only_if_a_part_is_stored() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stub_is_named_and_not_enforced() {
     let staging = Staging::with(Quirk::HasStubs).await;
     staging.keep_samples(|line| line.contains("CreateNote"));
@@ -456,6 +470,7 @@ async fn init_overwrites_no_samples_and_deletes_only_what_it_creates() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_server_that_commits_in_chunks_is_not_atomic() {
     let staging = Staging::with(Quirk::CommitsChunks).await;
     staging.write().await;
@@ -504,6 +519,7 @@ async fn a_read_whose_records_were_not_created_keeps_its_mode() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn profiles_are_announced_and_written_once() {
     let staging = Staging::with(Quirk::None).await;
     staging.keep_samples(|line| line.contains("CreateNote") || line.contains("GetNote"));
@@ -540,6 +556,7 @@ limited:
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_field_that_no_sample_exercises_keeps_its_method_observed() {
     let staging = Staging::with(Quirk::None).await;
     let proto = std::fs::read_to_string(notes::proto()).unwrap();

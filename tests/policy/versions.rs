@@ -133,6 +133,7 @@ async fn a_lost_connection_is_unavailable_and_no_tier_repeats_the_write() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_hung_batch_gives_up_its_permit_and_is_still_answered() {
     let upstream = Upstream::holding().await;
     let keys = ["limit: {algorithm: fixed, max: 1}", "", ""];
@@ -170,6 +171,7 @@ async fn busy_clients_get_a_connection_each() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn old_connections_are_replaced_on_both_sides() {
     let upstream = Upstream::answering().await;
     let keys = [

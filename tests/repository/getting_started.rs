@@ -1,7 +1,7 @@
 //! Runs docs/getting-started.md as printed, and compares what each command says with the page.
 //! Only the addresses and the numbers may differ.
 
-use std::{env, fs, path::Path, process::Stdio};
+use std::{env, fs, path::Path, process::Stdio, sync::LazyLock};
 
 use regex::Regex;
 use tokio::{
@@ -38,8 +38,9 @@ fn steps(page: &str) -> Vec<Step> {
 
 /// A line without its numbers, their units, and the padding that depends on them.
 fn wording(line: &str) -> String {
-    let varying = Regex::new(r"\d[\d.,]*( ?(µs|ms|s)\b)?|[\s─═]+").unwrap();
-    varying.replace_all(line, "").into_owned()
+    static VARYING: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"\d[\d.,]*( ?(µs|ms|s)\b)?|[\s─═]+").unwrap());
+    VARYING.replace_all(line, "").into_owned()
 }
 
 #[track_caller]
@@ -89,6 +90,7 @@ async fn serving(step: &Step, mut command: Command) -> Child {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_getting_started_page_runs_as_printed() {
     let home = tempfile::tempdir().unwrap();
     let ports = [(); 3].map(|()| Kept::port());

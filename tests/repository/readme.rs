@@ -2,7 +2,7 @@
 //!
 //! A command that ends by itself is run as printed. `ferry proxy` runs on free ports and
 //! in front of a stand-in, until it has shown its page and is stopped. The `make` commands
-//! take minutes, so `make test` runs them itself. A
+//! take minutes, so CI runs them itself. A
 //! command of any other kind fails the test, so that none is added untried.
 
 use std::{fs, process::Stdio};
@@ -97,7 +97,7 @@ async fn every_command_of_the_readme_is_one_that_works() {
             ["make", "test"] => assert!(read(".ci/run").contains("\nmake test\n")),
             ["make", "demo"] => {
                 let makefile = read("Makefile");
-                let (_, rule) = makefile.split_once("\ntest: ").unwrap();
+                let (_, rule) = makefile.split_once("\ntest-all: ").unwrap();
                 let (recipe, _) = rule.split_once("\n\n").unwrap();
                 assert!(recipe.contains("/debug/ferry\" demo "));
             }

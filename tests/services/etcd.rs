@@ -48,6 +48,7 @@ const MERGES: (&str, &str) = (
 );
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn puts_leave_as_transactions_and_each_is_answered_as_etcd_answers() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar_with(&[MERGES]).await;
@@ -92,6 +93,7 @@ async fn puts_leave_as_transactions_and_each_is_answered_as_etcd_answers() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn two_puts_of_one_key_never_share_a_transaction_and_both_are_made() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar().await;
@@ -108,6 +110,7 @@ async fn two_puts_of_one_key_never_share_a_transaction_and_both_are_made() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn what_could_fail_a_transaction_goes_alone_and_hears_etcds_own_words() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar().await;
@@ -164,6 +167,7 @@ async fn what_could_fail_a_transaction_goes_alone_and_hears_etcds_own_words() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn more_than_a_transaction_takes_is_several_and_what_is_too_large_hears_so_alone() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar().await;
@@ -192,6 +196,7 @@ async fn more_than_a_transaction_takes_is_several_and_what_is_too_large_hears_so
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn if_etcd_stands_still_its_clients_repeat_a_lease_and_never_a_put() {
     let etcd = Etcd::start().await;
     let sooner = ("keep_alive: 10s", "keep_alive: 2s");
@@ -224,6 +229,7 @@ async fn token(line: &Line, name: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_put_without_permission_is_refused_alone_and_the_others_are_made() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar().await;
@@ -269,7 +275,7 @@ async fn etcdctl(address: SocketAddr, arguments: &[&str], input: &str) -> String
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .expect("etcdctl is not installed: run `make test`, which sees to that");
+        .expect("etcdctl is not installed: run `make test-all`, which sees to that");
     let mut stdin = process.stdin.take().expect("it is piped");
     stdin.write_all(input.as_bytes()).await.expect("it reads");
     drop(stdin);
@@ -287,6 +293,7 @@ async fn etcdctl(address: SocketAddr, arguments: &[&str], input: &str) -> String
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn etcdctl_puts_gets_and_transacts_through_ferry_unaware() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar().await;
@@ -323,6 +330,7 @@ async fn etcdctl_puts_gets_and_transacts_through_ferry_unaware() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn etcdctl_watches_puts_through_ferry_unaware() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar().await;
@@ -333,7 +341,7 @@ async fn etcdctl_watches_puts_through_ferry_unaware() {
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .expect("etcdctl is not installed: run `make test`, which sees to that");
+        .expect("etcdctl is not installed: run `make test-all`, which sees to that");
     let mut told = BufReader::new(watch.stdout.take().expect("it is piped")).lines();
     let puts: Vec<Put> = (0..50).map(|n| Put::of(&format!("w{n}"), "v")).collect();
     put_all(sidecar.address, &puts).await;
@@ -382,6 +390,7 @@ async fn etcdctl_finds_etcds_performance_in_order_through_ferry() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_python_client_of_etcd_works_through_ferry_unaware() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar_with(&[MERGES]).await;
@@ -406,6 +415,7 @@ async fn a_python_client_of_etcd_works_through_ferry_unaware() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_request_with_trailers_costs_nobody_else_the_connection_to_etcd() {
     let etcd = Etcd::start().await;
     let sidecar = etcd.sidecar().await;

@@ -9,8 +9,9 @@ use crate::support::{process::Sidecar, root, served::patient};
 
 /// Runs a script, which must succeed, and returns what it printed.
 pub(crate) async fn python(script: &str, arguments: &[&str]) -> String {
-    let python = env::var_os("FERRY_PYTHON")
-        .expect("FERRY_PYTHON is not set: run `make test`, which installs the clients and sets it");
+    let python = env::var_os("FERRY_PYTHON").expect(
+        "FERRY_PYTHON is not set: run `make test-all`, which installs the clients and sets it",
+    );
     let script = root().join(script);
     let client = Command::new(python)
         .arg(script)
@@ -26,7 +27,7 @@ pub(crate) async fn python(script: &str, arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "needs Python"]
 async fn two_thousand_old_form_calls_of_a_foreign_client_are_all_kept() {
     let shipped = std::fs::read_to_string(root().join("policies/embedded.yaml"));
     let sidecar = Sidecar::with_policy(&patient(&shipped.expect("it is shipped"))).await;

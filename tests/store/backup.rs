@@ -99,6 +99,7 @@ fn kept(n: u32) -> (String, Vec<u8>) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_made_under_load_has_every_session_acknowledged_before_it_byte_for_byte() {
     let home = new_home();
     let (sidecar, backup) = saved_under_load(&home).await;
@@ -130,6 +131,7 @@ async fn a_backup_made_under_load_has_every_session_acknowledged_before_it_byte_
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_is_never_written_over_and_a_damaged_one_is_refused_by_its_name() {
     let home = new_home();
     let (sidecar, backup) = saved_under_load(&home).await;
@@ -164,6 +166,7 @@ async fn a_backup_is_never_written_over_and_a_damaged_one_is_refused_by_its_name
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_for_which_there_is_no_room_is_refused_by_its_name_and_leaves_nothing() {
     let home = new_home();
     let (sidecar, _) = saved_under_load(&home).await;
@@ -279,6 +282,7 @@ fn owners(path: &Path) -> BTreeSet<u32> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_root_makes_in_a_services_data_directory_belongs_to_the_service() {
     let home = new_home();
     let (kept, backup) = saved_when_stopped(&home).await;
@@ -354,6 +358,7 @@ async fn a_backup_is_restored_from_a_pipe_too() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restore_says_in_full_where_a_relative_data_directory_is() {
     let home = new_home();
     let (_, backup) = saved_when_stopped(&home).await;
@@ -371,6 +376,7 @@ async fn a_restore_says_in_full_where_a_relative_data_directory_is() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_is_restored_although_its_token_is_there_only_while_it_runs() {
     let home = new_home();
     let (_, backup) = saved_when_stopped(&home).await;
@@ -394,6 +400,7 @@ async fn a_node_is_restored_although_its_token_is_there_only_while_it_runs() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_restored_from_a_backup_begins_a_cluster_that_the_others_join() {
     let home = new_home();
     let mut nodes = Nodes::new();
@@ -479,6 +486,7 @@ async fn a_node_restored_from_a_backup_begins_a_cluster_that_the_others_join() {
 
 /// "Changing all addresses" in docs/store/cluster.md, for nodes that have moved already.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cluster_whose_addresses_have_all_changed_keeps_its_writes() {
     let home = new_home();
     let mut nodes = Nodes::three_hasty().await;
@@ -546,6 +554,7 @@ async fn a_backup_is_not_restored_for_a_node_that_the_others_could_not_call() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_is_left_of_a_cluster_without_a_majority_is_saved_as_stale_and_only_so() {
     let home = new_home();
     let mut nodes = Nodes::three_hasty().await;

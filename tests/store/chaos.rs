@@ -2,7 +2,7 @@
 //! down or stopped for a while. Afterwards every node must have everything that was acknowledged.
 //!
 //! `make chaos` runs many rounds, and reports how long callers got no answer after a leader
-//! was killed. `make test` runs a few rounds, and checks that the harness finds a planted lie.
+//! was killed. `make test-all` runs a few rounds, and checks that the harness finds a planted lie.
 
 use std::{env, time::Duration};
 
@@ -218,6 +218,7 @@ async fn kills_and_cuts_at_random_cost_no_acknowledged_write() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn after_every_deed_of_the_chaos_harness_each_node_has_what_was_acknowledged() {
     let mut stage = Stage::set().await;
     for (deed, node) in DEEDS.into_iter().zip([1, 2, 3, 1, 2, 3]) {
@@ -228,6 +229,7 @@ async fn after_every_deed_of_the_chaos_harness_each_node_has_what_was_acknowledg
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_chaos_harness_finds_a_planted_lie() {
     // From its fiftieth write on, every node's log acknowledges what it does not write. No
     // snapshot is made, because a snapshot would save those sessions after all.

@@ -57,6 +57,7 @@ fn refused(output: &Output, words: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn any_node_takes_a_write_and_every_node_reads_it_at_once() {
     let nodes = Nodes::three().await;
     let mut lines = Vec::new();
@@ -76,6 +77,7 @@ async fn any_node_takes_a_write_and_every_node_reads_it_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nodes_that_are_named_and_not_numbered_find_each_other() {
     let mut nodes = Nodes::new();
     nodes.named = true;
@@ -88,6 +90,7 @@ async fn nodes_that_are_named_and_not_numbered_find_each_other() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_killed_under_load_costs_no_acknowledged_write_and_catches_up() {
     let mut nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&nodes.policy([1, 2, 3])).await;
@@ -108,6 +111,7 @@ async fn a_leader_killed_under_load_costs_no_acknowledged_write_and_catches_up()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_is_added_promoted_made_leader_and_another_removed() {
     let mut nodes = Nodes::three().await;
     nodes.line(2).await.create("before", b"session").await;
@@ -170,6 +174,7 @@ fn who_has_a_certificate_to_show_does_not_ask_in_the_clear() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_lost_its_data_elects_nobody() {
     let mut nodes = Nodes::three().await;
     let id = nodes.status(1).await["cluster_id"].clone();
@@ -226,6 +231,7 @@ async fn a_node_that_lost_its_data_elects_nobody() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_lost_its_data_founds_nothing_and_has_nothing_until_it_is_added_again() {
     let mut nodes = Nodes::new();
     // Small enough for the log from before the loss to be purged.
@@ -305,6 +311,7 @@ async fn two_founders_make_one_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cluster_is_founded_once_what_was_wrong_at_another_node_is_mended_there() {
     const ALL: [u64; 3] = [1, 2, 3];
     let mut nodes = Nodes::new();
@@ -331,6 +338,7 @@ async fn a_cluster_is_founded_once_what_was_wrong_at_another_node_is_mended_ther
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_of_another_cluster_is_refused() {
     let mut nodes = Nodes::three().await;
     for (node, cluster, remedy) in [(4, "other", "correct"), (5, "ferry", "remove `members`")] {
@@ -348,6 +356,7 @@ async fn a_node_of_another_cluster_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_is_cut_off_acknowledges_nothing_and_reads_nothing_but_stale() {
     let nodes = Nodes::three_hasty().await;
     nodes.line(1).await.create_soon("before", b"session").await;
@@ -387,6 +396,7 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing_and_reads_nothing_but_sta
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_way_to_one_node_slows_nobody_else() {
     let nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
@@ -405,6 +415,7 @@ async fn a_slow_way_to_one_node_slows_nobody_else() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_node_is_removed_without_which_the_others_could_commit_nothing() {
     let nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
@@ -437,6 +448,7 @@ fn weight(directory: &Path) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_way_to_one_node_does_not_have_the_leader_keep_all_of_its_log() {
     const WRITES: usize = 640;
     let mut nodes = Nodes::new();
@@ -462,6 +474,7 @@ async fn a_slow_way_to_one_node_does_not_have_the_leader_keep_all_of_its_log() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_whose_disk_is_full_ends_and_the_others_go_on() {
     let mut nodes = Nodes::three_hasty().await;
     nodes.kill(3).await;
@@ -482,6 +495,7 @@ async fn a_node_whose_disk_is_full_ends_and_the_others_go_on() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nodes_with_certificates_form_a_cluster_and_nobody_without_one_gets_in() {
     let mut nodes = Nodes::new();
     let authority = Authority::new();

@@ -72,16 +72,19 @@ async fn is_not_ready_alone(left: impl Fn(u64) -> u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_is_left_alone_is_not_ready() {
     is_not_ready_alone(|leader| leader).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_that_is_left_alone_is_not_ready() {
     is_not_ready_alone(|leader| others(leader)[0]).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_health_check_passes_only_at_a_node_that_takes_writes() {
     let mut nodes = Nodes::new();
     for node in NODES {
@@ -111,6 +114,7 @@ async fn a_health_check_passes_only_at_a_node_that_takes_writes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_that_is_gone_is_missed_by_its_leader_until_it_is_back() {
     let mut nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
@@ -137,6 +141,7 @@ async fn a_member_that_is_gone_is_missed_by_its_leader_until_it_is_back() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn after_the_leader_is_removed_the_next_change_is_made_at_once() {
     let mut nodes = Nodes::three().await;
     nodes.place(4).await;
@@ -154,6 +159,7 @@ async fn after_the_leader_is_removed_the_next_change_is_made_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_is_removed_hands_over_and_is_not_ready_any_more() {
     let nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
@@ -175,6 +181,7 @@ async fn a_leader_that_is_removed_hands_over_and_is_not_ready_any_more() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_is_told_to_end_hands_leadership_to_a_node_that_lives() {
     let mut nodes = Nodes::three().await;
     // Node 1 is dead, but it has the smaller number and, for all the others know, the whole log.
@@ -204,6 +211,7 @@ async fn a_leader_that_is_told_to_end_hands_leadership_to_a_node_that_lives() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_is_told_to_lead_goes_on_in_its_term() {
     let nodes = Nodes::three().await;
     // Repeated, because a starved machine alone is enough to lose a leader.
@@ -246,6 +254,7 @@ async fn nobody_notices(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn callers_with_time_notice_nothing_of_a_leader_that_is_killed() {
     let mut nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&nodes.policy(NODES)).await;
@@ -266,6 +275,7 @@ async fn callers_with_time_notice_nothing_of_a_leader_that_is_killed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn callers_with_time_notice_nothing_of_a_leader_that_is_cut_off() {
     let nodes = Nodes::three_hasty().await;
     let long = "batch_timeout: 50s";
@@ -298,6 +308,7 @@ async fn callers_with_time_notice_nothing_of_a_leader_that_is_cut_off() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn callers_at_a_steady_pace_notice_nothing_of_a_leader_that_is_killed() {
     let mut nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&nodes.policy(NODES)).await;
@@ -320,6 +331,7 @@ async fn callers_at_a_steady_pace_notice_nothing_of_a_leader_that_is_killed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_of_several_groups_that_is_killed_costs_none_of_them_a_write() {
     let mut nodes = Nodes::new();
     nodes.hasty = true;
@@ -348,6 +360,7 @@ async fn a_leader_of_several_groups_that_is_killed_costs_none_of_them_a_write() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_stands_still_is_done_without_and_catches_up() {
     let mut nodes = Nodes::three_hasty().await;
     // The shipped policy has no attempt_timeout. Here each key is written only once, so a
@@ -420,6 +433,7 @@ async fn led_with_a_slow_disk(mut nodes: Nodes) -> (Nodes, SlowDisk, u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_disk_slows_nobody_as_long_as_a_majority_has_quick_ones() {
     let (nodes, disk, leader) = led_with_a_slow_disk(Nodes::three().await).await;
     disk.slow();
@@ -430,6 +444,7 @@ async fn a_slow_disk_slows_nobody_as_long_as_a_majority_has_quick_ones() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_whose_disk_hangs_makes_way_for_another() {
     let (nodes, disk, leader) = led_with_a_slow_disk(Nodes::three_hasty().await).await;
     let other = others(leader)[0];
@@ -455,6 +470,7 @@ async fn a_leader_whose_disk_hangs_makes_way_for_another() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn slow_disks_at_all_nodes_cost_the_group_no_leader() {
     let mut nodes = Nodes::new();
     let disk = SlowDisk::new(nodes.home());
@@ -481,6 +497,7 @@ async fn slow_disks_at_all_nodes_cost_the_group_no_leader() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_is_killed_and_back_at_once_takes_no_acknowledged_write_back() {
     let (mut nodes, disk, leader) = led_with_a_slow_disk(Nodes::three().await).await;
     disk.slow();
@@ -499,6 +516,7 @@ async fn a_leader_that_is_killed_and_back_at_once_takes_no_acknowledged_write_ba
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn restarts_of_whoever_leads_leave_no_write_of_another_nodes_callers_in_doubt() {
     let mut nodes = Nodes::new();
     nodes.ungated = true;
@@ -527,6 +545,7 @@ async fn restarts_of_whoever_leads_leave_no_write_of_another_nodes_callers_in_do
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_is_not_ready_before_it_has_applied_the_log_from_before_its_restart() {
     const MANY: usize = 3_000;
     let mut nodes = Nodes::three().await;
@@ -563,6 +582,7 @@ async fn read(line: &Line, metadata: &[(&str, &str)]) -> Result<usize, Code> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_that_is_behind_is_read_only_by_who_asks_for_stale_data() {
     let nodes = Nodes::three().await;
     let leader = nodes.leader(1).await;
@@ -581,6 +601,7 @@ async fn a_follower_that_is_behind_is_read_only_by_who_asks_for_stale_data() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_is_cut_off_answers_whoever_waits_while_it_is_cut_off() {
     let nodes = Nodes::three_hasty().await;
     let leader = nodes.leader(1).await;
@@ -603,6 +624,7 @@ async fn a_leader_that_is_cut_off_answers_whoever_waits_while_it_is_cut_off() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_that_is_cut_off_refuses_writes_without_calling_a_leader_that_it_does_not_hear()
 {
     let nodes = Nodes::three_hasty().await;
@@ -620,6 +642,7 @@ async fn a_follower_that_is_cut_off_refuses_writes_without_calling_a_leader_that
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_is_heard_but_gets_no_answers_is_replaced() {
     let nodes = Nodes::three_hasty().await;
     let leader = nodes.leader(1).await;
@@ -634,6 +657,7 @@ async fn a_leader_that_is_heard_but_gets_no_answers_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_snapshot_arrives_over_a_way_on_which_it_takes_longer_than_an_election() {
     const SESSIONS: usize = 160;
     let mut nodes = Nodes::new();

@@ -31,6 +31,7 @@ async fn cluster(groups: u32) -> (Nodes, Sidecar) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn subscriptions_through_the_sidecar_are_read_at_every_node_at_once() {
     let (nodes, sidecar) = cluster(2).await;
     let client = mqtt(sidecar.address).await;
@@ -48,6 +49,7 @@ async fn subscriptions_through_the_sidecar_are_read_at_every_node_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn keys_and_values_through_the_sidecar_are_read_at_every_node_at_once() {
     let (nodes, sidecar) = cluster(2).await;
     let client = common(sidecar.address).await;
@@ -92,6 +94,7 @@ async fn saved_at(client: &MetaServiceServiceClient<Channel>) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn of_conditional_writes_through_all_nodes_each_is_decided_once() {
     const EACH: u64 = 30;
     let (nodes, sidecar) = cluster(2).await;

@@ -1,6 +1,6 @@
 //! `kill -9` under load, again and again: every acknowledged session must still be there.
 //!
-//! `make crash CYCLES=200` runs many cycles, `make test` a few. In every second cycle the
+//! `make crash CYCLES=200` runs many cycles, `make test-all` a few. In every second cycle the
 //! process is *armed*: it is not killed, but dies by itself at one of the places of
 //! `ferry::raft::crash_point`, at a random pass of it. Each cycle looks for every session that was
 //! acknowledged since the directory was new. It looks in a process that is not armed,
@@ -97,6 +97,7 @@ async fn die(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn killed_under_load_it_has_every_acknowledged_session() {
     let cycles = variable(CYCLES_VARIABLE).unwrap_or(u64::from(CYCLES));
     let seed = variable(SEED_VARIABLE).unwrap_or_else(|| fastrand::u64(..));
@@ -168,6 +169,7 @@ async fn verify_in_the_groups_own_words(home: &TempDir, loads: &[Loaded]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_crash_harness_finds_a_planted_lie() {
     let armed = format!("{}@50", crash_point::ACKNOWLEDGE);
     let sidecar = Sidecar::armed(new_home(), &policy(), &armed).await;

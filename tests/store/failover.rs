@@ -68,6 +68,7 @@ async fn each_follower_finds_a_crashed_leader_and_they_replace_it() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_follower_whose_connections_are_refused_deposes_nobody() {
     let (nodes, leader) = with_slow_timers().await;
     let term = nodes.reported(leader, leader).await["term"].clone();
@@ -89,6 +90,7 @@ async fn one_follower_whose_connections_are_refused_deposes_nobody() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_restarts_at_once_loses_no_write() {
     let (mut nodes, sidecar) = cluster().await;
     for n in 10..13 {
@@ -104,6 +106,7 @@ async fn a_leader_that_restarts_at_once_loses_no_write() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn reads_avoid_a_removed_node() {
     let (nodes, sidecar) = cluster().await;
     nodes.change(1, "remove", 3).await;
@@ -115,6 +118,7 @@ async fn reads_avoid_a_removed_node() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_outlast_a_frozen_leader() {
     let (nodes, sidecar) = cluster().await;
     let client = common(sidecar.address).await;
@@ -131,6 +135,7 @@ async fn calls_outlast_a_frozen_leader() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn check_waits_out_an_election() {
     let mut nodes = Nodes::three_hasty().await;
     let leader = nodes.leader(1).await;
@@ -144,6 +149,7 @@ async fn check_waits_out_an_election() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_keeps_committed_entries_that_its_leader_lacks() {
     let mut nodes = Nodes::three_hasty().await;
     let [intact, copied, lagging] = NODES;
@@ -194,6 +200,7 @@ async fn a_node_keeps_committed_entries_that_its_leader_lacks() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_budget_too_small_for_the_groups_is_reported() {
     for (groups, is_reported) in [(1, false), (4, true)] {
         let mut nodes = Nodes::new();

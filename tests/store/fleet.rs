@@ -70,6 +70,7 @@ async fn batches(ferry: &Sidecar) -> f64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn cold_sidecars_send_few_batches() {
     let store = Store::start().await;
     let batches = store.storm(&store.policy).await;
@@ -78,6 +79,7 @@ async fn cold_sidecars_send_few_batches() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_gateway_merges_their_batches_again() {
     let store = Store::start().await;
     let gateway = Sidecar::with_policy(&tier_policy("--gateway", &store.policy, None).await).await;

@@ -49,6 +49,7 @@ async fn coalesced<T>(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn single_subscriptions_become_few_proposals_and_are_listed_and_deleted() {
     let served = Served::built_in(4).await;
     let client = mqtt(served.address()).await;
@@ -76,6 +77,7 @@ async fn single_subscriptions_become_few_proposals_and_are_listed_and_deleted() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn single_deletes_of_sessions_become_few_proposals() {
     let served = Served::built_in(4).await;
     let line = served.line().await;
@@ -128,6 +130,7 @@ async fn single_offsets_become_few_proposals_and_each_caller_hears_committed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn of_conditional_calls_among_others_each_caller_hears_of_its_own() {
     let served = Served::built_in(4).await;
     let client = common(served.address()).await;
@@ -168,6 +171,7 @@ async fn of_conditional_calls_among_others_each_caller_hears_of_its_own() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn single_sets_and_deletes_become_few_proposals_over_several_groups_too() {
     for groups in [1, 4] {
         let served = Served::built_in(groups).await;

@@ -1,7 +1,7 @@
 //! Histories of real nodes and sidecars under faults are linearizable, by the checker of Wing, Gong
 //! and Lowe that `todc-utils` has.
 //!
-//! The sidecars run policies/cluster.yaml. `make test` checks histories with every fault and every
+//! The sidecars run policies/cluster.yaml. `make test-all` checks histories with every fault and every
 //! procedure of the manual, and `make linearizable` many with random ones.
 
 mod callers;
@@ -18,6 +18,7 @@ use self::{
 use crate::support::{faults::Rule, nodes::Nodes};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_history_with_every_fault_is_linearizable() {
     let mut stage = Stage::set(Origin::Founded, true).await;
     let callers = stage.callers(1, false);
@@ -41,12 +42,14 @@ async fn assert_linearizable(origin: Origin, procedures: &[(Procedure, u64)]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_restored_node_is_replaced_under_its_number() {
     let procedures = [(Procedure::Replace, 1), (Procedure::ReplaceAndCrash, 1)];
     assert_linearizable(Origin::Restored, &procedures).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_was_once_alone_loses_its_volume() {
     let procedures = [
         (Procedure::LoseVolume, 1),
@@ -57,11 +60,13 @@ async fn a_node_that_was_once_alone_loses_its_volume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_removed_node_gets_no_vote_from_a_replaced_one() {
     assert_linearizable(Origin::Founded, &[(Procedure::ReviveRemoved, 3)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_checker_finds_stale_reads() {
     let stage = Stage::set(Origin::Founded, true).await;
     // A node that is cut off still answers stale reads.

@@ -26,6 +26,7 @@ async fn one() -> Nodes {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_a_node_commits_is_counted_beside_what_it_refuses() {
     let nodes = one().await;
     let line = nodes.line(1).await;
@@ -63,6 +64,7 @@ async fn a_call_whose_caller_leaves_a_node_is_counted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_whose_grpc_timeout_has_passed_on_arrival_is_never_made() {
     let nodes = one().await;
     let line = nodes.line(1).await;
@@ -74,6 +76,7 @@ async fn a_write_whose_grpc_timeout_has_passed_on_arrival_is_never_made() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_is_acknowledged_has_been_synced() {
     let mut nodes = Nodes::new();
     let disk = SlowDisk::new(nodes.home());
@@ -86,6 +89,7 @@ async fn what_is_acknowledged_has_been_synced() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_is_told_to_reload_says_that_it_has_nothing_to_and_goes_on() {
     let nodes = one().await;
     let line = nodes.line(1).await;
@@ -95,6 +99,7 @@ async fn a_node_that_is_told_to_reload_says_that_it_has_nothing_to_and_goes_on()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_ends_in_order_logs_no_error() {
     let mut nodes = Nodes::new();
     // The more groups, and the shorter their elections, the more often one is asked after its end.
@@ -118,6 +123,7 @@ async fn a_node_that_ends_in_order_logs_no_error() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_is_saved_from_elsewhere_by_whoever_brings_its_token_and_by_nobody_else() {
     let mut nodes = Nodes::new();
     nodes.place(1).await;
@@ -148,6 +154,7 @@ async fn a_node_is_saved_from_elsewhere_by_whoever_brings_its_token_and_by_nobod
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_without_a_file_whose_group_has_stopped_ends() {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     // No file may grow past 256 KiB, which to ferry looks like a full disk.

@@ -98,6 +98,7 @@ async fn verify(address: SocketAddr) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_directories_and_backups_of_format_1_open_whole() {
     for kind in ["clean", "killed", "backup"] {
         for groups in [1, 4] {

@@ -19,6 +19,7 @@ async fn client(nodes: &Nodes, node: u64) -> MetaServiceServiceClient<Channel> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn check_finds_the_replica_that_differs_while_writes_go_on() {
     let mut nodes = Nodes::new();
     nodes.settings = "groups: 2\n".into();
@@ -77,6 +78,7 @@ fn bytes_below(folder: &Path) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn deleted_data_leaves_the_state_the_log_and_the_snapshot() {
     let mut nodes = Nodes::new();
     nodes.hasty = true;

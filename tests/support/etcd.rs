@@ -53,7 +53,7 @@ impl Etcd {
             .stderr(Stdio::null())
             .kill_on_drop(true)
             .spawn()
-            .expect("etcd is not installed: run `make test`, which sees to that");
+            .expect("etcd is not installed: run `make test-all`, which sees to that");
         let etcd = Self {
             address: client,
             process,

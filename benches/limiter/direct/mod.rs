@@ -61,6 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn callers_fare_no_worse_than_with_direct_calls() {
         let file = crate::root().join("benches/limiter/direct/cases.yaml");
         let mut misses = Vec::new();

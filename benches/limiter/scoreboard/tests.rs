@@ -27,6 +27,7 @@ fn a_storm_that_direct_callers_sit_out_fails_no_call() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lasting_overload_wastes_little_work() {
     for calls in [
         "limited: true",
@@ -71,6 +72,7 @@ fn a_flood_loses_only_its_own_calls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn callers_who_leave_early_starve_nobody() {
     for leave_s in [0.1, 1.0, 1.5] {
         let seen = seen(&format!(
@@ -119,6 +121,7 @@ fn a_deadline_concerns_only_its_own_call() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pairs_find_a_group_commit_and_no_other_core() {
     let fleet = |upstream: &str, fixed_ms: u32| {
         seen(&format!(

@@ -254,6 +254,7 @@ fn cut_short(count: Option<u64>, duration: Option<Duration>) -> Report {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_load_whose_server_goes_before_its_end_is_cut_short_and_says_so() {
     let loads = [
         (Some(u64::from(u32::MAX)), None),
@@ -337,6 +338,7 @@ fn errors_are_counted_by_status_and_are_not_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_caller_that_gives_up_resets_its_call_and_goes_on() {
     let server = Server::start(|call| match call {
         0..3 => Verdict::Ignore,
@@ -362,6 +364,7 @@ fn an_announced_deadline_stands_in_every_call() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_impatient_caller_sends_the_same_session_again() {
     let server = Server::start(|call| match call {
         0..3 => Verdict::Ignore,
@@ -387,6 +390,7 @@ fn an_impatient_caller_sends_the_same_session_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_load_ends_at_its_duration_with_every_call_accounted_for() {
     let server = Server::start(|_| Verdict::Store);
     let mut plan = server.batches(3);

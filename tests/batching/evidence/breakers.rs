@@ -14,6 +14,7 @@ fn partner(id: &str, _: bool) -> Answer {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_result_is_not_taken_for_a_key() {
     for (reply, merges) in [(NO_MATCH, true), (INFERRED, false)] {
         let server = Server::of_each(partner, |_| {}).await;
@@ -29,6 +30,7 @@ async fn a_result_is_not_taken_for_a_key() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_true_echo_reorders() {
     for (name, method, reply) in [
         ("Get", GET, INFERRED),
@@ -54,6 +56,7 @@ async fn a_true_echo_reorders() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backlog_merges_before_the_proof() {
     let slow = |id: &str, is_batch| {
         #[expect(
@@ -180,6 +183,7 @@ async fn a_wrong_twin_costs_three_batches() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn overload_does_not_end_batching() {
     // All calls fail, or only batches do.
     for (code, largest) in [
@@ -327,6 +331,7 @@ async fn the_first_burst_of_writes_merges_after_a_lone_call_has_echoed_its_id() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn lone_calls_that_get_another_id_do_not_discredit_the_key() {
     let canonical = |id: &str, _| Ok(json!({"id": id.replace("alias", "canonical")}));
     let server = Server::of_each(canonical, <[Value]>::reverse).await;

@@ -47,6 +47,7 @@ fn page(quirks: &[Quirk], ids: &[String], rng: &mut fastrand::Rng) -> Answer {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn reads_get_direct_answers() {
     let all = [
         Drops, Reorders, Rewrites, Aliases, Repeats, Pages, Refuses, LosesShard,
@@ -121,6 +122,7 @@ async fn counted_reads_are_all_sent_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_conflict_is_never_anothers() {
     for seed in 0..4 {
         let taken = BTreeSet::from([format!("k{}", fastrand::Rng::with_seed(seed).u8(..10))]);

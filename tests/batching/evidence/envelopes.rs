@@ -63,6 +63,7 @@ async fn single_calls_go_into_another_methods_envelope() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn single_calls_prove_a_key_within_an_envelope() {
     let server = server().await;
     let inferred = PROCESS.replace("{id: id}", "{id: id}, inferred: true");

@@ -4,6 +4,7 @@ use super::*;
 use crate::support::until;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn failing_calls_reduce_the_saving() {
     let record = |id: &str, is_batch| match id.ends_with('0') {
         true => Err(Code::NotFound),

@@ -251,6 +251,7 @@ async fn history(version: u8, seed: u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn writes_apply_once_in_order_within_the_limit() {
     for version in policies::VERSIONS {
         for first in (0..12).step_by(4) {

@@ -28,6 +28,7 @@ fn infer(_: &str, asked: &Value) -> Answer {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_model_has_its_own_breaker() {
     for seed in 0..2 {
         let mut rng = fastrand::Rng::with_seed(seed);

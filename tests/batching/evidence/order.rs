@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_entry_key_does_not_weaken_the_check() {
     let folder = tempfile::tempdir().unwrap();
     let proto = folder.path().join("folders.proto");
@@ -34,6 +35,7 @@ async fn an_entry_key_does_not_weaken_the_check() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_empty_part_of_a_read_is_missing() {
     let record = |id: &str, is_batch| match id {
         "k1" if is_batch => Ok(json!({})),
@@ -92,6 +94,7 @@ async fn a_moved_empty_part_reorders_no_other_callers_parts() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_caller_of_the_list_keeps_an_empty_part_that_has_moved() {
     let by_id = |all: &mut [Value]| all.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
     let server = Server::of_each(empty_if_absent, by_id).await;
@@ -125,6 +128,7 @@ async fn canonical_and_reversed() -> Server {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn early_aliases_swap_no_replies() {
     let server = canonical_and_reversed().await;
     let ferry = server.behind(&TESTED).await;
@@ -141,6 +145,7 @@ async fn early_aliases_swap_no_replies() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_alias_fails_no_later_write() {
     let server = canonical_and_reversed().await;
     let ferry = server.behind(&TESTED).await;
@@ -151,6 +156,7 @@ async fn one_alias_fails_no_later_write() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn partners_never_get_each_others_results() {
     let partner = |id: &str, _| {
         let other = if id == "k0" { "k1" } else { "k0" };
@@ -170,6 +176,7 @@ async fn partners_never_get_each_others_results() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_call_for_two_partners_proves_no_key() {
     let partner = |id: &str, _| {
         let other = if id == "k0" { "k1" } else { "k0" };
@@ -186,6 +193,7 @@ async fn one_call_for_two_partners_proves_no_key() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_part_in_its_place_makes_a_reordered_reply_an_echo() {
     let server = Server::of_each(echo, <[Value]>::reverse).await;
     let method = "selector: records.Records/CreateAll, batched_field: ids, \
@@ -198,6 +206,7 @@ async fn one_part_in_its_place_makes_a_reordered_reply_an_echo() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_previous_value_that_varies_fails_no_write() {
     let previous = |record: &Value| match record["id"].as_str() {
         Some("changed") => json!({"body": if record["body"] == "on" { "off" } else { "on" }}),
@@ -223,6 +232,7 @@ async fn a_previous_value_that_varies_fails_no_write() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_resent_read_tests_the_key() {
     let server = Server::of_each(echo, <[Value]>::reverse).await;
     let ferry = server
@@ -233,6 +243,7 @@ async fn a_resent_read_tests_the_key() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_key_in_order_allows_aliases_and_follows_moved_parts() {
     let reply = "reply: {subresponse_field: records, match: {key: {.: id}, in_order: true}}";
     let canonical = |id: &str, is_batch| echo(&id.replace("alias", "user"), is_batch);

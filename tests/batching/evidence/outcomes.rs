@@ -77,6 +77,7 @@ async fn check(name: &str, keys_of_method: &[&str], table: &[Row]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_is_sent_once() {
     let table = [
         (
@@ -90,6 +91,7 @@ async fn a_write_is_sent_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_is_bisected_where_declared() {
     let table = [
         (
@@ -104,6 +106,7 @@ async fn a_write_is_bisected_where_declared() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_is_retried_where_declared() {
     let table = [
         ("UNAVAILABLE ABORTED", ["shared again"; 2], ["own again"; 2]),
@@ -118,6 +121,7 @@ async fn a_write_is_retried_where_declared() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_read_finds_its_own_answer() {
     let table = [
         (

@@ -43,6 +43,7 @@ async fn a_callers_own_list_method_is_not_probed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_role_without_the_batch_method_gets_its_own() {
     for code in [Code::PermissionDenied, Code::Unauthenticated] {
         let server = Server::of_each(
@@ -64,6 +65,7 @@ async fn a_role_without_the_batch_method_gets_its_own() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn forbidden_entries_do_not_stop_an_identity_that_was_served() {
     let server = Server::of_each(
         |id, is_batch| {
@@ -88,6 +90,7 @@ async fn forbidden_entries_do_not_stop_an_identity_that_was_served() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn writes_are_not_resent_where_their_batch_method_has_worked() {
     let mut first = Some(json!({"records": keys("k", 4)}));
     let server = Server::of_records(move |_, _| first.take().ok_or(Code::Unimplemented)).await;

@@ -16,6 +16,7 @@ async fn edit(ferry: &Sidecar, from: &str, to: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn wrong_answers_are_remembered_until_the_method_changes_or_an_operator_asks() {
     let differs = |_: &str, is_batch| Ok(json!({"body": format!("{is_batch}")}));
     let server = Server::of_each(differs, |_| {}).await;
@@ -41,6 +42,7 @@ async fn wrong_answers_are_remembered_until_the_method_changes_or_an_operator_as
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_proof_outlives_a_requested_reload() {
     let server = Server::of_each(echo, <[Value]>::reverse).await;
     let ferry = server.behind(&[CREATE, INFERRED]).await;
@@ -67,6 +69,7 @@ async fn the_largest_batch_outlives_a_reload() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn only_the_callers_of_a_conflict_go_singly() {
     let exists = |id: &str, is_batch| match id {
         "k0" => Err(Code::AlreadyExists),
@@ -82,6 +85,7 @@ async fn only_the_callers_of_a_conflict_go_singly() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn absent_keys_cost_no_more_than_forwarding() {
     let server = Server::of_records(|method, _| match method {
         "Get" => Err(Code::NotFound),
@@ -97,6 +101,7 @@ async fn absent_keys_cost_no_more_than_forwarding() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_error_in_a_shared_reply_is_always_confirmed() {
     let method = "selector: records.Records/CheckAll, read: true, batched_field: ids, \
                   reply: {subresponse_field: verdicts, match: position}";

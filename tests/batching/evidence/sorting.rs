@@ -29,6 +29,7 @@ async fn batches_and_their_halves_are_sorted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_batch_keeps_its_order_without_the_key_or_with_a_list() {
     let server = Server::of_each(echo, |_| {}).await;
     let ferry = server.behind(&[CREATE, BY_KEY]).await;
@@ -48,6 +49,7 @@ async fn a_batch_keeps_its_order_without_the_key_or_with_a_list() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn equal_keys_keep_their_order_and_each_caller_its_part() {
     let home = tempfile::tempdir().unwrap();
     let proto = home.path().join("rows.proto");

@@ -54,6 +54,7 @@ async fn until_suspended(server: &Server, ferry: &Sidecar) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lone_call_makes_no_trial() {
     for code in [Code::Ok, Code::Unimplemented, Code::PermissionDenied] {
         let server = Server::of_records(move |method, asked| match method {
@@ -72,6 +73,7 @@ async fn a_lone_call_makes_no_trial() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stub_fails_the_first_batches_and_one_trial() {
     for lone_call in ["unchanged", "batched"] {
         let server = replica(true).await;
@@ -87,6 +89,7 @@ async fn a_stub_fails_the_first_batches_and_one_trial() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn merging_resumes_after_a_successful_batch_of_one() {
     let is_stub = Arc::new(AtomicBool::new(true));
     let flag = Arc::clone(&is_stub);
@@ -100,6 +103,7 @@ async fn merging_resumes_after_a_successful_batch_of_one() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_trial_follows_the_replica_with_the_stub() {
     let (new, old) = (replica(false).await, replica(true).await);
     let ferry = in_front_of(&[&new, &old], "unchanged").await;
@@ -168,6 +172,7 @@ async fn a_probe_reaches_no_handler() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_absent_method_fails_no_call_under_fixed_batching() {
     let mut server = replica(false).await;
     let proto = std::fs::read_to_string(&server.descriptors).unwrap();

@@ -95,6 +95,7 @@ async fn a_header_bomb_is_cut_and_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn streams_that_a_client_makes_ferry_reset_are_cut_and_others_go_on() {
     is_stopped("made you reset", "").await;
 }
@@ -110,6 +111,7 @@ async fn headers_a_byte_at_a_time_are_cut_and_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn calls_that_are_reset_as_they_are_made_are_cut_and_others_go_on() {
     is_stopped("rapid reset", "max_resets: 10").await;
     is_stopped("rapid reset, batched", "max_resets: 10").await;
@@ -134,6 +136,7 @@ async fn calls_that_are_reset_as_they_are_made_do_not_cost_others_their_upstream
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_client_that_never_pauses_does_not_keep_its_thread_to_itself() {
     let upstream = Upstream::answering().await;
     // No guard cuts this client, and there is only one thread.
@@ -149,6 +152,7 @@ async fn a_client_that_never_pauses_does_not_keep_its_thread_to_itself() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn who_pings_for_each_answer_and_waits_for_it_is_no_attacker() {
     let upstream = Upstream::answering().await;
     let served = guarded(&upstream, "max_control_frames: 1").await;
@@ -191,6 +195,7 @@ async fn a_client_that_is_cut_is_told_why() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn under_no_attack_no_guard_refuses_anything() {
     let upstream = Upstream::answering().await;
     let served = guarded(&upstream, "").await;

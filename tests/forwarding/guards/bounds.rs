@@ -209,6 +209,7 @@ async fn a_call_whose_headers_are_too_long_is_refused_alone() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_connection_too_many_is_refused_unless_an_idle_one_can_make_room() {
     let upstream = Upstream::answering().await;
     let served = guarded(&upstream, "max_connections: 2").await;
@@ -252,7 +253,7 @@ async fn half_requests_at_the_admin_address_leave_descriptors_for_callers() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn clients_who_take_every_connection_leave_descriptors_for_the_data_files() {
     let policy = policy_file(ANY, ANY, "  embedded: {data_dir: ferry-data}");
     let sidecar = Sidecar::within("-n 256", &policy).await;

@@ -30,6 +30,7 @@ async fn sidecar(upstream: &Upstream, guards: &str) -> Sidecar {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn under_each_attack_memory_stays_bounded_and_callers_are_served() {
     let upstream = Upstream::answering().await;
     for attack in ATTACKS {

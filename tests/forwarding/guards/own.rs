@@ -44,6 +44,7 @@ fn has_value(answer: &Answer) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn replies_that_nobody_reads_are_bounded_in_bytes_and_others_go_on() {
     const GETS: usize = 200;
     // The guard's bound, and what fits into the client's windows.
@@ -85,6 +86,7 @@ async fn half(line: &Line, path: &str, bytes: usize) -> Call {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn half_messages_to_the_nodes_own_services_are_bounded_and_others_go_on() {
     let served = Served::embedded_guarded("max_unfinished_bytes: 1MiB").await;
     let (greedy, modest) = (served.line().await, served.line().await);
@@ -106,6 +108,7 @@ async fn half_messages_to_the_nodes_own_services_are_bounded_and_others_go_on() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn half_a_message_to_the_nodes_own_services_has_its_time() {
     let served = Served::embedded_guarded("message_timeout: 50ms").await;
     let half = half(&served.line().await, LIST, 100).await;
@@ -115,6 +118,7 @@ async fn half_a_message_to_the_nodes_own_services_has_its_time() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_health_check_is_a_small_message_or_none() {
     let served = Served::embedded().await;
     let line = served.line().await;

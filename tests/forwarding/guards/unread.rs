@@ -12,13 +12,14 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+#[ignore = "slow"]
 async fn calls_whose_answers_nobody_takes_are_open_calls_and_others_go_on() {
     let served = Served::embedded_guarded("max_streams_total: 500").await;
     others_go_on_under(named("unread answers"), &served).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn unread_replies_of_batched_methods_are_bounded_in_bytes_and_others_go_on() {
     const REPLY: usize = 1 << 20;
     const BOUND: usize = 16;

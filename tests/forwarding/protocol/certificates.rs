@@ -66,6 +66,7 @@ fn trusting(name: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs OpenSSL"]
 async fn a_self_signed_certificate_that_is_named_as_the_ca_is_trusted_by_its_name_and_dates() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
@@ -126,6 +127,7 @@ async fn a_self_signed_certificate_that_is_named_as_the_ca_is_trusted_by_its_nam
 }
 
 #[tokio::test]
+#[ignore = "needs OpenSSL"]
 async fn ferry_shows_a_certificate_of_version_1_and_says_how_to_replace_a_peers() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();

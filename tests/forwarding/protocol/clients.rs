@@ -86,12 +86,13 @@ pub(super) enum Client {
 
 impl Client {
     pub(super) fn grpcio() -> Self {
-        let python = env::var_os("FERRY_PYTHON").expect("FERRY_PYTHON is not set: run `make test`");
+        let python =
+            env::var_os("FERRY_PYTHON").expect("FERRY_PYTHON is not set: run `make test-all`");
         Self::Grpcio(script(&python, "tests/python/protocol_client.py"))
     }
 
     pub(super) fn node() -> Self {
-        env::var_os("NODE_PATH").expect("NODE_PATH is not set: run `make test`");
+        env::var_os("NODE_PATH").expect("NODE_PATH is not set: run `make test-all`");
         Self::Node(script(
             "node".as_ref(),
             "tests/forwarding/protocol/client.js",
@@ -245,6 +246,7 @@ impl Decoder for Verbatim {
 }
 
 #[tokio::test]
+#[ignore = "needs Python"]
 async fn stock_grpcio_can_call_a_unix_socket() {
     let (echo, home) = (Echo::start().await, tempfile::tempdir().unwrap());
     let socket = home.path().join("ferry.sock").display().to_string();

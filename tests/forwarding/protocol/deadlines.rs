@@ -54,6 +54,7 @@ async fn slow_batch(keys: Keys<'_>, timeouts: &[Option<&str>]) -> (Vec<Answer>, 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_default_batch_timeout_gives_way_to_a_deadline() {
     let retry = "on_error: {retry: {attempts: 2, on: [UNAVAILABLE], idempotent: true}}";
     let leader = "leader_hint: 'leader is (\\S+)'";
@@ -73,6 +74,7 @@ async fn the_default_batch_timeout_gives_way_to_a_deadline() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_batch_has_no_deadline_if_a_caller_has_none() {
     let keys = Keys {
         upstream: "",

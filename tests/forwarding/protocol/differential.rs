@@ -341,26 +341,31 @@ async fn compare_versions(client: fn() -> Client, is_far: bool) {
 }
 
 #[tokio::test]
+#[ignore = "needs Python"]
 async fn grpcio_observes_only_the_listed_differences() {
     compare_versions(Client::grpcio, false).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn tonic_observes_only_the_listed_differences() {
     compare_versions(|| Client::Tonic, false).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_bare_http2_client_observes_only_the_listed_differences() {
     compare_versions(|| Client::Bare, false).await;
 }
 
 #[tokio::test]
+#[ignore = "needs Node.js"]
 async fn grpc_js_observes_only_the_listed_differences() {
     compare_versions(Client::node, false).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_long_path_and_a_server_that_pauses_add_no_difference() {
     compare_versions(|| Client::Bare, true).await;
 }

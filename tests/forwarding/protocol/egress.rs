@@ -103,6 +103,7 @@ async fn calls_go_through_a_proxy_with_credentials_and_inside_tls() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_environments_proxy_is_used_only_when_asked_for_and_the_error_says_so() {
     let (listener, home) = (
         TcpListener::bind(ANY).await.unwrap(),

@@ -101,6 +101,7 @@ async fn the_first_check_says_what_the_replicas_say() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_endpoint_that_is_not_serving_gets_calls_only_if_no_other_serves() {
     let (a, b) = (replica("a").await, replica("b").await);
     let ferry = before([&a, &b], "").await;

@@ -325,6 +325,7 @@ async fn a_drain_closes_idle_connections_and_finishes_requests() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn etcd_serves_its_version_and_its_json_gateway_through_ferry() {
     let etcd = Etcd::start().await;
     let ferry = etcd.sidecar_with(&[]).await;
@@ -367,6 +368,7 @@ async fn etcd_serves_its_version_and_its_json_gateway_through_ferry() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn slow_readers_stay_within_the_memory_budget() {
     let mut echo = Echo::start().await;
     let upstream = format!("  endpoints: [http://{}]\n  http1: true", echo.address);

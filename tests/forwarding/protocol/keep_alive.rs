@@ -43,6 +43,7 @@ async fn until_pinged(mut socket: TcpStream, why: &str) -> std::io::Result<Durat
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn keep_alive_doubles_after_too_many_pings_and_only_then() {
     let listener = TcpListener::bind(ANY).await.unwrap();
     let upstream = &format!("connections: {{keep_alive: {KEEP_ALIVE:?}}}");

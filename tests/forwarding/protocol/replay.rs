@@ -32,6 +32,7 @@ async fn refused(refusals: &[(Refusal, usize)]) -> (Echo, Sidecar, Call) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_large_body_is_sent_again_wherever_it_was_refused() {
     let body = item("a", 4 << 20);
     for refusal in REFUSALS {

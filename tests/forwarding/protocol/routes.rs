@@ -175,6 +175,7 @@ async fn assert_as_direct(behaviour: Behaviour, timeout: Duration, code: Code) {
 const LONG: Duration = Duration::from_secs(50);
 
 #[tokio::test]
+#[ignore = "needs Python"]
 async fn outage_fails_at_once() {
     let (port, mut grpcio) = (Kept::port(), Client::grpcio());
     let direct = PLAIN.seen(&mut grpcio, port.address, LONG).await;
@@ -186,6 +187,7 @@ async fn outage_fails_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn outage_is_waited_out() {
     for path in PATHS {
         let port = Kept::port();
@@ -205,6 +207,7 @@ async fn outage_is_waited_out() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn lost_read_is_unavailable() {
     for end in [End::LoseConnection, End::BreakOff(None)] {
         assert_as_direct(ending(end), LONG, Code::Unavailable).await;
@@ -212,12 +215,14 @@ async fn lost_read_is_unavailable() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn deadline_ends_the_call() {
     let timeout = Duration::from_millis(200);
     assert_as_direct(ending(End::Never), timeout, Code::DeadlineExceeded).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn batch_timeout_ends_batches_and_unmerged_calls() {
     for path in PATHS {
         let echo = Echo::start().await;
@@ -240,6 +245,7 @@ async fn batch_timeout_ends_batches_and_unmerged_calls() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn upstreams_overload_passes_on() {
     let overloaded = Behaviour {
         trailers: vec![(PUSHBACK, "70".to_owned())],

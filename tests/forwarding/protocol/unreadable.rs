@@ -94,6 +94,7 @@ async fn what_ferry_cannot_read_is_forwarded_unchanged_and_counted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_call_that_a_declared_check_cannot_read_is_refused() {
     for method in ["require: [id]", "max_field_bytes: {id: 1KiB}"] {
         // Only the upstream can read a gRPC message that is not protobuf, so it gets those too.

@@ -48,6 +48,7 @@ async fn without_the_key_a_call_fails_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_wait_for_an_upstream_that_starts_late() {
     for version in policies::VERSIONS {
         for upstream in [WAITING.upstream, WITH_LEADER] {
@@ -78,6 +79,7 @@ async fn calls_wait_for_an_upstream_that_starts_late() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restart_under_load_fails_no_call_and_repeats_none() {
     const CALLERS: usize = 16;
     for upstream in [WAITING.upstream, WITH_LEADER] {

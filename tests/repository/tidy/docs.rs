@@ -114,7 +114,8 @@ pub(super) fn asked_tests(files: &[File]) -> Vec<String> {
     let mut faults = Vec::new();
     for (_, command) in commands.lines().filter_map(|l| l.split_once("cargo test ")) {
         let by_hand = command.contains("--ignored");
-        let runs = |run: Run| matches!(run, Run::ByHand) == by_hand;
+        let all = command.contains("--include-ignored");
+        let runs = |run: Run| all || matches!(run, Run::ByHand) == by_hand;
         let command = command
             .replace("--test main", "")
             .replace("--package ferry-layers", "");
@@ -205,6 +206,8 @@ mod tests {
         assert_eq!(faults("a_kept_promise -- --ignored"), 1);
         assert_eq!(faults("a_kept_promise"), 0);
         assert_eq!(faults("kept_by_hand"), 1);
+        assert_eq!(faults("kept_by_hand -- --include-ignored"), 0);
+        assert_eq!(faults("kept_by_head -- --include-ignored"), 1);
         assert_eq!(faults("-- --nocapture a::b::"), 0);
         assert_eq!(faults("-- --nocapture b::a::"), 1);
         assert_eq!(faults(""), 0);

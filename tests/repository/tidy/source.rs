@@ -229,6 +229,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs git"]
     fn what_git_does_not_know_is_read_only_if_it_is_rust_or_there_is_no_git() {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let git = |arguments: &[&str]| {

@@ -48,6 +48,7 @@ fn gzipped(frame: &[u8]) -> Bytes {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_check_refuses_exactly_what_robustmqs_decoder_refuses() {
     let member = Member::leading().await;
     let served = before(&[member.address]).await;

@@ -103,6 +103,7 @@ fn against_fixed_on(seeds: u64, keys: &str, limit: u32, seconds: Range<f64>) -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_serial_core_is_kept_busy() {
     let keys = format!(
         "upstream: {{workers: 1, jitter: 0.1}}, \
@@ -113,6 +114,7 @@ fn a_serial_core_is_kept_busy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_thrashes_is_not_flooded() {
     let keys = format!(
         "upstream: {{workers: 1, jitter: 0.2, net_ms: 9, net_jitter: 0.15, contention: {{beyond: 20, slowdown: 0.02}}}}, \
@@ -123,6 +125,7 @@ fn a_server_that_thrashes_is_not_flooded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pause_is_not_congestion() {
     let keys = format!(
         "upstream: {{workers: 1, jitter: 0.2, net_ms: 3, net_jitter: 0.15, pause: [5, 0.2, 5]}}, \
@@ -134,6 +137,7 @@ fn a_pause_is_not_congestion() {
 
 /// At 60 % of its capacity.
 #[test]
+#[ignore = "slow"]
 fn a_parallel_server_gets_all_the_batches_that_callers_need() {
     let keys = format!(
         "upstream: {{contention: {{beyond: 1, slowdown: 0.05}}, jitter: 0.2}}, \
@@ -144,6 +148,7 @@ fn a_parallel_server_gets_all_the_batches_that_callers_need() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_light_load_does_not_wait_for_the_next_sync() {
     let keys = format!(
         "upstream: {{log: true, jitter: 0.37}}, \
@@ -155,6 +160,7 @@ fn a_light_load_does_not_wait_for_the_next_sync() {
 
 /// Not even when nothing waits behind it.
 #[test]
+#[ignore = "slow"]
 fn a_full_batch_does_not_miss_a_sync() {
     let keys = format!(
         "upstream: {{log: true, jitter: 0.37}}, \
@@ -165,6 +171,7 @@ fn a_full_batch_does_not_miss_a_sync() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fleet_fills_a_group_commit() {
     let keys = format!(
         "ferries: 8, upstream: {{log: true, jitter: 0.37}}, \
@@ -175,6 +182,7 @@ fn a_fleet_fills_a_group_commit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_path_is_kept_full() {
     let keys = format!(
         "max_entries: 50, upstream: {{workers: 1, jitter: 0.7, net_ms: 31, net_jitter: 0.18}}, \
@@ -185,6 +193,7 @@ fn a_long_path_is_kept_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_path_gets_only_a_short_queue() {
     let keys = format!(
         "upstream: {{workers: 1, jitter: 0.2, net_ms: 29, net_jitter: 0.07}}, \
@@ -195,6 +204,7 @@ fn a_long_path_gets_only_a_short_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_path_that_doubles_is_soon_full_again() {
     let keys = format!(
         "upstream: {{workers: 1, jitter: 0.3, net_ms: 4, net_jitter: 0.23, failover: {{at_s: 10.2, net_ms: 10}}}}, \
@@ -205,6 +215,7 @@ fn a_path_that_doubles_is_soon_full_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_distant_new_leader_is_busy_within_two_seconds() {
     // In a closed loop, means of three seeds range from 0.90 to 0.98.
     for (calls, seeds) in [
@@ -222,6 +233,7 @@ fn a_distant_new_leader_is_busy_within_two_seconds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn goodput_returns_after_an_election() {
     let keys = format!(
         "upstream: {{workers: 1, jitter: 0.2, net_ms: 3, net_jitter: 0.15, failover: {{at_s: 2, election_s: 1.5, net_ms: 3}}}}, \
@@ -232,6 +244,7 @@ fn goodput_returns_after_an_election() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn late_sidecars_keep_the_goodput() {
     let keys = format!(
         "ferries: 8, join_s: 6, upstream: {{workers: 1, jitter: 0.4}}, \
@@ -242,6 +255,7 @@ fn late_sidecars_keep_the_goodput() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sidecars_get_their_share_beside_a_fixed_limit() {
     let keys = format!(
         "ferries: 8, upstream: {{workers: 1, jitter: 0.2, net_ms: 3, net_jitter: 0.15, apply: {{fixed_ms: 0.2, entry_ms: 0.003}}}}, \
@@ -265,6 +279,7 @@ fn sidecars_get_their_share_beside_a_fixed_limit() {
 
 /// Between 10 % and 80 % of the capacity.
 #[test]
+#[ignore = "slow"]
 fn callers_do_not_pile_up_in_a_crowd_whose_load_swings() {
     let keys = format!(
         "ferries: 24, upstream: {{workers: 1, jitter: 0.4}}, \
@@ -277,6 +292,7 @@ fn callers_do_not_pile_up_in_a_crowd_whose_load_swings() {
 
 /// At three times the capacity. Each sidecar would gain by sending more, until every reply is late.
 #[test]
+#[ignore = "slow"]
 fn an_overloaded_fleet_meets_very_short_deadlines() {
     let keys = format!(
         "ferries: 8, upstream: {{workers: 1, jitter: 0.2, net_ms: 3, net_jitter: 0.15}}, \
@@ -289,6 +305,7 @@ fn an_overloaded_fleet_meets_very_short_deadlines() {
 
 /// At 1.5 times the capacity.
 #[test]
+#[ignore = "slow"]
 fn an_overloaded_fleet_keeps_the_goodput_of_a_serial_core() {
     let keys = "ferries: 5, join_s: 5, clocks_ms: 2, max_entries: 500, upstream: {workers: 1, jitter: 0.35}, \
          loads: [{rate: 2760, entries: 40, fixed_ms: 2.8, entry_ms: 0.008, deadline_s: 0.25}]";
@@ -297,6 +314,7 @@ fn an_overloaded_fleet_keeps_the_goodput_of_a_serial_core() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eight_workers_are_kept_busy_with_a_short_queue() {
     let keys = format!(
         "max_entries: 32, upstream: {{workers: 8, jitter: 0.05}}, \
@@ -308,6 +326,7 @@ fn eight_workers_are_kept_busy_with_a_short_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replies_that_hang_hold_up_no_others() {
     let keys = format!(
         "upstream: {{workers: 1, jitter: 0.2, net_ms: 3, hang: {{share: 0.005, for_ms: 2000}}}}, \
@@ -321,6 +340,7 @@ fn replies_that_hang_hold_up_no_others() {
 
 /// The server has no queue, so latency never shows its limit.
 #[test]
+#[ignore = "slow"]
 fn refusals_leave_most_of_the_goodput() {
     let keys = format!(
         "upstream: {{workers: 16, jitter: 0.3, holds: 16}}, \
@@ -336,6 +356,7 @@ fn refusals_leave_most_of_the_goodput() {
 
 /// At 0.6 and 3 times the capacity.
 #[test]
+#[ignore = "slow"]
 fn calls_whose_callers_left_are_not_sent() {
     for (rate, leave_s) in [(1200, 0.005), (6000, 0.025)] {
         let keys = format!(

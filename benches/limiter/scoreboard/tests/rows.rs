@@ -24,6 +24,7 @@ fn most_of_many_seeds_are_good_and_few_collapse() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn few_healthy_loads_are_harmed() {
     let drawn = draw(Row::Healthy, 1..101, 1);
     let score = score(&drawn, Some(&|| anchors::limiter("little")), 1);
@@ -31,6 +32,7 @@ fn few_healthy_loads_are_harmed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_scoreboard_shows_that_direct_calls_collapse_in_a_crowd() {
     let drawn = draw(Row::Crowded, 1..7, 1);
     assert!(score(&drawn, None, 1).collapsed >= 3);

@@ -95,6 +95,7 @@ fn cold_starts_fail_few_calls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_staging_server_does_not_cap_production() {
     for calls in ["limited: true, fixed_ms", "fixed_ms", "entry_ms"] {
         let seen = seen(
@@ -130,6 +131,7 @@ fn production_may_carry_more_than_one_worker_could() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fleet_does_not_multiply_the_concurrency() {
     for (workers, ferries, rate) in [(6, 12, 100), (20, 20, 400)] {
         let both = format!(
@@ -149,6 +151,7 @@ fn small_samples(workers: u32, fixed_ms: u32) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replies_overrule_a_profile_of_small_samples() {
     let texts = "fixed_ms: 100, entry_ms: 100, jitter: 0.05";
     for (staging, ferries, workers, rate, callers) in [
@@ -184,6 +187,7 @@ fn replies_overrule_a_profile_of_small_samples() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replies_overrule_a_profile_that_held_at_first() {
     for (staged, workers, rate) in [(6, 6, 20), (1, 6, 20), (16, 16, 53)] {
         let calls = format!("rate: {rate}, fixed_ms: 100, jitter: 0.05, deadline_s: 2");
@@ -199,6 +203,7 @@ fn replies_overrule_a_profile_that_held_at_first() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_right_profile_keeps_its_gain_in_a_fleet() {
     let one_core = "workers: 1, jitter: 0.2, sharing: {threads: 10, slice_ms: 5, switching: 0.3}";
     let unordered = "workers: 2, sharing: {threads: 2, slice_ms: 1000, is_unordered: true}";
@@ -240,6 +245,7 @@ fn a_right_profile_keeps_its_gain_in_a_fleet() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scatter_does_not_hide_costly_entries_for_long() {
     let production = Scenario {
         verified: scenario(&parse(&small_samples(6, 100)), 1.0, 1).verified,

@@ -352,6 +352,7 @@ proptest::proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn what_prost_writes_is_read_back(
         sessions in proptest::collection::vec((".{0,20}", ".{0,200}"), 0..20),
     ) {

@@ -101,6 +101,7 @@ fn calls_that_a_stall_held_up_count_from_the_time_they_were_to_leave() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_an_open_loop_could_not_send_is_told_when_its_duration_ends() {
     let server = Server::start(|_| Verdict::Ignore);
     let mut plan = server.batches(5);
@@ -117,6 +118,7 @@ fn what_an_open_loop_could_not_send_is_told_when_its_duration_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_load_that_kept_its_rate_to_the_end_is_not_told_that_it_fell_behind() {
     let server = Server::start(|_| Verdict::Store);
     let mut plan = server.batches(4);

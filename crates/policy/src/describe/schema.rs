@@ -185,6 +185,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn what_the_schema_demands_the_reader_demands_and_nothing_else() {
         let all = maps();
         let mut looked_at = BTreeSet::new();

@@ -454,6 +454,7 @@ fn the_sound_policy_is_sound() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_fault_names_its_place_the_value_the_bound_and_the_remedy() {
     let mut wrong = Vec::new();
     for (from, to, expected) in CASES {

@@ -40,6 +40,7 @@ pub(super) fn first(methods: &str, types: &str) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
     for (methods, types, keys) in [
         (

@@ -65,6 +65,7 @@ fn an_option_that_ferry_leaves_unset_is_no_doubt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reply_may_have_a_status_or_a_revision_beside_its_parts() {
     for methods in [LIST, TWINS] {
         for field in [

@@ -104,6 +104,7 @@ const OUTPUTS: (&str, &str) = ("outputs", "raw_output_contents");
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn columns_are_joined_row_by_row_and_each_caller_gets_the_results_of_its_rows(
         calls in prop::collection::vec((prop::collection::vec(any::<Row>(), 1..4), 1..3_usize), 1..8),
     ) {
@@ -127,6 +128,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn tensors_are_joined_along_their_first_dimension_typed_or_raw(
         calls in prop::collection::vec((prop::collection::vec(any::<u8>(), 1..4), 1..3_usize, any::<bool>()), 1..10),
         raw_reply: bool,

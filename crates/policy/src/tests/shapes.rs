@@ -256,6 +256,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_reply_that_lists_only_failures_is_a_success_for_the_others(
         keys in prop::collection::vec(0..12_u64, 1..12),
         seed: u64,
@@ -277,6 +278,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_caller_of_the_batch_form_gets_its_own_subset_in_the_upstreams_order(
         read: bool,
         calls in prop::collection::vec(prop::collection::btree_set(0..12_u64, 1..5), 1..6),
@@ -307,6 +309,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_caller_of_the_batch_form_gets_indexes_that_count_its_own_entries(
         read: bool,
         shape in prop::sample::select(vec![&INDEXED, &PARALLEL, &SURVIVORS]),

@@ -12,6 +12,7 @@ fn meaning(yaml: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_spellings_mean_the_same() {
     const LISTEN: &str = "listen:\n  - address: 127.0.0.1:0";
     const ADMIN: &str = "admin: {address: 127.0.0.1:0}";

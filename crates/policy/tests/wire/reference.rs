@@ -111,6 +111,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
+    #[ignore = "slow"]
     fn a_merged_message_decodes_to_all_entries_in_order(
         requests in prop::collection::vec(request(), 1..12),
     ) {
@@ -140,6 +141,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
 
     #[test]
+    #[ignore = "slow"]
     fn hostile_bytes_are_judged_as_prost_judges_them(bytes in hostile()) {
         let plan = create_session();
         let (truth, long) = (decoded(&bytes), has_long_number(&bytes));

@@ -83,6 +83,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
+    #[ignore = "slow"]
     fn what_is_shared_says_the_same_after_its_maps_were_sorted(
         others in some(prop_oneof![3 => label(), 1 => resource()], 10),
     ) {

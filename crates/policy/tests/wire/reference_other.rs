@@ -238,6 +238,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_500))]
 
     #[test]
+    #[ignore = "slow"]
     fn calls_of_every_form_merge_to_the_batch_that_they_should_be((method, calls) in calls()) {
         let (plan, (sent, batched)) = (&SHOP.1[method], requests(method));
         // Otherwise this test would also pass if every call went alone.
@@ -268,6 +269,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
 
     #[test]
+    #[ignore = "slow"]
     fn hostile_calls_of_every_form_are_judged_as_prost_judges_them(
         (method, bytes) in (PLACE..=CANCEL).prop_flat_map(|method| {
             (Just(method), hostile_edits(message(&requests(method).0)))
@@ -289,6 +291,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_part_becomes_the_reply_that_its_caller_knows(reply in message(&kind("Receipts"))) {
         let decoded = DynamicMessage::decode(kind("Receipts"), &reply[..]);
         let decoded = decoded.expect("what the strategy makes is valid");

@@ -332,6 +332,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn who_leaves_its_place_lets_nobody_pass_those_before_it() {
         let barriers = Barriers::default();
         let [set, delete] = both();

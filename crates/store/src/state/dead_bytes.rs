@@ -154,6 +154,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_rewrite_depends_on_the_bytes_freed_not_the_tombstones() {
         assert!(!is_worth(10_000, 0));
         assert!(!is_worth(0, 2_000));

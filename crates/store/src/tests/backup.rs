@@ -63,6 +63,7 @@ fn all(groups: &Groups) -> Vec<Vec<(String, String)>> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_of_several_groups_is_restored_whole_and_takes_writes_again() {
     let home = tempfile::tempdir().unwrap();
     let (from, into) = (home.path().join("from"), home.path().join("into"));

@@ -243,6 +243,7 @@ async fn mute() -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_peer_that_never_answers_does_not_have_the_leader_keep_all_of_its_log() {
     let home = tempfile::tempdir().unwrap();
     let founder = purged(home.path()).await;
@@ -275,6 +276,7 @@ async fn catches_up(founder: &Member, sessions: usize) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_whose_snapshot_is_damaged_makes_another_for_the_node_that_needs_it() {
     let home = tempfile::tempdir().unwrap();
     let founder = purged(home.path()).await;
@@ -289,6 +291,7 @@ async fn a_leader_whose_snapshot_is_damaged_makes_another_for_the_node_that_need
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_whose_state_was_ahead_of_its_log_sends_a_snapshot_of_that_state() {
     const LOST: u64 = 20;
     let (home, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -317,6 +320,7 @@ async fn a_node_whose_state_was_ahead_of_its_log_sends_a_snapshot_of_that_state(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_whose_disk_does_not_take_the_snapshot_that_it_needs_says_so_and_ends() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let founder = purged(one.path()).await;

@@ -120,6 +120,7 @@ fn configs(group: &Group) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whoever_asks_how_things_stand_never_stops_a_node_that_is_at_work() {
     let runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = { runtime }.enable_all().build().unwrap();
@@ -221,6 +222,7 @@ async fn whoever_asks_a_node_without_a_cluster_for_a_change_is_sent_to_another()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_finds_no_leader_after_its_start_says_so() {
     let (log, _kept) = Log::kept(Level::WARN);
     let home = tempfile::tempdir().unwrap();
@@ -245,6 +247,7 @@ async fn what_no_group_knows_is_not_removed_and_what_one_knows_is() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn whoever_hears_only_a_leader_without_a_majority_is_soon_not_ready() {
     let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let founder = founder(homes[0].path()).await;
@@ -261,6 +264,7 @@ async fn whoever_hears_only_a_leader_without_a_majority_is_soon_not_ready() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_hears_its_leader_but_cannot_call_it_is_soon_not_ready() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // Its address is nowhere, but it calls the others.
@@ -299,6 +303,7 @@ async fn an_address_that_cannot_be_reached_is_named_with_the_systems_reason() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_that_cannot_be_reached_is_missed_with_the_systems_reason() {
     let (log, _kept) = Log::kept(Level::WARN);
     let home = tempfile::tempdir().unwrap();
@@ -329,6 +334,7 @@ async fn leadership_that_is_sent_to_where_it_is_stays_and_stops_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_nobody_takes_over_from_takes_writes_again() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // Its address is nowhere, so whoever is to take over cannot ask for its vote.
@@ -351,6 +357,7 @@ async fn a_leader_that_nobody_takes_over_from_takes_writes_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_learner_that_does_not_answer_is_not_made_the_voter_that_everybody_waits_for() {
     let home = tempfile::tempdir().unwrap();
     let founder = founder(home.path()).await;
@@ -424,6 +431,7 @@ async fn joint(one: &Path, two: &Path) -> (Member, Member) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_promotion_that_was_cut_off_is_shown_and_ended_by_another() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (founder, newcomer) = joint(one.path(), two.path()).await;
@@ -445,6 +453,7 @@ async fn a_promotion_that_was_cut_off_is_shown_and_ended_by_another() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_change_that_nobody_is_at_is_finished_by_the_leader() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (founder, newcomer) = joint(one.path(), two.path()).await;
@@ -457,6 +466,7 @@ async fn a_change_that_nobody_is_at_is_finished_by_the_leader() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn whoever_was_being_removed_is_gone_once_another_is_added_or_promoted() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let founder = founder(one.path()).await;
@@ -484,6 +494,7 @@ async fn whoever_was_being_removed_is_gone_once_another_is_added_or_promoted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_change_whose_caller_leaves_is_made_to_its_end() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let founder = founder(one.path()).await;
@@ -504,6 +515,7 @@ async fn a_change_whose_caller_leaves_is_made_to_its_end() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_voter_without_which_no_majority_answers_is_not_removed() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let founder = founder(one.path()).await;
@@ -562,6 +574,7 @@ async fn a_node_that_was_added_to_part_of_the_groups_may_be_added_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_voter_that_was_removed_from_part_of_the_groups_is_none_and_may_be_added_again() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let founder = founder(one.path()).await;
@@ -593,6 +606,7 @@ async fn a_voter_that_was_removed_from_part_of_the_groups_is_none_and_may_be_add
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_is_removed_and_added_at_another_address_may_keep_its_data() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let founder = founder(one.path()).await;
@@ -614,6 +628,7 @@ async fn a_node_that_is_removed_and_added_at_another_address_may_keep_its_data()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_directory_that_lost_the_clusters_id_is_refused_by_name() {
     let home = tempfile::tempdir().unwrap();
     founder(home.path()).await.shutdown().await.unwrap();
@@ -630,6 +645,7 @@ async fn a_directory_that_lost_the_clusters_id_is_refused_by_name() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_whose_file_names_it_alone_is_told_to_change_that_once_there_are_others() {
     let (log, _kept) = Log::kept(Level::WARN);
     let told = || log.text().matches("lists none of the other nodes").count();

@@ -143,6 +143,7 @@ fn lost(group: &Group, acknowledged: &BTreeMap<u64, u64>) -> Vec<u64> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn wherever_the_process_dies_no_acknowledged_write_is_lost_and_none_is_half_there() {
     let home = tempfile::tempdir().unwrap();
     let seed = fastrand::u64(..);
@@ -185,6 +186,7 @@ async fn wherever_the_process_dies_no_acknowledged_write_is_lost_and_none_is_hal
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_harness_finds_a_log_that_acknowledges_what_it_does_not_write() {
     let home = tempfile::tempdir().unwrap();
     let armed = format!("{}@{}", crash_point::ACKNOWLEDGE, 20);

@@ -36,6 +36,7 @@ fn size_of(path: &Path) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_disk_stays_bounded_under_endless_overwrites_of_the_same_keys() {
     const ROUNDS: usize = 400;
     const WIDTH: usize = 16;

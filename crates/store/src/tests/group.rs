@@ -73,6 +73,7 @@ async fn a_command_that_does_not_parse_applies_nothing_and_stops_nobody() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_proposal_enters_the_line_when_it_is_made_and_stays_when_its_caller_leaves() {
     for pipeline in [Pipeline::Full, Pipeline::Serial] {
         let home = tempfile::tempdir().unwrap();
@@ -122,6 +123,7 @@ async fn a_group_whose_disk_hung_for_half_an_hour_goes_on_when_the_disk_does() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn serial_is_exactly_one_proposal_a_sync() {
     const COUNT: u64 = 200;
     let home = tempfile::tempdir().unwrap();
@@ -210,6 +212,7 @@ async fn the_metrics_tell_what_happened() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn after_a_shutdown_everything_is_answered_and_nothing_is_written() {
     for pipeline in [Pipeline::Full, Pipeline::Serial] {
         let home = tempfile::tempdir().unwrap();
@@ -352,6 +355,7 @@ async fn a_listing_shows_one_moment_and_ends_when_the_group_is_shut_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn proposals_from_many_tasks_are_each_answered_once() {
     let home = tempfile::tempdir().unwrap();
     let group = Arc::new(open(home.path()).await);

@@ -36,6 +36,7 @@ fn has(groups: &Groups, client_id: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_group_keeps_its_own_keys_through_a_crash_and_a_restart() {
     for runtime in [Runtime::Shared, Runtime::Dedicated] {
         let home = tempfile::tempdir().unwrap();
@@ -61,6 +62,7 @@ async fn every_group_keeps_its_own_keys_through_a_crash_and_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn another_number_of_groups_on_the_same_data_is_refused_with_the_remedy() {
     let home = tempfile::tempdir().unwrap();
     let groups = open(home.path(), 2, Runtime::Shared).await;
@@ -114,6 +116,7 @@ async fn each_group_has_metrics_of_its_own_and_the_log_has_one_set() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_group_that_does_not_open_leaves_the_directory_to_the_next_attempt() {
     let home = tempfile::tempdir().unwrap();
     let groups = open(home.path(), 2, Runtime::Shared).await;

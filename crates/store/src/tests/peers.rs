@@ -153,6 +153,7 @@ fn certificates(home: &Path) -> PeerTls {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_certificate_that_is_replaced_is_used_for_the_next_connection_at_both_ends() {
     let node = node().await;
     let home = tempfile::tempdir().unwrap();

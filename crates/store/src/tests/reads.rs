@@ -32,6 +32,7 @@ async fn carry(gate: &TcpListener, to: SocketAddr) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_read_waits_for_a_majority_that_is_back_within_two_elections() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut settings = GroupSettings::new(one.path());

@@ -109,6 +109,7 @@ async fn a_snapshot_is_reported_only_after_a_flush_of_what_it_stands_for() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_log_is_never_purged_past_the_flushed_last_applied() {
     const COUNT: u64 = 15_000;
     let home = tempfile::tempdir().unwrap();
@@ -151,6 +152,7 @@ async fn reopened_after_a_shutdown_it_has_every_acknowledged_session_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn reopened_without_a_shutdown_it_has_every_acknowledged_session_at_once() {
     let home = tempfile::tempdir().unwrap();
     let group = open(home.path()).await;
@@ -171,6 +173,7 @@ async fn reopened_without_a_shutdown_it_has_every_acknowledged_session_at_once()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn reopened_without_knowing_what_was_committed_it_has_every_acknowledged_session_at_once() {
     const COUNT: u64 = 20_000;
     let home = tempfile::tempdir().unwrap();

@@ -280,6 +280,7 @@ fn a_file_that_names_no_state_is_refused_by_name_and_nothing_is_removed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_snapshot_whose_head_is_damaged_is_made_anew_when_its_group_opens() {
     let home = tempfile::tempdir().unwrap();
     let group = open_member(home.path(), 1).await;
@@ -308,6 +309,7 @@ async fn a_snapshot_whose_head_is_damaged_is_made_anew_when_its_group_opens() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_standalone_node_purges_its_log_without_a_snapshot_file_and_removes_an_old_one() {
     let home = tempfile::tempdir().unwrap();
     let group = open_member(home.path(), 1).await;

@@ -56,6 +56,7 @@ impl StoreBuilder<Types, LogStore, StateMachine, Home> for Stores {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_stores_pass_openrafts_own_suite() {
     Suite::test_all(Stores).await.unwrap();
 }

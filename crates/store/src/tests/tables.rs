@@ -100,6 +100,7 @@ async fn a_set_and_a_delete_of_one_key_keep_their_order_in_one_write_batch() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_expectation_sees_what_was_proposed_before_it_in_the_same_write_batch() {
     let home = tempfile::tempdir().unwrap();
     let group = open(home.path()).await;

@@ -47,6 +47,7 @@ async fn a_bulk_job_and_a_closed_loop_are_served_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn lasting_overload_keeps_the_goodput_and_the_median() {
     for gap_ms in [8, 5, 2] {
         let mut results = Vec::new();

@@ -276,6 +276,7 @@ proptest! {
     /// Compares the window with a plain list that is filtered and cut: the same batches in
     /// the same order, with nothing lost and nothing sent twice.
     #[test]
+    #[ignore = "slow"]
     fn a_window_does_what_a_naive_list_does(
         events in proptest::collection::vec(event(), 1..200),
         max_entries in 1..8_u32,

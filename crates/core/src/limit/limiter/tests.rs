@@ -229,6 +229,7 @@ fn every_algorithm_begins_and_stays_within_its_bounds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn answers_in_no_time_at_all_leave_every_rule_able_to_learn() {
     for &algorithm in Algorithm::ALL {
         let settings = LimitSettings {

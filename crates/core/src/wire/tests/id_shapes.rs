@@ -121,6 +121,7 @@ fn one_odd_id_does_not_decide() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ids_do_not_repeat() {
     for ids in [["1", "2"], ["a", "b"], ["01HV8Z3Y5KQ4T7W2M9XBCDEF01"; 2]] {
         let all: HashSet<_> = (0..20_000).map(|seed| fresh(&ids, seed, None)).collect();

@@ -115,6 +115,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn larger_sets_are_refused_from_files_and_reflection() {
         let home = tempfile::tempdir().unwrap();
         let paths = [home.path().join("set")];

@@ -46,6 +46,7 @@ async fn on_a_warm_long_path_a_large_upload_takes_one_round_trip() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn small_messages_that_nobody_reads_yet_get_backpressure_and_all_arrive() {
     const MESSAGES: usize = 60_000;
     let mut calls = client(duplex(64 << 10), Duration::from_secs(6)).await;

@@ -103,6 +103,7 @@ fn left(callers: &[Caller]) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn connections_that_keep_room_for_too_many_calls_are_asked_to_leave_and_modest_ones_are_not()
 {
     // Calls that are open, that are answered while they still send, and that ferry has reset.
@@ -126,6 +127,7 @@ async fn connections_that_keep_room_for_too_many_calls_are_asked_to_leave_and_mo
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_long_call_goes_on_after_a_burst_until_too_many_such_connections_do_not_leave() {
     let listener = Listener::new();
     let (mut callers, mut long_calls) = (Vec::new(), Vec::new());

@@ -148,6 +148,7 @@ fn suspensions_back_off_and_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wrong_answers_outlast_a_flood_of_partitions() {
     let mut books = Books::new();
     books.strike(scope(1, 1), Trigger::Audit);

@@ -161,6 +161,7 @@ fn heads(bytes: &[u8], count: usize) -> Vec<http::request::Parts> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn each_call_arrives_with_its_own_fields_whatever_the_others_have(seed: u64, piece in 1..3_000_usize, oddness in 0..4_u8) {
         let mut chance = Rng::with_seed(seed);
         let mut encoder = Encoder { chance: chance.fork(), table: VecDeque::new(), max_table_bytes: 4_096 };
@@ -195,6 +196,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn any_bytes_give_the_same_however_they_arrive(frames: Vec<(u8, u8, Vec<u8>)>, piece in 1..50_usize) {
         let mut sent = OPENING.to_vec();
         for (kind, flags, payload) in &frames {

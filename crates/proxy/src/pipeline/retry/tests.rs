@@ -670,6 +670,7 @@ async fn however_many_methods_send_again_what_waits_has_one_bound() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_election_shortens_the_pauses_but_not_the_trying() {
     let rules = || on_error(&[], Some((12, &[Code::Unavailable])));
     let leaderless = || Status::unavailable("the Raft group has no leader");

@@ -452,6 +452,7 @@ async fn methods_whose_groups_have_leaders_of_their_own_do_not_turn_each_others_
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_leaves_and_answers_nobody_new_holds_up_no_batch_once_another_leads() {
     for is_busy in [false, true] {
         let cluster = Cluster::led_by(0).await;

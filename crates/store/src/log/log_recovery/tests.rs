@@ -64,6 +64,7 @@ impl Written {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_flipped_bit_is_damage() {
     let Written { mut bytes, .. } = written(&[30, 5, 600, 40, 1, 300]).await;
     let last = intact(&bytes[..bytes.len() - 1]).end;
@@ -81,6 +82,7 @@ async fn every_flipped_bit_is_damage() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lost_sector_is_damage_if_a_later_write_is_there_and_torn_in_the_last_write() {
     let Written { bytes, ends, .. } = written(&[3_000, 700, 40_000, 900, 40_000]).await;
     let synced = ends[3];
@@ -103,6 +105,7 @@ async fn a_lost_sector_is_damage_if_a_later_write_is_there_and_torn_in_the_last_
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_file_that_ends_anywhere_keeps_the_writes_before() {
     let Written { bytes, ends, .. } = written(&[100, 33_000]).await;
     let near_bounds = |len: &usize| (len + 64) % BLOCK < 512 || len.is_multiple_of(97);

@@ -37,6 +37,7 @@ fn retry() -> OnError {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_retry_waits_as_long_as_asked_and_jitter_only_lengthens() {
     for (pushback, seconds) in [
         (Some("3000"), None),
@@ -69,6 +70,7 @@ async fn a_retry_that_is_forbidden_or_would_be_too_late_fails_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn jitter_never_takes_a_retry_past_the_timeout() {
     for _ in 0..20 {
         let (is_ok, ms) = after(retry(), throttled(Some("9900"), None)).await;

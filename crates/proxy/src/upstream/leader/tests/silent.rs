@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_stands_still_costs_one_batchs_time_or_attempt_and_no_more() {
     // The short one is longer than a busy machine ever stalls.
     let (short, long) = (Duration::from_secs(4), Duration::from_secs(60));
