@@ -68,7 +68,7 @@ check: setup-check
 .PHONY: test
 test:
 	scripts/dev test --workspace --tests $(QUICK)
-	@echo 'Left out: slow tests, doctests, the demo, and tests that need etcd, Prometheus, Chromium, Python, Node.js, OpenSSL or git. `make test-all` runs them.'
+	@echo 'Left out: slow tests, doctests, the demo, and tests that need their own process, etcd, Prometheus, Chromium, Python, Node.js, OpenSSL or git. `make test-all` runs them.'
 
 ##: test-all     also the slow tests, and those with etcd, Prometheus, Chromium and other clients (FILTER=store::)
 .PHONY: test-all

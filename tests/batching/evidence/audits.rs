@@ -23,6 +23,7 @@ async fn audit(server: &Server, keys_of_method: &str) -> (String, Sidecar) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lasting_difference_opens_the_breaker() {
     let labelled =
         |_: &str, is_batch| Ok(json!({"labels": {"secret": format!("secret {is_batch}")}}));

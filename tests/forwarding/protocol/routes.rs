@@ -207,7 +207,7 @@ async fn outage_is_waited_out() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "needs Python"]
 async fn lost_read_is_unavailable() {
     for end in [End::LoseConnection, End::BreakOff(None)] {
         assert_as_direct(ending(end), LONG, Code::Unavailable).await;
@@ -215,7 +215,7 @@ async fn lost_read_is_unavailable() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "needs Python"]
 async fn deadline_ends_the_call() {
     let timeout = Duration::from_millis(200);
     assert_as_direct(ending(End::Never), timeout, Code::DeadlineExceeded).await;
@@ -245,7 +245,7 @@ async fn batch_timeout_ends_batches_and_unmerged_calls() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "needs Python"]
 async fn upstreams_overload_passes_on() {
     let overloaded = Behaviour {
         trailers: vec![(PUSHBACK, "70".to_owned())],
