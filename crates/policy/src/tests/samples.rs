@@ -157,7 +157,8 @@ fn a_full_sample_has_nothing_that_may_do_harm() {
          int32 role = 9; int32 access_level = 10; int64 user_id = 11; int64 parent_id = 12;
          repeated int64 group_ids = 13; int64 owner = 14; int64 sku = 15; int64 expires_at = 16;
          optional string namespace = 17; string request_id = 18; int64 lease_id = 19;
-         google.protobuf.BoolValue hidden = 20; repeated Item children = 21; int64 project_id = 22;");
+         google.protobuf.BoolValue hidden = 20; repeated Item children = 21; int64 project_id = 22;
+         int64 product_id = 23;");
     for line in &drafts.0 {
         assert!(line["optional"].is_null(), "{line}");
     }

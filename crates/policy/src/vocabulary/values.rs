@@ -66,6 +66,8 @@ const PERMISSIONS: &[&str] = &[
 const NUMBERINGS: &[&str] = &[
     "sku", "number", "no", "index", "row", "slot", "pk", "ref", "from", "to", "source", "target",
 ];
+/// Kinds of record that only classify others, so that naming one does not change it.
+const CLASSIFICATIONS: &[&str] = &["category", "genre", "tag"];
 /// Words of values that a server may connect to, or pass on when it does.
 const OUTSIDE: &[&str] = &[
     "url", "uri", "callback", "webhook", "endpoint", "host", "hostname", "header",
@@ -88,6 +90,10 @@ impl Name {
 
     pub(crate) fn mentions_permission(&self) -> bool {
         self.has(PERMISSIONS)
+    }
+
+    pub(crate) fn only_classifies(&self) -> bool {
+        self.ends_in_one_of(CLASSIFICATIONS)
     }
 
     pub(crate) fn may_number_record(&self) -> bool {

@@ -223,7 +223,7 @@ impl Extras<'_> {
             && has_own_record
             && !can_be_created
             && !words.mentions_owner()
-            && !kind.may_number_record()
+            && kind.only_classifies()
     }
 
     fn is_entry_key(&self, field: &FieldDescriptor) -> bool {
