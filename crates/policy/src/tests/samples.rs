@@ -232,3 +232,12 @@ fn a_batched_read_gets_a_delete_of_its_own_records() {
         json!({"id": "{{a.id}}"})
     );
 }
+
+#[test]
+fn a_put_whose_read_takes_another_key_waits() {
+    let methods = "rpc UpsertItem(Item) returns (Done); rpc BatchUpsertItems(Items) returns (Done);
+        rpc GetItem(Number) returns (Item);";
+    let types =
+        "message Item { int32 number = 1; string name = 2; } message Number { int32 number = 1; }";
+    Drafts::new(&[methods], types).assert_todo("UpsertItem", "may overwrite");
+}

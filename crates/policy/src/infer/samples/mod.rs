@@ -275,7 +275,16 @@ impl<'a> Drafter<'a> {
         let only_adds = Effect::of(method) == Effect::Create || Name::of(method.name()).only_adds();
         let mut line = self.line(Stage::Create, method, filled);
         line.name = Some(label.clone());
-        if !only_adds && !line.filled.names_record {
+        // A field called `name` need not be the key: the method that reads the record may take another.
+        let read_by = optional::read_by(method);
+        let fields = Vec::from_iter(two_levels(&prost_reflect::Kind::Message(method.input())));
+        let keys = Vec::from_iter(
+            fields
+                .iter()
+                .filter(|field| read_by.iter().any(|name| name == field.name())),
+        );
+        let is_key_unset = !keys.is_empty() && !keys.iter().any(|field| request::is_key(field));
+        if !only_adds && (!line.filled.names_record || is_key_unset) {
             line.todos.push(Todo::NoKey);
         }
         self.records.push(Record {

@@ -3,7 +3,7 @@
 //! Calls that set a field which no sample set stay unbatched. So a field that is left out here costs
 //! speed, while one too many may change somebody else's record.
 
-use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -46,7 +46,7 @@ pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
         request,
         rule,
         apart,
-        read_by: read_by(request),
+        read_by: read_by(request.method),
         names_record: filled.names_record,
         around: Vec::new(),
         uses: Vec::new(),
@@ -55,9 +55,9 @@ pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
     filled.uses.extend(extras.uses);
 }
 
-/// The fields by which the record of `request` is read back.
-fn read_by(request: &Request<'_>) -> Vec<String> {
-    let readers = readers(request.method);
+/// The fields by which the record of a `write` is read back.
+pub(super) fn read_by(write: &MethodDescriptor) -> Vec<String> {
+    let readers = readers(write);
     let get = readers
         .iter()
         .find(|reader| Name::of(reader.name()).has_verb(Verb::Get));
