@@ -185,7 +185,7 @@ fn an_update_with_a_shared_mask_stays_minimal() {
         message Many { repeated Item items = 1; google.protobuf.FieldMask update_mask = 2; }
         message Item { string id = 1; string title = 2; string note = 3; }";
     let drafts = Drafts::new(&[CREATE, updates], types);
-    assert!(drafts.0.iter().all(|line| line["optional"].is_null()));
+    assert!(drafts.of("UpdateItem")[1]["optional"].is_null());
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_numeric_reference_names_a_created_record_or_the_first() {
     let drafts = Drafts::new(&[WRITES], types);
     assert_eq!(drafts.of("CreateItem")[1]["optional"]["category_id"], 1);
     assert_eq!(
-        drafts.of("UpdateItem")[1]["request"]["category_id"],
+        drafts.of("UpdateItem")[0]["request"]["category_id"],
         "{{b.category_id}}"
     );
 

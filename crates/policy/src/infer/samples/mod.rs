@@ -244,6 +244,10 @@ impl<'a> Drafter<'a> {
             places.push(self.create(&creator));
         }
         places.truncate(SAMPLES_A_METHOD);
+        // The minimal update gets the full record, since a batch method may clear the fields that it leaves out.
+        if purpose == Purpose::Update {
+            places.reverse();
+        }
         if purpose == Purpose::Delete {
             for place in &places {
                 self.records[*place].is_deleted = true;

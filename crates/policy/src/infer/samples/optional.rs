@@ -15,7 +15,6 @@ use crate::{
         effect::{Effect, noun},
         fields::{is_output_only, is_single, name},
     },
-    sections::Method,
     vocabulary::{Name, Verb},
 };
 
@@ -25,13 +24,14 @@ const UPDATED_NUMBER: u32 = 3;
 /// The row that a table of categories or the like most likely has.
 const FIRST_ROW: u32 = 1;
 
-/// Adds the optional values to a write of a policy's method that was `filled` from this `request`.
+/// Adds the optional values to a write that was `filled` from this `request`.
 pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
-    let Some(rule) = request.rule else {
-        return;
-    };
-    let mut apart = Vec::from_iter(rule.plan.shared_names());
-    apart.extend(rule.plan.alone_if().iter().map(|(path, _)| path.clone()));
+    let plan = request.rule.map(|rule| &rule.plan);
+    let mut apart = Vec::new();
+    if let Some(plan) = plan {
+        apart.extend(plan.shared_names());
+        apart.extend(plan.alone_if().iter().map(|(path, _)| path.clone()));
+    }
     let input = request.method.input();
     // `verify` extends the mask, and calls whose shared masks or columns differ do not merge.
     let shares_mask = input.fields().any(|field| {
@@ -39,12 +39,11 @@ pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
             && filled.request.get(field.name()).is_some()
             && apart.iter().any(|path| path == field.name())
     });
-    if shares_mask || rule.plan.rules().table.is_some() {
+    if shares_mask || plan.is_some_and(|plan| plan.rules().table.is_some()) {
         return;
     }
     let mut extras = Extras {
         request,
-        rule,
         apart,
         read_by: read_by(request.method),
         names_record: filled.names_record,
@@ -76,7 +75,7 @@ pub(super) fn read_by(write: &MethodDescriptor) -> Vec<String> {
 
 struct Extras<'a> {
     request: &'a Request<'a>,
-    rule: &'a Method,
+
     /// The paths that would keep the sample unbatched, or put it into another partition.
     apart: Vec<String>,
     /// A value in one of these would move the record away from the samples that read it.
@@ -227,7 +226,11 @@ impl Extras<'_> {
     }
 
     fn is_entry_key(&self, field: &FieldDescriptor) -> bool {
-        let mut paths = self.rule.plan.entry_key().iter();
+        let mut paths = self
+            .request
+            .rule
+            .iter()
+            .flat_map(|rule| rule.plan.entry_key());
         paths.any(|path| path.rsplit('.').next() == Some(field.name()))
     }
 }
