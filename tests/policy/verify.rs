@@ -498,11 +498,7 @@ async fn no_draft_can_change_the_records_of_others() {
     let samples = desk.read("samples.jsonl");
     assert!(samples.contains("PutStock") && samples.contains("DeleteSessions"));
     for line in samples.lines() {
-        assert_ne!(
-            line.contains("todo"),
-            line.contains("CreateSession"),
-            "{line}"
-        );
+        assert!(line.contains("todo"), "{line}");
     }
 }
 
