@@ -6,6 +6,7 @@ use ferry_layers::wire::{KeyUse, rules::Matching};
 use ferry_policy::{Effect, Method, Mode, Unaccounted, vocabulary::is_clock};
 use ferry_proxy::pipeline::resends_apart;
 use serde::Serialize;
+use serde_json::Value;
 use tonic::Code;
 
 use super::{
@@ -326,6 +327,19 @@ impl Inquiry<'_, '_> {
             return;
         }
         let why = "two writes of one key might not see each other in a batch";
+        let has_key = match self.draft.file.get(self.case.selector(), "entry_key") {
+            Some(Value::Array(written)) => written
+                .iter()
+                .filter_map(Value::as_str)
+                .any(|path| self.case.keys.distinguishes(path)),
+            Some(_) => true,
+            None => self.case.keys.entry_key().is_some(),
+        };
+        if !has_key {
+            let why = format!("no field seems to be the key, and {why}; if there is one, name it");
+            let lines = "entry_key: [FIELD]\non_duplicate_key: next_batch".to_owned();
+            return self.conclusion.advice.push(Advice::note(why, Some(lines)));
+        }
         self.propose_next_batch(why.into(), Need::Record);
     }
 

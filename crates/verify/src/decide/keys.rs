@@ -11,6 +11,7 @@ use crate::{
     samples::{
         oddity::leaves,
         run::{as_text, field_at},
+        template::Needs,
     },
     trials::{
         baseline::Baseline,
@@ -55,8 +56,20 @@ impl Keys {
         let reply = in_json(reply, &batch.output());
         let wrap = written("wrap").unwrap_or_default();
         let reads = baseline.templates[0].reads.iter();
-        let read_by = reads.flat_map(|read| leaves(&read.request));
+        let read_by = Vec::from_iter(reads.flat_map(|read| leaves(&read.request)));
         let first = baseline.templates[0].sample;
+        let mut names = BTreeSet::from_iter(read_by.iter().map(|(pointer, _)| plain_name(pointer)));
+        // A read may have the key under another name.
+        let mut values = leaves(&first.request);
+        let has_namesake = values
+            .iter()
+            .any(|(pointer, _)| names.contains(&plain_name(pointer)));
+        values.retain(|(_, value)| {
+            !has_namesake
+                && !Needs::of(value).is_empty()
+                && read_by.iter().any(|(_, key)| key == value)
+        });
+        names.extend(values.iter().map(|(pointer, _)| plain_name(pointer)));
         let second = baseline.templates.get(1).map(|it| &it.sample.request);
         let mut scopes = leaves(&first.request);
         scopes.retain(|(pointer, value)| second.and_then(|it| it.pointer(pointer)) == Some(*value));
@@ -68,7 +81,7 @@ impl Keys {
             creates: first.effect == Effect::Create,
             entries: distinct(&request, written("batched_field"), &wrap),
             parts: distinct(&reply, written("reply.subresponse_field"), ""),
-            read_by: read_by.map(|(pointer, _)| plain_name(&pointer)).collect(),
+            read_by: names,
         }
     }
 
@@ -117,6 +130,11 @@ impl Keys {
             .into_iter()
             .filter(|path| self.is_key(path) && !self.is_assigned(path));
         keys.min_by_key(|path| self.scopes.contains(&plain_name(path)))
+    }
+
+    /// Whether this field of the entries told the trial's calls apart, and would do so for real clients.
+    pub(crate) fn distinguishes(&self, path: &str) -> bool {
+        self.entries.contains_key(path) && !self.is_assigned(path)
     }
 
     /// Whether the server replaces this field of an entry. Real clients then leave it empty, and would all have one key.
