@@ -350,7 +350,7 @@ impl<'a> Session<'a> {
         else {
             return Ok(None);
         };
-        let mut evidence = Evidence::begin(&lab).await?;
+        let mut evidence = Evidence::begin(&lab, self.samples).await?;
         if evidence.removes_records {
             self.host().say(format_args!("warning: {} removed an earlier record, so its trials stop. It may have removed others in the samples' scope", &rule.target[1..]));
         }

@@ -11,10 +11,7 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::samples::{
-    run::{Run, as_text},
-    template::Needs,
-};
+use crate::samples::run::{Run, as_text};
 
 /// Headers of the transport, which say nothing about the answer.
 const TRANSPORT: [&str; 6] = ["content-", "date", "grpc-", "server", "trailer", EXPLAIN];
@@ -207,15 +204,6 @@ impl Comparison {
             is_absent && !varying.may_be_absent || is_assigned && !varying.is_unrelated
         });
         all
-    }
-
-    /// Whether a read that got the answer `before` no longer finds the caller's record.
-    pub(crate) fn is_gone(&self, before: &Answer, after: &Answer) -> bool {
-        self.differences(before, after).iter().any(|difference| {
-            let was_own = !Needs::of(&difference.single).is_empty();
-            difference.field == "status.code"
-                || !difference.is_minor() && (difference.batched.is_null() || was_own)
-        })
     }
 
     /// The first difference on which programs depend.

@@ -108,12 +108,12 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
 
 impl Evidence {
     /// Sends a read several times, or sees whether a batch of writes keeps other records. Then sends a batch of two calls.
-    pub(crate) async fn begin(lab: &Lab<'_>) -> Result<Self> {
+    pub(crate) async fn begin(lab: &Lab<'_>, samples: &Samples) -> Result<Self> {
         let mut evidence = Self::default();
         if lab.is_read() {
             evidence.repeat_read(lab).await?;
         } else if lab.is_fresh() {
-            evidence.removes_records = lab.batch_removes_records().await?;
+            evidence.removes_records = lab.batch_removes_records(samples).await?;
         }
         if evidence.removes_records || lab.rule.plan.rules().merges_equal {
             return Ok(evidence);

@@ -222,7 +222,7 @@ impl<'a> Lab<'a> {
         Ok(())
     }
 
-    fn piece(&self, sample: &Sample, oddity: &Oddity, run: &mut Run) -> Option<Piece> {
+    pub(crate) fn piece(&self, sample: &Sample, oddity: &Oddity, run: &mut Run) -> Option<Piece> {
         let request = oddity.apply(run.expand(&sample.request).ok()?, run)?;
         match self.rule.plan.scan(&sample.encode(&request).ok()?).ok()? {
             Scan::Merge(piece) => Some(piece),
@@ -379,7 +379,7 @@ impl<'a> Lab<'a> {
             .await
     }
 
-    async fn batch_once(&self, calls: &[&Call]) -> Result<Result<Replies, Status>> {
+    pub(crate) async fn batch_once(&self, calls: &[&Call]) -> Result<Result<Replies, Status>> {
         self.server
             .charge(calls.iter().map(|call| self.sample(call).records()).sum())?;
         let pieces = Vec::from_iter(calls.iter().map(|call| &call.piece));
@@ -387,56 +387,6 @@ impl<'a> Lab<'a> {
         self.server
             .send(None, &self.rule.target, self.sample(calls[0]), message)
             .await
-    }
-
-    /// Whether a record that was written before a batch is gone after it.
-    pub(crate) async fn batch_removes_records(&self) -> Result<bool> {
-        let attempt = async |earlier: Call| {
-            let answer = self.send(&earlier).await?;
-            let mut calls = Vec::from_iter(self.neighbour_of(&earlier).await?);
-            calls.extend(self.calls(0, 2 - calls.len(), &Oddity::None).await?);
-            if !answer.is_ok() || calls.len() < 2 {
-                return Ok(false);
-            }
-            _ = self.batch_once(&Vec::from_iter(&calls)).await?;
-            let now = [
-                self.read_back(&earlier).await?,
-                self.follow(&earlier, &answer).await?,
-            ];
-            let direct = &self.applied[0];
-            let mut pairs = direct
-                .stored
-                .iter()
-                .chain(&direct.followed)
-                .zip(now.iter().flatten());
-            Ok(pairs.any(|pair| matches!(pair, (Some(before), Some(after)) if self.records.borrow().is_gone(before, after))))
-        };
-        Ok(self
-            .with_call(0, &Oddity::None, attempt)
-            .await?
-            .unwrap_or(false))
-    }
-
-    /// A call of the second sample that has all in common with `call` that the samples have, such as a project.
-    async fn neighbour_of(&self, call: &Call) -> Result<Option<Call>> {
-        let [first, second, ..] = &self.templates[..self.valid] else {
-            return Ok(None);
-        };
-        // The neighbour must not change what the reads of that call show.
-        let is_read_by = |read: &&Sample| read.needs.without(&second.sample.needs).is_empty();
-        if first.reads.is_empty() || first.reads.iter().any(is_read_by) {
-            return Ok(None);
-        }
-        let mut setups = second.setups.clone();
-        setups.retain(|setup| first.setups.iter().all(|made| made.line != setup.line));
-        let mut run = self.server.set_up(&setups, call.run.clone()).await?;
-        let piece = self.piece(second.sample, &Oddity::None, &mut run);
-        Ok(piece.map(|piece| Call {
-            template: 1,
-            run,
-            piece,
-            oddity: Oddity::None,
-        }))
     }
 
     /// What a direct write of this kind gets and does.

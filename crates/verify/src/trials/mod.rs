@@ -10,5 +10,6 @@ pub(crate) mod lag;
 pub(crate) mod pace;
 pub(crate) mod proxy;
 pub(crate) mod server;
+mod survival;
 pub(crate) mod trial;
 pub(crate) mod troubles;

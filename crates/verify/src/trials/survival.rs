@@ -1,0 +1,116 @@
+//! The first trial of a write: does a record that was written earlier survive a batch?
+
+use anyhow::Result;
+use ferry_policy::Effect;
+
+use super::{baseline::Call, compare::Answer, lab::Lab};
+use crate::samples::{Sample, Samples, oddity::Oddity, template::Needs};
+
+impl Lab<'_> {
+    /// Whether the batch method replaces a whole list.
+    pub(crate) async fn batch_removes_records(&self, samples: &Samples) -> Result<bool> {
+        let removes = async |is_batched| {
+            let attempt =
+                async |earlier: Call| self.is_removed(&earlier, samples, is_batched).await;
+            anyhow::Ok(self.with_call(0, &Oddity::None, attempt).await? == Some(true))
+        };
+        // Single calls may change an earlier record too, as a release ends the last one's being the latest.
+        Ok(removes(true).await? && !(self.has_single_method() && removes(false).await?))
+    }
+
+    fn has_single_method(&self) -> bool {
+        self.rule.path != self.rule.target
+    }
+
+    /// Makes the `earlier` call and then two others. Returns whether its record is gone.
+    async fn is_removed(
+        &self,
+        earlier: &Call,
+        samples: &Samples,
+        is_batched: bool,
+    ) -> Result<bool> {
+        let answer = self.send(earlier).await?;
+        let mut calls = Vec::from_iter(self.neighbour_of(earlier).await?);
+        calls.extend(self.calls(0, 2 - calls.len(), &Oddity::None).await?);
+        if !answer.is_ok() || calls.len() < 2 {
+            return Ok(false);
+        }
+        let was_listed = self.is_listed(earlier, samples).await?;
+        if is_batched {
+            _ = self.batch_once(&Vec::from_iter(&calls)).await?;
+        } else {
+            for call in &calls {
+                self.send(call).await?;
+            }
+        }
+        if was_listed && !self.is_listed(earlier, samples).await? {
+            return Ok(true);
+        }
+        let now = [
+            self.read_back(earlier).await?,
+            self.follow(earlier, &answer).await?,
+        ];
+        let direct = &self.applied[0];
+        let mut pairs = direct
+            .stored
+            .iter()
+            .chain(&direct.followed)
+            .zip(now.iter().flatten());
+        Ok(pairs
+            .any(|pair| matches!(pair, (Some(before), Some(after)) if self.is_gone(before, after))))
+    }
+
+    /// Whether a read of the whole scope shows a word of `call`. It is asked only if no read finds that record alone.
+    async fn is_listed(&self, call: &Call, samples: &Samples) -> Result<bool> {
+        if !self.templates[call.template].reads.is_empty() {
+            return Ok(false);
+        }
+        let lists = samples.all().filter(|read| {
+            read.effect == Effect::Read
+                && read.selector != self.selector()
+                && read.needs.without(&self.shared).is_empty()
+        });
+        for list in lists {
+            let answer = self.server.run(list, &mut call.run.clone()).await?;
+            if answer.is_some_and(|answer| answer.reply().to_string().contains(&call.run.own.word))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a read that got the answer `before` no longer finds its record.
+    fn is_gone(&self, before: &Answer, after: &Answer) -> bool {
+        let mut differences = self.records.borrow().differences(before, after);
+        differences.retain(|difference| !difference.is_minor());
+        differences.iter().any(|difference| {
+            let was_own = !Needs::of(&difference.single).is_empty();
+            // Only single calls can show that a field is not cleared by any later write.
+            let is_cleared = difference.batched.is_null() && self.has_single_method();
+            difference.field == "status.code" || was_own || is_cleared
+        })
+    }
+
+    /// A call of the second sample that has all in common with `call` that the samples have, such as a project.
+    async fn neighbour_of(&self, call: &Call) -> Result<Option<Call>> {
+        let [first, second, ..] = &self.templates[..self.valid] else {
+            return Ok(None);
+        };
+        // The neighbour must not change what the reads of that call show.
+        let is_read_by = |read: &&Sample| read.needs.without(&second.sample.needs).is_empty();
+        if first.reads.is_empty() || first.reads.iter().any(is_read_by) {
+            return Ok(None);
+        }
+        let mut setups = second.setups.clone();
+        setups.retain(|setup| first.setups.iter().all(|made| made.line != setup.line));
+        let mut run = self.server.set_up(&setups, call.run.clone()).await?;
+        let piece = self.piece(second.sample, &Oddity::None, &mut run);
+        Ok(piece.map(|piece| Call {
+            template: 1,
+            run,
+            piece,
+            oddity: Oddity::None,
+        }))
+    }
+}
