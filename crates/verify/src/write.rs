@@ -127,15 +127,16 @@ pub(crate) async fn run<'a>(
     }
     let mut is_written = true;
     for (selector, subject) in &subjects {
-        if subject.was_enforced && subject.obstacle.is_none() && !subject.warnings.is_empty() {
-            continue;
-        }
-        let mut changed = with_mode(&draft, selector, subject.obstacle.as_deref());
-        let has_conditions = subject
-            .uncovered
-            .as_ref()
-            .is_some_and(|fields| !fields.is_empty());
-        if has_conditions && subject.obstacle.is_none() && !subject.was_enforced {
+        let keeps_mode =
+            subject.was_enforced && subject.obstacle.is_none() && !subject.warnings.is_empty();
+        let mut changed = if keeps_mode {
+            Ok(draft.clone())
+        } else {
+            with_mode(&draft, selector, subject.obstacle.as_deref())
+        };
+        let conditions = |draft: &Draft<'_>| draft.rule(selector).plan.alone_if().len();
+        let has_new_conditions = conditions(&draft) > conditions(session.original);
+        if has_new_conditions && subject.obstacle.is_none() {
             changed = changed.and_then(|draft| draft.with_limited(selector));
         }
         match changed {

@@ -15,7 +15,7 @@ use super::{
     matching::{MATCH, Match, is_match_open},
 };
 use crate::{
-    edit::{draft::Draft, policy_file::Setting},
+    edit::{draft::Draft, policy_file::Setting, uncovered::CONDITIONS},
     trials::{
         baseline::Baseline,
         evidence::Evidence,
@@ -93,7 +93,7 @@ impl Case<'_> {
     pub(crate) fn conclude<'d>(
         &self,
         draft: &Draft<'d>,
-        matches: Option<Vec<Match<'d>>>,
+        mut matches: Option<Vec<Match<'d>>>,
     ) -> Conclusion {
         let judgement = self.judge(draft);
         let mut inquiry = Inquiry {
@@ -108,10 +108,14 @@ impl Case<'_> {
             return inquiry.conclusion;
         }
         if inquiry.has_batches() {
+            if inquiry.empty_read() {
+                matches = None;
+            }
             inquiry.whose_part(matches);
             inquiry.absent_key();
             inquiry.key_twice();
             inquiry.atomicity();
+            inquiry.empty_key();
             inquiry.largest_batch();
 
             inquiry.stored_whole();
@@ -195,6 +199,7 @@ impl Inquiry<'_, '_> {
         });
         let is_taken = |setting: &&Setting| {
             self.has(setting.path)
+                && setting.path != CONDITIONS
                 && !(setting.path == MATCH && is_match_open(&self.draft, selector))
         };
         let taken = settings.iter().find(is_taken).map(|setting| setting.path);
@@ -466,7 +471,11 @@ pub(super) fn lines(settings: &[Setting]) -> String {
     let line = |same: &[Setting]| {
         let pairs = same.iter().map(|it| {
             let key = it.path.rsplit('.').next().unwrap_or(it.path);
-            format!("{key}: {}", it.value)
+            if key == CONDITIONS {
+                format!("{key}: [{}]", it.value)
+            } else {
+                format!("{key}: {}", it.value)
+            }
         });
         let pairs = Vec::from_iter(pairs);
         match section(&same[0]) {

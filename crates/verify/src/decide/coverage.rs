@@ -1,12 +1,17 @@
-//! Finds the fields of a write that no trial has sent in a batch. The batch method may drop them.
+//! Finds the calls that stay unbatched because no trial has passed with their fields.
 
 use std::collections::BTreeSet;
 
 use ferry_layers::wire::FieldState;
+use ferry_policy::Effect;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 
-use super::conclusion::Case;
-use crate::trials::trial::{Entry, Purpose};
+use super::conclusion::{Case, Inquiry, Need, setting};
+use crate::{
+    edit::uncovered::CONDITIONS,
+    samples::oddity::{Change, Oddity, leaves},
+    trials::trial::{Entry, Purpose, Trial},
+};
 
 impl Case<'_> {
     /// Their paths in a request. A method that batches its own calls treats every field as it does directly.
@@ -53,6 +58,85 @@ impl Case<'_> {
     }
 }
 
+impl Inquiry<'_, '_> {
+    /// No trial empties the key of a write. Only the single method may then assign one.
+    pub(super) fn empty_key(&mut self) {
+        let baseline = self.case.baseline;
+        let sample = baseline.templates[0].sample;
+        let may_create = matches!(
+            sample.effect,
+            Effect::Create | Effect::Store | Effect::Unknown
+        );
+        if !may_create || self.is_enforced() || baseline.rule.path == baseline.rule.target {
+            return;
+        }
+        let Some(key) = self.case.keys.entry_key() else {
+            return;
+        };
+        let mut paths = leaves(&sample.request)
+            .into_iter()
+            .filter_map(|(pointer, _)| sample.path_of(&pointer));
+        if let Some(path) = paths.find(|path| path == key || path.ends_with(&format!(".{key}")))
+            && baseline.samples.iter().all(|sample| sample.sets(&path))
+        {
+            self.unbatch_if_empty(
+                &path,
+                format!("no sample has an empty {path}"),
+                Need::Record,
+            );
+        }
+    }
+
+    /// An empty part, which stands for an absent record, looks like the answer to a read of an empty key.
+    /// Returns whether only such a read has failed.
+    pub(super) fn empty_read(&mut self) -> bool {
+        let (baseline, flaws) = (self.case.baseline, &self.judgement.flaws);
+        let is_only_failure =
+            |trial: &&Trial| !flaws.is_empty() && flaws.iter().all(|flaw| flaw.trial == trial.name);
+        let mut entries = self
+            .case
+            .evidence
+            .trials
+            .iter()
+            .filter(is_only_failure)
+            .flat_map(|trial| &trial.entries);
+        let emptied = entries.find_map(|entry| match &entry.call.oddity {
+            Oddity::Changed(pointer, Change::Empty) if baseline.is_read() => {
+                baseline.sample(&entry.call).path_of(pointer)
+            }
+            _ => None,
+        });
+        let Some(path) = emptied else {
+            return false;
+        };
+        self.unbatch_if_empty(
+            &path,
+            format!("a call with an empty {path} gets another answer in a batch"),
+            Need::Required,
+        );
+        true
+    }
+
+    fn unbatch_if_empty(&mut self, path: &str, why: String, need: Need) {
+        if !self
+            .rule()
+            .plan
+            .alone_if()
+            .contains(&(path.to_owned(), FieldState::Empty))
+        {
+            self.propose(
+                why,
+                need,
+                vec![setting(
+                    CONDITIONS,
+                    format!("{{field: {path}, is: empty}}"),
+                    "",
+                )],
+            );
+        }
+    }
+}
+
 /// The fields of a `kind` of message that none of the `messages` sets. Their paths have this `prefix`.
 fn unset(
     kind: &MessageDescriptor,
@@ -66,8 +150,8 @@ fn unset(
         if exempt.contains(&path) || ferry_policy::is_output_only(&field) {
             continue;
         }
-        let setting = messages.iter().filter(|message| message.has_field(&field));
-        let values = Vec::from_iter(setting.map(|message| message.get_field(&field)));
+        let holders = messages.iter().filter(|message| message.has_field(&field));
+        let values = Vec::from_iter(holders.map(|message| message.get_field(&field)));
         let below = format!("{path}.");
         if values.is_empty() && !exempt.iter().any(|own| own.starts_with(&below)) {
             paths.push(path);

@@ -5,7 +5,10 @@ use std::rc::Rc;
 use anyhow::{Result, anyhow};
 use ferry_policy::{Method, Policy, Source};
 
-use super::policy_file::{PolicyFile, Setting};
+use super::{
+    policy_file::{PolicyFile, Setting},
+    uncovered::CONDITIONS,
+};
 use crate::host::Host;
 
 #[derive(Clone)]
@@ -24,13 +27,27 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The same with these `settings` for one method.
+    /// The same with these `settings` for one method. One for `unbatchable_if` adds a condition.
     pub(crate) fn with(&self, selector: &str, settings: &[Setting]) -> Result<Self> {
         let mut file = self.file.clone();
-        for setting in settings {
+        for setting in settings.iter().filter(|setting| setting.path != CONDITIONS) {
             file = file.with(selector, setting)?;
         }
-        self.with_file(file)
+        let mut draft = self.with_file(file)?;
+        for condition in settings.iter().filter(|setting| setting.path == CONDITIONS) {
+            let evidence = draft.file.evidence(selector, CONDITIONS);
+            let file = draft.file.with_item(
+                selector,
+                &Setting {
+                    evidence,
+                    ..condition.clone()
+                },
+            )?;
+            draft = draft
+                .with_file(file)?
+                .with_inheritance_of(&draft, selector)?;
+        }
+        Ok(draft)
     }
 
     /// The policy that an edited `file` has.

@@ -2,4 +2,4 @@
 
 pub(crate) mod draft;
 pub(crate) mod policy_file;
-mod uncovered;
+pub(crate) mod uncovered;

@@ -9,7 +9,7 @@ use super::{
     policy_file::Setting,
 };
 
-const CONDITIONS: &str = "unbatchable_if";
+pub(crate) const CONDITIONS: &str = "unbatchable_if";
 const NO_SAMPLE_SET: &str = "No sample set ";
 
 impl Draft<'_> {
@@ -58,7 +58,7 @@ impl Draft<'_> {
 
     /// The batch method's own rule inherits no `on_error` from one with further conditions, so it gets
     /// a copy of what it inherited in the `former` policy.
-    fn with_inheritance_of(self, former: &Self, selector: &str) -> Result<Self> {
+    pub(crate) fn with_inheritance_of(self, former: &Self, selector: &str) -> Result<Self> {
         let batch = &former.rule(selector).target[1..];
         let inherits = |draft: &Self| {
             rule_of(&draft.policy, batch)

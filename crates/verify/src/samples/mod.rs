@@ -243,6 +243,20 @@ impl Sample {
         Ok(encoded(&request.to_string(), &self.method.input())?.into())
     }
 
+    /// The dotted path of the field at a JSON `pointer` into its request.
+    pub(crate) fn path_of(&self, pointer: &str) -> Option<String> {
+        let mut within = Some(self.method.input());
+        let mut names = Vec::new();
+        for step in pointer.split('/').skip(1).filter(|step| *step != "0") {
+            let field = within?
+                .fields()
+                .find(|field| [field.name(), field.json_name()].contains(&step))?;
+            within = field.kind().as_message().cloned();
+            names.push(field.name().to_owned());
+        }
+        Some(names.join("."))
+    }
+
     /// Whether it has a value for the field at a dotted `path`, in any element of the lists on the way.
     pub(crate) fn sets(&self, path: &str) -> bool {
         let mut values = vec![&self.request];

@@ -100,9 +100,16 @@ impl Oddity {
         let has_own_key = values.iter().any(|(pointer, value)| {
             is_own(value) && (is_read_by(pointer, value) || is_key(pointer))
         });
+        let is_read_by_reply = reads.iter().any(|read| {
+            sample
+                .name
+                .as_ref()
+                .is_some_and(|name| read.needs.replies.contains(name))
+        });
+        let is_new = has_own_key || sample.effect == Effect::Create && is_read_by_reply;
         let may_empty = |pointer: &str, value: &Value| {
             creates
-                && has_own_key
+                && is_new
                 && !reads.is_empty()
                 && !is_key(pointer)
                 && !is_read_by(pointer, value)
