@@ -189,6 +189,20 @@ async fn settle_and_cover<'a>(
         ));
         kept.append(&mut lifted);
     }
+    if let Some((_, conclusion)) = &subject.tried
+        && !conclusion.dropped.is_empty()
+        && !subject.was_enforced
+    {
+        let warning = format!(
+            "a batch loses {}, so calls that set it stay unbatched",
+            conclusion.dropped.join(" and ")
+        );
+        kept.extend_from_slice(&conclusion.dropped);
+        if let Ok(narrowed) = draft.with_uncovered(selector, &kept) {
+            subject = settle(session, selector, narrowed).await?;
+            subject.warnings.push(warning);
+        }
+    }
     if let Some((tried, _)) = &subject.tried {
         let was_kept = |field: &String| {
             lifted

@@ -35,6 +35,8 @@ pub(crate) struct Conclusion {
     pub(crate) settings: Vec<Setting>,
     /// The trials that fail even with those.
     pub(crate) obstacles: Vec<String>,
+    /// The fields without which they might pass.
+    pub(crate) dropped: Vec<String>,
     /// Reasons not to begin batching. They do not end it, since production may rely on it.
     pub(crate) doubts: Vec<String>,
     /// Whether a trial gave valid calls the error of another.
@@ -439,6 +441,9 @@ impl Inquiry<'_, '_> {
     }
 
     fn finish(mut self) -> Conclusion {
+        if !self.conclusion.refutes_atomic {
+            self.conclusion.dropped = self.case.dropped(&self.judgement.flaws);
+        }
         let flaws = self.judgement.flaws.iter();
         let worst = flaws.min_by_key(|flaw| (!flaw.is_wrong, !flaw.is_failure()));
         if let Some(flaw) = worst

@@ -10,12 +10,41 @@ use super::conclusion::{Case, Inquiry, Need, setting};
 use crate::{
     edit::uncovered::CONDITIONS,
     samples::oddity::{Change, Oddity, leaves},
-    trials::trial::{Entry, Purpose, Trial},
+    trials::{
+        flaw::Flaw,
+        trial::{Entry, Purpose, Trial},
+    },
 };
 
 impl Case<'_> {
-    /// Their paths in a request. A method that batches its own calls treats every field as it does directly.
+    /// The fields of a write that no trial has sent in a batch and read back, by their paths in a request.
     pub(crate) fn uncovered(&self) -> Vec<String> {
+        let templates = &self.baseline.templates;
+        let has_reads = templates.iter().any(|template| !template.reads.is_empty());
+        self.unset_by(|place| !has_reads || !templates[place].reads.is_empty())
+    }
+
+    /// The fields that the first sample lacks, if all `flaws` are about such fields. The batch method drops those.
+    pub(crate) fn dropped(&self, flaws: &[Flaw]) -> Vec<String> {
+        let mut fields = self.unset_by(|place| place == 0);
+        let is_about = |flaw: &Flaw, path: &String| {
+            flaw.difference
+                .field
+                .split(['.', '['])
+                .any(|step| path.rsplit('.').next() == Some(step))
+        };
+        if !flaws
+            .iter()
+            .all(|flaw| fields.iter().any(|path| is_about(flaw, path)))
+        {
+            return Vec::new();
+        }
+        fields.retain(|path| flaws.iter().any(|flaw| is_about(flaw, path)));
+        fields
+    }
+
+    /// The fields that no batched call of these templates has set. A method that batches its own calls has none.
+    fn unset_by(&self, has_template: impl Fn(usize) -> bool) -> Vec<String> {
         let rule = &self.baseline.rule;
         if self.baseline.is_read() || rule.path == rule.target || self.evidence.trials.is_empty() {
             return Vec::new();
@@ -28,7 +57,7 @@ impl Case<'_> {
             .filter(|trial| trial.purpose == Purpose::Valid);
         let entries = trials
             .flat_map(|trial| &trial.entries)
-            .filter(|entry| entry.is_checked);
+            .filter(|entry| entry.is_checked && has_template(entry.call.template));
         let decoded = |entry: &Entry| {
             DynamicMessage::decode(kind.clone(), entry.call.piece.message().clone()).ok()
         };

@@ -10,13 +10,13 @@ use super::{
 };
 
 pub(crate) const CONDITIONS: &str = "unbatchable_if";
-const NO_SAMPLE_SET: &str = "No sample set ";
+const INTRODUCTION: &str = "No passed trial had ";
 
 impl Draft<'_> {
     /// The fields for which a rule has such a condition.
     pub(crate) fn uncovered(&self, selector: &str) -> Vec<String> {
         let evidence = self.file.evidence(selector, CONDITIONS);
-        let named = evidence.strip_prefix(NO_SAMPLE_SET).unwrap_or_default();
+        let named = evidence.strip_prefix(INTRODUCTION).unwrap_or_default();
         let written = self.file.get(selector, CONDITIONS).unwrap_or_default();
         let has_condition = |field: &&str| {
             written
@@ -38,7 +38,7 @@ impl Draft<'_> {
         let evidence = if fields.is_empty() {
             String::new()
         } else {
-            format!("{NO_SAMPLE_SET}{}.", fields.join(", "))
+            format!("{INTRODUCTION}{}.", fields.join(", "))
         };
         let condition = |field: &String| Setting {
             path: CONDITIONS,
