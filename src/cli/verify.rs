@@ -144,14 +144,18 @@ impl Host for CommandLine {
         say(line);
     }
 
-    fn confirm(&self, question: &str) -> bool {
+    fn confirm(&self, question: &str) -> Option<bool> {
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            return false;
+            return None;
         }
+        write!(io::stderr(), "{question} [y/N] ").ok()?;
         let mut answer = String::new();
-        write!(io::stderr(), "{question} [y/N] ").is_ok()
-            && io::stdin().read_line(&mut answer).is_ok()
-            && matches!(&*answer.trim().to_lowercase(), "y" | "yes")
+        io::stdin().read_line(&mut answer).ok()?;
+        match &*answer.trim().to_lowercase() {
+            "y" | "yes" => Some(true),
+            "n" | "no" => Some(false),
+            _ => None,
+        }
     }
 
     fn start_proxy<'a>(

@@ -12,8 +12,8 @@ pub trait Host {
     /// Shows a line of progress, or a warning.
     fn say(&self, line: fmt::Arguments<'_>);
 
-    /// Whether the user answers this question with yes. Without a terminal, it returns false at once.
-    fn confirm(&self, question: &str) -> bool;
+    /// The user's yes or no to a question. Without a terminal, it returns `None` at once.
+    fn confirm(&self, question: &str) -> Option<bool>;
 
     /// Starts the real proxy in this process.
     fn start_proxy<'a>(

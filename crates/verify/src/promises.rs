@@ -11,7 +11,7 @@ use ferry_policy::{Method, Policy};
 use crate::host::Host;
 
 /// The owner's answers, by the paths of the batch methods.
-pub(crate) struct Promises(RefCell<BTreeMap<String, bool>>);
+pub(crate) struct Promises(RefCell<BTreeMap<String, Option<bool>>>);
 
 impl Promises {
     /// Those of `--atomic`. Each of the `names` is a write of `policy`, or its batch method.
@@ -40,17 +40,21 @@ impl Promises {
                 "--atomic {name}: must name its service: {}",
                 listed(targets)
             );
-            answers.extend(targets.into_iter().map(|target| (target.clone(), true)));
+            answers.extend(
+                targets
+                    .into_iter()
+                    .map(|target| (target.clone(), Some(true))),
+            );
         }
         Ok(Self(RefCell::new(answers)))
     }
 
-    pub(crate) fn covers(&self, rule: &Method) -> bool {
-        self.0.borrow().get(&rule.target) == Some(&true)
+    pub(crate) fn about(&self, rule: &Method) -> Option<bool> {
+        self.0.borrow().get(&rule.target).copied().flatten()
     }
 
-    /// Asks about the batch method of `rule`, unless there is an answer already.
-    pub(crate) fn ask(&self, host: &dyn Host, rule: &Method) -> bool {
+    /// Asks about the batch method of `rule`, unless it was named or asked about already.
+    pub(crate) fn ask(&self, host: &dyn Host, rule: &Method) -> Option<bool> {
         let mut answers = self.0.borrow_mut();
         *answers
             .entry(rule.target.clone())

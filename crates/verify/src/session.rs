@@ -52,7 +52,7 @@ pub(crate) struct Tried<'a> {
     pub(crate) lab: Lab<'a>,
     pub(crate) evidence: Evidence,
     keys: Keys,
-    is_promised: bool,
+    is_atomic: Option<bool>,
 }
 
 impl Tried<'_> {
@@ -72,7 +72,7 @@ impl Tried<'_> {
             baseline: &self.lab,
             evidence: &self.evidence,
             keys: &self.keys,
-            is_promised: self.is_promised,
+            is_atomic: self.is_atomic,
         }
     }
 }
@@ -375,11 +375,11 @@ impl<'a> Session<'a> {
             lab,
             evidence,
             keys,
-            is_promised: self.promises.covers(rule),
+            is_atomic: self.promises.about(rule),
         };
         let mut conclusion = tried.case().conclude(draft, matches);
-        if conclusion.needs_promise && self.flags.write && self.promises.ask(self.host(), rule) {
-            tried.is_promised = true;
+        if conclusion.needs_promise && self.flags.write {
+            tried.is_atomic = self.promises.ask(self.host(), rule);
             conclusion = tried.case().conclude(draft, None);
         }
         Ok(Some((tried, conclusion)))

@@ -53,7 +53,7 @@ impl Inquiry<'_, '_> {
         self.on_final_statuses();
         if !self.unlisted().is_empty() {
             // 0.1.4 inferred `atomic`, and wrote it with `bisect`. Widening that could apply writes twice.
-            if self.case.is_promised || self.is_declared() && !self.has(BISECT) {
+            if self.case.is_atomic == Some(true) || self.is_declared() && !self.has(BISECT) {
                 self.bisect_all();
             } else if needs_bisection {
                 self.ask_owner();
@@ -74,7 +74,10 @@ impl Inquiry<'_, '_> {
     /// The statuses that an entry can cause, and that the rule neither bisects nor retries.
     fn unlisted(&self) -> Vec<Code> {
         let on_error = &self.rule().on_error;
-        let mut codes = ENTRY_STATUSES.to_vec();
+        let mut codes = self.shared();
+        // These are mostly about the whole call, so they count only if an entry has caused them.
+        codes.retain(|code| matches!(code, Code::Unimplemented | Code::Unauthenticated));
+        codes.extend(ENTRY_STATUSES);
         codes.retain(|code| {
             !on_error.bisect.contains(code)
                 && !on_error.retry.iter().any(|retry| retry.on.contains(code))
@@ -157,10 +160,7 @@ impl Inquiry<'_, '_> {
     fn advise_bisection(&mut self, remedy: &str) -> Vec<Setting> {
         let (shared, unlisted) = (self.shared(), self.unlisted());
         let why = if shared.is_empty() {
-            format!(
-                "a call that gets {} would fail its whole batch",
-                names(&unlisted, " or ")
-            )
+            "a refusal that no trial provoked could fail a whole batch".to_owned()
         } else {
             format!(
                 "one invalid call fails its whole batch with {}",
@@ -208,7 +208,7 @@ impl Inquiry<'_, '_> {
         }
         self.conclusion.needs_promise = true;
         self.advise_bisection("if a batch is one transaction, bisect it");
-        if self.is_declared() && self.shared().is_empty() {
+        if self.is_declared() && self.shared().is_empty() && self.case.is_atomic.is_none() {
             return;
         }
         let risk = if self.rule().on_error.bisect.is_empty() {

@@ -74,8 +74,8 @@ pub(crate) struct Case<'a> {
     pub(crate) baseline: &'a Baseline<'a>,
     pub(crate) evidence: &'a Evidence,
     pub(crate) keys: &'a Keys,
-    /// Whether the owner has said in this run that the batch method is atomic.
-    pub(crate) is_promised: bool,
+    /// What the owner has said of the batch method in this run.
+    pub(crate) is_atomic: Option<bool>,
 }
 
 pub(super) fn setting(path: &'static str, value: impl Into<String>, evidence: &str) -> Setting {

@@ -75,7 +75,7 @@ impl Recorded {
                 baseline: &baseline,
                 evidence: &evidence,
                 keys: &keys,
-                is_promised: self.is_promised,
+                is_atomic: self.is_promised.then_some(true),
             },
             &draft,
         )
