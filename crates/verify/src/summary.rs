@@ -140,7 +140,7 @@ impl fmt::Display for Summary {
         for (method, fields) in &self.uncovered {
             writeln!(
                 to,
-                "Unbatched until a sample sets the field and a read shows it stored: {} with {}",
+                "Unbatched, since no such sample passed and was read back: {} with {}",
                 self.name(method),
                 fields.join(", ")
             )?;

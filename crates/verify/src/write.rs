@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use ferry_layers::wire::FieldState;
 use ferry_policy::{Mode, Policy};
 
 use crate::{
@@ -117,7 +118,13 @@ pub(crate) async fn run<'a>(
             Some((tried, conclusion)) => {
                 found.on_trials(&tried.lab, conclusion);
                 if subject.obstacle.is_none() {
-                    let unbatched = subject.uncovered.clone().unwrap_or_default();
+                    let mut unbatched = subject.uncovered.clone().unwrap_or_default();
+                    let [old, new] =
+                        [session.original, &draft].map(|it| it.rule(&found.method).plan.alone_if());
+                    let empty = new
+                        .iter()
+                        .filter(|it| it.1 == FieldState::Empty && !old.contains(it));
+                    unbatched.extend(empty.map(|(path, _)| format!("an empty {path}")));
                     found.on_coverage(unbatched, tried.case().uncovered());
                 }
             }

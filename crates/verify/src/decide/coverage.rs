@@ -24,7 +24,7 @@ impl Case<'_> {
         self.unset_by(|place| !has_reads || !templates[place].reads.is_empty())
     }
 
-    /// The fields that the first sample lacks, if all `flaws` are about such fields. The batch method drops those.
+    /// The fields that the first sample lacks, and in which the `flaws` show a difference. The batch method drops those.
     pub(crate) fn dropped(&self, flaws: &[Flaw]) -> Vec<String> {
         let mut fields = self.unset_by(|place| place == 0);
         let is_about = |flaw: &Flaw, path: &String| {
@@ -33,12 +33,7 @@ impl Case<'_> {
                 .split(['.', '['])
                 .any(|step| path.rsplit('.').next() == Some(step))
         };
-        if !flaws
-            .iter()
-            .all(|flaw| fields.iter().any(|path| is_about(flaw, path)))
-        {
-            return Vec::new();
-        }
+
         fields.retain(|path| flaws.iter().any(|flaw| is_about(flaw, path)));
         fields
     }
