@@ -41,7 +41,10 @@ impl Record {
             return Some(scope.clone());
         }
         let replied = scalars(&self.creator.output(), REPLY_DEPTH);
-        let replied = replied.iter().find(|(_, other)| self.is_same(field, other));
+        let replied = replied
+            .iter()
+            .filter(|(_, other)| self.is_same(field, other))
+            .min_by_key(|(_, other)| name(other).is_call_id());
         let reference = replied.map(|(path, _)| Written {
             field: field.clone(),
             value: Value::from(["{{", &self.label, ".", path, "}}"].concat()),
