@@ -338,7 +338,7 @@ impl Inquiry<'_, '_> {
             Some(Value::Array(written)) => written
                 .iter()
                 .filter_map(Value::as_str)
-                .any(|path| self.case.keys.distinguishes(path)),
+                .any(|path| self.case.keys.distinguishing().any(|own| own == path)),
             Some(_) => true,
             None => self.case.keys.entry_key().is_some(),
         };

@@ -9,7 +9,10 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 use super::conclusion::{Case, Inquiry, Need, setting};
 use crate::{
     edit::uncovered::CONDITIONS,
-    samples::oddity::{Change, Oddity, leaves},
+    samples::{
+        oddity::{Change, Oddity, leaves},
+        template::Needs,
+    },
     trials::{
         flaw::Flaw,
         trial::{Entry, Purpose, Trial},
@@ -94,20 +97,24 @@ impl Inquiry<'_, '_> {
         if !may_create || self.is_enforced() || baseline.rule.path == baseline.rule.target {
             return;
         }
-        let Some(key) = self.case.keys.entry_key() else {
-            return;
-        };
-        let mut paths = leaves(&sample.request)
-            .into_iter()
-            .filter_map(|(pointer, _)| sample.path_of(&pointer));
-        if let Some(path) = paths.find(|path| path == key || path.ends_with(&format!(".{key}")))
-            && baseline.samples.iter().all(|sample| sample.sets(&path))
-        {
-            self.unbatch_if_empty(
-                &path,
-                format!("no sample has an empty {path}"),
-                Need::Record,
-            );
+        for (pointer, value) in leaves(&sample.request) {
+            let Some(path) = sample.path_of(&pointer) else {
+                continue;
+            };
+            let is_field = |key: &String| path == *key || path.ends_with(&format!(".{key}"));
+            let may_be_key = match self.case.keys.entry_key() {
+                Some(key) => is_field(key),
+                None => {
+                    !Needs::of(value).is_empty() && self.case.keys.distinguishing().any(is_field)
+                }
+            };
+            if may_be_key && baseline.samples.iter().all(|sample| sample.sets(&path)) {
+                self.unbatch_if_empty(
+                    &path,
+                    format!("no sample has an empty {path}"),
+                    Need::Record,
+                );
+            }
         }
     }
 

@@ -132,9 +132,9 @@ impl Keys {
         keys.min_by_key(|path| self.scopes.contains(&plain_name(path)))
     }
 
-    /// Whether this field of the entries told the trial's calls apart, and would do so for real clients.
-    pub(crate) fn distinguishes(&self, path: &str) -> bool {
-        self.entries.contains_key(path) && !self.is_assigned(path)
+    /// The fields in which the trial's entries differed, and in which those of real clients would.
+    pub(crate) fn distinguishing(&self) -> impl Iterator<Item = &String> {
+        self.entries.keys().filter(|path| !self.is_assigned(path))
     }
 
     /// Whether the server replaces this field of an entry. Real clients then leave it empty, and would all have one key.

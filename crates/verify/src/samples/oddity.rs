@@ -106,10 +106,12 @@ impl Oddity {
                 .as_ref()
                 .is_some_and(|name| read.needs.replies.contains(name))
         });
-        let is_new = has_own_key || sample.effect == Effect::Create && is_read_by_reply;
+        let has_assigned_key = sample.effect == Effect::Create && is_read_by_reply && is_fresh;
         let may_empty = |pointer: &str, value: &Value| {
+            // Beside an assigned id, any fresh value may be a natural key.
+            let stays_new = has_own_key || has_assigned_key && !is_own(value);
             creates
-                && is_new
+                && stays_new
                 && !reads.is_empty()
                 && !is_key(pointer)
                 && !is_read_by(pointer, value)
