@@ -51,6 +51,13 @@ impl Subject<'_> {
         })
     }
 
+    async fn discard(self) -> Result<()> {
+        match self.tried {
+            Some((tried, _)) => tried.lab.clean_up().await,
+            None => Ok(()),
+        }
+    }
+
     /// Only a failed trial ends batching, since the server may carry its load in no other way.
     fn on_doubt(&mut self, why: String) {
         if !self.was_enforced {
@@ -189,6 +196,7 @@ async fn settle_and_cover<'a>(
             .or(subject.warnings.first().cloned())
     {
         // That says nothing against the rule as it is written.
+        subject.discard().await?;
         subject = settle(session, selector, draft.clone()).await?;
         subject.warnings.push(format!(
             "calls that set {} stay unbatched: {why}",
@@ -206,6 +214,7 @@ async fn settle_and_cover<'a>(
         );
         kept.extend_from_slice(&conclusion.dropped);
         if let Ok(narrowed) = draft.with_uncovered(selector, &kept) {
+            subject.discard().await?;
             subject = settle(session, selector, narrowed).await?;
             subject.warnings.push(warning);
         }
