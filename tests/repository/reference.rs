@@ -33,7 +33,7 @@ fn keep_current(name: &str, generated: &str) {
     let differs = current.lines().zip(page.lines()).find(|(a, b)| a != b);
     assert!(
         current == page,
-        "docs/reference/{name} is stale; run the reference:: tests with FERRY_WRITE_DOCS=1\n\
+        "docs/reference/{name} is stale; run FERRY_WRITE_DOCS=1 make test-all FILTER=reference::\n\
          (generated, committed): {differs:#?}"
     );
 }
