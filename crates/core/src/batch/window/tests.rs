@@ -564,3 +564,18 @@ fn of_the_doomed_too_no_two_of_one_key_are_sent_in_one_batch() {
         "it has the key twice by itself"
     );
 }
+
+#[test]
+fn a_key_stays_hot_until_another_leaves() {
+    let now = Instant::now();
+    let mut window = Window::new(settings(100, 1000));
+    let arrivals: [&[u32]; 6] = [&[1], &[11, 21], &[], &[31], &[2], &[41]];
+    let hot = arrivals.map(|entries| {
+        for entry in entries {
+            window.push(held(*entry, now));
+        }
+        seal_by_key(&mut window, now);
+        window.has_hot_key()
+    });
+    assert_eq!(hot, [false, true, true, true, false, false]);
+}
