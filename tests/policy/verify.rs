@@ -43,6 +43,13 @@ impl Staging {
         desk.init(&format!("{flags} --samples samples.jsonl")).await;
         let staging = Self { notes, desk };
         staging.keep_samples(|line| !line.contains("Batch") && !line.contains("notes[0]"));
+        // The tests say themselves which samples set `forward_to`.
+        let optional = r#", "optional": {"forward_to": "forward_to {{run}}-b"}"#;
+        let samples = staging.desk.read("samples.jsonl");
+        assert!(samples.contains(optional), "{samples}");
+        staging
+            .desk
+            .write("samples.jsonl", &samples.replace(optional, ""));
         // A smaller window keeps the tests short.
         staging.edit(
             "mode: observe\n",
