@@ -239,5 +239,7 @@ fn a_put_whose_read_takes_another_key_waits() {
         rpc GetItem(Number) returns (Item);";
     let types =
         "message Item { int32 number = 1; string name = 2; } message Number { int32 number = 1; }";
-    Drafts::new(&[methods], types).assert_todo("UpsertItem", "may overwrite");
+    for method in ["UpsertItem", "BatchUpsertItems"] {
+        Drafts::new(&[methods], types).assert_todo(method, "may overwrite");
+    }
 }

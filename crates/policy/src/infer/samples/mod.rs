@@ -281,7 +281,11 @@ impl<'a> Drafter<'a> {
         line.name = Some(label.clone());
         // A field called `name` need not be the key: the method that reads the record may take another.
         let read_by = optional::read_by(method);
-        let fields = Vec::from_iter(two_levels(&prost_reflect::Kind::Message(method.input())));
+        let mut fields = Vec::from_iter(two_levels(&prost_reflect::Kind::Message(method.input())));
+        for list in method.input().fields().filter(|field| field.is_list()) {
+            fields.extend(two_levels(&list.kind()));
+        }
+        fields.retain(|field| !Name::of(field.name()).is_scope_of_sample());
         let keys = Vec::from_iter(
             fields
                 .iter()
