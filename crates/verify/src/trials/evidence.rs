@@ -431,6 +431,22 @@ impl Evidence {
                 break;
             }
         }
+        // Bisection may have left only single calls.
+        if !proxy.has_shared_answer(lab.selector()) {
+            let attempt = async || {
+                let entries = valid_entries(lab, 0, 2, &Oddity::None).await?;
+                Trial::send(
+                    lab,
+                    Some(proxy),
+                    valid("valid calls through the proxy"),
+                    entries,
+                )
+                .await?
+                .look(lab)
+                .await
+            };
+            trials.push(lab.server.patiently(attempt).await?);
+        }
         lab.learn_again().await?;
         Ok(trials)
     }
