@@ -3,6 +3,7 @@
 A policy by hand may be silent about an oddity, but all that it says is true.
 """
 
+import json
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,6 +16,8 @@ from .proxy import run_ferry
 from .schema import Schema
 
 PROTO_FILE = "drawn.proto"
+# The todo of a doubted write, and those that follow from it.
+ASKS_FOR_CONSENT = ("init doubts this write", "this uses a sample", "no finished sample")
 SAMPLES_FILE = "samples.jsonl"
 NEWEST_VERSION = 2
 # default: ferry's own limit. permit: one batch in flight. window: that, and a fixed linger.
@@ -58,6 +61,18 @@ def with_promises(policy: str, schema: Schema) -> str:
     return policy
 
 
+def with_consent(samples: str) -> str:
+    """The drafts after the owner has confirmed that clients make the writes which init doubts.
+
+    Drafts with a todo that asks for an edit stay as they are.
+    """
+    lines = [json.loads(line) for line in samples.splitlines()]
+    todos = [todo for line in lines for todo in line.pop("todo", "").split(". Also, ") if todo]
+    if not todos or not all(todo.startswith(ASKS_FOR_CONSENT) for todo in todos):
+        return samples
+    return "".join(json.dumps(line) + "\n" for line in lines)
+
+
 async def verified(setting: Setting) -> dict:
     """The README's commands, with the drafted samples and a truthful owner."""
     arguments = ["init", f"--upstream=http://{setting.upstream}", f"--samples={SAMPLES_FILE}"]
@@ -69,6 +84,7 @@ async def verified(setting: Setting) -> dict:
     setting.notes.append(init.stderr)
     samples = setting.home / SAMPLES_FILE
     if samples.exists():
+        samples.write_text(with_consent(samples.read_text()))
         flags = [f"--policy={file}", "--allow-writes", "--write", "--skip-timing"]
         verify = await run_ferry(["verify", *flags, SAMPLES_FILE], setting.home)
         setting.notes.extend([samples.read_text(), verify.stderr, verify.stdout])
