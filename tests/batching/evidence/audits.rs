@@ -35,9 +35,9 @@ async fn a_lasting_difference_opens_the_breaker() {
             result == "different" && why.contains("differ in reply.labels;"),
             "{result}: {why}"
         );
-        assert!(!has_merged(
-            &server.same(&ferry, "Get", &keys("k", 4)).await
-        ));
+        let seen = server.same(&ferry, "Get", &keys("k", 4)).await;
+        // In observe mode, the next audit's own batch may arrive before the last answer.
+        assert!(mode == "observe" || !has_merged(&seen));
         assert!(!ferry.said().contains("secret"));
         assert_eq!(
             audit(
