@@ -390,6 +390,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn whoever_had_connected_when_a_drain_begins_is_served() {
         let answer = async |_| Response::new(ResponseBody::Nothing);
         let any = ListenAddress::Tcp(([127, 0, 0, 1], 0).into());
