@@ -54,11 +54,13 @@ descriptors: [PROTO]
 methods:
   - selector: shop.Orders/Place
     call: shop.Orders/PlaceAll
+    lone_call: batched
     batched_field: requests
     share: {parent: parent}
     reply: {subresponse_field: orders}
   - selector: shop.Orders/Check
     call: shop.Orders/CheckAll
+    lone_call: batched
     batched_field: items
     lift: {fields: {item: item}}
     share: {shop: shop}
