@@ -42,8 +42,8 @@ pub use yaml::{Fault, Faults, FileStamp, Position};
 pub use {
     describe::{KeyRow, key_rows, other_routes, summary, warnings},
     infer::{
-        Effect, Inferred, Unaccounted, draft_samples, has_no_side_effects, infer, infer_some,
-        is_output_only,
+        Effect, Inferred, Unaccounted, draft_samples, draft_samples_with, has_no_side_effects,
+        infer, infer_some, is_output_only,
     },
     method::Descriptors,
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},

@@ -28,7 +28,7 @@ pub(super) fn write(
     let policy = source.with_reflected(reflected.clone()).load(policy)?;
     let descriptors = Descriptors::of(policy.descriptor_files(), reflected.as_deref());
     let descriptors = descriptors.map_err(anyhow::Error::msg)?;
-    let text = ferry_policy::draft_samples(&policy, &descriptors, inferred);
+    let text = ferry_policy::draft_samples_with(&policy, &descriptors, inferred);
     let name = file.display();
     if text.is_empty() {
         say(format_args!(

@@ -32,7 +32,7 @@ pub use self::{
     effect::Effect,
     fields::{has_no_side_effects, is_output_only},
     roles::Unaccounted,
-    samples::draft_samples,
+    samples::{draft_samples, draft_samples_with},
 };
 use crate::{
     method::{self, Descriptors},

@@ -33,7 +33,7 @@ impl Drafts {
         let items = inferred.methods.concat() + &inferred.equal_reads.concat();
         let yaml = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{items}");
         let policy = Policy::load(&yaml, &home.path().join("p.yaml")).unwrap();
-        let text = draft_samples(&policy, &descriptors, &inferred);
+        let text = draft_samples_with(&policy, &descriptors, &inferred);
         let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
         Self(lines.collect())
     }

@@ -30,9 +30,17 @@ use crate::{
 /// Two calls are the least that can share a batch. `verify` makes more from them.
 const SAMPLES_A_METHOD: usize = 2;
 
-/// The samples for the methods of `policy`, one JSON object a line. `inferred` names the methods that are
-/// in doubt or unpaired.
-pub fn draft_samples(policy: &Policy, descriptors: &Descriptors, inferred: &Inferred) -> String {
+/// The samples for the methods of `policy`, one JSON object a line.
+pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
+    draft_samples_with(policy, descriptors, &Inferred::default())
+}
+
+/// The same, with a todo for the methods that `inferred` doubts or has not paired.
+pub fn draft_samples_with(
+    policy: &Policy,
+    descriptors: &Descriptors,
+    inferred: &Inferred,
+) -> String {
     let described = |rule| Some((described(rule, descriptors)?, rule));
     let mut drafter = Drafter {
         listed: policy.methods.iter().filter_map(described).collect(),
