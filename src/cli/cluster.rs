@@ -4,7 +4,10 @@
 
 mod check;
 
-use std::{collections::BTreeMap, path::PathBuf, process::ExitCode, time::Duration};
+use std::{
+    collections::BTreeMap, fs::File, io::Read as _, path::PathBuf, process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, anyhow};
 use comfy_table::{Cell, CellAlignment, Table, presets::UTF8_FULL_CONDENSED};
@@ -12,6 +15,7 @@ use ferry_base::proto::cluster::{
     AddRequest, Member, PromoteRequest, RemoveRequest, StatusReply, StatusRequest, TransferRequest,
     cluster_client::ClusterClient,
 };
+use ferry_base::transport::MAX_PEM_BYTES;
 use ferry_store::{never_sent, transport_error};
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -211,7 +215,17 @@ impl Cluster {
 
     fn tls(&self) -> Result<Option<ClientTlsConfig>> {
         let read = |path: &PathBuf| {
-            std::fs::read(path).with_context(|| format!("{}: cannot be read", path.display()))
+            let mut pem = Vec::new();
+            let size = File::open(path)
+                .and_then(|file| file.take(MAX_PEM_BYTES + 1).read_to_end(&mut pem));
+            let size = size.with_context(|| format!("{}: cannot be read", path.display()))?;
+            anyhow::ensure!(
+                size as u64 <= MAX_PEM_BYTES,
+                "{}: must be at most {} MiB",
+                path.display(),
+                MAX_PEM_BYTES >> 20
+            );
+            Ok(pem)
         };
         let Some(ca) = &self.ca else { return Ok(None) };
         let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(ca)?));

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use rustls::pki_types::CertificateDer;
 use x509_parser::{certificate::X509Certificate, prelude::FromDer as _, time::ASN1Time};
 
 use crate::telemetry::CertificateExpiry;
@@ -42,7 +42,7 @@ fn validity_error(leaf: &CertificateDer<'_>, now: ASN1Time) -> Option<String> {
 
 /// The Common Name of the first certificate in the PEM file at `path`, if it has one.
 pub fn common_name(path: &Path) -> Option<String> {
-    let leaf = CertificateDer::from_pem_file(path).ok()?;
+    let leaf = super::tls::certificates(path).ok()?.swap_remove(0);
     let leaf = parse(&leaf)?;
     let name = leaf.subject().iter_common_name().next()?.attr_value().data;
     (!name.is_empty()).then(|| String::from_utf8_lossy(name).into_owned())

@@ -254,15 +254,28 @@ fn file_error(path: &Path, wanted: &'static str, error: impl ToString) -> TlsErr
     }
 }
 
-/// Refuses a pipe, which would block whoever reads it.
+/// The largest PEM file. A system's whole CA bundle has about 200 KiB.
+#[doc(hidden)]
+pub const MAX_PEM_BYTES: u64 = 16 << 20;
+
+/// Refuses a pipe, which would block whoever reads it, and a file that would fill the memory.
 fn regular(path: &Path, wanted: &'static str) -> Result<(), TlsError> {
     match fs::metadata(path) {
         Ok(file) if !file.is_file() => Err(file_error(path, wanted, "is not a regular file")),
+        Ok(file) if file.len() > MAX_PEM_BYTES => Err(file_error(
+            path,
+            wanted,
+            format!(
+                "has {} bytes, more than the limit of {} MiB",
+                file.len(),
+                MAX_PEM_BYTES >> 20
+            ),
+        )),
         _ => Ok(()),
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let wanted = "certificates";
     regular(path, wanted)?;
     let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
