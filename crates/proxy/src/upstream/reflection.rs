@@ -26,6 +26,8 @@ struct FileHead {
     name: String,
     #[prost(string, repeated, tag = "3")]
     dependency: Vec<String>,
+    #[prost(string, tag = "12")]
+    syntax: String,
 }
 
 const V1: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
@@ -105,6 +107,10 @@ impl RemoteClient {
             for bytes in self.files(path, headers, questions).await? {
                 let file = FileHead::decode(&bytes[..]);
                 let file = file.map_err(|error| ReflectionError(error.to_string()))?;
+                // grpc-go sends such a placeholder for an import that it cannot find.
+                if file.syntax.starts_with("<unknown") {
+                    continue;
+                }
                 files.insert(file.name, bytes);
                 imports.extend(file.dependency);
             }

@@ -24,6 +24,8 @@ const INNER_MESSAGES: i32 = 3;
 pub(super) struct Survey {
     /// The number of imports that were found.
     pub(super) present: usize,
+    /// The names of those that were not.
+    pub(super) absent: Vec<String>,
     /// The full names of their extensions, each after a dot.
     extensions: Vec<String>,
 }
@@ -34,9 +36,10 @@ impl Survey {
         let (mut survey, mut seen) = (Self::default(), HashSet::new());
         let mut wanted = Vec::from_iter(files.resolve_path(path));
         while let Some(name) = wanted.pop() {
-            if seen.insert(name.clone())
-                && let Ok(file) = files.open_file(&name)
-            {
+            if !seen.insert(name.clone()) {
+                continue;
+            }
+            if let Ok(file) = files.open_file(&name) {
                 let file = file.file_descriptor_proto();
                 let scope = format!(".{}", file.package());
                 survey.present += 1;
@@ -47,6 +50,8 @@ impl Survey {
                 );
                 survey.add_extensions(&scope, &file.message_type);
                 wanted.extend_from_slice(&file.dependency);
+            } else {
+                survey.absent.push(name);
             }
         }
         survey

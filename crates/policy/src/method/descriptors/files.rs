@@ -3,7 +3,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     fs,
     io::Read as _,
     path::{Path, PathBuf},
@@ -83,8 +83,26 @@ pub(super) fn reflected(set: &[u8]) -> Result<DescriptorPool, String> {
     decode(set.to_vec(), true).or_else(|error| {
         with_all_imports(set)
             .and_then(|it| decode(it, true).ok())
-            .ok_or(error)
+            .ok_or_else(|| with_absent_files(error, set))
     })
+}
+
+/// Adds to an `error` the imports that a server has not given with its `set`.
+fn with_absent_files(error: String, set: &[u8]) -> String {
+    let imports = missing_imports(&FileDescriptorSet::decode(set).unwrap_or_default(), true);
+    let absent = Vec::from_iter(
+        imports
+            .iter()
+            .filter(|file| file.package.is_none())
+            .map(FileDescriptorProto::name),
+    );
+    if absent.is_empty() {
+        return error;
+    }
+    format!(
+        "{error}. The server's reflection lacks {}; use the .proto files instead, as in `ferry init --descriptors FOLDER`",
+        absent.join(", ")
+    )
 }
 
 /// `set` with each file importing all others, if none lists its imports, as with grpc-js.
@@ -208,8 +226,7 @@ fn compile(
     let path = fs::canonicalize(path).map_err(|error| format!("cannot be read: {error}"))?;
     let named = folders.iter().filter(|folder| path.starts_with(folder));
     let above = path.ancestors().skip(1).take(MAX_ROOTS);
-    // The error of the root under which most files were found.
-    let mut best: Option<(usize, protox::Error)> = None;
+    let mut not_found = HashMap::new();
     let roots = named.map(PathBuf::as_path).chain(above);
     let mut open = |compiler: &mut protox::Compiler, root: &Path| {
         compiler.include_imports(true).open_file(&path)?;
@@ -226,8 +243,7 @@ fn compile(
             Ok(pool) => return Ok(pool),
             // Another root may have the import. Any other error would stay the same.
             Err(error) if error.is_file_not_found() => {
-                let found = compiler.files().len();
-                best = best.filter(|it| it.0 >= found).or(Some((found, error)));
+                not_found.insert(root, error);
             }
             Err(error) => return Err(at_its_place(&error)),
         }
@@ -236,13 +252,25 @@ fn compile(
                    folders that are listed under descriptors: list the one that has it";
     let surveys = roots.map(|root| (root, Survey::of(&path, &files(root, folders))));
     let fullest = surveys.min_by_key(|(_, survey)| Reverse(survey.present));
-    let ((root, survey), (_, absent)) = fullest.zip(best).ok_or("has no folder")?;
+    let (root, survey) = fullest.ok_or("has no folder")?;
+    let mut absent = at_its_place(&not_found[root]);
+    if survey.absent.len() > 1 {
+        absent += &format!(" (missing: {})", survey.absent.join(", "));
+    }
+    let has_modules = path
+        .ancestors()
+        .take(MAX_ROOTS)
+        .any(|folder| folder.join("buf.yaml").is_file());
+    let with_buf = if has_modules {
+        ", or run `buf build -o descriptors.binpb` and list that file"
+    } else {
+        ""
+    };
     let files = files(root, folders);
     let mut compiler = protox::Compiler::with_file_resolver(WithoutAbsent { files, survey });
     open(&mut compiler, root).map_err(|needed| {
         format!(
-            "{}{nowhere}. Without the missing imports: {}",
-            at_its_place(&absent),
+            "{absent}{nowhere}{with_buf}. Without the missing imports: {}",
             at_its_place(&needed)
         )
     })
