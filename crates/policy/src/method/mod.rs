@@ -29,7 +29,7 @@ use crate::{
     yaml::{At, Found},
 };
 pub use descriptors::Descriptors;
-pub(crate) use descriptors::unlike;
+pub(crate) use descriptors::{is_of_edition, unlike};
 
 /// The embedded group keeps a key's length in 16 bits, as MQTT does.
 const MAX_KEY: usize = 65_535;

@@ -15,6 +15,7 @@ use crate::{
         effect::noun,
         fields::{is_call_id, is_optional, is_required, name, path_pattern},
     },
+    method::is_of_edition,
     sections::Method,
     vocabulary::Name,
 };
@@ -286,7 +287,9 @@ impl Request<'_> {
             && !siblings.iter().any(|it| name(it).is_like(&own_id))
             && around.any(|it| name(&it).is_like(&own_id));
         // In proto2, an id that is set often turns a put into an update.
-        let is_assigned = is_integer(field) && field.parent_file().syntax() == Syntax::Proto2;
+        let is_assigned = is_integer(field)
+            && field.parent_file().syntax() == Syntax::Proto2
+            && !is_of_edition(&field.parent_file());
         let is_given = must_be_set(field) || !is_made && !is_assigned;
         is_given.then(|| Written {
             field: field.clone(),

@@ -7,6 +7,8 @@
 //! edition makes of it.
 
 use ferry_layers::wire::records;
+use prost::{Message as _, encoding};
+use prost_reflect::FileDescriptor;
 use prost_reflect::prost_types::{
     DescriptorProto, FileDescriptorSet,
     field_descriptor_proto::{Label, Type},
@@ -21,6 +23,9 @@ const MESSAGES: u32 = 4;
 const EDITION: u32 = 14;
 const FIELDS: u32 = 2;
 const NESTED: u32 = 3;
+const SYNTAX: u32 = 12;
+const LABEL: u32 = 4;
+const TYPE: u32 = 5;
 /// The options of a file or a field, and the features in them.
 const OF_FILE: [u32; 2] = [8, 50];
 const OF_FIELD: [u32; 2] = [8, 21];
@@ -74,6 +79,63 @@ fn rewrite(messages: &mut [DescriptorProto], (owner, number): (&[u8], u32), grou
         }
         rewrite(&mut message.nested_type, (bytes, NESTED), groups);
     }
+}
+
+/// The `bytes` of a set with the changes that [`as_proto2`] has made to it. Encoding `set` instead would
+/// lose the custom options. Of two values for one field, the later counts.
+pub(super) fn patched(set: &FileDescriptorSet, bytes: &[u8]) -> Vec<u8> {
+    with_each(bytes, FILES, &set.file, |file, bytes| {
+        if number(bytes, EDITION).is_none() {
+            return bytes.to_vec();
+        }
+        let mut bytes = with_each(bytes, MESSAGES, &file.message_type, patched_message);
+        encoding::string::encode(SYNTAX, &file.syntax().to_owned(), &mut bytes);
+        // The mark for `is_of_edition`.
+        let mut options = Vec::new();
+        encoding::bytes::encode(OF_FILE[1], &Vec::new(), &mut options);
+        encoding::bytes::encode(OF_FILE[0], &options, &mut bytes);
+        bytes
+    })
+}
+
+fn patched_message(message: &DescriptorProto, bytes: &[u8]) -> Vec<u8> {
+    let bytes = with_each(bytes, FIELDS, &message.field, |field, bytes| {
+        let mut bytes = bytes.to_vec();
+        for (number, value) in [(LABEL, field.label), (TYPE, field.r#type)] {
+            if let Some(value) = value {
+                encoding::int32::encode(number, &value, &mut bytes);
+            }
+        }
+        bytes
+    });
+    with_each(&bytes, NESTED, &message.nested_type, patched_message)
+}
+
+/// `owner`, with each element of its list of this `number` changed by `patch`.
+fn with_each<T>(
+    owner: &[u8],
+    number: u32,
+    decoded: &[T],
+    patch: fn(&T, &[u8]) -> Vec<u8>,
+) -> Vec<u8> {
+    let mut changed = Vec::new();
+    for other in records(owner)
+        .flatten()
+        .filter(|record| record.number != number)
+    {
+        changed.extend_from_slice(&owner[other.start..other.end]);
+    }
+    for (element, bytes) in decoded.iter().zip(all(owner, number)) {
+        encoding::bytes::encode(number, &patch(element, bytes), &mut changed);
+    }
+    changed
+}
+
+/// Whether `file` is only read as proto2.
+pub(crate) fn is_of_edition(file: &FileDescriptor) -> bool {
+    all(&file.options().encode_to_vec(), OF_FILE[1])
+        .next()
+        .is_some()
 }
 
 /// Whether a feature has this value; `None` if the file or field does not set it.

@@ -142,13 +142,13 @@ fn decode(mut bytes: Vec<u8>, may_lack_imports: bool) -> Result<DescriptorPool, 
         ));
     }
     if has_editions {
-        bytes = set.encode_to_vec();
+        bytes = editions::patched(&set, &bytes);
     }
     // Each attempt decodes the set again, so that only one copy is in memory.
     drop(set);
     let decoded = || FileDescriptorSet::decode(&bytes[..]).map_err(|_| footprint::NOT_A_SET);
     // Only this keeps custom options and JSON names.
-    if !has_editions && let Ok(pool) = DescriptorPool::decode(&bytes[..]) {
+    if let Ok(pool) = DescriptorPool::decode(&bytes[..]) {
         return Ok(pool);
     }
     if let Ok(pool) = DescriptorPool::from_file_descriptor_set(decoded()?) {

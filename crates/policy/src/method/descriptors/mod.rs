@@ -27,6 +27,7 @@ use ferry_layers::wire::{Field, Kind, Message, NonPortable, Require};
 
 use self::files::{pool, reflected};
 use crate::yaml::{At, Found, Position, fault, nearest};
+pub(crate) use editions::is_of_edition;
 pub(crate) use fields::{alike, field, is_choice, kind, own_default, unlike};
 pub(super) use value_path::{Place, is_integer, single, type_name};
 
