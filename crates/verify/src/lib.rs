@@ -26,6 +26,10 @@ mod write;
 
 pub use host::{Host, Started};
 pub use options::Options;
-pub use samples::{encoded, run::fresh_run, template::RUN};
+pub use samples::{
+    encoded,
+    run::Placeholders,
+    template::{COUNTER, placeholder_warning},
+};
 pub use trials::server::Unreachable;
 pub use verification::{Report, Verification};

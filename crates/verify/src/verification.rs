@@ -25,6 +25,9 @@ use crate::{
     write,
 };
 
+/// The most warnings about the samples that are shown.
+const SHOWN_WARNINGS: usize = 5;
+
 /// A policy, and the server at which it is tested.
 pub struct Verification<'a> {
     /// What to do.
@@ -65,6 +68,12 @@ impl Verification<'_> {
         }
         let method = options.method.as_deref();
         let samples = Samples::read(&options.samples, method, self.policy, self.descriptors)?;
+        for (warning, line) in samples.warnings.iter().take(SHOWN_WARNINGS) {
+            self.host.say(format_args!(
+                "warning: {}: line {line}: {warning}",
+                options.samples.display()
+            ));
+        }
         let promises = Promises::of(&options.atomic, self.policy)?;
         let server = Server {
             host: self.host.clone(),

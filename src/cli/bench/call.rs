@@ -30,8 +30,8 @@ pub(in crate::cli) struct Call {
     /// The method: package.Service/Method
     #[arg(value_name = "METHOD")]
     method: String,
-    /// The request in JSON, or @FILE. {{n}} stands for the call's number, and {{run}} for a word
-    /// that is new in each run
+    /// The request in JSON, or @FILE. {{n}} stands for the call's number, {{uuid}} for a new UUID, and
+    /// {{run}} for a word that is new in each run. The other placeholders of samples work too
     #[arg(long, short, value_name = "JSON", default_value = "{}")]
     data: String,
     /// The server, without TLS
@@ -82,6 +82,9 @@ impl Call {
             Some(file) => fs::read_to_string(file).with_context(|| format!("--data @{file}"))?,
             None => self.data.clone(),
         };
+        if let Some(warning) = ferry_verify::placeholder_warning(&template, false) {
+            say(format_args!("warning: --data: {warning}"));
+        }
         let (mut reports, mut interrupted) = (Vec::new(), false);
         for plan in plans {
             let calls = self.calls(&selector, &method, &template)?;
@@ -158,10 +161,7 @@ impl Call {
     }
 
     fn calls(&self, selector: &str, method: &MethodDescriptor, template: &str) -> Result<Calls> {
-        let template = super::template::Template::new(
-            &template.replace(ferry_verify::RUN, &ferry_verify::fresh_run()),
-            method.input(),
-        );
+        let template = super::template::Template::new(template, method.input());
         let message = move |number: u64| template.message(number);
         // Every number that the load may reach must give a valid request.
         let last = self.count.map_or(i32::MAX as u64, |count| count - 1);

@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use ferry_verify::{COUNTER, Placeholders};
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
 
-const COUNTER: &str = "{{n}}";
 /// Stands for the counter while the template is read as JSON, where it may be a number.
 const SOME_NUMBER: &str = "918273645";
 /// Encloses the text of a bytes field. It is one of Unicode's noncharacters.
@@ -14,12 +14,14 @@ const MARK: char = '\u{fdd0}';
 /// A request in JSON. A bytes field that has the counter is text, and not base64.
 pub(super) struct Template {
     json: String,
+    placeholders: Placeholders,
     request: MessageDescriptor,
 }
 
 impl Template {
     pub(super) fn new(json: &str, request: MessageDescriptor) -> Self {
-        let mut json = json.trim_start_matches('\u{feff}').to_owned();
+        let placeholders = Placeholders::fresh();
+        let mut json = placeholders.fill_shared(json.trim_start_matches('\u{feff}'));
         if !json.contains(SOME_NUMBER)
             && let Ok(mut value) = serde_json::from_str(&json.replace(COUNTER, SOME_NUMBER))
         {
@@ -28,15 +30,19 @@ impl Template {
                 .filter(|it| it.contains(MARK))
                 .unwrap_or(json);
         }
-        Self { json, request }
+        Self {
+            json,
+            placeholders,
+            request,
+        }
     }
 
     /// The message of the call with this `number`.
     pub(super) fn message(&self, number: u64) -> Result<Vec<u8>> {
         let mut json = String::new();
         for (place, text) in self
-            .json
-            .replace(COUNTER, &number.to_string())
+            .placeholders
+            .fill(&self.json, number)?
             .split(MARK)
             .enumerate()
         {
@@ -54,7 +60,9 @@ impl Template {
 
 fn mark_bytes(value: &mut Value, kind: &Kind) {
     match (value, kind) {
-        (Value::String(text), Kind::Bytes) if text.contains(SOME_NUMBER) => {
+        (Value::String(text), Kind::Bytes)
+            if text.contains(SOME_NUMBER) && !text.starts_with("{{base64:") =>
+        {
             *text = format!("{MARK}{text}{MARK}")
         }
         (Value::Array(all), _) => all.iter_mut().for_each(|it| mark_bytes(it, kind)),

@@ -20,7 +20,9 @@ use serde_json::{Map, Value};
 use self::{
     optional::Extra,
     run::{Run, field_at},
-    template::{Needs, is_word_char},
+    template::{
+        Needs, change_texts, escape_references, is_word_char, placeholder_warning, spell_out,
+    },
 };
 
 /// The samples of a file.
@@ -30,6 +32,8 @@ pub(crate) struct Samples {
     pub(crate) groups: Vec<Group>,
     /// The lines that the user has yet to fill in.
     pub(crate) unfinished: Vec<usize>,
+    /// Each warning, with the first line that it is about.
+    pub(crate) warnings: BTreeMap<String, usize>,
 }
 
 /// Samples of one method that can be sent at once.
@@ -123,11 +127,19 @@ impl Samples {
         let mut samples = Self {
             groups: Vec::new(),
             unfinished: Vec::new(),
+            warnings: BTreeMap::new(),
         };
-        for (number, line) in lines {
+        for (number, mut line) in lines {
             if line.todo.is_some() {
                 samples.unfinished.push(number);
                 continue;
+            }
+            for value in line.optional.values_mut().chain([&mut line.request]) {
+                change_texts(value, &mut |text| {
+                    if let Some(warning) = placeholder_warning(text, has_names) {
+                        samples.warnings.entry(warning).or_insert(number);
+                    }
+                });
             }
             let sample = Sample::of(number, line, has_names, policy, descriptors);
             sample
@@ -205,9 +217,13 @@ impl Sample {
         };
         let mut request = line.request;
         let mut optional = Value::Object(line.optional);
+        spell_out(&mut request, &number.to_string());
+        spell_out(&mut optional, &format!("optional{number}"));
+        // In a file that names no sample, `{{user.name}}` is a user's text.
         if !has_names {
-            escape_references(&mut request);
-            escape_references(&mut optional);
+            for value in [&mut request, &mut optional] {
+                change_texts(value, &mut |text| *text = escape_references(text));
+            }
         }
         let sample = Self {
             line: number,
@@ -307,16 +323,6 @@ fn drop_references(value: &mut Value) {
             fields.retain(|name, it| !has_reference(it) && !has_reference(&name.as_str().into()));
             fields.values_mut().for_each(drop_references);
         }
-        _ => {}
-    }
-}
-
-/// In a file that names no sample, `{{user.name}}` is a user's text.
-fn escape_references(value: &mut Value) {
-    match value {
-        Value::String(text) => *text = template::escape_references(text),
-        Value::Array(all) => all.iter_mut().for_each(escape_references),
-        Value::Object(fields) => fields.values_mut().for_each(escape_references),
         _ => {}
     }
 }

@@ -8,12 +8,15 @@ use std::{
     },
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
-use super::template::{NUMBER, Needs, Part, RUN, parts};
+use super::template::{
+    COUNTER, MAX_NESTING, NAMED_UUID, NUMBER, Needs, Part, RUN, change_texts, escape_references,
+    parts, spell_out,
+};
 
 /// What answers show for a key that no record has.
 const OTHER: &str = "{{other}}";
@@ -37,6 +40,61 @@ impl Seed {
             word: fresh_run(),
             number: NUMBERS.fetch_add(1, Relaxed).to_string(),
         }
+    }
+
+    /// The UUIDs of one name differ only in the number at their end, so that answers can be masked by that.
+    fn fill(&self, word: &str) -> String {
+        static SALT: LazyLock<String> = LazyLock::new(fresh_run);
+        if !word.starts_with(NAMED_UUID) {
+            return word.replace(RUN, &self.word).replace(NUMBER, &self.number);
+        }
+        let hex = sha256(&[&SALT, word].concat());
+        format!(
+            "{}-{}-4{}-a{}-{}f{}",
+            &hex[..8],
+            &hex[8..12],
+            &hex[12..15],
+            &hex[15..18],
+            &hex[18..21],
+            self.number
+        )
+    }
+}
+
+fn sha256(text: &str) -> String {
+    let hash = digest(&SHA256, text.as_bytes());
+    hash.as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}
+
+/// The placeholders of one load, all of whose calls are in the same run.
+#[derive(Clone, Debug)]
+pub struct Placeholders(Run);
+
+impl Placeholders {
+    /// Those of a new run.
+    pub fn fresh() -> Self {
+        Self(Run::fresh())
+    }
+
+    /// `json` with the values that all calls share, as far as that needs no parsing.
+    pub fn fill_shared(&self, json: &str) -> String {
+        json.replace(RUN, &self.0.own.word)
+            .replace(NUMBER, &self.0.own.number)
+    }
+
+    /// The request of the call with this `number`.
+    pub fn fill(&self, json: &str, number: u64) -> Result<String> {
+        let json = json.replace(COUNTER, &number.to_string());
+        if !json.contains("{{") {
+            return Ok(json);
+        }
+        let mut request = serde_json::from_str(&json).context("not JSON")?;
+        spell_out(&mut request, &number.to_string());
+        change_texts(&mut request, &mut |text| *text = escape_references(text));
+        Ok(self.0.clone().expand(&request)?.to_string())
     }
 }
 
@@ -114,16 +172,16 @@ impl Run {
         let mut expanded = String::new();
         for part in parts(text) {
             expanded += &match part {
-                Part::Text(text) => text.to_owned(),
+                Part::Text(text) | Part::Unknown(text) => text.to_owned(),
+                Part::TooDeep => bail!("placeholders must nest at most {MAX_NESTING} deep"),
                 Part::Word(word) => {
                     let is_shared = self.shared.words.contains(word);
                     let seed = if is_shared { &self.common } else { &self.own };
-                    word.replace(RUN, &seed.word).replace(NUMBER, &seed.number)
+                    seed.fill(word)
                 }
                 Part::Base64(inner) => BASE64_STANDARD.encode(self.expand_text(inner)?),
                 Part::Sha256(inner) => {
-                    let hash = digest(&SHA256, self.expand_text(inner)?.as_bytes());
-                    let hex = String::from_iter(hash.as_ref().iter().map(|it| format!("{it:02x}")));
+                    let hex = sha256(&self.expand_text(inner)?);
                     self.used.insert(format!("sha256:{inner}"), hex.clone());
                     hex
                 }
@@ -229,7 +287,7 @@ pub(crate) fn as_text(value: &Value) -> Option<String> {
 }
 
 /// A value for [`RUN`]. It is valid in most names, and all such values have the same length.
-pub fn fresh_run() -> String {
+fn fresh_run() -> String {
     std::iter::repeat_with(fastrand::lowercase)
         .take(12)
         .collect()

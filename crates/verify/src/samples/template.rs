@@ -5,9 +5,18 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 /// In a request, this stands for a word that is new in each run.
-pub const RUN: &str = "{{run}}";
+pub(crate) const RUN: &str = "{{run}}";
 /// This stands for digits that are new in each run.
 pub(crate) const NUMBER: &str = "{{number}}";
+/// In a sample, this is the same as [`NUMBER`]. In a load, it is the number of the call.
+pub const COUNTER: &str = "{{n}}";
+/// This stands for a UUID that nothing else has. `{{uuid:a}}` is the same one wherever a run has it.
+const UUID: &str = "{{uuid}}";
+pub(crate) const NAMED_UUID: &str = "{{uuid:";
+/// How deep placeholders may nest. Each level of base64 adds a third to the size.
+pub(crate) const MAX_NESTING: usize = 8;
+/// Longer text between double braces is not taken for a mistyped placeholder.
+const MAX_NAME_BYTES: usize = 40;
 /// This stands for two opening braces.
 const BRACES: &str = "{{braces}}";
 const OPEN: &str = "{{";
@@ -17,7 +26,7 @@ const CLOSE: &str = "}}";
 #[derive(Debug, PartialEq)]
 pub(crate) enum Part<'a> {
     Text(&'a str),
-    /// A word with `{{run}}` or `{{number}}` in it. Samples with the same word are about the same record.
+    /// A named UUID, or a word with `{{run}}` or `{{number}}` in it. Samples with the same word are about the same record.
     Word(&'a str),
     /// `{{a.name}}`: a field of the reply to the sample named `a`.
     Reply {
@@ -28,6 +37,10 @@ pub(crate) enum Part<'a> {
     Base64(&'a str),
     /// `{{sha256:…}}`.
     Sha256(&'a str),
+    /// One of those two, with more than [`MAX_NESTING`] levels.
+    TooDeep,
+    /// It looks like a placeholder, but stays text.
+    Unknown(&'a str),
 }
 
 /// What a sample takes from its run.
@@ -78,7 +91,7 @@ impl Needs {
     fn add_text(&mut self, text: &str) {
         for part in parts(text) {
             match part {
-                Part::Text(_) => {}
+                Part::Text(_) | Part::TooDeep | Part::Unknown(_) => {}
                 Part::Word(word) => _ = self.words.insert(word.to_owned()),
                 Part::Reply { sample, .. } => _ = self.replies.insert(sample.to_owned()),
                 Part::Base64(inner) | Part::Sha256(inner) => self.add_text(inner),
@@ -154,6 +167,10 @@ fn placeholder(text: &str) -> Option<(usize, Part<'_>)> {
         if depth == 0 {
             break;
         }
+        if depth > MAX_NESTING {
+            let nests = text.starts_with("{{base64:") || text.starts_with("{{sha256:");
+            return nests.then_some((text.len(), Part::TooDeep));
+        }
     }
     if text.starts_with(BRACES) {
         return Some((end, Part::Text(OPEN)));
@@ -165,10 +182,75 @@ fn placeholder(text: &str) -> Option<(usize, Part<'_>)> {
     if let Some(inner) = inner.strip_prefix("sha256:") {
         return Some((end, Part::Sha256(inner)));
     }
-    let (sample, path) = inner.split_once('.')?;
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(is_word_char);
+    if inner.strip_prefix("uuid:").is_some_and(is_name) {
+        return Some((end, Part::Word(&text[..end])));
+    }
     let is_path = |letter| is_word_char(letter) || ".[]".contains(letter);
-    let is_reference = !sample.is_empty() && !path.is_empty() && inner.chars().all(is_path);
-    is_reference.then_some((end, Part::Reply { sample, path }))
+    if let Some((sample, path)) = inner.split_once('.')
+        && !sample.is_empty()
+        && !path.is_empty()
+        && inner.chars().all(is_path)
+    {
+        return Some((end, Part::Reply { sample, path }));
+    }
+    let is_like_one = (1..=MAX_NAME_BYTES).contains(&inner.len()) && !inner.contains(['{', '}']);
+    is_like_one.then_some((end, Part::Unknown(&text[..end])))
+}
+
+/// Applies `change` to each string in `value`, and to the keys of its maps.
+pub(crate) fn change_texts(value: &mut Value, change: &mut impl FnMut(&mut String)) {
+    match value {
+        Value::String(text) => change(text),
+        Value::Array(all) => all
+            .iter_mut()
+            .for_each(|element| change_texts(element, change)),
+        Value::Object(fields) => {
+            for (mut name, mut field) in std::mem::take(fields) {
+                change(&mut name);
+                change_texts(&mut field, change);
+                fields.insert(name, field);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Writes the short forms in `value` out. Each bare UUID gets a name that begins with `owner`.
+pub(crate) fn spell_out(value: &mut Value, owner: &str) {
+    let mut count = 0;
+    change_texts(value, &mut |text| {
+        if !text.contains(OPEN) {
+            return;
+        }
+        let counted = text.replace(COUNTER, NUMBER);
+        let mut pieces = counted.split(UUID);
+        *text = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            count += 1;
+            *text += &format!("{NAMED_UUID}_{owner}_{count}{CLOSE}{piece}");
+        }
+    });
+}
+
+/// `text` in a form that expands to itself.
+pub(crate) fn literal(text: &str) -> String {
+    text.replace(OPEN, BRACES)
+}
+
+/// A warning about the first thing in `text` that only looks like a placeholder. `{{a.id}}` is one only
+/// where the input `has_names`.
+pub fn placeholder_warning(text: &str, has_names: bool) -> Option<String> {
+    parts(text).into_iter().find_map(|part| {
+        let written = match part {
+            Part::Unknown(COUNTER | UUID) => return None,
+            Part::Unknown(written) => written.to_owned(),
+            Part::Reply { sample, path } if !has_names => [OPEN, sample, ".", path, CLOSE].concat(),
+            Part::Base64(inner) | Part::Sha256(inner) => return placeholder_warning(inner, has_names),
+            _ => return None,
+        };
+        Some(format!("{written} is no placeholder, and is sent as text; use {RUN}, {NUMBER} or {UUID}, or write {BRACES} for {OPEN}"))
+    })
 }
 
 #[cfg(test)]

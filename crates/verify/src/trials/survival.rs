@@ -72,8 +72,10 @@ impl Lab<'_> {
         });
         for list in lists {
             let answer = self.server.run(list, &mut call.run.clone()).await?;
-            if answer.is_some_and(|answer| answer.reply().to_string().contains(&call.run.own.word))
-            {
+            let listed = answer
+                .map(|answer| answer.reply().to_string())
+                .unwrap_or_default();
+            if listed.contains(&call.run.own.word) || listed.contains(&call.run.own.number) {
                 return Ok(true);
             }
         }
