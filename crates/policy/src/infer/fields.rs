@@ -10,6 +10,8 @@ const NO_SIDE_EFFECTS: i32 = 1;
 const OPTIONAL: i32 = 1;
 const REQUIRED: i32 = 2;
 const OUTPUT_ONLY: i32 = 3;
+/// A value of `google.api.FieldInfo.format`.
+const UUID4: i32 = 1;
 
 pub(super) fn selector(method: &MethodDescriptor) -> String {
     format!("{}/{}", method.parent_service().full_name(), method.name())
@@ -165,4 +167,39 @@ fn has_behavior(field: &FieldDescriptor, wanted: i32) -> bool {
     let behaviors = extension(&field.options(), "google.api.field_behavior");
     let mut behaviors = behaviors.iter().filter_map(|it| it.as_list()).flatten();
     behaviors.any(|behavior| behavior.as_enum_number() == Some(wanted))
+}
+
+/// Whether `field` is a string that holds a UUID: by its name, by `google.api.field_info`, or by a validation rule.
+pub(super) fn holds_uuid(field: &FieldDescriptor) -> bool {
+    let file = field.parent_file();
+    // The options of an absent import have become comments.
+    let locations = file
+        .file_descriptor_proto()
+        .source_code_info
+        .iter()
+        .flat_map(|info| &info.location);
+    let mut comments = locations
+        .filter(|place| place.path == field.path())
+        .map(|place| place.trailing_comments().replace(' ', ""));
+    field.kind() == Kind::String
+        && (name(field).is_uuid()
+            || declares_uuid(&field.options())
+            || comments.any(|text| text.contains("uuid:true")))
+}
+
+fn declares_uuid(options: &DynamicMessage) -> bool {
+    let is_own = options
+        .fields()
+        .any(|(field, value)| match field.full_name() {
+            "google.api.FieldInfo.format" => value.as_enum_number() == Some(UUID4),
+            _ => field.name() == "uuid" && value.as_bool() == Some(true),
+        });
+    let values = options
+        .fields()
+        .map(|(_, value)| value)
+        .chain(options.extensions().map(|(_, value)| value));
+    is_own
+        || values
+            .filter_map(prost_reflect::Value::as_message)
+            .any(declares_uuid)
 }

@@ -114,6 +114,10 @@ impl Name {
             || self.destroys()
     }
 
+    pub(crate) fn is_uuid(&self) -> bool {
+        self.ends_in_one_of(&["uuid", "uuids", "guid"])
+    }
+
     pub(crate) fn is_email(&self) -> bool {
         self.without(&["address"]).ends_in(&Self::of("email"))
     }

@@ -13,7 +13,7 @@ use super::record::{Record, Written};
 use crate::{
     infer::{
         effect::noun,
-        fields::{is_call_id, is_optional, is_required, name, path_pattern},
+        fields::{holds_uuid, is_call_id, is_optional, is_required, name, path_pattern},
     },
     method::is_of_edition,
     sections::Method,
@@ -99,6 +99,11 @@ fn must_be_set(field: &FieldDescriptor) -> bool {
 pub(super) fn text_for(field: &FieldDescriptor, text: &str) -> Value {
     match field.kind() {
         Kind::Bytes => json!(["{{base64:", text, "}}"].concat()),
+        _ if holds_uuid(field) => {
+            let words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+            let label = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
+            json!(["{{uuid:", label.trim_start_matches("run-"), "}}"].concat())
+        }
         _ => json!(text),
     }
 }

@@ -170,6 +170,9 @@ fn as_text(option: &UninterpretedOption) -> String {
         None if option.string_value.is_some() => {
             format!("{name}: {}", option.string_value().escape_ascii())
         }
+        None if option.identifier_value.is_some() => {
+            format!("{name}: {}", option.identifier_value())
+        }
         None => option.aggregate_value().to_owned(),
     }
 }
