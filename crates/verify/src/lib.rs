@@ -28,6 +28,7 @@ pub use host::{Host, Started};
 pub use options::Options;
 pub use samples::{
     encoded,
+    file::read_input,
     run::Placeholders,
     template::{COUNTER, placeholder_warning},
 };

@@ -1,6 +1,6 @@
 //! `ferry bench call`: loads any unary method from a JSON template, at one address or at two.
 
-use std::{fs, num::NonZeroU32, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
+use std::{num::NonZeroU32, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use ferry_load::{Calls, Content};
@@ -79,7 +79,8 @@ impl Call {
         let selector = ferry_policy::selector(&self.method);
         let method = self.described(&selector).await?;
         let template = match self.data.strip_prefix('@') {
-            Some(file) => fs::read_to_string(file).with_context(|| format!("--data @{file}"))?,
+            Some(file) => ferry_verify::read_input(file.as_ref())
+                .with_context(|| format!("--data @{file}"))?,
             None => self.data.clone(),
         };
         if let Some(warning) = ferry_verify::placeholder_warning(&template, false) {

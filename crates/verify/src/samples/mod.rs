@@ -1,12 +1,13 @@
 //! Reads the sample requests of `ferry verify`.
 
+pub(crate) mod file;
 pub(crate) mod oddity;
 pub(crate) mod optional;
 pub(crate) mod relations;
 pub(crate) mod run;
 pub(crate) mod template;
 
-use std::{collections::BTreeMap, fs, io, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -14,10 +15,11 @@ use ferry_policy::{Descriptors, Effect, Policy};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
-use serde::Deserialize;
+
 use serde_json::{Map, Value};
 
 use self::{
+    file::{Line, read_lines},
     optional::Extra,
     run::{Run, field_at},
     template::{
@@ -62,21 +64,6 @@ pub(crate) struct Sample {
     pub(crate) metadata: HeaderMap,
 }
 
-/// A line that names its method.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    #[serde(alias = "selector")]
-    method: String,
-    name: Option<String>,
-    todo: Option<String>,
-    request: Value,
-    #[serde(default)]
-    optional: Map<String, Value>,
-    #[serde(default, alias = "headers")]
-    metadata: BTreeMap<String, String>,
-}
-
 impl Samples {
     pub(crate) fn all(&self) -> impl Iterator<Item = &Sample> + Clone {
         self.groups.iter().flat_map(|group| &group.samples)
@@ -111,18 +98,9 @@ impl Samples {
         policy: &Policy,
         descriptors: &Descriptors,
     ) -> Result<Self> {
-        let text = match file.to_str() {
-            Some("-") => io::read_to_string(io::stdin()),
-            _ => fs::read_to_string(file),
-        };
-        let text = text.with_context(|| format!("cannot read {}", file.display()))?;
         let only = (policy.methods.len() == 1).then(|| &policy.methods[0].path[1..]);
         let at = |line: usize| format!("{}: line {line}", file.display());
-        let numbered = (1..).zip(text.trim_start_matches('\u{feff}').lines());
-        let mut lines = Vec::new();
-        for (number, json) in numbered.filter(|(_, json)| !json.trim().is_empty()) {
-            lines.push((number, parse(json, default.or(only)).context(at(number))?));
-        }
+        let lines = read_lines(file, default.or(only))?;
         let has_names = lines.iter().any(|(_, line)| line.name.is_some());
         let mut samples = Self {
             groups: Vec::new(),
@@ -324,24 +302,6 @@ fn drop_references(value: &mut Value) {
             fields.values_mut().for_each(drop_references);
         }
         _ => {}
-    }
-}
-
-fn parse(json: &str, default: Option<&str>) -> Result<Line> {
-    let request: Value = serde_json::from_str(json).context("not JSON")?;
-    match (Line::deserialize(&request), default) {
-        (Ok(line), _) => Ok(line),
-        (Err(_), Some(method)) => Ok(Line {
-            method: method.to_owned(),
-            name: None,
-            todo: None,
-            request,
-            optional: Map::new(),
-            metadata: BTreeMap::new(),
-        }),
-        (Err(error), None) => bail!(
-            r#"{error}; write {{"method": "package.Service/Method", "request": {{…}}}}, or give --method"#
-        ),
     }
 }
 

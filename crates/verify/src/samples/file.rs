@@ -1,0 +1,103 @@
+//! Reads the lines of a file of samples, within its limits.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// All samples are held in memory, several times.
+pub(crate) const MAX_FILE_BYTES: u64 = 256 << 20;
+/// Each sample is sent about ten times, mostly one after the other.
+pub(crate) const MAX_LINES: usize = 10_000;
+
+/// A line that names its method.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Line {
+    #[serde(alias = "selector")]
+    pub(crate) method: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) todo: Option<String>,
+    pub(crate) request: Value,
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(crate) optional: Map<String, Value>,
+    #[serde(default, alias = "headers", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) metadata: BTreeMap<String, String>,
+}
+
+/// The text of the file at `path`, or of standard input for `-`, with Unix line ends.
+pub fn read_input(path: &Path) -> Result<String> {
+    let read = || {
+        let source: Box<dyn Read> = if path == "-" {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(path)?)
+        };
+        let mut bytes = Vec::new();
+        source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+        ensure!(
+            bytes.len() as u64 <= MAX_FILE_BYTES,
+            "it must be at most {} MiB",
+            MAX_FILE_BYTES >> 20
+        );
+        String::from_utf8(bytes).context("it must be saved as UTF-8")
+    };
+    let mut text = read().with_context(|| format!("cannot read {}", path.display()))?;
+    if text.starts_with('\u{feff}') {
+        text.remove(0);
+    }
+    if text.contains('\r') {
+        text = text.replace("\r\n", "\n").replace('\r', "\n");
+    }
+    Ok(text)
+}
+
+/// The lines of the file at `path` that are not blank, by their numbers. A bare request is for the `default` method.
+pub(crate) fn read_lines(path: &Path, default: Option<&str>) -> Result<Vec<(usize, Line)>> {
+    let mut lines = Vec::new();
+    for (number, json) in (1..)
+        .zip(read_input(path)?.lines())
+        .filter(|(_, json)| !json.trim().is_empty())
+    {
+        let at = || format!("{}: line {number}", path.display());
+        ensure!(
+            lines.len() < MAX_LINES,
+            "{}: a file may have at most {MAX_LINES} samples; a few for each method are enough",
+            at()
+        );
+        lines.push((number, parse(json, default).with_context(at)?));
+    }
+    Ok(lines)
+}
+
+fn parse(json: &str, default: Option<&str>) -> Result<Line> {
+    let request: Value = match serde_json::from_str(json) {
+        Ok(request) => request,
+        Err(error) if error.to_string().starts_with("recursion limit") => {
+            bail!("must nest at most 127 deep")
+        }
+        Err(error) if json.replace(' ', "").contains("\":{{") => {
+            bail!("not JSON: {error}; put each placeholder into a string, also for a number")
+        }
+        Err(error) => bail!("not JSON: {error}"),
+    };
+    match (Line::deserialize(&request), default) {
+        (Ok(line), _) => Ok(line),
+        (Err(_), Some(method)) => Ok(Line {
+            method: method.to_owned(),
+            request,
+            ..Line::default()
+        }),
+        (Err(error), None) => bail!(
+            r#"{error}; write {{"method": "package.Service/Method", "request": {{…}}}}, or give --method"#
+        ),
+    }
+}
