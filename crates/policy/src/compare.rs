@@ -8,7 +8,10 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::services::kserve;
+use crate::{
+    json::{UNKNOWN_FIELDS, whole},
+    services::kserve,
+};
 
 /// A field whose value depends on batching.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -36,14 +39,14 @@ pub fn in_json(bytes: &[u8], kind: &MessageDescriptor) -> Value {
         return raw(bytes);
     };
     let json = message.serialize_with_options(serde_json::value::Serializer, &options);
-    let mut json = json.unwrap_or_else(|_| raw(bytes));
+    let mut json = json.unwrap_or_else(|_| whole(message.clone(), &options, raw));
     kserve::decode_raw_floats(&message, &mut json);
     let mut unknown = Vec::new();
     message
         .unknown_fields()
         .for_each(|it| it.encode(&mut unknown));
     if let (Some(fields), false) = (json.as_object_mut(), unknown.is_empty()) {
-        fields.insert("(unknown fields)".into(), raw(&unknown));
+        fields.insert(UNKNOWN_FIELDS.into(), raw(&unknown));
     }
     json
 }

@@ -16,6 +16,8 @@
 pub mod compare;
 mod describe;
 mod infer;
+#[doc(hidden)]
+pub mod json;
 mod load;
 mod method;
 mod reload;

@@ -107,8 +107,9 @@ impl Answer {
         let message = DynamicMessage::decode(kind.clone(), &bytes[..]).ok()?;
         let options = SerializeOptions::new().use_proto_field_name(true);
         let options = options.skip_default_fields(false);
-        let json = message.serialize_with_options(serde_json::value::Serializer, &options);
-        json.ok()
+        Some(ferry_policy::json::whole(message, &options, |_| {
+            Value::Null
+        }))
     }
 
     /// How the `batched` answer differs from this one, beyond what is `allowed`.
