@@ -33,6 +33,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         out.join("shipped.bin"),
         shipped.encode_file_descriptor_set(),
     )?;
+    let mut full = protox::Compiler::new(["proto"])?;
+    full.include_imports(true).open_files(files_in("full")?)?;
+    fs::write(out.join("full.bin"), full.encode_file_descriptor_set())?;
     // What services commonly import.
     let mut google = protox::Compiler::new(["proto"])?;
     google.include_imports(true);

@@ -27,3 +27,6 @@ pub const SHIPPED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shipped.bin
 /// The compiled descriptors of Google's common protos, which many services import.
 #[doc(hidden)]
 pub const GOOGLE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/google.bin"));
+/// The compiled descriptors of requests that `ETCD` and `SHIPPED` have only in part, for samples in JSON.
+#[doc(hidden)]
+pub const FULL_REQUESTS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/full.bin"));

@@ -27,8 +27,8 @@ mod write;
 pub use host::{Host, Started};
 pub use options::Options;
 pub use samples::{
-    encoded,
     file::read_input,
+    message::encoded,
     run::Placeholders,
     template::{COUNTER, placeholder_warning},
 };

@@ -1,6 +1,7 @@
 //! Reads the sample requests of `ferry verify`.
 
 pub(crate) mod file;
+pub(crate) mod message;
 pub(crate) mod oddity;
 pub(crate) mod optional;
 pub(crate) mod relations;
@@ -13,13 +14,14 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use ferry_policy::{Descriptors, Effect, Policy};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use prost::Message as _;
-use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
+
+use prost_reflect::MethodDescriptor;
 
 use serde_json::{Map, Value};
 
 use self::{
     file::{Line, read_lines},
+    message::{from_json, plain_integers},
     optional::Extra,
     run::{Run, field_at},
     template::{
@@ -195,6 +197,8 @@ impl Sample {
         };
         let mut request = line.request;
         let mut optional = Value::Object(line.optional);
+        plain_integers(&mut request, &method.input());
+        plain_integers(&mut optional, &method.input());
         spell_out(&mut request, &number.to_string());
         spell_out(&mut optional, &format!("optional{number}"));
         // In a file that names no sample, `{{user.name}}` is a user's text.
@@ -234,7 +238,7 @@ impl Sample {
 
     /// A `request` without placeholders, as a message of its method.
     pub(crate) fn encode(&self, request: &Value) -> Result<Bytes> {
-        Ok(encoded(&request.to_string(), &self.method.input())?.into())
+        Ok(from_json(request, &self.method.input())?.into())
     }
 
     /// The dotted path of the field at a JSON `pointer` into its request.
@@ -330,13 +334,4 @@ fn selector(name: &str, policy: &Policy, descriptors: &Descriptors) -> Result<St
         "{name}: must be a unary method in the descriptors, or one of the policy's methods: {}",
         listed.join(", ")
     )
-}
-
-/// The message of this type that `json` describes, encoded.
-pub fn encoded(json: &str, message: &MessageDescriptor) -> Result<Vec<u8>> {
-    let mut reader = serde_json::Deserializer::from_str(json);
-    let read = DynamicMessage::deserialize(message.clone(), &mut reader);
-    let read = read.and_then(|read| reader.end().map(|()| read));
-    let read = read.with_context(|| format!("not a {} in JSON", message.full_name()))?;
-    Ok(read.encode_to_vec())
 }

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use ferry_policy::{Effect, is_key_name, vocabulary::is_range_word};
+use ferry_policy::{Effect, is_key_name, json::UNKNOWN_FIELDS, vocabulary::is_range_word};
 use prost_reflect::Kind;
 use serde_json::{Value, json};
 
@@ -251,7 +251,11 @@ pub(crate) fn leaves(value: &Value) -> Vec<(String, &Value)> {
     match value {
         Value::String(_) | Value::Number(_) => vec![(String::new(), value)],
         Value::Array(all) => all.iter().take(1).flat_map(|it| below("0", it)).collect(),
-        Value::Object(fields) => fields.iter().flat_map(|it| below(it.0, it.1)).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .filter(|(name, _)| *name != UNKNOWN_FIELDS)
+            .flat_map(|(name, field)| below(name, field))
+            .collect(),
         _ => Vec::new(),
     }
 }

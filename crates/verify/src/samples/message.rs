@@ -1,0 +1,220 @@
+//! Converts requests between their encoding and the JSON of samples. Pure.
+
+use std::sync::LazyLock;
+
+use anyhow::{Context as _, Result};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use ferry_policy::json::{UNKNOWN_FIELDS, value_kind, whole};
+use prost::{Message as _, encoding};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions,
+};
+use serde_json::{Map, Value, json};
+
+/// The field of a map's entry that holds its value.
+const MAP_VALUE: u32 = 2;
+/// Larger floats need not be the integer that was written.
+const MAX_EXACT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+
+/// The requests of which the shipped policies' descriptors have only what the proxy reads.
+static FULL_REQUESTS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(ferry_base::proto::FULL_REQUESTS)
+        .expect("the build script wrote these descriptors")
+});
+
+/// The message of this type that `json` describes, encoded.
+pub fn encoded(json: &str, kind: &MessageDescriptor) -> Result<Vec<u8>> {
+    let request = serde_json::from_str(json)
+        .with_context(|| format!("not a {} in JSON", kind.full_name()))?;
+    from_json(&request, kind)
+}
+
+pub(crate) fn from_json(request: &Value, kind: &MessageDescriptor) -> Result<Vec<u8>> {
+    let encoded = encode(request, kind).or_else(|error| {
+        let full = FULL_REQUESTS
+            .get_message_by_name(kind.full_name())
+            .ok_or(error)?;
+        let mut request = request.clone();
+        decode_hex_ids(&mut request);
+        encode(&request, &full)
+    });
+    encoded.with_context(|| format!("not a {} in JSON", kind.full_name()))
+}
+
+/// An encoded `message` as JSON from which [`from_json`] restores all of it.
+pub(crate) fn to_json(message: &[u8], kind: &MessageDescriptor) -> Value {
+    let raw = |bytes: &[u8]| json!(BASE64_STANDARD.encode(bytes));
+    let readable = || {
+        let decoded = DynamicMessage::decode(kind.clone(), message).ok()?;
+        let json = whole(
+            decoded.clone(),
+            &SerializeOptions::new().use_proto_field_name(true),
+            raw,
+        );
+        // As deep as in a line, since the parser has a limit.
+        let [read]: [Value; 1] = serde_json::from_str(&format!("[{json}]")).ok()?;
+        let restored = DynamicMessage::decode(kind.clone(), &encode(&read, kind).ok()?[..]).ok()?;
+        // The values differ after a NaN or an explicit default, and the bytes with the order of a map.
+        (restored == decoded || sorted_bytes(&restored) == sorted_bytes(&decoded)).then_some(json)
+    };
+    readable().unwrap_or_else(|| json!({UNKNOWN_FIELDS: raw(message)}))
+}
+
+fn sorted_bytes(message: &DynamicMessage) -> Vec<u8> {
+    let mut bytes = message.encode_to_vec();
+    bytes.sort_unstable();
+    bytes
+}
+
+/// Encoded messages that follow each other are one, so what the library cannot read is appended.
+fn encode(value: &Value, kind: &MessageDescriptor) -> Result<Vec<u8>> {
+    let Some(fields) = value.as_object().filter(|_| has_unknown_fields(value)) else {
+        return Ok(DynamicMessage::deserialize(kind.clone(), value)?.encode_to_vec());
+    };
+    let mut plain = Map::new();
+    let mut appended = Vec::new();
+    for (name, value) in fields {
+        match field_named(kind, name) {
+            None if name == UNKNOWN_FIELDS => {
+                let text = value
+                    .as_str()
+                    .with_context(|| format!("{name}: must be a string of base64"))?;
+                BASE64_STANDARD
+                    .decode_vec(text, &mut appended)
+                    .context(UNKNOWN_FIELDS)?;
+            }
+            Some(field) if has_unknown_fields(value) => encode_field(&field, value, &mut appended)?,
+            _ => _ = plain.insert(name.clone(), value.clone()),
+        }
+    }
+    if plain.is_empty() {
+        return Ok(appended);
+    }
+    let known = DynamicMessage::deserialize(kind.clone(), Value::Object(plain))?;
+    Ok([known.encode_to_vec(), appended].concat())
+}
+
+fn encode_field(field: &FieldDescriptor, value: &Value, to: &mut Vec<u8>) -> Result<()> {
+    let kind = value_kind(field);
+    let inner = kind
+        .as_message()
+        .with_context(|| format!("{}: must be no object", field.name()))?;
+    let mut elements = Vec::new();
+    match (value, field.kind()) {
+        (Value::Object(entries), Kind::Message(entry)) if field.is_map() => {
+            for (key, value) in entries {
+                let mut element = encode(&json!({"key": key}), &entry)?;
+                encoding::bytes::encode(MAP_VALUE, &encode(value, inner)?, &mut element);
+                elements.push(element);
+            }
+        }
+        (Value::Array(all), _) => {
+            for element in all {
+                elements.push(encode(element, inner)?);
+            }
+        }
+        _ => elements.push(encode(value, inner)?),
+    }
+    encoding::bytes::encode_repeated(field.number(), &elements, to);
+    Ok(())
+}
+
+fn has_unknown_fields(value: &Value) -> bool {
+    match value {
+        Value::Array(all) => all.iter().any(has_unknown_fields),
+        Value::Object(fields) => {
+            fields.contains_key(UNKNOWN_FIELDS) || fields.values().any(has_unknown_fields)
+        }
+        _ => false,
+    }
+}
+
+/// The field with this `name`, in either of protobuf's spellings.
+pub(crate) fn field_named(kind: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
+    kind.get_field_by_name(name)
+        .or_else(|| kind.get_field_by_json_name(name))
+}
+
+/// Calls `visit` with each field in `message` and its value, the innermost first.
+pub(crate) fn visit_fields(
+    message: &mut Value,
+    kind: &MessageDescriptor,
+    visit: &mut impl FnMut(&FieldDescriptor, &mut Value),
+) {
+    for (name, value) in message.as_object_mut().into_iter().flatten() {
+        let Some(field) = field_named(kind, name) else {
+            continue;
+        };
+        if let Some(inner) = value_kind(&field).as_message()
+            && inner.package_name() != "google.protobuf"
+        {
+            for element in elements(&field, value) {
+                visit_fields(element, inner, visit);
+            }
+        }
+        visit(&field, value);
+    }
+}
+
+fn elements<'a>(field: &FieldDescriptor, value: &'a mut Value) -> Vec<&'a mut Value> {
+    if field.is_map() {
+        return value
+            .as_object_mut()
+            .into_iter()
+            .flat_map(Map::values_mut)
+            .collect();
+    }
+    match value {
+        Value::Array(all) => all.iter_mut().collect(),
+        one => vec![one],
+    }
+}
+
+/// Writes `1` for `1.0` in the integers of a `request`, so that trials derive the same calls from both.
+pub(crate) fn plain_integers(request: &mut Value, kind: &MessageDescriptor) {
+    visit_fields(request, kind, &mut |field, value| {
+        match value_kind(field) {
+            Kind::Float | Kind::Double | Kind::String | Kind::Bytes => return,
+            Kind::Message(wrapper) if !wrapper.name().contains("Int") => return,
+            _ => {}
+        }
+        for element in elements(field, value) {
+            let quoted = element
+                .as_str()
+                .filter(|text| text.contains('.'))
+                .and_then(|text| text.parse().ok());
+            if let Some(number) = element.as_f64().or(quoted)
+                && number.fract() == 0.0
+                && number.abs() < MAX_EXACT
+            {
+                *element = if quoted.is_some() {
+                    json!((number as i64).to_string())
+                } else {
+                    json!(number as i64)
+                };
+            }
+        }
+    });
+}
+
+/// OTLP's JSON has these ids in hexadecimal: <https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding>
+fn decode_hex_ids(value: &mut Value) {
+    match value {
+        Value::Array(all) => all.iter_mut().for_each(decode_hex_ids),
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                if ["traceId", "spanId", "parentSpanId"].contains(&&**name)
+                    && let Some(hex) = field.as_str().filter(|hex| matches!(hex.len(), 16 | 32))
+                    && let Ok(id) = u128::from_str_radix(hex, 16)
+                {
+                    *field = json!(
+                        BASE64_STANDARD
+                            .encode(&id.to_be_bytes()[size_of::<u128>() - hex.len() / 2..])
+                    );
+                }
+                decode_hex_ids(field);
+            }
+        }
+        _ => {}
+    }
+}
