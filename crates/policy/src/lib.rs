@@ -52,6 +52,7 @@ pub use {
     resolve::{MethodState, Resolved},
     sections::{
         Compression, Defaults, Layout, Limited, Pooling, Role, UpstreamSpec, application_baggage,
+        default_audit,
     },
     services::{Check, OnFailure, kserve},
     tiers::Tiers,

@@ -331,7 +331,12 @@ impl<'a> Session<'a> {
 
     /// What may differ in the answers of a method.
     fn allowed(&self, rule: &Method) -> Audit {
-        let mut allowed = rule.plan.rules().audit.clone().unwrap_or_default();
+        let mut allowed = rule
+            .plan
+            .rules()
+            .audit
+            .clone()
+            .unwrap_or_else(ferry_policy::default_audit);
         allowed.ignore.extend_from_slice(&self.flags.ignore);
         allowed
     }

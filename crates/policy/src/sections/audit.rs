@@ -14,6 +14,14 @@ pub(super) static AUDIT: Keys = Keys::new(&[
         .help("By how much floats may differ, relative to the largest in their list."),
 ]);
 
+/// What may differ under `audit: true`.
+pub fn default_audit() -> Audit {
+    Audit {
+        ignore: Vec::new(),
+        tolerance: Section::empty(&AUDIT).fraction("tolerance", &mut Found::default()),
+    }
+}
+
 /// Reads the key of a `method`, which needs calls that `may_be_repeated`.
 pub(super) fn read(
     method: &Section<'_>,

@@ -31,6 +31,7 @@ pub(crate) mod upstream;
 mod validate;
 mod version;
 
+pub use self::audit::default_audit;
 pub(crate) use columns::{ColumnsFile, ValuesFile};
 pub use connections::Connections;
 pub use connections::Pooling;
