@@ -21,6 +21,7 @@ mod session;
 mod speed;
 mod summary;
 mod trials;
+mod unordered;
 mod verification;
 mod write;
 

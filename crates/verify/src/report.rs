@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use ferry_layers::batch::KindSettings;
-use ferry_layers::wire::rules::Audit;
+
 use ferry_policy::compare::Difference;
 use serde::Serialize;
 use serde_json::json;
@@ -16,7 +16,7 @@ use crate::{
     speed::{capacity::Capacity, cost::Cost},
     trials::{
         baseline::Baseline,
-        compare::{Answer, Comparison},
+        compare::{Allowed, Answer, Comparison},
         flaw::Flaw,
     },
 };
@@ -94,7 +94,7 @@ struct Found {
 }
 
 impl Findings {
-    pub(crate) fn new(method: &str, samples: usize, skipped: bool, allowed: Audit) -> Self {
+    pub(crate) fn new(method: &str, samples: usize, skipped: bool, allowed: Allowed) -> Self {
         Self {
             method: method.to_owned(),
             samples,

@@ -1,9 +1,9 @@
 //! The steps of one `ferry verify`.
 
-use std::collections::BTreeSet;
+use std::{cell::RefCell, collections::BTreeSet};
 
 use anyhow::{Result, bail};
-use ferry_layers::{limit::Survey, wire::rules::Audit};
+use ferry_layers::limit::Survey;
 use ferry_policy::{Descriptors, Effect, Limited, Method, Policy, Upstream};
 
 use crate::{
@@ -22,6 +22,7 @@ use crate::{
     report::Findings,
     samples::{Sample, Samples, relations, template::Needs},
     trials::{
+        compare::Allowed,
         evidence::{self, Evidence},
         judge::Judgement,
         lab::Lab,
@@ -29,7 +30,7 @@ use crate::{
         proxy::Proxy,
         server::Server,
     },
-    write,
+    unordered, write,
 };
 
 /// How often the trials run at most, each time with a longer wait for lagging reads.
@@ -45,6 +46,8 @@ pub(crate) struct Session<'a> {
     /// The policy as it is in its file.
     pub(crate) original: &'a Draft<'a>,
     pub(crate) promises: &'a Promises,
+    /// See [`Allowed::unordered`].
+    pub(crate) unordered: RefCell<BTreeSet<String>>,
 }
 
 /// A method whose trials have run.
@@ -99,6 +102,7 @@ pub(crate) fn max_records(flags: &Options, samples: &Samples, policy: &Policy) -
     // One more round covers the first pass, which finds refused samples.
     trials.chain(limited).sum::<usize>()
         + lag::max_records(samples)
+        + unordered::max_records(samples)
         + (rounds + 1) * Passes::max_records(samples, flags.orders)
 }
 
@@ -182,6 +186,8 @@ impl<'a> Session<'a> {
         for _ in 0..MAX_RUNS {
             let answers = self.passes(false).single().await?;
             self.report_refusals(&answers);
+            self.unordered
+                .replace(unordered::find_lists(self.server, self.samples, &answers).await?);
             let (verdict, cases) = self.compare(&answers).await?;
             self.ensure_unchanged(&answers).await?;
             let has_failed = verdict.findings.iter().any(Findings::has_failed_trial);
@@ -330,15 +336,18 @@ impl<'a> Session<'a> {
     }
 
     /// What may differ in the answers of a method.
-    fn allowed(&self, rule: &Method) -> Audit {
-        let mut allowed = rule
+    fn allowed(&self, rule: &Method) -> Allowed {
+        let mut audit = rule
             .plan
             .rules()
             .audit
             .clone()
             .unwrap_or_else(ferry_policy::default_audit);
-        allowed.ignore.extend_from_slice(&self.flags.ignore);
-        allowed
+        audit.ignore.extend_from_slice(&self.flags.ignore);
+        Allowed {
+            audit,
+            unordered: self.unordered.borrow().clone(),
+        }
     }
 
     /// Runs the trials of a method, and judges them under `draft`. `None` if it has no sample for them.

@@ -96,6 +96,7 @@ impl Verification<'_> {
             descriptors: self.descriptors,
             original: &original,
             promises: &promises,
+            unordered: RefCell::default(),
         };
         if session.has_work() {
             let records = session::max_records(options, &samples.full(), self.policy);

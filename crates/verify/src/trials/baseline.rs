@@ -2,10 +2,10 @@
 
 use std::{cell::RefCell, rc::Rc};
 
-use ferry_layers::wire::{Piece, rules::Audit};
+use ferry_layers::wire::Piece;
 use ferry_policy::{Effect, Method, compare::Difference};
 
-use super::compare::{Answer, Comparison};
+use super::compare::{Allowed, Answer, Comparison};
 use crate::samples::{Sample, Samples, oddity::Oddity, run::Run, template::Needs};
 
 /// A sample, and the others that are about its records.
@@ -76,7 +76,7 @@ pub(crate) struct Baseline<'a> {
 
 impl<'a> Baseline<'a> {
     /// Answers may differ in what is `allowed`.
-    pub(crate) fn new(rule: &Method, samples: &'a Samples, allowed: Audit) -> Self {
+    pub(crate) fn new(rule: &Method, samples: &'a Samples, allowed: Allowed) -> Self {
         Self {
             rule: rule.clone(),
             samples: samples

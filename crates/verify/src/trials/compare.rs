@@ -1,6 +1,9 @@
 //! Turns answers into JSON, and finds the fields in which two of them differ.
 
-use std::collections::BTreeMap;
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use bytes::Bytes;
 use ferry_layers::wire::{frame::STATUS_NAMES, rules::Audit};
@@ -11,10 +14,21 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::samples::run::{Run, as_text};
+use crate::samples::{
+    message::visit_fields,
+    run::{Run, as_text},
+};
 
 /// Headers of the transport, which say nothing about the answer.
 const TRANSPORT: [&str; 6] = ["content-", "date", "grpc-", "server", "trailer", EXPLAIN];
+
+/// What may differ between two answers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Allowed {
+    pub(crate) audit: Audit,
+    /// The lists whose order varies between single calls, by the full names of their fields.
+    pub(crate) unordered: BTreeSet<String>,
+}
 
 /// What a caller got.
 #[derive(Clone, Debug, Default)]
@@ -112,14 +126,59 @@ impl Answer {
         }))
     }
 
+    /// The lists in its reply that have an order, by the full names of their fields. Floats are taken for vectors.
+    pub(crate) fn lists(&self) -> BTreeMap<String, Vec<Vec<String>>> {
+        let mut lists = BTreeMap::<_, Vec<_>>::new();
+        if let Some((_, kind)) = &self.message {
+            visit_fields(&mut self.reply().clone(), kind, &mut |field, value| {
+                if let Some(all) = value.as_array_mut()
+                    && all.len() > 1
+                    && !all[0].is_f64()
+                {
+                    lists
+                        .entry(field.full_name().to_owned())
+                        .or_default()
+                        .push(all.iter().map(Value::to_string).collect());
+                    // The order of an inner list must not hide that of an outer one.
+                    all.sort_by_cached_key(Value::to_string);
+                }
+            });
+        }
+        lists
+    }
+
+    fn sorted(&self, unordered: &BTreeSet<String>) -> Cow<'_, Value> {
+        let mut fields = Cow::Borrowed(&self.fields);
+        if let Some((_, kind)) = &self.message
+            && !unordered.is_empty()
+        {
+            visit_fields(&mut fields.to_mut()["reply"], kind, &mut |field, value| {
+                if let Some(all) = value.as_array_mut()
+                    && unordered.contains(field.full_name())
+                {
+                    all.sort_by_cached_key(Value::to_string);
+                }
+            });
+        }
+        fields
+    }
+
     /// How the `batched` answer differs from this one, beyond what is `allowed`.
-    fn differences(&self, batched: &Self, allowed: &Audit) -> Vec<Difference> {
+    fn differences(&self, batched: &Self, allowed: &Allowed) -> Vec<Difference> {
         if self.status().0 == batched.status().0 {
-            return differences(&self.fields, &batched.fields, allowed);
+            return differences(
+                &self.sorted(&allowed.unordered),
+                &batched.sorted(&allowed.unordered),
+                &allowed.audit,
+            );
         }
         // All else follows from that.
         let whole = |(code, text): (&str, &str)| json!({"status": {"code": format!("{code} {text}").trim()}});
-        differences(&whole(self.status()), &whole(batched.status()), allowed)
+        differences(
+            &whole(self.status()),
+            &whole(batched.status()),
+            &allowed.audit,
+        )
     }
 
     /// The placeholders that stand for `value` in its run.
@@ -136,7 +195,7 @@ impl Answer {
 /// Compares answers, apart from the fields that differ between direct calls too.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Comparison {
-    allowed: Audit,
+    allowed: Allowed,
     /// Those fields, by their paths without indexes.
     varying: BTreeMap<String, Varying>,
 }
@@ -149,7 +208,7 @@ struct Varying {
 }
 
 impl Comparison {
-    pub(crate) const fn new(allowed: Audit) -> Self {
+    pub(crate) const fn new(allowed: Allowed) -> Self {
         Self {
             allowed,
             varying: BTreeMap::new(),
@@ -182,7 +241,7 @@ impl Comparison {
                 .fold(json!(value), |inner, step| json!({step: inner}));
             json!({"reply": reply})
         };
-        differences(&with(false), &with(true), &self.allowed).is_empty()
+        differences(&with(false), &with(true), &self.allowed.audit).is_empty()
     }
 
     pub(crate) fn varies(&self, field: &str) -> bool {
@@ -281,7 +340,7 @@ mod tests {
             ..Answer::default()
         };
         let single = answer(json!({"id": "1", "time": 5}), "1");
-        let mut comparison = Comparison::new(Audit::default());
+        let mut comparison = Comparison::default();
         comparison.learn(&single, &answer(json!({"id": "2", "time": 6}), "2"));
         let field = |reply| Some(comparison.first(&single, &answer(reply, "3"))?.field);
         assert_eq!(field(json!({"id": "3", "time": 9})), None);

@@ -5,7 +5,7 @@ use std::{cell::RefCell, ops::Deref, rc::Rc};
 
 use anyhow::Result;
 use bytes::Bytes;
-use ferry_layers::wire::{Piece, Scan, rules::Audit};
+use ferry_layers::wire::{Piece, Scan};
 use ferry_policy::{Effect, Method};
 use ferry_proxy::upstream::Replies;
 use futures_util::future::try_join_all;
@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::{
     baseline::{Baseline, Call, Outcome, Stored, Template, learn_stored},
-    compare::Answer,
+    compare::{Allowed, Answer},
     server::{Server, keep_reply},
 };
 use crate::samples::{
@@ -56,7 +56,7 @@ impl<'a> Lab<'a> {
         server: &'a Server,
         samples: &'a Samples,
         rule: &Method,
-        allowed: Audit,
+        allowed: Allowed,
     ) -> Result<Option<Self>> {
         let callable = Vec::from_iter(samples.all().filter(|it| server.may_call(it)));
         let baseline = Baseline::new(rule, samples, allowed);

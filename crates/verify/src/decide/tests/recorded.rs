@@ -3,7 +3,7 @@
 use std::{fs, rc::Rc};
 
 use bytes::Bytes;
-use ferry_layers::wire::{Scan, rules::Audit};
+use ferry_layers::wire::Scan;
 use ferry_policy::{AddressOverrides, Descriptors, Source};
 use prost_reflect::MethodDescriptor;
 use serde_json::json;
@@ -164,7 +164,7 @@ methods:
 
 /// A direct call gets its own request back.
 fn baseline<'a>(draft: &Draft<'_>, samples: &'a Samples) -> Baseline<'a> {
-    let mut baseline = Baseline::new(draft.rule(SELECTOR), samples, Audit::default());
+    let mut baseline = Baseline::new(draft.rule(SELECTOR), samples, Default::default());
     let sample = baseline.samples[0];
     let direct = call(&baseline);
     let answer = Answer::of_part(Ok(direct.piece.message().clone()), &sample.method.output())
