@@ -29,7 +29,12 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
             (None, _, true) => "copied to every caller".into(),
             (None, _, false) => "every caller gets it as a status".into(),
         };
-        let what = format!("{} reports an error of the whole batch; {then}", error.name);
+        let means = if error.status.fails == ferry_layers::wire::rules::Fails::IfPresent {
+            "must be absent"
+        } else {
+            "reports an error of the whole batch"
+        };
+        let what = format!("{} {means}; {then}", error.name);
         lines.push(("errors", what));
     }
     for summary in rules.summaries.iter().filter(|summary| summary.fails_calls) {

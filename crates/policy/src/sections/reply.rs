@@ -148,7 +148,10 @@ const MESSAGE: Key = key("message", Text)
 const OK: Key = key("ok", Codes)
     .unset("inferred from the code's type")
     .example("[0, 200]")
-    .help("The service's codes that mean success, as numbers or names of an enum.");
+    .help(
+        "The service's codes that mean success, as numbers or names of an enum. Under the \
+         errors of a read, [] means that the field must be absent, whatever its type.",
+    );
 
 const CODES: Key = key("codes", Pairs)
     .example("{17: ALREADY_EXISTS}")

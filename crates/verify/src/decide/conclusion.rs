@@ -15,7 +15,10 @@ use super::{
     matching::{MATCH, Match, is_match_open},
 };
 use crate::{
-    edit::{draft::Draft, policy_file::Setting, uncovered::CONDITIONS},
+    edit::{
+        draft::{Draft, REPLY_ERRORS},
+        policy_file::Setting,
+    },
     trials::{
         baseline::Baseline,
         evidence::Evidence,
@@ -201,7 +204,7 @@ impl Inquiry<'_, '_> {
         });
         let is_taken = |setting: &&Setting| {
             self.has(setting.path)
-                && setting.path != CONDITIONS
+                && !setting.is_item()
                 && !(setting.path == MATCH && is_match_open(&self.draft, selector))
         };
         let taken = settings.iter().find(is_taken).map(|setting| setting.path);
@@ -423,9 +426,12 @@ impl Inquiry<'_, '_> {
                 .templates
                 .iter()
                 .flat_map(|template| &template.answer);
-            let was_compared = answers.any(|answer| answer.reply().pointer(&pointer).is_some())
-                && !comparison.varies(&format!("reply.{field}"));
-            if !was_compared && !is_clock(&field) && !comparison.ignores(&field) {
+            let was_set = answers.any(|answer| answer.reply().pointer(&pointer).is_some());
+            let varies = comparison.varies(&format!("reply.{field}"));
+            if is_clock(&field) || comparison.ignores(&field) {
+                continue;
+            }
+            if varies || !was_set && !self.guard_unset(&field) {
                 let text = format!(
                     "whether each caller gets its own {field}; add samples that give it a fixed value, or pass --ignore {field} if callers do not read it"
                 );
@@ -438,6 +444,31 @@ impl Inquiry<'_, '_> {
             );
             self.ask(&text, true);
         }
+    }
+
+    /// Has reads sent again apart if their batch's reply ever sets this `field`. Returns whether that is possible:
+    /// a batch does not show a field that only the single method's reply has.
+    fn guard_unset(&mut self, field: &str) -> bool {
+        if !self.case.baseline.is_read() {
+            return false;
+        }
+        let evidence = "No trial saw these fields. If a reply has one, its calls are resent apart.";
+        let settings = vec![setting(
+            REPLY_ERRORS,
+            format!("{{field: {field}, ok: []}}"),
+            evidence,
+        )];
+        let guarded = self.draft.with(self.case.selector(), &settings);
+        let fits = guarded
+            .is_ok_and(|draft| self.case.judge(&draft).flaws.len() <= self.judgement.flaws.len());
+        if fits {
+            self.propose(
+                format!("no reply had {field}, which all callers of a batch would share"),
+                Need::Useful,
+                settings,
+            );
+        }
+        fits
     }
 
     fn finish(mut self) -> Conclusion {
@@ -476,7 +507,7 @@ pub(super) fn lines(settings: &[Setting]) -> String {
     let line = |same: &[Setting]| {
         let pairs = same.iter().map(|it| {
             let key = it.path.rsplit('.').next().unwrap_or(it.path);
-            if key == CONDITIONS {
+            if it.is_item() {
                 format!("{key}: [{}]", it.value)
             } else {
                 format!("{key}: {}", it.value)

@@ -11,6 +11,15 @@ use super::{
 };
 use crate::host::Host;
 
+pub(crate) const REPLY_ERRORS: &str = "reply.errors";
+
+impl Setting {
+    /// Whether its value is added to a list.
+    pub(crate) fn is_item(&self) -> bool {
+        [CONDITIONS, REPLY_ERRORS].contains(&self.path)
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct Draft<'a> {
     source: &'a Source,
@@ -27,22 +36,19 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The same with these `settings` for one method. One for `unbatchable_if` adds a condition.
+    /// The same with these `settings` for one method.
     pub(crate) fn with(&self, selector: &str, settings: &[Setting]) -> Result<Self> {
         let mut file = self.file.clone();
-        for setting in settings.iter().filter(|setting| setting.path != CONDITIONS) {
+        for setting in settings.iter().filter(|setting| !setting.is_item()) {
             file = file.with(selector, setting)?;
         }
         let mut draft = self.with_file(file)?;
-        for condition in settings.iter().filter(|setting| setting.path == CONDITIONS) {
-            let evidence = draft.file.evidence(selector, CONDITIONS);
-            let file = draft.file.with_item(
-                selector,
-                &Setting {
-                    evidence,
-                    ..condition.clone()
-                },
-            )?;
+        for item in settings.iter().filter(|setting| setting.is_item()) {
+            let mut item = item.clone();
+            if item.evidence.is_empty() {
+                item.evidence = draft.file.evidence(selector, item.path);
+            }
+            let file = draft.file.with_item(selector, &item)?;
             draft = draft
                 .with_file(file)?
                 .with_inheritance_of(&draft, selector)?;

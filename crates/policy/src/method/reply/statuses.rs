@@ -1,7 +1,9 @@
 //! Resolves where a reply reports failures: `reply.status_field` and `reply.errors`, and every
 //! field that looks like a status and that no caller would get otherwise.
 
-use ferry_layers::wire::rules::{ErrorRule, Matching, Rules, StatusList, StatusRule};
+use ferry_layers::wire::rules::{
+    ErrorRule, Fails, Matching, Rules, StatusList, StatusRule, ValueType,
+};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{
@@ -110,14 +112,24 @@ pub(super) fn errors(
         let at = format!("{}.reply.errors[{i}]", file.path);
         let key = format!("{at}.field");
         let steps = fields::path(envelope.reply.message()?, &error.field, &key, found)?;
-        if !steps.iter().all(single) {
+        let must_be_absent = error.status.ok.as_ref().is_some_and(Vec::is_empty) && rules.read;
+        if !steps
+            .iter()
+            .rev()
+            .skip(usize::from(must_be_absent))
+            .all(single)
+        {
             let what = "must be a single value; a list belongs under status_field";
             return error.field.fault(key, what, found);
         }
         let place = steps
             .iter()
             .fold(envelope.reply.clone(), |to, step| to.child(step));
-        let status = in_field(&place).rule(&error.status, found);
+        let status = if must_be_absent {
+            Some(if_present(&place))
+        } else {
+            in_field(&place).rule(&error.status, found)
+        };
         let status = status.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
         let bisect = match &error.bisect {
             Some(bisect) if !file.rejections.is_atomic && !rules.read => {
@@ -145,6 +157,19 @@ pub(super) fn errors(
         });
     }
     Some(())
+}
+
+/// The rule by which any value at `place` is an error.
+fn if_present(place: &Place) -> StatusRule {
+    let mut at = place.path();
+    if place.steps.last().is_some_and(FieldDescriptor::is_packed) {
+        at.value = ValueType::Bytes;
+    }
+    StatusRule {
+        at,
+        fails: Fails::IfPresent,
+        ..StatusRule::default()
+    }
 }
 
 /// Whether the part's `field` looks like a status.
