@@ -47,7 +47,7 @@ pub use {
         Effect, Inferred, Unaccounted, draft_samples, draft_samples_with, has_no_side_effects,
         infer, infer_some, is_output_only,
     },
-    method::Descriptors,
+    method::{Descriptors, ReplyErrors},
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},
     sections::{

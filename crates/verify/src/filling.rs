@@ -101,7 +101,7 @@ impl Filler<'_> {
                 .server
                 .run(&full, &mut run)
                 .await?
-                .is_some_and(|answer| answer.is_ok()))
+                .is_some_and(|answer| answer.accepts(&full)))
         };
         for _ in 0..ATTEMPTS {
             if !self.server.patiently(&attempt).await? {

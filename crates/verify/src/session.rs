@@ -16,7 +16,7 @@ use crate::{
     host::Host,
     limited::{self, Timing},
     options::Options,
-    passes::{Answers, Passes, has_succeeded},
+    passes::{Answers, Passes, failure_of, has_succeeded},
     profiles,
     promises::Promises,
     report::Findings,
@@ -412,8 +412,7 @@ impl<'a> Session<'a> {
 
     /// Shows the samples that failed, if others need them or their method has no better ones.
     fn report_refusals(&self, answers: &Answers) {
-        let answer = |sample: &Sample| answers.get(&sample.line);
-        let succeeds = |sample: &Sample| has_succeeded(answers, sample);
+        let succeeds = |sample: &Sample| failure_of(answers, sample).is_none();
         let mut shown = BTreeSet::new();
         for sample in self.samples.all().filter(|sample| !succeeds(sample)) {
             let is_needed = |other: &Sample| {
@@ -424,15 +423,7 @@ impl<'a> Session<'a> {
             };
             let matters = self.samples.all().any(is_needed)
                 || !self.samples.of(&sample.selector).any(succeeds);
-            let error = match answer(sample) {
-                Some(Ok(answer)) => format!(
-                    "the server answers {} {}",
-                    answer.status().0,
-                    answer.status().1
-                ),
-                Some(Err(why)) => format!("not sent: {why}"),
-                None => continue,
-            };
+            let error = failure_of(answers, sample).unwrap_or_default();
             if matters && shown.insert(&sample.selector) {
                 let (file, line, method) = (
                     self.flags.samples.display(),

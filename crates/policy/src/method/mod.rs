@@ -30,6 +30,7 @@ use crate::{
 };
 pub use descriptors::Descriptors;
 pub(crate) use descriptors::{is_of_edition, unlike};
+pub use reply::reported::ReplyErrors;
 
 /// The embedded group keeps a key's length in 16 bits, as MQTT does.
 const MAX_KEY: usize = 65_535;

@@ -8,11 +8,11 @@ pub(crate) mod relations;
 pub(crate) mod run;
 pub(crate) mod template;
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, rc::Rc};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
-use ferry_policy::{Descriptors, Effect, Policy};
+use ferry_policy::{Descriptors, Effect, Policy, ReplyErrors};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use prost_reflect::MethodDescriptor;
@@ -56,6 +56,7 @@ pub(crate) struct Sample {
     pub(crate) name: Option<String>,
     pub(crate) selector: String,
     pub(crate) method: MethodDescriptor,
+    pub(crate) errors: Rc<ReplyErrors>,
     pub(crate) effect: Effect,
     /// Whether the policy or the descriptors say that it changes nothing.
     pub(crate) is_declared_read: bool,
@@ -215,6 +216,7 @@ impl Sample {
                 true => Effect::Read,
                 false => Effect::of(&method),
             },
+            errors: Rc::new(ReplyErrors::of(&method, rule)),
             method,
             is_declared_read,
             needs: Needs::of(&request),

@@ -24,6 +24,12 @@ pub(crate) struct Template<'a> {
 }
 
 impl<'a> Template<'a> {
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.answer
+            .as_ref()
+            .is_some_and(|answer| answer.accepts(self.sample))
+    }
+
     /// The samples that delete its records.
     pub(crate) fn deletes(&self) -> Vec<&'a Sample> {
         let mut writes = [&[self.sample], &self.later_writes[..]].concat();

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use crate::samples::{
+    Sample,
     message::visit_fields,
     run::{Run, as_text},
 };
@@ -103,6 +104,22 @@ impl Answer {
 
     pub(crate) fn is_ok(&self) -> bool {
         self.status().0 == "OK"
+    }
+
+    /// Whether this answer to `sample` has neither a failing status, nor an error that the proxy reads.
+    pub(crate) fn accepts(&self, sample: &Sample) -> bool {
+        self.is_ok()
+            && !self
+                .bytes()
+                .is_some_and(|reply| sample.errors.is_failure(reply))
+    }
+
+    /// Its failing status, or what seems to be an error inside its reply to `sample`.
+    pub(crate) fn refusal(&self, sample: &Sample) -> Option<String> {
+        match self.status() {
+            ("OK", _) => sample.errors.find(self.bytes()?),
+            (code, text) => Some(format!("{code} {text}")),
+        }
     }
 
     /// Its reply in JSON, without the fields that have their defaults.

@@ -77,11 +77,11 @@ impl<'a> Lab<'a> {
             lab.add_template(sample, &callable, &first.1).await?;
         }
         lab.baseline.templates.sort_by_key(|it| {
-            let is_valid = it.answer.as_ref().is_some_and(Answer::is_ok);
+            let is_valid = it.is_accepted();
             (!is_valid, !it.is_fresh)
         });
         let valid = lab.templates.iter();
-        let valid = valid.take_while(|it| it.answer.as_ref().is_some_and(Answer::is_ok));
+        let valid = valid.take_while(|it| it.is_accepted());
         let valid = Vec::from_iter(valid.map(|it| it.is_fresh));
         let fresh = valid.iter().filter(|is_fresh| **is_fresh).count();
         lab.baseline.valid = if fresh > 0 { fresh } else { valid.len() };
@@ -109,7 +109,7 @@ impl<'a> Lab<'a> {
                     return Ok(None);
                 };
                 let answer = self.server.call(None, sample, piece.message().clone());
-                Ok(answer.await?.is_ok().then_some((run, piece)))
+                Ok(answer.await?.accepts(sample).then_some((run, piece)))
             };
             let Some((mut run, piece)) = self.server.patiently(attempt).await? else {
                 continue;

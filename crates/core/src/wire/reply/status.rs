@@ -179,7 +179,8 @@ impl StatusRule {
     }
 
     /// The failure that `holder` reports, if any: the service's own code, and the gRPC status.
-    pub(super) fn failure(&self, holder: &[u8]) -> Result<Option<(i64, EntryStatus)>, Malformed> {
+    #[doc(hidden)]
+    pub fn failure(&self, holder: &[u8]) -> Result<Option<(i64, EntryStatus)>, Malformed> {
         let Some(status) = self.at.find(holder)? else {
             return Ok(None);
         };

@@ -5,6 +5,7 @@ mod envelope;
 mod fit;
 mod matching;
 mod parts;
+pub(super) mod reported;
 mod silence;
 mod status_type;
 mod statuses;
