@@ -7,6 +7,7 @@
 //! This crate is a part of `ferry`, and has no stable interface of its own.
 
 mod decide;
+mod diagnosis;
 mod edit;
 mod filling;
 mod host;

@@ -199,7 +199,10 @@ impl Passes<'_> {
                 }
                 let sending = calls.iter();
                 let sending = sending.map(|(it, message)| self.call(proxy, it, message.clone()));
-                for ((sample, _), answer) in calls.iter().zip(try_join_all(sending).await?) {
+                for ((sample, message), mut answer) in
+                    calls.iter().zip(try_join_all(sending).await?)
+                {
+                    answer.request = message.clone();
                     keep_reply(sample, &answer, &mut run);
                     answers.insert(sample.line, Ok(answer));
                 }

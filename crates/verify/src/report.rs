@@ -13,6 +13,8 @@ use crate::{
         advice::Advice,
         conclusion::{Conclusion, Question},
     },
+    diagnosis::Diagnosis,
+    samples::sharing::why_apart,
     speed::{capacity::Capacity, cost::Cost},
     trials::{
         baseline::Baseline,
@@ -64,6 +66,9 @@ pub(crate) struct Findings {
     /// Its batch method, if the owner has yet to say whether that is atomic.
     #[serde(skip)]
     pub(crate) unconfirmed: Option<String>,
+    /// What its samples lack.
+    #[serde(skip)]
+    pub(crate) diagnosis: Diagnosis,
     /// What an entry costs, if that could be measured.
     cost: Option<Cost>,
     pub(crate) capacity: Option<Capacity>,
@@ -146,6 +151,19 @@ impl Findings {
             self.warnings.push(format!("no sample set {}, which the batch method may drop; add a sample that does, or use unbatchable_if", unset.join(", ")));
         }
         self.uncovered = unbatched;
+    }
+
+    /// Keeps a `diagnosis` that explains the verdict, or that shows real clients to gain nothing.
+    pub(crate) fn on_diagnosis(&mut self, diagnosis: Diagnosis) {
+        if self.skipped || self.has_merged && self.succeeded > 0 && !diagnosis.is_recorded {
+            return;
+        }
+        self.diagnosis = diagnosis;
+        if let Some(reason) = self.diagnosis.reason() {
+            if self.observed.clone().or(self.vacuous()).as_ref() != Some(&reason) {
+                self.warnings.push(reason);
+            }
+        }
     }
 
     /// The policy has the `written` settings.
@@ -264,6 +282,11 @@ impl Findings {
             ));
         }
         let reasons = Vec::from_iter(self.unbatched.iter().map(String::as_str)).join(", ");
+        if !self.has_merged
+            && let Some(why) = why_apart(&self.diagnosis.separators)
+        {
+            return Some(why);
+        }
         (!self.has_merged).then(|| match reasons.is_empty() {
             true => "no calls shared a batch; add samples that can".into(),
             false => format!("no calls shared a batch; they were forwarded for: {reasons}"),

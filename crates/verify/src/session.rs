@@ -12,6 +12,7 @@ use crate::{
         keys::Keys,
         matching,
     },
+    diagnosis::Diagnosis,
     edit::draft::{Draft, rule_of},
     host::Host,
     limited::{self, Timing},
@@ -206,6 +207,14 @@ impl<'a> Session<'a> {
         cases: &[Tried<'a>],
         answers: &Answers,
     ) -> Result<Verdict<'a>> {
+        for found in &mut outcome.findings {
+            found.on_diagnosis(Diagnosis::of(
+                &found.method,
+                &outcome.draft.policy,
+                self.samples,
+                answers,
+            ));
+        }
         for case in cases.iter().filter(|_| !self.flags.skip_timing) {
             profiles::measure(self, case, &mut outcome).await?;
         }

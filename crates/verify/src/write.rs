@@ -9,6 +9,7 @@ use ferry_policy::{Mode, Policy};
 
 use crate::{
     decide::conclusion::{Conclusion, Question, sentence},
+    diagnosis::Diagnosis,
     edit::{draft::Draft, policy_file::Setting},
     passes::{Answers, has_succeeded},
     report::Findings,
@@ -49,6 +50,25 @@ impl Subject<'_> {
             ));
             Ok(draft.clone())
         })
+    }
+
+    /// Replaces a doubt by its cause, if that lies in the samples.
+    fn explain(&mut self, diagnosis: &Diagnosis) {
+        let has_failed = self
+            .tried
+            .as_ref()
+            .is_some_and(|(_, conclusion)| !conclusion.obstacles.is_empty());
+        let has_trials = self
+            .tried
+            .as_ref()
+            .is_some_and(|(tried, _)| !tried.evidence.trials.is_empty());
+        let is_cause = !has_trials && !has_failed || diagnosis.refusal.is_some();
+        if let Some(obstacle) = &mut self.obstacle
+            && let Some(reason) = diagnosis.reason()
+            && is_cause
+        {
+            *obstacle = reason;
+        }
     }
 
     async fn discard(self) -> Result<()> {
@@ -103,6 +123,12 @@ pub(crate) async fn run<'a>(
     for (place, selector) in selectors.iter().enumerate() {
         session.progress(selector, place, selectors.len());
         let mut subject = settle_and_cover(session, selector, &draft).await?;
+        subject.explain(&Diagnosis::of(
+            selector,
+            &draft.policy,
+            session.samples,
+            answers,
+        ));
         draft = subject.applied_to(&draft, selector)?;
         subjects.insert(selector.clone(), subject);
     }

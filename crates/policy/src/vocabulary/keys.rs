@@ -29,6 +29,15 @@ pub(crate) fn may_name_call(path: &str) -> bool {
     parts.any(|part| path.contains(part))
 }
 
+/// Whether the field at this dotted `path` is named like the id of a call, and not like an idempotency key.
+pub fn is_request_id(path: &str) -> bool {
+    let name = Name::of(path);
+    name.ends_in_one_of(&["id"])
+        && name
+            .without(&["id"])
+            .ends_in_one_of(&["request", "req", "call", "correlation", "trace"])
+}
+
 /// How reliably a field of this `name` identifies a record. 0 is best, and all unknown names rank last.
 pub fn key_rank(name: &str) -> usize {
     let rank = BEST_NAMES.iter().position(|best| *best == name);

@@ -23,4 +23,8 @@ pub(crate) use self::{
     methods::{Likeness, Verb, is_infrastructure},
     name::Name,
 };
-pub use self::{keys::key_rank, replies::is_clock, requests::is_range_word};
+pub use self::{
+    keys::{is_request_id, key_rank},
+    replies::is_clock,
+    requests::is_range_word,
+};

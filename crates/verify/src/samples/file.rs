@@ -26,11 +26,17 @@ pub(crate) struct Line {
     pub(crate) name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) todo: Option<String>,
+    /// Whether `ferry record` wrote it.
+    #[serde(default)]
+    pub(crate) recorded: bool,
     pub(crate) request: Value,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) optional: Map<String, Value>,
     #[serde(default, alias = "headers", skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) metadata: BTreeMap<String, String>,
+    /// The headers that were not stored, each with a number that is equal where its value was.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) withheld: BTreeMap<String, usize>,
 }
 
 /// The text of the file at `path`, or of standard input for `-`, with Unix line ends.

@@ -1,11 +1,13 @@
 //! Reads the sample requests of `ferry verify`.
 
+pub(crate) mod choice;
 pub(crate) mod file;
 pub(crate) mod message;
 pub(crate) mod oddity;
 pub(crate) mod optional;
 pub(crate) mod relations;
 pub(crate) mod run;
+pub(crate) mod sharing;
 pub(crate) mod template;
 
 use std::{collections::BTreeMap, path::Path, rc::Rc};
@@ -65,6 +67,10 @@ pub(crate) struct Sample {
     pub(crate) optional: Vec<Extra>,
     pub(crate) needs: Needs,
     pub(crate) metadata: HeaderMap,
+    /// Whether a real client has made this call.
+    pub(crate) is_recorded: bool,
+    /// See [`Line::withheld`].
+    pub(crate) withheld: BTreeMap<String, usize>,
 }
 
 impl Samples {
@@ -219,6 +225,8 @@ impl Sample {
             errors: Rc::new(ReplyErrors::of(&method, rule)),
             method,
             is_declared_read,
+            is_recorded: line.recorded,
+            withheld: line.withheld,
             needs: Needs::of(&request),
             optional: Extra::all(&optional, &request),
             request,
@@ -257,20 +265,8 @@ impl Sample {
         Some(names.join("."))
     }
 
-    /// Whether it has a value for the field at a dotted `path`, in any element of the lists on the way.
     pub(crate) fn sets(&self, path: &str) -> bool {
-        let mut values = vec![&self.request];
-        for step in path.split('.') {
-            let found = values.into_iter().filter_map(|value| field_at(value, step));
-            values = found
-                .flat_map(|value| {
-                    value
-                        .as_array()
-                        .map_or(std::slice::from_ref(value), Vec::as_slice)
-                })
-                .collect();
-        }
-        values.iter().any(|value| !value.is_null())
+        has_value(&self.request, path)
     }
 
     /// The most records that it writes: as many as its longest list has elements.
@@ -336,4 +332,20 @@ fn selector(name: &str, policy: &Policy, descriptors: &Descriptors) -> Result<St
         "{name}: must be a unary method in the descriptors, or one of the policy's methods: {}",
         listed.join(", ")
     )
+}
+
+/// Whether `request` has a value for the field at a dotted `path`, in any element of the lists on the way.
+pub(crate) fn has_value(request: &Value, path: &str) -> bool {
+    let mut values = vec![request];
+    for step in path.split('.') {
+        let found = values.into_iter().filter_map(|value| field_at(value, step));
+        values = found
+            .flat_map(|value| {
+                value
+                    .as_array()
+                    .map_or(std::slice::from_ref(value), Vec::as_slice)
+            })
+            .collect();
+    }
+    values.iter().any(|value| !value.is_null())
 }

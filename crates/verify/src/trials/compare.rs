@@ -42,6 +42,8 @@ pub(crate) struct Answer {
     assigned: BTreeMap<String, String>,
     /// What ferry says that it did with the call.
     pub(crate) explained: String,
+    /// The message that it answers, if it is that of a pass.
+    pub(crate) request: Bytes,
 }
 
 impl Answer {
@@ -85,6 +87,7 @@ impl Answer {
             }),
             message,
             assigned: BTreeMap::new(),
+            request: Bytes::new(),
             explained: explained.unwrap_or_default().into(),
         }
     }
@@ -334,9 +337,12 @@ mod tests {
             let all = single
                 .differences(
                     &batched,
-                    &Audit {
-                        ignore: ignored,
-                        tolerance: 0.0,
+                    &Allowed {
+                        audit: Audit {
+                            ignore: ignored,
+                            tolerance: 0.0,
+                        },
+                        ..Allowed::default()
                     },
                 )
                 .into_iter();

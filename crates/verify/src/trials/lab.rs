@@ -5,7 +5,7 @@ use std::{cell::RefCell, ops::Deref, rc::Rc};
 
 use anyhow::Result;
 use bytes::Bytes;
-use ferry_layers::wire::{Piece, Scan};
+use ferry_layers::wire::Piece;
 use ferry_policy::{Effect, Method};
 use ferry_proxy::upstream::Replies;
 use futures_util::future::try_join_all;
@@ -18,10 +18,11 @@ use super::{
     server::{Server, keep_reply},
 };
 use crate::samples::{
-    Sample, Samples,
+    Sample, Samples, choice,
     oddity::{Change, Oddity, leaves},
     relations,
     run::Run,
+    sharing::mergeable,
     template::Needs,
 };
 
@@ -60,8 +61,7 @@ impl<'a> Lab<'a> {
     ) -> Result<Option<Self>> {
         let callable = Vec::from_iter(samples.all().filter(|it| server.may_call(it)));
         let baseline = Baseline::new(rule, samples, allowed);
-        let mut own = baseline.samples.clone();
-        own.sort_by_key(|sample| sample.needs.is_empty());
+        let mut own = choice::ranked(rule, &baseline.samples, &callable);
         own.truncate(MAX_SAMPLES);
         let mut lab = Self {
             server,
@@ -224,10 +224,7 @@ impl<'a> Lab<'a> {
 
     pub(crate) fn piece(&self, sample: &Sample, oddity: &Oddity, run: &mut Run) -> Option<Piece> {
         let request = oddity.apply(run.expand(&sample.request).ok()?, run)?;
-        match self.rule.plan.scan(&sample.encode(&request).ok()?).ok()? {
-            Scan::Merge(piece) => Some(piece),
-            Scan::Alone(..) => None,
-        }
+        mergeable(&self.rule, &sample.encode(&request).ok()?)
     }
 
     /// A new call of a `template`. `None` if it cannot be made, or would be sent unbatched.

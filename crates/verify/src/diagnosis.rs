@@ -1,0 +1,82 @@
+//! Says why the samples of a method cannot test it: the server refuses them, or they share no batch.
+
+use std::collections::BTreeMap;
+
+use ferry_policy::Policy;
+
+use crate::{
+    edit::draft::rule_of,
+    passes::{Answers, failure_of, has_succeeded},
+    samples::{
+        Sample, Samples,
+        sharing::{Candidate, Separator, Sharing, why_apart},
+    },
+};
+
+/// The most samples of a method that are looked at. Each is compared with all others.
+const MAX_CANDIDATES: usize = 100;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Diagnosis {
+    /// The error of the first sample, if all fail.
+    pub(crate) refusal: Option<String>,
+    pub(crate) separators: Vec<Separator>,
+    /// Whether it is about recorded samples, and so about real clients.
+    pub(crate) is_recorded: bool,
+}
+
+impl Diagnosis {
+    /// That of a method of `policy`, whose samples have got these direct `answers`.
+    pub(crate) fn of(
+        selector: &str,
+        policy: &Policy,
+        samples: &Samples,
+        answers: &Answers,
+    ) -> Self {
+        let mut own = Vec::from_iter(samples.of(selector));
+        let is_recorded = own.iter().any(|sample| sample.is_recorded);
+        let failures: Option<Vec<_>> = own
+            .iter()
+            .map(|sample| failure_of(answers, sample))
+            .collect();
+        own.retain(|sample| sample.is_recorded == is_recorded && has_succeeded(answers, sample));
+        let candidate = |sample: &&Sample| {
+            let stored = sample
+                .metadata
+                .iter()
+                .map(|(name, value)| (name.to_string(), format!("{value:?}")));
+            let withheld = sample
+                .withheld
+                .iter()
+                .map(|(name, variant)| (name.clone(), variant.to_string()));
+            Some(Candidate {
+                message: answers.get(&sample.line)?.as_ref().ok()?.request.clone(),
+                headers: BTreeMap::from_iter(stored.chain(withheld)),
+            })
+        };
+        let calls = Vec::from_iter(own.iter().take(MAX_CANDIDATES).filter_map(candidate));
+        let separators = rule_of(policy, selector)
+            .zip(own.first())
+            .map(|(rule, first)| {
+                Sharing {
+                    rule,
+                    metadata: &policy.metadata,
+                    request: first.method.input(),
+                }
+                .separators(&calls)
+            });
+        Self {
+            refusal: failures.and_then(|all| all.into_iter().next()),
+            separators: separators.unwrap_or_default(),
+            is_recorded,
+        }
+    }
+
+    /// It has no values, since it may become a comment in the policy.
+    pub(crate) fn reason(&self) -> Option<String> {
+        if self.refusal.is_some() {
+            return Some("the server refuses its samples".into());
+        }
+        why_apart(&self.separators)
+    }
+}

@@ -1,0 +1,261 @@
+//! Finds what keeps calls of one method out of each other's batches. Pure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use bytes::Bytes;
+use ferry_layers::wire::{FieldState, KeyUse, Piece, Reason, Scan};
+use ferry_policy::{Classify, MetadataRules, Method, vocabulary::is_request_id};
+use prost_reflect::MessageDescriptor;
+use serde_json::Value;
+
+use super::message::{from_json, to_json};
+
+/// The most calls, and the most elements of a list, whose fields are compared. Each field costs an encoding.
+const MAX_COMPARED: usize = 6;
+
+/// What decides the batch of a call.
+#[derive(Clone, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) message: Bytes,
+    pub(crate) headers: BTreeMap<String, String>,
+}
+
+/// One reason for which calls share no batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Separator {
+    /// A condition under `unbatchable_if` holds for this field.
+    Condition(String, FieldState),
+    /// This field lies outside the entries, and differs.
+    Field(String),
+    Header(String),
+    /// No batch can carry this header.
+    UnbatchableHeader(String),
+    SameKey,
+    /// The scanner refuses the message for this reason.
+    Message(String),
+}
+
+/// The rules by which calls of one method share batches.
+#[derive(Clone)]
+pub(crate) struct Sharing<'a> {
+    pub(crate) rule: &'a Method,
+    pub(crate) metadata: &'a MetadataRules,
+    pub(crate) request: MessageDescriptor,
+}
+
+/// The scanned `message`, if it can merge under `rule`.
+pub(crate) fn mergeable(rule: &Method, message: &Bytes) -> Option<Piece> {
+    match rule.plan.scan(message).ok()? {
+        Scan::Merge(piece) => Some(piece),
+        Scan::Alone(..) => None,
+    }
+}
+
+/// Whether both have a key that `rule` allows only once in a batch.
+pub(crate) fn repeats_key(rule: &Method, one: &Piece, other: &Piece) -> bool {
+    let [own, others] = [one, other].map(|piece| {
+        let distinct = (rule.plan.keys() == KeyUse::Distinct).then(|| piece.key_hashes());
+        BTreeSet::from_iter(piece.match_keys().or(distinct).unwrap_or_default())
+    });
+    !own.is_disjoint(&others)
+}
+
+impl Sharing<'_> {
+    /// The fewest reasons that keep any two of `calls` apart. There is none if two can share a batch.
+    pub(crate) fn separators(&self, calls: &[Candidate]) -> Vec<Separator> {
+        let scanned = Vec::from_iter(
+            calls
+                .iter()
+                .filter_map(|call| Some((call, self.scan(call).ok()?))),
+        );
+        if scanned.len() < 2 {
+            return Vec::from_iter(calls.iter().find_map(|call| self.scan(call).err()));
+        }
+        let pairs = |count: usize| {
+            (0..count)
+                .flat_map(|later| (0..later).map(move |earlier| (earlier, later)))
+                .map(|(earlier, later)| (&scanned[earlier], &scanned[later]))
+        };
+        let can_share = pairs(scanned.len()).any(|((one, own), (other, others))| {
+            own.partition() == others.partition()
+                && self.headers(one, other).is_empty()
+                && !repeats_key(self.rule, own, others)
+        });
+        if can_share {
+            return Vec::new();
+        }
+        let all = pairs(scanned.len().min(MAX_COMPARED)).map(|((one, own), (other, others))| {
+            let mut found = self.headers(one, other);
+            if own.partition() != others.partition() {
+                let [own_json, other_json] =
+                    [one, other].map(|call| to_json(&call.message, &self.request));
+                let fields = self.fields(&own_json, own, &other_json, "");
+                if fields.is_empty() {
+                    found.push(Separator::Message(
+                        "they differ in the shape of their entries".into(),
+                    ));
+                }
+                found.extend(fields.into_iter().map(Separator::Field));
+            }
+            if found.is_empty() {
+                found.push(Separator::SameKey);
+            }
+            found
+        });
+        all.min_by_key(Vec::len).unwrap_or_default()
+    }
+
+    fn scan(&self, call: &Candidate) -> Result<Piece, Separator> {
+        if let Some(name) = call
+            .headers
+            .keys()
+            .find(|name| self.metadata.classify(name) == Classify::Alone)
+        {
+            return Err(Separator::UnbatchableHeader(name.clone()));
+        }
+        let plan = &self.rule.plan;
+        let reason = match plan
+            .scan(&call.message)
+            .map_err(|error| Separator::Message(error.to_string()))?
+        {
+            Scan::Merge(piece) => return Ok(piece),
+            Scan::Alone(reason, _) => reason,
+        };
+        let request = to_json(&call.message, &self.request);
+        let holding = plan
+            .alone_if()
+            .iter()
+            .find(|(path, state)| has_value(&request, path) == (*state == FieldState::Present));
+        Err(match (reason, holding) {
+            (Reason::Condition, Some((path, state))) => Separator::Condition(path.clone(), *state),
+            (Reason::UnknownField, _) => Separator::Message("they have a field that the descriptors lack; list the clients' .proto files under descriptors".into()),
+            _ => Separator::Message(format!("the proxy forwards them for the reason {}", reason.as_str())),
+        })
+    }
+
+    fn headers(&self, one: &Candidate, other: &Candidate) -> Vec<Separator> {
+        let names = BTreeSet::from_iter(one.headers.keys().chain(other.headers.keys()));
+        let separates = |name: &&String| {
+            self.metadata.classify(name) == Classify::Identity
+                && one.headers.get(*name) != other.headers.get(*name)
+        };
+        names
+            .into_iter()
+            .filter(separates)
+            .cloned()
+            .map(Separator::Header)
+            .collect()
+    }
+
+    /// The innermost fields below `pointer` with whose values in `other` the `own` request would leave the partition of its `piece`.
+    fn fields(&self, own: &Value, piece: &Piece, other: &Value, pointer: &str) -> BTreeSet<String> {
+        let steps: BTreeSet<String> = match (own.pointer(pointer), other.pointer(pointer)) {
+            (Some(Value::Object(one)), Some(Value::Object(other))) => {
+                one.keys().chain(other.keys()).cloned().collect()
+            }
+            (Some(Value::Array(one)), Some(Value::Array(other))) => {
+                (0..one.len().min(other.len()).min(MAX_COMPARED))
+                    .map(|place| place.to_string())
+                    .collect()
+            }
+            _ => BTreeSet::new(),
+        };
+        let mut found = BTreeSet::new();
+        for step in steps {
+            let below = format!("{pointer}/{step}");
+            if own.pointer(&below) == other.pointer(&below) {
+                continue;
+            }
+            let mut mixed = own.clone();
+            let value = other.pointer(&below).cloned().unwrap_or_default();
+            if let Some(slot) = mixed.pointer_mut(&below) {
+                *slot = value;
+            } else if let Some(holder) = mixed.pointer_mut(pointer) {
+                holder[&step] = value;
+            }
+            let mixed = from_json(&mixed, &self.request)
+                .ok()
+                .and_then(|message| mergeable(self.rule, &message.into()));
+            if mixed.is_some_and(|mixed| mixed.partition() != piece.partition()) {
+                let inner = self.fields(own, piece, other, &below);
+                if inner.is_empty() {
+                    found.insert(dotted(&below));
+                }
+                found.extend(inner);
+            }
+        }
+        found
+    }
+}
+
+/// `items.id` for `/items/0/id`.
+pub(crate) fn dotted(pointer: &str) -> String {
+    Vec::from_iter(
+        pointer
+            .split('/')
+            .skip(1)
+            .filter(|step| step.parse::<usize>().is_err()),
+    )
+    .join(".")
+}
+
+impl Separator {
+    /// The field, if its name suggests that `call_id` would help.
+    pub(crate) fn call_id(&self) -> Option<&str> {
+        match self {
+            Self::Condition(path, FieldState::Present) | Self::Field(path)
+                if is_request_id(path) =>
+            {
+                Some(path)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Separator {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(path) = self.call_id() {
+            return write!(
+                to,
+                "each has a {path}, and the rule lacks `call_id: {path}`"
+            );
+        }
+        match self {
+            Self::Condition(path, FieldState::Present) => {
+                write!(to, "they set {path}, which is under unbatchable_if")
+            }
+            Self::Condition(path, FieldState::Empty) => {
+                write!(to, "they lack {path}, which is under unbatchable_if")
+            }
+            Self::Field(path) => write!(
+                to,
+                "they differ in {path}; add two that agree, or `call_id: {path}` if it only names a call"
+            ),
+            Self::Header(name) => write!(
+                to,
+                "they differ in the header {name}; add two that agree, or list it under metadata.call_ids if it only names a call"
+            ),
+            Self::UnbatchableHeader(name) => write!(
+                to,
+                "they have the header {name}; if the server does not need it, list it under metadata.ignore"
+            ),
+            Self::SameKey => write!(to, "they have the same key; add one with another"),
+            Self::Message(why) => to.write_str(why),
+        }
+    }
+}
+
+/// The `separators` as one sentence about samples; `None` if there are none.
+pub(crate) fn why_apart(separators: &[Separator]) -> Option<String> {
+    let all = Vec::from_iter(
+        separators
+            .iter()
+            .take(MAX_COMPARED)
+            .map(Separator::to_string),
+    );
+    (!all.is_empty()).then(|| format!("its samples cannot share a batch: {}", all.join(". Also, ")))
+}
