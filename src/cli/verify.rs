@@ -50,6 +50,10 @@ pub(super) struct Verify {
     /// If that is false, writes can be applied twice
     #[arg(long, value_name = "METHOD", value_delimiter = ',')]
     atomic: Vec<String>,
+    /// Promise that this field only names a call, and is no idempotency key. Calls then merge although it
+    /// differs, and the server sees one value for a batch
+    #[arg(long, value_name = "METHOD=FIELD")]
+    call_id: Vec<String>,
     /// Do not time calls, and so do not load the server
     #[arg(long)]
     skip_timing: bool,
@@ -98,6 +102,7 @@ impl Verify {
             allow_writes: self.allow_writes,
             write: self.write,
             atomic: self.atomic,
+            call_ids: self.call_id,
             skip_timing: self.skip_timing,
             reset: self.reset,
             ignore: self.ignore,

@@ -14,6 +14,7 @@ pub struct Options {
     pub allow_writes: bool,
     pub write: bool,
     pub atomic: Vec<String>,
+    pub call_ids: Vec<String>,
     pub skip_timing: bool,
     pub reset: Option<String>,
     pub ignore: Vec<String>,

@@ -88,13 +88,19 @@ impl Verification<'_> {
             troubles: RefCell::default(),
         };
         let original = Draft::new(self.source, PolicyFile::new(text), self.policy.clone());
+        let mut promised = original.clone();
+        for flag in &options.call_ids {
+            promised = promised
+                .with_call_id(flag)
+                .with_context(|| format!("--call-id {flag}"))?;
+        }
         let filled;
         let mut session = Session {
             flags: options,
             server: &server,
             samples: &samples,
             descriptors: self.descriptors,
-            original: &original,
+            original: &promised,
             promises: &promises,
             unordered: RefCell::default(),
         };
@@ -106,7 +112,7 @@ impl Verification<'_> {
         }
         let outcome = session.run().await?;
         let difference = original.file.difference(&outcome.draft.file, &name);
-        if !difference.is_empty() {
+        if options.write && !difference.is_empty() {
             original.file.save(&outcome.draft.file, &options.policy)?;
         }
 

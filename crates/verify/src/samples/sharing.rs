@@ -11,7 +11,10 @@ use ferry_policy::{Classify, MetadataRules, Method, vocabulary::is_request_id};
 use prost_reflect::MessageDescriptor;
 use serde_json::Value;
 
-use super::message::{from_json, to_json};
+use super::{
+    has_value,
+    message::{from_json, to_json},
+};
 
 /// The most calls, and the most elements of a list, whose fields are compared. Each field costs an encoding.
 const MAX_COMPARED: usize = 6;
