@@ -21,6 +21,7 @@ mod samples;
 mod session;
 mod speed;
 mod summary;
+mod superseded;
 mod trials;
 mod unordered;
 mod verification;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::Result;
-use ferry_policy::{Limited, Policy};
+use ferry_policy::{Effect, Limited, Policy};
 use serde::Serialize;
 
 use crate::{
@@ -43,7 +43,10 @@ pub(crate) async fn run(
     let mut samples = Vec::from_iter(session.samples.of(selector));
     samples.retain(|sample| has_succeeded(answers, sample));
     let mut capacity = None;
-    if let Some(sample) = samples.iter().min_by_key(|sample| sample.needs.is_empty()) {
+    if let Some(sample) = samples.iter().min_by_key(|sample| {
+        let can_repeat = sample.effect == Effect::Read || !sample.needs.is_empty();
+        (!can_repeat, !sample.is_recorded, sample.needs.is_empty())
+    }) {
         session
             .host()
             .say(format_args!("ferry verify: timing {selector}"));

@@ -12,6 +12,7 @@ use crate::{
         cost::{CHEAP_ENTRIES, Cost},
         timing,
     },
+    trials::{compare::Allowed, lab::Lab},
 };
 
 /// An observed method gets its keys too, since the forecast uses them.
@@ -27,6 +28,16 @@ pub(crate) async fn measure(
     session
         .host()
         .say(format_args!("ferry verify: timing {selector}"));
+    // Drafts are smaller than real calls. Recorded writes with new keys are in the trials already.
+    let recorded = session.samples.only(|sample| sample.is_recorded);
+    let mut real = None;
+    if lab.is_read() && !lab.templates[0].sample.is_recorded {
+        real = Lab::open(session.server, &recorded, &lab.rule, Allowed::default()).await?;
+    }
+    let lab = real
+        .as_ref()
+        .filter(|real| real.distinct() > 1)
+        .unwrap_or(lab);
     let measured = if lab.rule.plan.rules().merges_equal {
         timing::of_calls(session.server, session.samples, lab.templates[0].sample).await?
     } else {

@@ -21,6 +21,7 @@ use crate::{
     samples::Samples,
     session::{self, Session},
     summary::Summary,
+    superseded::without_refused_drafts,
     trials::{pace::Pace, server::Server},
     write,
 };
@@ -94,6 +95,7 @@ impl Verification<'_> {
                 .with_call_id(flag)
                 .with_context(|| format!("--call-id {flag}"))?;
         }
+        let usable;
         let filled;
         let mut session = Session {
             flags: options,
@@ -107,6 +109,8 @@ impl Verification<'_> {
         if session.has_work() {
             let records = session::max_records(options, &samples.full(), self.policy);
             session.announce(records + filling::max_records(&samples));
+            usable = without_refused_drafts(&session).await?;
+            session.samples = usable.as_ref().unwrap_or(&samples);
             filled = filling::filled(&session).await?;
             session.samples = &filled;
         }

@@ -110,7 +110,22 @@ pub(crate) async fn run<'a>(
     let blank = session.blank_findings();
     let called = blank.iter().filter(|found| !found.skipped);
     let mut selectors = Vec::from_iter(called.map(|found| found.method.clone()));
-    let are_samples_valid = selectors.iter().all(|selector| succeeds(selector));
+    // Once clients have been recorded, an observed method that they never called may keep its refused drafts.
+    let has_recordings = session
+        .samples
+        .all()
+        .any(|sample| sample.is_recorded && has_succeeded(answers, sample));
+    let is_unused = |selector: &str| {
+        has_recordings
+            && draft.rule(selector).mode != Mode::Enforce
+            && !session
+                .samples
+                .of(selector)
+                .any(|sample| sample.is_recorded)
+    };
+    let are_samples_valid = selectors
+        .iter()
+        .all(|selector| succeeds(selector) || is_unused(selector));
     // If nothing succeeds, the cause is the server or the credentials, and says nothing of the policy.
     if !selectors.iter().any(|selector| succeeds(selector)) {
         selectors.clear();

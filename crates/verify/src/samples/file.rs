@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs::File,
     io::{self, Read},
+    ops::Not,
     path::Path,
 };
 
@@ -27,8 +28,11 @@ pub(crate) struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) todo: Option<String>,
     /// Whether `ferry record` wrote it.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) recorded: bool,
+    /// Whether it reads the record of the line above, and is skipped with that.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) reads_back: bool,
     pub(crate) request: Value,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) optional: Map<String, Value>,

@@ -95,6 +95,16 @@ impl Samples {
         }
     }
 
+    /// The same with only the samples that are `wanted`.
+    pub(crate) fn only(&self, wanted: impl Fn(&Sample) -> bool) -> Self {
+        let mut kept = self.clone();
+        for group in &mut kept.groups {
+            group.samples.retain(&wanted);
+        }
+        kept.groups.retain(|group| !group.samples.is_empty());
+        kept
+    }
+
     /// Those of one method.
     pub(crate) fn of<'a>(&'a self, selector: &'a str) -> impl Iterator<Item = &'a Sample> {
         self.all().filter(move |sample| sample.selector == selector)
@@ -116,11 +126,24 @@ impl Samples {
             unfinished: Vec::new(),
             warnings: BTreeMap::new(),
         };
+        let mut last_sent = None;
         for (number, mut line) in lines {
             if line.todo.is_some() {
                 samples.unfinished.push(number);
+                last_sent = None;
                 continue;
             }
+            if !line.reads_back {
+                let mut made = Needs::of(&line.request);
+                made.replies.extend(line.name.clone());
+                last_sent = Some(made);
+            } else if last_sent
+                .as_ref()
+                .is_none_or(|made| !Needs::of(&line.request).without(made).is_empty())
+            {
+                continue;
+            }
+
             for value in line.optional.values_mut().chain([&mut line.request]) {
                 change_texts(value, &mut |text| {
                     if let Some(warning) = placeholder_warning(text, has_names) {
@@ -135,9 +158,12 @@ impl Samples {
         }
         match samples.unfinished.first() {
             _ if !samples.groups.is_empty() => Ok(samples),
-            Some(line) => bail!("{}: fill in this sample, and remove its todo", at(*line)),
+            Some(line) => bail!(
+                "{}: fill in this sample, and remove its todo; or take samples from a client with `ferry record`",
+                at(*line)
+            ),
             None => bail!(
-                "{}: has no samples; write one JSON request a line",
+                "{}: has no samples; write one JSON request a line, or run `ferry record`",
                 file.display()
             ),
         }

@@ -30,10 +30,13 @@ struct Request<'a> {
 
 /// Times the batches of a method. Their entries differ, since a server may do the work of equal ones once.
 pub(crate) async fn of_batches(lab: &Lab<'_>, evidence: &Evidence) -> Result<Option<Measured>> {
-    let (Some(first), None) = (evidence.trials.first(), &evidence.no_batch) else {
+    if evidence.trials.is_empty() || evidence.no_batch.is_some() {
+        return Ok(None);
+    }
+    let Some(first) = lab.call(0, &Oddity::None).await? else {
         return Ok(None);
     };
-    let (one, window) = (&first.entries[0].call.piece, lab.rule.window);
+    let (one, window) = (&first.piece, lab.rule.window);
     let allowed = window.max_entries.get() as usize;
     let entries = evidence.cap.as_ref().map_or(allowed, |cap| cap.accepted);
     let batch_calls = (entries / one.entries() as usize)

@@ -1,0 +1,78 @@
+//! Leaves out the drafts that the server refuses, where a recording takes their place.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+
+use crate::{
+    edit::draft::rule_of,
+    passes::{failure_of, has_succeeded},
+    samples::{Sample, Samples, relations, template::Needs},
+    session::Session,
+};
+
+/// The samples of `session` without those drafts; `None` if there are none.
+///
+/// Recordings are appended, so the drafts of a method are its lines above them. If one of those succeeds, the
+/// others are taken to be invalid on purpose.
+pub(crate) async fn without_refused_drafts(session: &Session<'_>) -> Result<Option<Samples>> {
+    let samples = session.samples;
+    let all = Vec::from_iter(samples.all());
+    let recorded = BTreeSet::from_iter(
+        all.iter()
+            .filter(|sample| sample.is_recorded)
+            .map(|sample| &sample.selector),
+    );
+    if recorded.is_empty() {
+        return Ok(None);
+    }
+    let answers = session.passes(false).single().await?;
+    let fails = |sample: &Sample| {
+        !has_succeeded(&answers, sample) || failure_of(&answers, sample).is_some()
+    };
+    let failed_setups = |sample: &Sample| {
+        let mut setups = relations::setups(sample, &all, &Needs::default());
+        setups.retain(|setup| fails(setup));
+        setups
+    };
+    let mut lines = BTreeSet::new();
+    for selector in recorded {
+        let usable = samples
+            .of(selector)
+            .filter(|sample| sample.is_recorded && !fails(sample));
+        let Some(first) = usable.map(|sample| sample.line).min() else {
+            continue;
+        };
+        let drafts = Vec::from_iter(
+            samples
+                .of(selector)
+                .filter(|sample| sample.line < first && !sample.is_recorded),
+        );
+        if drafts
+            .iter()
+            .all(|draft| fails(draft) || !failed_setups(draft).is_empty())
+        {
+            lines.extend(drafts.iter().map(|draft| draft.line));
+        }
+    }
+    if lines.is_empty() {
+        return Ok(None);
+    }
+    // So do the refused writes that only those drafts needed, and the reads of their records.
+    for sample in &all {
+        let setups = failed_setups(sample);
+        if lines.contains(&sample.line) {
+            let unlisted = setups
+                .iter()
+                .filter(|setup| rule_of(&session.original.policy, &setup.selector).is_none());
+            lines.extend(unlisted.map(|setup| setup.line));
+        } else if setups.iter().any(|setup| lines.contains(&setup.line)) {
+            lines.insert(sample.line);
+        }
+    }
+    let numbers = Vec::from_iter(lines.iter().map(ToString::to_string)).join(", ");
+    session.host().say(format_args!(
+        "Skipping the drafts on lines {numbers}: they fail, and recordings take their place."
+    ));
+    Ok(Some(samples.only(|sample| !lines.contains(&sample.line))))
+}
