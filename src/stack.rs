@@ -28,7 +28,10 @@ use ferry_base::{
 use ferry_layers::lock::lock;
 use ferry_policy::{Guards, Policy, Reload, ReloadCause, Resolved, Source, Upstream};
 use ferry_proxy::{
-    accept::{connection::Server, request::Dispatcher},
+    accept::{
+        connection::Server,
+        request::{Dispatcher, tap::Tap},
+    },
     call::Submit,
     forward::Forward,
     telemetry::{LimitMetrics, Metrics},
@@ -141,7 +144,22 @@ impl Stack {
             }
             Ok(made)
         };
-        Self::assemble(policy, source, Box::new(upstreams), groups, metrics).await
+        Self::assemble(policy, source, Box::new(upstreams), groups, None, metrics).await
+    }
+
+    /// Starts a proxy that forwards every call to the endpoints of `policy`, through `tap`.
+    pub(crate) async fn tapped(policy: &Policy, tap: Arc<Tap>) -> Result<Self, StackError> {
+        let upstreams = |resolved: &Resolved<'_>| upstreams::of(resolved, None, None);
+        let policy = policy.clone().only_forwarding();
+        Self::assemble(
+            &policy,
+            None,
+            Box::new(upstreams),
+            None,
+            Some(tap),
+            Metrics::default(),
+        )
+        .await
     }
 
     /// Starts the sidecar that a policy describes, but over the caller's own upstream instead
@@ -165,7 +183,7 @@ impl Stack {
             move |_: &Resolved<'_>| Ok((Lanes::single(upstream.clone()), forward.clone()));
         // ferry does not see that upstream's replies, so it has no evidence for a breaker.
         let policy = policy.clone().always_merging();
-        Self::assemble(&policy, None, Box::new(upstreams), None, metrics).await
+        Self::assemble(&policy, None, Box::new(upstreams), None, None, metrics).await
     }
 
     /// `groups` are the groups that `/ready` waits for, if there are any.
@@ -174,6 +192,7 @@ impl Stack {
         source: Option<Source>,
         upstreams: Upstreams,
         groups: Option<Groups>,
+        tap: Option<Arc<Tap>>,
         metrics: Metrics,
     ) -> Result<Self, StackError> {
         let count = groups.as_ref().map(Groups::count);
@@ -198,7 +217,7 @@ impl Stack {
         let guards = open_files::fit_to_limit(open_files::per_connection(policy), &policy.guards);
         let guards = Arc::new(ArcSwap::from_pointee(guards));
         let (listeners, arrive) = (sockets.listeners, Arc::clone(&dispatcher));
-        let mut stack = Self::serve(listeners, arrive, &guards, readiness, metrics)?;
+        let mut stack = Self::serve(listeners, arrive, tap, &guards, readiness, metrics)?;
         let tls = stack.servers.iter().map(|server| server.tls().cloned());
         let frontend = Frontend {
             dispatcher,
@@ -218,6 +237,7 @@ impl Stack {
     fn serve<S>(
         listeners: Vec<(Listener, Option<ServerTls>)>,
         dispatcher: Arc<ArcSwap<Dispatcher<S>>>,
+        tap: Option<Arc<Tap>>,
         guards: &Arc<ArcSwap<Guards>>,
         readiness: Arc<Readiness>,
         metrics: Metrics,
@@ -230,13 +250,17 @@ impl Stack {
         for (listener, tls) in listeners {
             let (dispatcher, in_force) = (Arc::clone(&dispatcher), Arc::clone(&dispatcher));
             let http1 = Arc::new(move || in_force.load().router.speaks_http1());
+            let (guards, refusals) = (Arc::clone(guards), Arc::clone(&refusals));
             // Loaded once per call: whatever is swapped later, the call stays with this
             // dispatcher.
-            let answer = move |request| dispatcher.load_full().answer(request);
-            let (guards, refusals) = (Arc::clone(guards), Arc::clone(&refusals));
-            servers.push(Server::with_http1(
-                listener, tls, guards, refusals, answer, http1,
-            ));
+            servers.push(if let Some(tap) = tap.clone() {
+                let answer =
+                    move |request| Arc::clone(&tap).answer(dispatcher.load_full(), request);
+                Server::with_http1(listener, tls, guards, refusals, answer, http1)
+            } else {
+                let answer = move |request| dispatcher.load_full().answer(request);
+                Server::with_http1(listener, tls, guards, refusals, answer, http1)
+            });
         }
         Ok(Self {
             servers,

@@ -74,7 +74,14 @@ impl Stack {
         let guards = Arc::new(ArcSwap::from_pointee(guards));
         let at = admin.as_ref().map(|admin| admin.address);
         let sockets = Sockets::open(&[Listen::from(address)], at).await?;
-        let mut stack = Self::serve(sockets.listeners, dispatcher, &guards, readiness, metrics)?;
+        let mut stack = Self::serve(
+            sockets.listeners,
+            dispatcher,
+            None,
+            &guards,
+            readiness,
+            metrics,
+        )?;
         if let Some((NodeAdmin { token, .. }, socket)) = admin.zip(sockets.admin) {
             let is_token = move |told: &[u8]| token.as_ref().is_some_and(|token| token.is(told));
             stack.admin = Some(stack.serve_admin(socket, || (), None, is_token)?);

@@ -113,6 +113,20 @@ impl Policy {
         self
     }
 
+    /// The same policy, under which no call is merged or queued, and no admin address is opened.
+    #[doc(hidden)]
+    pub fn only_forwarding(mut self) -> Self {
+        self.metadata.extensions = self.extensions().clone();
+        self.metadata.extensions.limited.clear();
+        self.metadata.extensions.reflection = Reflection::default();
+        self.idempotent.extensions = None;
+        self.admin = None;
+        for method in &mut self.methods {
+            method.mode = super::Mode::Off;
+        }
+        self
+    }
+
     /// `descriptors: reflection`.
     #[doc(hidden)]
     pub fn reflection(&self) -> &Reflection {

@@ -9,6 +9,8 @@ mod read_body;
 mod relayed;
 pub mod response;
 mod shadows;
+#[doc(hidden)]
+pub mod tap;
 
 pub use call_future::CallFuture;
 pub use dispatch::{DispatchMethod, Dispatcher};

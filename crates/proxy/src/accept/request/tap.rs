@@ -1,0 +1,239 @@
+//! Hands copies of forwarded calls to `ferry record`. A proxy without a tap runs none of this.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    future::poll_fn,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ferry_layers::{
+    lock::lock,
+    wire::frame::{self, HEADER, Unary},
+};
+use http::{HeaderMap, Request, Response, Version};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    time::timeout,
+};
+use tonic::{Code, Status, body::Body};
+
+use super::{
+    Dispatcher, IncomingBody,
+    read_body::{BodyBuffer, BodyReader, ReadError},
+    response::{self, ResponseBody},
+};
+use crate::{
+    call::{Submit, inflate::Encoding},
+    route::{caller, inspect},
+    upstream::pool::status_in,
+};
+
+/// The largest request that is copied: what gRPC servers accept by default.
+const MAX_REQUEST_BYTES: usize = 4 << 20;
+/// A larger reply is not looked at. It is no error.
+const MAX_REPLY_BYTES: usize = 256 << 10;
+/// The most copies of one method's calls at a time. Further calls are only counted.
+const MAX_COPIES: usize = 32;
+/// A request that takes longer to arrive goes on as a stream, uncopied.
+const UPLOAD_TIME: Duration = Duration::from_secs(2);
+/// Clients choose the paths, so only so many of them are counted, and none that is longer.
+const MAX_PATHS: usize = 1_000;
+const MAX_PATH_BYTES: usize = 256;
+
+/// Counts all calls, and copies those of some unary methods.
+#[derive(Debug)]
+pub struct Tap {
+    copies: HashMap<String, Arc<Semaphore>>,
+    counts: Mutex<BTreeMap<String, u64>>,
+    to: mpsc::UnboundedSender<Exchange>,
+}
+
+/// A call that has been answered.
+#[derive(Debug)]
+pub struct Exchange {
+    /// Its method.
+    pub path: String,
+    /// Those of its request.
+    pub headers: HeaderMap,
+    /// The upstream's status.
+    pub status: Status,
+    request: Option<Bytes>,
+    reply: BodyBuffer,
+    reply_encoding: Encoding,
+    _copy: OwnedSemaphorePermit,
+}
+
+impl Exchange {
+    /// The message of its request, unless that is too large or cannot be decompressed.
+    pub fn request(&self) -> Option<Bytes> {
+        message(
+            self.request.as_ref()?,
+            Encoding::of(&self.headers),
+            MAX_REQUEST_BYTES,
+        )
+    }
+
+    /// The same for its reply.
+    pub fn reply(&self) -> Option<Bytes> {
+        message(
+            &Bytes::copy_from_slice(self.reply.bytes()),
+            self.reply_encoding,
+            MAX_REPLY_BYTES,
+        )
+    }
+}
+
+fn message(body: &Bytes, encoding: Encoding, bound: usize) -> Option<Bytes> {
+    match frame::unary(body).ok()? {
+        Unary::Message(message) => Some(message),
+        Unary::Compressed(bytes) => encoding.inflate(&bytes, bound)?.ok(),
+    }
+}
+
+impl Tap {
+    /// A tap for the methods with these `paths`, and the receiver of their calls.
+    pub fn new(
+        paths: impl Iterator<Item = String>,
+    ) -> (Arc<Self>, mpsc::UnboundedReceiver<Exchange>) {
+        let (to, exchanges) = mpsc::unbounded_channel();
+        let copies = paths
+            .map(|path| (path, Arc::new(Semaphore::new(MAX_COPIES))))
+            .collect();
+        (
+            Arc::new(Self {
+                copies,
+                counts: Mutex::default(),
+                to,
+            }),
+            exchanges,
+        )
+    }
+
+    /// The number of calls so far, by their paths.
+    pub fn counts(&self) -> BTreeMap<String, u64> {
+        lock(&self.counts).clone()
+    }
+
+    fn count(&self, path: &str) {
+        let mut counts = lock(&self.counts);
+        if let Some(count) = counts.get_mut(path) {
+            *count += 1;
+        } else if counts.len() < MAX_PATHS && path.len() <= MAX_PATH_BYTES {
+            counts.insert(path.to_owned(), 1);
+        }
+    }
+
+    /// Has `dispatcher` answer one call.
+    pub async fn answer<S: Submit>(
+        self: Arc<Self>,
+        dispatcher: Arc<Dispatcher<S>>,
+        request: Request<IncomingBody>,
+    ) -> Response<ResponseBody> {
+        let (head, body) = request.into_parts();
+        let mut copy = None;
+        if head.version == Version::HTTP_2 && inspect::of_head(&head).is_none() {
+            self.count(head.uri.path());
+            copy = self
+                .copies
+                .get(head.uri.path())
+                .and_then(|copies| Arc::clone(copies).try_acquire_owned().ok());
+        }
+        let Some(copy) = copy else {
+            return dispatcher.answer(Request::from_parts(head, body)).await;
+        };
+        let mut reader = BodyReader::new(
+            body,
+            HEADER + MAX_REQUEST_BYTES,
+            caller::deadline(&head.headers),
+        );
+        let request = match timeout(
+            UPLOAD_TIME,
+            poll_fn(|cx| reader.poll_whole(cx, &head.headers)),
+        )
+        .await
+        {
+            Ok(Ok(whole)) => Some(whole),
+            Ok(Err(error @ ReadError::Broken)) => {
+                return response::status(error.status(MAX_REQUEST_BYTES));
+            }
+            _ => None,
+        };
+        let (path, headers) = (head.uri.path().to_owned(), head.headers.clone());
+        let response = dispatcher
+            .answer(Request::from_parts(head, reader.into_body(request.clone())))
+            .await;
+        let exchange = Exchange {
+            path,
+            headers,
+            request,
+            status: status_of(response.headers()),
+            reply: BodyBuffer::default(),
+            reply_encoding: Encoding::of(response.headers()),
+            _copy: copy,
+        };
+        if response.body().is_end_stream() {
+            _ = self.to.send(exchange);
+            return response;
+        }
+        response.map(|body| {
+            ResponseBody::Local(
+                Body::new(TappedReply {
+                    body,
+                    exchange: Some(exchange),
+                    tap: self,
+                })
+                .into(),
+            )
+        })
+    }
+}
+
+fn status_of(headers: &HeaderMap) -> Status {
+    status_in(headers).unwrap_or_else(|| Status::new(Code::Unknown, "the reply has no status"))
+}
+
+/// A reply on its way to the caller.
+struct TappedReply {
+    body: ResponseBody,
+    exchange: Option<Exchange>,
+    tap: Arc<Tap>,
+}
+
+impl HttpBody for TappedReply {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let polled = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if let Some(Ok(frame)) = &polled {
+            if let Some((data, exchange)) = frame.data_ref().zip(self.exchange.as_mut())
+                && exchange.reply.bytes().len() <= MAX_REPLY_BYTES
+            {
+                exchange.reply.add(data.clone());
+            }
+            if let Some(trailers) = frame.trailers_ref()
+                && let Some(mut exchange) = self.exchange.take()
+            {
+                exchange.status = status_of(trailers);
+                _ = self.tap.to.send(exchange);
+            }
+        }
+        Poll::Ready(polled)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
