@@ -29,6 +29,7 @@ mod cluster;
 #[cfg(feature = "store")]
 pub mod demo;
 mod example;
+mod files;
 mod generate;
 mod init;
 mod log_targets;
@@ -38,6 +39,7 @@ mod no_store;
 mod node;
 mod probe;
 mod proxy;
+mod record;
 mod resources;
 mod service;
 mod settings;
@@ -81,6 +83,8 @@ enum Command {
     Proxy(proxy::Proxy),
     /// Write a policy for a gRPC service, from its server reflection or its descriptors
     Init(init::Init),
+    /// Forward the calls of a real client, and save a few of them as samples for `ferry verify`
+    Record(record::Record),
     /// Send sample requests singly and batched to a staging server, and show how the answers differ
     Verify(verify::Verify),
     /// Ask a running ferry whether it is ready, and exit with 0 if so: a health check without a shell
@@ -188,6 +192,7 @@ impl Cli {
         match self.command {
             Command::Proxy(proxy) => serve_logging(proxy.log_level.clone(), proxy.run()),
             Command::Init(init) => service::block_on(init.run()),
+            Command::Record(record) => serve(record.run()),
             Command::Verify(verify) => service::block_on(verify.run()),
             Command::Probe(probe) => service::block_on(probe.run()),
             Command::Node(node) => serve(node.run()),

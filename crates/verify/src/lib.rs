@@ -16,6 +16,7 @@ mod options;
 mod passes;
 mod profiles;
 mod promises;
+mod record;
 mod report;
 mod samples;
 mod session;
@@ -29,6 +30,7 @@ mod write;
 
 pub use host::{Host, Started};
 pub use options::Options;
+pub use record::Recorder;
 pub use samples::{
     file::read_input,
     message::encoded,

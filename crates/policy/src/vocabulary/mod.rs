@@ -15,6 +15,7 @@ mod name;
 mod replies;
 mod requests;
 mod scopes;
+mod secrets;
 mod values;
 
 pub(crate) use self::{
@@ -27,4 +28,5 @@ pub use self::{
     keys::{is_request_id, key_rank},
     replies::is_clock,
     requests::is_range_word,
+    secrets::{may_be_secret, only_routes},
 };

@@ -217,7 +217,7 @@ impl Sample {
         policy: &Policy,
         descriptors: &Descriptors,
     ) -> Result<Self> {
-        let selector = selector(&line.method, policy, descriptors)?;
+        let selector = selector_named(&line.method, policy, descriptors)?;
         let method = descriptors.method(&selector).map_err(anyhow::Error::msg)?;
         let rule = policy.methods.iter().find(|it| it.path[1..] == selector);
         let is_declared_read = rule.is_some_and(|rule| rule.plan.rules().read)
@@ -335,7 +335,11 @@ fn drop_references(value: &mut Value) {
 
 /// The selector of the method with this `name`, which may lack its service. It is one of the policy's,
 /// or else another unary method, such as one that creates records or reads them back.
-fn selector(name: &str, policy: &Policy, descriptors: &Descriptors) -> Result<String> {
+pub(crate) fn selector_named(
+    name: &str,
+    policy: &Policy,
+    descriptors: &Descriptors,
+) -> Result<String> {
     let name = ferry_policy::selector(name);
     let listed = Vec::from_iter(policy.methods.iter().map(|it| it.path[1..].to_owned()));
     let mut services = descriptors.own_services();

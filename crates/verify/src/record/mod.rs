@@ -1,0 +1,301 @@
+//! `ferry record`: turns a few of the calls that pass through the proxy into samples.
+
+mod journal;
+mod selection;
+mod track;
+mod writes;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use anyhow::{Context as _, Result};
+use ferry_policy::{
+    Descriptors, Effect, Policy,
+    vocabulary::{may_be_secret, only_routes},
+};
+use ferry_proxy::accept::request::tap::Exchange;
+
+use self::{
+    journal::Journal,
+    track::Track,
+    writes::{make_replayable, read_back_line},
+};
+use crate::{
+    edit::draft::rule_of,
+    samples::{
+        file::Line,
+        message::to_json,
+        oddity::leaves,
+        selector_named,
+        sharing::{Candidate, dotted},
+        template::{change_texts, literal},
+    },
+};
+
+/// A unary method is busy from this number of calls, and a streaming one from its first.
+const BUSY_CALLS: u64 = 10;
+/// The most busy methods that are named.
+const MAX_NAMED: usize = 10;
+/// A longer value of a header may be a token, whatever its name.
+const MAX_ROUTE_BYTES: usize = 200;
+
+/// Saves samples of some methods.
+pub struct Recorder<'a> {
+    policy: &'a Policy,
+    descriptors: &'a Descriptors,
+    /// By the paths of their methods.
+    tracks: BTreeMap<String, Track<'a>>,
+    journal: Journal,
+    /// The values of the headers that saved calls had, and that are not stored.
+    withheld: BTreeMap<String, Vec<String>>,
+    /// The saved fields that are named like credentials.
+    secrets: BTreeSet<String>,
+    /// The last state of each method that [`Self::news`] has returned.
+    reported: BTreeMap<String, usize>,
+}
+
+impl<'a> Recorder<'a> {
+    /// For the methods of `policy`, and the `others` that the user has named. It appends to `file`.
+    pub fn open(
+        file: &Path,
+        policy: &'a Policy,
+        descriptors: &'a Descriptors,
+        others: &[String],
+    ) -> Result<Self> {
+        let mut paths = Vec::from_iter(policy.methods.iter().map(|rule| rule.path.clone()));
+        paths.extend(
+            policy
+                .resolve()
+                .limited
+                .iter()
+                .map(|method| method.path.clone()),
+        );
+        for name in others {
+            paths.push(format!(
+                "/{}",
+                selector_named(name, policy, descriptors).context("--method")?
+            ));
+        }
+        let track = |path: &String| {
+            Some((
+                path.clone(),
+                Track::new(&path[1..], descriptors.method(&path[1..]).ok()?, policy),
+            ))
+        };
+        let only = (policy.methods.len() == 1).then(|| &policy.methods[0].path[1..]);
+        Ok(Self {
+            policy,
+            descriptors,
+            tracks: paths.iter().filter_map(track).collect(),
+            journal: Journal::open(file, only)?,
+            withheld: BTreeMap::new(),
+            secrets: BTreeSet::new(),
+            reported: BTreeMap::new(),
+        })
+    }
+
+    /// The paths of the methods whose calls it wants.
+    pub fn paths(&self) -> impl Iterator<Item = String> {
+        self.tracks.keys().cloned()
+    }
+
+    /// Saves this call if it is useful.
+    pub fn offer(&mut self, exchange: &Exchange) -> Result<()> {
+        let chosen = self
+            .tracks
+            .get_mut(&exchange.path)
+            .map(|track| track.offer(exchange));
+        for heard in chosen.unwrap_or_default() {
+            let lines = self.lines(&exchange.path, heard.call);
+            let is_same = |known: &Line| {
+                known.recorded
+                    && (&known.method, &known.request, &known.metadata)
+                        == (&lines[0].method, &lines[0].request, &lines[0].metadata)
+            };
+            if !self.journal.earlier.iter().any(is_same) {
+                self.journal.append(&lines)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The sample for a `call` to `path`, and for a write the read of its record.
+    fn lines(&mut self, path: &str, call: Candidate) -> Vec<Line> {
+        let track = &self.tracks[path];
+        let mut line = Line {
+            method: track.selector.clone(),
+            recorded: true,
+            request: to_json(&call.message, &track.method.input()),
+            ..Line::default()
+        };
+        change_texts(&mut line.request, &mut |text| *text = literal(text));
+        let fields = leaves(&line.request)
+            .into_iter()
+            .map(|(pointer, _)| dotted(&pointer));
+        self.secrets
+            .extend(fields.filter(|field| may_be_secret(field)));
+        for (name, value) in call.headers {
+            if only_routes(&name) && !may_be_token(&value) {
+                line.metadata.insert(name, value);
+                continue;
+            }
+            let values = self.withheld.entry(name.clone()).or_default();
+            let place = values.iter().position(|known| *known == value);
+            line.withheld
+                .insert(name, place.unwrap_or(values.len()) + 1);
+            if place.is_none() {
+                values.push(value);
+            }
+        }
+        if track.is_read {
+            return vec![line];
+        }
+
+        let number = self.journal.next_number;
+        make_replayable(
+            &mut line,
+            number,
+            track.rule,
+            &track.method.input(),
+            Effect::of(&track.method),
+        );
+        let drafts = self
+            .journal
+            .earlier
+            .iter()
+            .filter(|line| !line.recorded && !line.reads_back);
+        let drafts = Vec::from_iter(drafts.filter_map(|draft| {
+            let selector = selector_named(&draft.method, self.policy, self.descriptors).ok()?;
+            Some((self.descriptors.method(&selector).ok()?, draft))
+        }));
+        let read = drafts
+            .iter()
+            .find(|(method, _)| *method == track.method)
+            .and_then(|(_, draft)| {
+                let mut reads = drafts.iter().filter(|(method, _)| {
+                    Effect::of(method) == Effect::Read && *method != track.method
+                });
+                reads.find_map(|(_, read)| {
+                    read_back_line(&mut line, &format!("r{number}"), draft, read)
+                })
+            });
+        [line].into_iter().chain(read).collect()
+    }
+
+    /// A line for each method whose state has changed. `counts` has the calls of all paths.
+    pub fn news(&mut self, counts: &BTreeMap<String, u64>) -> Vec<String> {
+        let mut news = Vec::new();
+        for (path, track) in self.tracks.iter().filter(|(_, track)| track.was_called()) {
+            let state = if track.selection.is_enough() {
+                usize::MAX
+            } else {
+                track.selection.saved.len()
+            };
+            if self.reported.insert(path.clone(), state) != Some(state) {
+                news.push(track.to_string());
+            }
+        }
+        if !news.is_empty()
+            && self
+                .tracks
+                .values()
+                .all(|track| !track.was_called() || track.selection.is_enough())
+        {
+            news.push(
+                "That is enough for the methods called so far. Calls are forwarded until Ctrl-C."
+                    .into(),
+            );
+        }
+        for (path, line) in self.busy(counts) {
+            if self.reported.insert(path, 0).is_none() {
+                news.push(line);
+            }
+        }
+        news
+    }
+
+    /// The busiest methods that are not recorded: each path, and a line that says why.
+    fn busy(&self, counts: &BTreeMap<String, u64>) -> Vec<(String, String)> {
+        let mut others =
+            Vec::from_iter(counts.iter().filter(|(path, _)| {
+                !self.tracks.contains_key(*path) && !path.starts_with("/grpc.")
+            }));
+        others.sort_by_key(|(_, calls)| std::cmp::Reverse(**calls));
+        let line = |(path, calls): (&String, &u64)| {
+            let selector = path.trim_start_matches('/');
+            let why = match self.descriptors.method(selector) {
+                Ok(method) if method.is_client_streaming() || method.is_server_streaming() => {
+                    "it streams, so it cannot batch"
+                }
+                _ if *calls < BUSY_CALLS => return None,
+                Err(_) if rule_of(self.policy, selector).is_some() => {
+                    "the policy has no descriptors for it"
+                }
+                _ => "it is not in the policy",
+            };
+            Some((
+                path.clone(),
+                format!(
+                    "{selector}: {calls} {} not recorded: {why}",
+                    if *calls == 1 { "call" } else { "calls" }
+                ),
+            ))
+        };
+        others
+            .into_iter()
+            .filter_map(line)
+            .take(MAX_NAMED)
+            .collect()
+    }
+
+    /// All that it has, and what the user has to look at.
+    pub fn summary(&self, counts: &BTreeMap<String, u64>) -> Vec<String> {
+        let mut lines = Vec::from_iter(self.tracks.values().map(Track::to_string));
+        lines.extend(self.busy(counts).into_iter().map(|(_, line)| line));
+        if !self.secrets.is_empty() {
+            lines.push(format!(
+                "Warning: the file may hold credentials, in {}.",
+                Vec::from_iter(self.secrets.iter().cloned()).join(", ")
+            ));
+        }
+        if self
+            .tracks
+            .values()
+            .any(|track| !track.is_read && !track.selection.saved.is_empty())
+        {
+            lines.push(
+                "Recorded writes have a todo. verify skips each until you remove that.".into(),
+            );
+        }
+        lines
+    }
+
+    /// Whether it has saved any call.
+    pub fn has_samples(&self) -> bool {
+        self.tracks
+            .values()
+            .any(|track| !track.selection.saved.is_empty())
+    }
+
+    /// Whether `verify` needs `--allow-writes` for some of them.
+    pub fn has_writes(&self) -> bool {
+        self.tracks.values().any(|track| {
+            !track.selection.saved.is_empty() && (!track.is_read || track.rule.is_none())
+        })
+    }
+
+    /// The headers that saved calls had, and that may be credentials.
+    pub fn withheld(&self) -> Vec<String> {
+        self.withheld.keys().cloned().collect()
+    }
+}
+
+/// `eyJ` begins each JWT, and a space follows a scheme such as `Bearer`.
+fn may_be_token(value: &str) -> bool {
+    value.len() > MAX_ROUTE_BYTES
+        || value.contains("eyJ")
+        || value.contains(' ')
+        || !value.is_ascii()
+}

@@ -1,0 +1,215 @@
+//! What has been heard and saved of one method.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+};
+
+use ferry_policy::{
+    Effect, Method, Policy, ReplyErrors, Role, application_baggage, compare::in_json,
+    vocabulary::is_request_id,
+};
+use ferry_proxy::accept::request::tap::Exchange;
+use http::HeaderMap;
+use prost_reflect::{MessageDescriptor, MethodDescriptor};
+use serde_json::Value;
+use tonic::Code;
+
+use super::selection::{ENOUGH, Heard, Selection};
+use crate::{
+    edit::draft::rule_of,
+    samples::{
+        message::{from_json, to_json, visit_fields},
+        sharing::{Candidate, Separator, Sharing, mergeable, why_apart},
+    },
+    trials::judge,
+};
+
+/// The most characters of an error that are shown.
+const SHOWN_CHARS: usize = 200;
+
+pub(crate) struct Track<'a> {
+    pub(crate) selector: String,
+    pub(crate) method: MethodDescriptor,
+    pub(crate) rule: Option<&'a Method>,
+    pub(crate) is_read: bool,
+    pub(crate) selection: Selection<'a>,
+    policy: &'a Policy,
+    errors: ReplyErrors,
+    /// Why the last call that could not be a sample was none.
+    last_problem: Option<String>,
+}
+
+impl<'a> Track<'a> {
+    pub(crate) fn new(selector: &str, method: MethodDescriptor, policy: &'a Policy) -> Self {
+        let rule = rule_of(policy, selector);
+        Self {
+            selector: selector.to_owned(),
+            is_read: rule.map_or(Effect::of(&method) == Effect::Read, |rule| {
+                rule.plan.rules().read
+            }),
+            errors: ReplyErrors::of(&method, rule),
+            selection: Selection::new(rule),
+            last_problem: None,
+            method,
+            rule,
+            policy,
+        }
+    }
+
+    /// Returns the calls to save now.
+    pub(crate) fn offer(&mut self, exchange: &Exchange) -> Vec<Heard> {
+        if self.selection.is_full() {
+            return Vec::new();
+        }
+        match self.hear(exchange) {
+            Ok(heard) => self.selection.offer(heard).to_vec(),
+            Err(problem) => {
+                self.last_problem = Some(problem.chars().take(SHOWN_CHARS).collect());
+                Vec::new()
+            }
+        }
+    }
+
+    fn hear(&self, exchange: &Exchange) -> Result<Heard, String> {
+        if exchange.status.code() != Code::Ok {
+            return Err(format!("got {}", judge::shown(&exchange.status)));
+        }
+        let reply = exchange.reply().unwrap_or_default();
+        if let Some(error) = self.errors.find(&reply) {
+            return Err(format!("got {error}"));
+        }
+        let message = exchange
+            .request()
+            .ok_or("was over 4 MiB, arrived too slowly, or had an unknown compression")?;
+        let kind = self.method.input();
+        let mut request = to_json(&message, &kind);
+        let mut fields = BTreeSet::new();
+        add_fields("request", &mut request, &kind, &mut fields);
+        add_fields(
+            "reply",
+            &mut in_json(&reply, &self.method.output()),
+            &self.method.output(),
+            &mut fields,
+        );
+        // Such calls are company once the policy has a `call_id`, which `verify` then suggests.
+        let mut piece = self.rule.and_then(|rule| mergeable(rule, &message));
+        let mut anonymous = request.clone();
+        if remove_request_ids(&mut anonymous)
+            && let Some(rule) = self.rule
+            && let Some(other) = from_json(&anonymous, &kind)
+                .ok()
+                .and_then(|message| mergeable(rule, &message.into()))
+            && (rule.plan.rules().has_call_id()
+                || piece
+                    .as_ref()
+                    .is_none_or(|own| own.partition() != other.partition()))
+        {
+            piece = Some(other);
+            request = anonymous;
+        }
+        let headers = self.relevant(&exchange.headers);
+        Ok(Heard {
+            content: BuildHasherDefault::<DefaultHasher>::new()
+                .hash_one((request.to_string(), &headers)),
+            call: Candidate { message, headers },
+            piece,
+            fields,
+        })
+    }
+
+    /// The `headers` that a batch would carry for all of its calls, or that keep a call unbatched.
+    fn relevant(&self, headers: &HeaderMap) -> BTreeMap<String, String> {
+        let mut relevant = BTreeMap::new();
+        for name in headers.keys() {
+            let values = match self.policy.metadata.role(name.as_str()) {
+                Role::Identity | Role::Alone => {
+                    Vec::from_iter(headers.get_all(name).iter().cloned())
+                }
+                Role::Baggage => Vec::from_iter(application_baggage(headers.get_all(name))),
+                _ => Vec::new(),
+            };
+            if !values.is_empty() {
+                let values = Vec::from_iter(
+                    values
+                        .iter()
+                        .map(|value| String::from_utf8_lossy(value.as_bytes())),
+                );
+                relevant.insert(name.to_string(), values.join(","));
+            }
+        }
+        relevant
+    }
+
+    /// What keeps its saved calls apart under the policy as it is.
+    pub(crate) fn separators(&self) -> Vec<Separator> {
+        let calls = Vec::from_iter(self.selection.saved.iter().map(|heard| heard.call.clone()));
+        let sharing = self.rule.map(|rule| Sharing {
+            rule,
+            metadata: &self.policy.metadata,
+            request: self.method.input(),
+        });
+        sharing
+            .map(|sharing| sharing.separators(&calls))
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn was_called(&self) -> bool {
+        !self.selection.saved.is_empty() || self.last_problem.is_some()
+    }
+}
+
+impl fmt::Display for Track<'_> {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(to, "{}: ", self.selector)?;
+        let largest = self.selection.largest_batch();
+        match (self.selection.saved.len(), &self.last_problem) {
+            (0, None) => write!(to, "no calls"),
+            (0, Some(problem)) => write!(to, "no samples; the last call {problem}"),
+            (1, _) => write!(to, "1 sample; needs calls that differ from it"),
+            (saved, _) if self.selection.is_enough() => {
+                write!(to, "{saved} samples, which is enough")
+            }
+            (saved, _) if largest > 1 => write!(
+                to,
+                "{saved} samples, of which {largest} can share a batch; {ENOUGH} would be better"
+            ),
+            (saved, _) => write!(
+                to,
+                "{saved} samples, but {}",
+                why_apart(&self.separators()).unwrap_or("no two can share a batch".into())
+            ),
+        }
+    }
+}
+
+fn add_fields(
+    side: &str,
+    message: &mut Value,
+    kind: &MessageDescriptor,
+    fields: &mut BTreeSet<String>,
+) {
+    visit_fields(message, kind, &mut |field, value| {
+        fields.insert(format!("{side} {}", field.full_name()));
+        if field.kind().as_enum().is_some()
+            && let Some(choice) = value.as_str()
+        {
+            fields.insert(format!("{side} {} {choice}", field.full_name()));
+        }
+    });
+}
+
+/// Removes those outside any list, and returns whether there was one.
+fn remove_request_ids(message: &mut Value) -> bool {
+    let Some(fields) = message.as_object_mut() else {
+        return false;
+    };
+    let before = fields.len();
+    fields.retain(|name, _| !is_request_id(name));
+    let mut has_removed = fields.len() < before;
+    for inner in fields.values_mut() {
+        has_removed |= remove_request_ids(inner);
+    }
+    has_removed
+}

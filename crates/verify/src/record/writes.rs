@@ -1,0 +1,181 @@
+//! Makes a recorded write fit for replay: a todo, new keys, and a read of its record. Pure.
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use ferry_layers::wire::rules::Matching;
+use ferry_policy::{Effect, Method};
+use prost_reflect::{Kind, MessageDescriptor};
+use serde_json::Value;
+
+use crate::samples::{
+    file::Line,
+    message::field_named,
+    oddity::leaves,
+    sharing::dotted,
+    template::{NAMED_UUID, NUMBER, Needs, RUN},
+};
+
+const WITH_NEW_KEYS: &str = "verify repeats this write thousands of times, with new keys. Check that this does no harm, and remove this note";
+const WITH_OLD_KEYS: &str = "verify repeats this write thousands of times. Put {{run}} or {{number}} into its key if it has one, check that this does no harm, and remove this note";
+/// The lengths of the groups of a UUID.
+const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
+
+/// Gives the write on the line of this `number` its todo, and placeholders for the keys that `rule` knows.
+pub(crate) fn make_replayable(
+    line: &mut Line,
+    number: usize,
+    rule: Option<&Method>,
+    request: &MessageDescriptor,
+    effect: Effect,
+) {
+    // With a new key, these would find no record.
+    let needs_record = matches!(effect, Effect::Update | Effect::Delete);
+    let mut pointers = Vec::new();
+    if let Some(key) = rule.and_then(key_of)
+        && !needs_record
+    {
+        pointers = pointers_to(key, &line.request);
+    }
+    line.todo = Some(
+        if pointers.is_empty() {
+            WITH_OLD_KEYS
+        } else {
+            WITH_NEW_KEYS
+        }
+        .into(),
+    );
+    for (place, pointer) in pointers.iter().enumerate() {
+        if let Some(value) = line.request.pointer_mut(pointer)
+            && let Some(kind) = kind_at(request, pointer)
+        {
+            *value = fresh_key(value.as_str().unwrap_or_default(), &kind, number, place).into();
+        }
+    }
+}
+
+/// The last field of a composite key is enough, and the others may be scopes.
+fn key_of(rule: &Method) -> Option<&String> {
+    let matched = match &rule.plan.rules().matching {
+        Matching::Key(pairs) => pairs.last().map(|pair| &pair.entry.name),
+        _ => None,
+    };
+    rule.plan.entry_key().last().or(matched)
+}
+
+/// Where `request` has the `key` of its entries. A field of that name in a deeper message is another one.
+fn pointers_to(key: &str, request: &Value) -> Vec<String> {
+    let mut values = Vec::new();
+    all_leaves(request, "", &mut values);
+    let paths = values.iter().map(|(pointer, _)| dotted(pointer));
+    let nearest = paths
+        .filter(|path| path == key || path.ends_with(&format!(".{key}")))
+        .min_by_key(|path| path.matches('.').count());
+    let pointers = values.into_iter().map(|(pointer, _)| pointer);
+    pointers
+        .filter(|pointer| Some(dotted(pointer)) == nearest)
+        .collect()
+}
+
+fn kind_at(request: &MessageDescriptor, pointer: &str) -> Option<Kind> {
+    dotted(pointer)
+        .split('.')
+        .try_fold(Kind::Message(request.clone()), |kind, step| {
+            Some(field_named(kind.as_message()?, step)?.kind())
+        })
+}
+
+/// A placeholder of the form of the `old` key, for the entry at this `place` of a `line`.
+fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> String {
+    match kind {
+        Kind::String => {
+            let (parent, name) = old.split_at(old.rfind(['/', ':']).map_or(0, |end| end + 1));
+            if name.split('-').map(str::len).eq(UUID_GROUPS) {
+                return format!("{parent}{NAMED_UUID}r{line}-{place}}}}}");
+            }
+            let host = if name.contains('@') {
+                "@example.invalid"
+            } else {
+                ""
+            };
+            format!("{parent}{RUN}-r{line}-{place}{host}")
+        }
+        Kind::Bytes => {
+            let text = BASE64_STANDARD
+                .decode(old)
+                .ok()
+                .and_then(|bytes| String::from_utf8(bytes).ok());
+            let text = text
+                .filter(|text| !text.contains(['{', '}']))
+                .unwrap_or_default();
+            [
+                "{{base64:",
+                &fresh_key(&text, &Kind::String, line, place),
+                "}}",
+            ]
+            .concat()
+        }
+        Kind::Int64 | Kind::Uint64 | Kind::Sint64 | Kind::Fixed64 | Kind::Sfixed64 => {
+            format!("{NUMBER}{line:03}{place:03}")
+        }
+        // 32 bits leave room for one more digit.
+        _ => format!("{NUMBER}{}", (line + place) % 10),
+    }
+}
+
+/// The read that is to the recorded `write` what `read` is to the `draft` of the same method. It may give
+/// `write` this `name`.
+pub(crate) fn read_back_line(
+    write: &mut Line,
+    name: &str,
+    draft: &Line,
+    read: &Line,
+) -> Option<Line> {
+    let own_reply = draft.name.as_ref().map(|own| ["{{", own, "."].concat());
+    let written = leaves(&draft.request);
+    let mut request = read.request.clone();
+    for (pointer, value) in leaves(&read.request)
+        .into_iter()
+        .filter(|(_, value)| !Needs::of(value).is_empty())
+    {
+        *request.pointer_mut(&pointer)? = match written.iter().find(|(_, own)| *own == value) {
+            Some((source, _)) => write.request.pointer(source)?.clone(),
+            None => [
+                "{{",
+                name,
+                ".",
+                value.as_str()?.strip_prefix(own_reply.as_ref()?)?,
+            ]
+            .concat()
+            .into(),
+        };
+    }
+    let needs = Needs::of(&request);
+    if !needs.replies.is_empty() {
+        write.name = Some(name.to_owned());
+    }
+    (!needs.is_empty()).then(|| Line {
+        method: read.method.clone(),
+        reads_back: true,
+        request,
+        metadata: write.metadata.clone(),
+        ..Line::default()
+    })
+}
+
+/// The strings and numbers in `value`, by their JSON pointers.
+fn all_leaves<'v>(value: &'v Value, pointer: &str, found: &mut Vec<(String, &'v Value)>) {
+    match value {
+        Value::Array(all) if all.first().is_some_and(Value::is_f64) => {}
+        Value::Array(all) => {
+            for (place, element) in all.iter().enumerate() {
+                all_leaves(element, &format!("{pointer}/{place}"), found);
+            }
+        }
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                all_leaves(field, &format!("{pointer}/{name}"), found);
+            }
+        }
+        Value::String(_) | Value::Number(_) => found.push((pointer.to_owned(), value)),
+        _ => {}
+    }
+}

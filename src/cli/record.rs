@@ -1,0 +1,120 @@
+//! `ferry record`: forwards the calls of real clients, and saves a few of them as samples.
+
+use std::{net::SocketAddr, pin::pin, process::ExitCode, sync::Arc, time::Duration};
+
+use anyhow::Result;
+use ferry_policy::AddressOverrides;
+use ferry_proxy::accept::request::tap::Tap;
+use ferry_verify::Recorder;
+
+use super::{
+    files::{Files, add_headers},
+    print_line,
+    proxy::{AskedBy, announce, drain},
+    service::{self, Described, Header},
+    signals::Signals,
+    stderr::say,
+};
+use crate::stack::{Stack, open_files};
+
+/// How often progress is shown.
+const NEWS_EVERY: Duration = Duration::from_millis(250);
+
+/// The flags of `ferry record`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Record {
+    #[command(flatten)]
+    files: Files,
+    /// Listen at this address instead of the policy's
+    #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
+    listen: Option<SocketAddr>,
+    /// Also record this method, which the policy lacks; repeat it for several
+    #[arg(long, value_name = "METHOD", value_delimiter = ',')]
+    method: Vec<String>,
+    /// Send this header with the reflection calls; repeat it for several
+    #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
+    header: Vec<Header>,
+}
+
+impl Record {
+    pub(super) async fn run(self) -> Result<ExitCode> {
+        let source = self.files.source(AddressOverrides {
+            listen: self.listen,
+            admin: None,
+        })?;
+        let Described {
+            policy,
+            descriptors,
+            ..
+        } = Described::read(source, &self.header).await?;
+        // The embedded store has no endpoints to forward to.
+        service::client(&policy)?;
+        let mut recorder =
+            Recorder::open(self.files.samples(), &policy, &descriptors, &self.method)?;
+        let (tap, mut exchanges) = Tap::new(recorder.paths());
+        let mut signals = Signals::listen()?;
+        open_files::raise_limit(open_files::per_connection(&policy), &policy.guards);
+        let stack = Stack::tapped(&policy, Arc::clone(&tap)).await?;
+        announce("ferry record", &stack);
+        say(format_args!(
+            "Point a client there, and end with Ctrl-C. Its messages are added to {} as they are.",
+            self.files.samples().display()
+        ));
+
+        // A task of its own, so that a large call that is being saved does not delay the end.
+        let mut ended = pin!(tokio::spawn(async move {
+            signals.shutdown_requested().await;
+            drain(stack, AskedBy::Signal).await
+        }));
+        let mut news = tokio::time::interval(NEWS_EVERY);
+        let mut saved = Ok(());
+        let mut withheld = Vec::new();
+        let code = loop {
+            tokio::select! {
+                biased;
+                _ = news.tick() => {
+                    if recorder.withheld() != withheld {
+                        withheld = recorder.withheld();
+                        let mut line = "Headers that may be credentials are not stored. Give verify".to_owned();
+                        add_headers(&mut line, &withheld);
+                        say(line);
+                    }
+                    if saved.is_ok() {
+                        recorder.news(&tap.counts()).into_iter().for_each(say);
+                    }
+                }
+                Some(exchange) = exchanges.recv() => {
+                    if saved.is_ok() {
+                        saved = recorder.offer(&exchange).inspect_err(|error| {
+                            say(format_args!("error: {error:#}; calls are still forwarded"));
+                        });
+                    }
+                }
+                code = &mut ended => break code??,
+            }
+        };
+        saved?;
+        super::stderr::finish();
+        recorder
+            .summary(&tap.counts())
+            .into_iter()
+            .try_for_each(print_line)?;
+        print_line(format_args!("Next: {}", self.next_command(&recorder)))?;
+        Ok(code)
+    }
+
+    fn next_command(&self, recorder: &Recorder<'_>) -> String {
+        if !recorder.has_samples() {
+            return self.files.command("record");
+        }
+        let mut line = self.files.command("verify");
+        if recorder.has_writes() {
+            line += " --allow-writes";
+        }
+        line += " --write";
+        let mut names = std::collections::BTreeSet::from_iter(recorder.withheld());
+        names.extend(self.header.iter().map(|Header(name, _)| name.to_string()));
+        add_headers(&mut line, names);
+        line
+    }
+}
