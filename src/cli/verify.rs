@@ -3,21 +3,21 @@
 use std::{
     fmt,
     io::{self, IsTerminal as _, Write as _},
-    path::PathBuf,
     process::ExitCode,
     rc::Rc,
     time::Duration,
 };
 
 use anyhow::Result;
-use ferry_policy::{AddressOverrides, Policy, Source};
+use ferry_policy::{AddressOverrides, Policy};
 use ferry_proxy::telemetry::Metrics;
-use ferry_verify::{Host, Options, Started, Unreachable, Verification};
+use ferry_verify::{Commands, Host, Options, Started, Unreachable, Verification};
 use futures_util::future::LocalBoxFuture;
 
 use super::{
     bench::{at_least_one, parse_duration},
     check::Format,
+    files::{Files, add_flag, add_headers},
     service::{self, Described, Header},
     stderr::say,
 };
@@ -26,17 +26,8 @@ use crate::stack::Stack;
 /// The flags of `ferry verify`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Verify {
-    /// The policy file. Its methods are batched here whatever their mode
-    #[arg(long, visible_alias = "config", value_name = "FILE")]
-    policy: PathBuf,
-    /// The samples, or - for standard input. Each line is a request in JSON, or {"method": …,
-    /// "name": …, "request": …, "metadata": …}. {{run}} stands for a word that is new in each pass,
-    /// and {{a.id}} for a field of the reply to the sample named a
-    #[arg(value_name = "SAMPLES")]
-    samples: PathBuf,
-    /// Call this staging server instead of the policy's upstream
-    #[arg(long, value_name = "URL")]
-    upstream: Option<String>,
+    #[command(flatten)]
+    files: Files,
     /// The method of samples that name none
     #[arg(long, value_name = "METHOD")]
     method: Option<String>,
@@ -86,9 +77,39 @@ pub(super) struct Verify {
 }
 
 impl Verify {
+    fn commands(&self) -> Commands {
+        let mut again = self.files.command("verify");
+        if self.allow_writes {
+            again += " --allow-writes";
+        }
+        again += " --write";
+        if self.skip_timing {
+            again += " --skip-timing";
+        }
+        let lists = [
+            ("--method", self.method.as_slice()),
+            ("--reset", self.reset.as_slice()),
+            ("--ignore", &self.ignore),
+            ("--atomic", &self.atomic),
+            ("--call-id", &self.call_id),
+        ];
+        for (flag, values) in lists {
+            for value in values {
+                add_flag(&mut again, flag, value);
+            }
+        }
+        add_headers(&mut again, service::headers(&self.header).keys());
+        let mut proxy = "ferry proxy".to_owned();
+        add_flag(&mut proxy, "--policy", self.files.policy.display());
+        Commands {
+            again,
+            record: self.files.command("record"),
+            proxy,
+        }
+    }
+
     pub(super) async fn run(self) -> Result<ExitCode> {
-        let source = Source::new(self.policy.clone(), AddressOverrides::default());
-        let source = source.with_endpoints(Vec::from_iter(self.upstream.clone()));
+        let source = self.files.source(AddressOverrides::default())?;
         let Described {
             policy,
             source,
@@ -96,8 +117,9 @@ impl Verify {
         } = Described::read(source, &self.header).await?;
         let client = service::client(&policy)?;
         let options = Options {
-            policy: self.policy,
-            samples: self.samples,
+            commands: self.commands(),
+            samples: self.files.samples().to_owned(),
+            policy: self.files.policy,
             method: self.method,
             allow_writes: self.allow_writes,
             write: self.write,

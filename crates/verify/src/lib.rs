@@ -12,6 +12,7 @@ mod edit;
 mod filling;
 mod host;
 mod limited;
+mod next_steps;
 mod options;
 mod passes;
 mod profiles;
@@ -29,7 +30,7 @@ mod verification;
 mod write;
 
 pub use host::{Host, Started};
-pub use options::Options;
+pub use options::{Commands, Options};
 pub use record::Recorder;
 pub use samples::{
     file::read_input,

@@ -23,4 +23,16 @@ pub struct Options {
     pub orders: u32,
     pub headers: HeaderMap,
     pub timeout: Duration,
+    pub commands: Commands,
+}
+
+/// The command lines that a report may suggest.
+#[derive(Debug)]
+pub struct Commands {
+    /// This verification once more, with `--write`.
+    pub again: String,
+    /// `ferry record` for the same files.
+    pub record: String,
+    /// `ferry proxy` for the same policy.
+    pub proxy: String,
 }

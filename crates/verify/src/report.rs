@@ -66,6 +66,9 @@ pub(crate) struct Findings {
     /// Its batch method, if the owner has yet to say whether that is atomic.
     #[serde(skip)]
     pub(crate) unconfirmed: Option<String>,
+    /// Whether it is a write that passed its trials, but that no sample reads back.
+    #[serde(skip)]
+    pub(crate) is_unreadable: bool,
     /// What its samples lack.
     #[serde(skip)]
     pub(crate) diagnosis: Diagnosis,
@@ -141,6 +144,8 @@ impl Findings {
         self.unconfirmed = conclusion
             .needs_promise
             .then(|| baseline.rule.target[1..].to_owned());
+        self.is_unreadable =
+            !baseline.is_read() && !baseline.can_read_back() && conclusion.obstacles.is_empty();
         self.is_timed &= !baseline.rule.plan.rules().merges_equal;
     }
 
@@ -159,10 +164,10 @@ impl Findings {
             return;
         }
         self.diagnosis = diagnosis;
-        if let Some(reason) = self.diagnosis.reason() {
-            if self.observed.clone().or(self.vacuous()).as_ref() != Some(&reason) {
-                self.warnings.push(reason);
-            }
+        if let Some(reason) = self.diagnosis.reason()
+            && self.observed.clone().or(self.vacuous()).as_ref() != Some(&reason)
+        {
+            self.warnings.push(reason);
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
 use ferry_policy::{Mode, Policy};
 use serde::Serialize;
 
-use crate::{edit::draft::rule_of, promises::atomic_question, report::Findings, samples::Samples};
+use crate::{edit::draft::rule_of, report::Findings, samples::Samples};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
@@ -145,11 +145,7 @@ impl fmt::Display for Summary {
                 fields.join(", ")
             )?;
         }
-        for method in &self.unconfirmed {
-            let method = self.name(method);
-            writeln!(to, "{}", atomic_question(method))?;
-            writeln!(to, "  If so, verify again with --write --atomic {method}")?;
-        }
+
         Ok(())
     }
 }

@@ -15,6 +15,7 @@ use crate::{
     edit::{draft::Draft, policy_file::PolicyFile},
     filling,
     host::Host,
+    next_steps::next_steps,
     options::Options,
     promises::Promises,
     report::Findings,
@@ -130,6 +131,15 @@ impl Verification<'_> {
             text += &write::report(&name, &difference, &outcome.draft.policy);
         }
         text += &summary.to_string();
+        for line in next_steps(
+            options,
+            &outcome.findings,
+            &samples,
+            &outcome.draft.policy,
+            is_ok,
+        ) {
+            text += &format!("{line}\n");
+        }
         Ok(Report {
             is_ok,
             text,
