@@ -1,7 +1,7 @@
 //! `ferry init`: writes a first policy for a service, from its descriptors.
 
 mod folders;
-mod presets;
+pub(super) mod presets;
 mod samples;
 mod tiers;
 

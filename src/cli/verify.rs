@@ -118,6 +118,7 @@ impl Verify {
         let client = service::client(&policy)?;
         let options = Options {
             commands: self.commands(),
+            presets: super::init::presets::vouching(),
             samples: self.files.samples().to_owned(),
             policy: self.files.policy,
             method: self.method,

@@ -24,6 +24,8 @@ pub struct Options {
     pub headers: HeaderMap,
     pub timeout: Duration,
     pub commands: Commands,
+    /// The texts of the shipped policies that answer for their own rules where no trial can.
+    pub presets: Vec<&'static str>,
 }
 
 /// The command lines that a report may suggest.

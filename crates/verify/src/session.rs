@@ -57,6 +57,7 @@ pub(crate) struct Tried<'a> {
     pub(crate) evidence: Evidence,
     keys: Keys,
     is_atomic: Option<bool>,
+    is_preset: bool,
 }
 
 impl Tried<'_> {
@@ -77,6 +78,7 @@ impl Tried<'_> {
             evidence: &self.evidence,
             keys: &self.keys,
             is_atomic: self.is_atomic,
+            is_preset: self.is_preset,
         }
     }
 }
@@ -399,6 +401,11 @@ impl<'a> Session<'a> {
             evidence,
             keys,
             is_atomic: self.promises.about(rule),
+            is_preset: self
+                .flags
+                .presets
+                .iter()
+                .any(|preset| draft.file.has_rule_of(preset, selector)),
         };
         let mut conclusion = tried.case().conclude(draft, matches);
         if conclusion.needs_promise && self.flags.write {

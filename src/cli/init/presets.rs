@@ -45,6 +45,23 @@ macro_rules! preset {
     };
 }
 
+/// The presets that tests/real runs in front of their own servers, and those servers. KServe's is missing, since
+/// each model differs.
+const TESTED_WITH: [(&str, &str); 4] = [
+    ("bazel-cache", "BuildGrid 0.4.4"),
+    ("etcd", "etcd 3.4.23"),
+    ("etcd-more", "etcd 3.4.23"),
+    ("milvus", "Milvus Lite 3.2.2 and Milvus 2.3.5"),
+];
+
+/// The texts of the presets that answer for their own rules where no trial can.
+pub(in crate::cli) fn vouching() -> Vec<&'static str> {
+    let vouching = PRESETS
+        .iter()
+        .filter(|preset| preset.tested_with().is_some() || preset.name == "otlp");
+    vouching.map(|preset| preset.text).collect()
+}
+
 /// Of two for one service, the first is the default.
 pub(super) static PRESETS: [Preset; 12] = [
     preset!("", "bazel-cache"),
@@ -79,6 +96,13 @@ impl Preset {
         PRESETS
             .iter()
             .find(|it| services.iter().any(|service| it.has(service.full_name())))
+    }
+
+    pub(super) fn tested_with(&self) -> Option<&'static str> {
+        TESTED_WITH
+            .iter()
+            .find(|(name, _)| *name == self.name)
+            .map(|(_, server)| *server)
     }
 
     /// Whether it batches methods of this `service`.

@@ -51,7 +51,12 @@ impl Inquiry<'_, '_> {
             self.ask(text, false);
         }
         self.on_final_statuses();
-        if !self.unlisted().is_empty() {
+        // A preset whose writes nothing reads back keeps the `on_error` that it was shipped with.
+        let is_settled = self.case.is_preset
+            && self.case.is_atomic.is_none()
+            && !self.case.baseline.can_read_back()
+            && self.shared().is_empty();
+        if !is_settled && !self.unlisted().is_empty() {
             // 0.1.4 inferred `atomic`, and wrote it with `bisect`. Widening that could apply writes twice.
             if self.case.is_atomic == Some(true) || self.is_declared() && !self.has(BISECT) {
                 self.bisect_all();

@@ -79,6 +79,8 @@ pub(crate) struct Case<'a> {
     pub(crate) keys: &'a Keys,
     /// What the owner has said of the batch method in this run.
     pub(crate) is_atomic: Option<bool>,
+    /// Whether the rule is a preset's, which answers what no trial can. A failed trial still counts.
+    pub(crate) is_preset: bool,
 }
 
 pub(super) fn setting(path: &'static str, value: impl Into<String>, evidence: &str) -> Setting {
@@ -177,6 +179,7 @@ impl Inquiry<'_, '_> {
     }
 
     pub(super) fn ask(&mut self, text: &str, is_about_safety: bool) {
+        let is_about_safety = is_about_safety && !self.case.is_preset;
         if is_about_safety {
             self.doubt(format!("no trial could show {text}"));
         }
@@ -415,7 +418,7 @@ impl Inquiry<'_, '_> {
     /// Has each field without a role been compared? Whoever has enforced the method vouches for them.
     fn untested_fields(&mut self) {
         let baseline = self.case.baseline;
-        if self.is_enforced() {
+        if self.is_enforced() || self.case.is_preset {
             return;
         }
         let fields = Unaccounted::of(&baseline.templates[0].sample.method, &self.rule().plan);

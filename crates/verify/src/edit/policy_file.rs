@@ -71,6 +71,24 @@ impl PolicyFile {
         (!value.is_null()).then_some(value)
     }
 
+    /// Whether the rule for `selector` has all that `preset` says of that method, apart from its mode and its window.
+    pub(crate) fn has_rule_of(&self, preset: &str, selector: &str) -> bool {
+        let rule = |text: &str| {
+            let mut policy = parse_policy(text).ok()?;
+            let target = Target::find(&policy, selector, "").ok()?;
+            Some(policy[LISTS[0]].get_mut(target.method?)?.take())
+        };
+        preset.contains(selector)
+            && rule(preset)
+                .zip(rule(&self.text))
+                .is_some_and(|(shipped, own)| {
+                    let mut keys = shipped.as_object().into_iter().flatten();
+                    keys.all(|(key, value)| {
+                        matches!(&**key, "mode" | "window") || includes(&own[key], value)
+                    })
+                })
+    }
+
     /// The key's comment that [`Self::with`] wrote, on one line. It is empty if there is none.
     pub(crate) fn evidence(&self, selector: &str, path: &str) -> String {
         let search = || {
@@ -220,6 +238,14 @@ impl<'a> Target<'a> {
             section = step;
         }
         Ok(value)
+    }
+}
+
+/// Whether `whole` is `part`, or has only further keys.
+fn includes(whole: &Value, part: &Value) -> bool {
+    match part.as_object() {
+        Some(keys) => keys.iter().all(|(key, value)| includes(&whole[key], value)),
+        None => whole == part,
     }
 }
 

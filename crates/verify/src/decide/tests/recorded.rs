@@ -15,7 +15,7 @@ use crate::{
         keys::Keys,
     },
     edit::{draft::Draft, policy_file::PolicyFile},
-    samples::{Samples, encoded, oddity::Oddity, run::Run},
+    samples::{Samples, message::encoded, oddity::Oddity, run::Run},
     trials::{
         baseline::{Baseline, Call, Outcome, Stored, Template},
         compare::Answer,
@@ -72,6 +72,7 @@ impl Recorded {
         let keys = Keys::of(&baseline, &evidence.trials[0], &draft.file, &batch);
         judge(
             &Case {
+                is_preset: false,
                 baseline: &baseline,
                 evidence: &evidence,
                 keys: &keys,
