@@ -1,5 +1,6 @@
 //! `ferry init`: writes a first policy for a service, from its descriptors.
 
+mod advice;
 mod folders;
 pub(super) mod presets;
 mod samples;
@@ -26,9 +27,6 @@ use super::{
 
 /// The upstream of a policy for which none was named.
 const PLACEHOLDER: &str = "http://127.0.0.1:50051";
-
-const WITHOUT_REFLECTION: &str = "Without server reflection, pass the .proto files with --descriptors, or name a \
-    known service with --preset, such as --preset etcd";
 
 const EQUAL_READS: &str = "  # These declare that they change nothing, so equal calls can become one. Enforce those for which\n  \
     # the live page forecasts a saving, and remove the others.\n";
@@ -227,27 +225,22 @@ impl Init {
             Err(error) => error.to_string(),
         };
         let cure = match client.unreachable() {
-            Some(why) => tls_hint::cure(endpoint, upstream, &why).await,
-            None => None,
+            Some(why) => tls_hint::cure(endpoint, upstream, &why)
+                .await
+                .unwrap_or("Check the address, and that the server is running")
+                .to_owned(),
+            None => self.without_reflection(),
         };
-        bail!(
-            "{endpoint}: {error}. {}",
-            cure.unwrap_or(WITHOUT_REFLECTION)
-        )
+        bail!("{endpoint}: {error}. {cure}")
     }
 
     fn print_preset(&self, preset: &Preset, text: &str, inferred: usize) -> Result<ExitCode> {
         super::print_result(text.as_bytes())?;
-        let mode = match (preset.is_recipe(), self.enforce) {
-            (true, _) => "in observe mode: it has not been run against its server",
-            (false, false) => "in observe mode",
-            (false, true) => "switched on",
-        };
-        say(format_args!("This is the preset {}, {mode}.", preset.name));
-        if inferred > 0 {
-            say(format_args!(
-                "{inferred} more methods may batch, and follow it. Run `ferry verify` on them."
-            ));
+        self.about_preset(preset, inferred)
+            .into_iter()
+            .for_each(say);
+        if let Some(command) = self.enforcing(preset) {
+            say(format_args!("Next: {command}"));
         }
         Ok(ExitCode::SUCCESS)
     }

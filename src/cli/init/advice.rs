@@ -1,0 +1,92 @@
+//! The commands that `ferry init` suggests, with the flags that the user has given.
+
+use super::{
+    Init,
+    presets::{PRESETS, Preset},
+};
+use crate::cli::files::{POLICY, add_flag};
+
+/// Writes the descriptors of a generated Python module, and of all that it imports.
+const FROM_PYTHON: &str = "python3 -c 'import sys; __import__(sys.argv[1]); \
+from google.protobuf.descriptor_pb2 import FileDescriptorProto as File, FileDescriptorSet as Set; \
+walk = lambda file: {file.serialized_pb}.union(*map(walk, file.dependencies)); \
+files = sorted(walk(sys.modules[sys.argv[1]].DESCRIPTOR)); \
+sys.stdout.buffer.write(Set(file=map(File.FromString, files)).SerializeToString())'";
+
+impl Init {
+    /// `ferry init` for the same server.
+    fn command(&self) -> String {
+        let mut line = "ferry init".to_owned();
+        for (flag, value) in [
+            ("--upstream", &self.upstream),
+            ("--server-name", &self.server_name),
+            ("--proxy", &self.proxy),
+        ] {
+            if let Some(value) = value {
+                add_flag(&mut line, flag, value);
+            }
+        }
+        for (flag, file) in [
+            ("--ca", &self.ca),
+            ("--cert", &self.cert),
+            ("--key", &self.key),
+        ] {
+            if let Some(file) = file {
+                add_flag(&mut line, flag, file.display());
+            }
+        }
+        line
+    }
+
+    /// The ways to describe a server that has no reflection.
+    pub(super) fn without_reflection(&self) -> String {
+        let command = self.command() + " --write";
+        let presets = Vec::from_iter(
+            PRESETS
+                .iter()
+                .filter(|preset| !preset.is_recipe())
+                .map(|preset| preset.name),
+        );
+        let last = presets.len() - 1;
+        [
+            "Without server reflection, run one of these:".to_owned(),
+            "With the service's .proto files:".into(),
+            format!("  {command} --descriptors FOLDER"),
+            "For MLServer, Triton or KServe:".into(),
+            format!("  {command} --preset kserve"),
+            format!("For etcd, or likewise for {} or {}:", presets[..last].iter().filter(|name| !["etcd", "kserve"].contains(name)).copied().collect::<Vec<_>>().join(", "), presets[last]),
+            format!("  {command} --preset etcd"),
+            "With only a Python client, by the module of its service (here Feast's):".into(),
+            format!("  {FROM_PYTHON} feast.protos.feast.serving.GrpcServer_pb2 > service.binpb && {command} --descriptors service.binpb"),
+        ].join("\n")
+    }
+
+    /// What is known of a `preset`, after which the policy has so many `inferred` rules.
+    pub(super) fn about_preset(&self, preset: &Preset, inferred: usize) -> Vec<String> {
+        let mode = match (preset.is_recipe(), self.enforce) {
+            (true, _) => "in observe mode: it has not been run against its server",
+            (false, false) => "in observe mode",
+            (false, true) => "switched on",
+        };
+        let mut lines = vec![format!("This is the preset {}, {mode}.", preset.name)];
+        lines.extend(preset.tested_with().map(|server| {
+            format!("It is tested with {server}, and needs no `ferry verify` there.")
+        }));
+        if inferred > 0 {
+            lines.push(format!(
+                "{inferred} more methods may batch, and follow it. Run `ferry verify` on them."
+            ));
+        }
+        lines
+    }
+
+    /// The command that enforces a tested `preset`, unless this one does.
+    pub(super) fn enforcing(&self, preset: &Preset) -> Option<String> {
+        if self.enforce || preset.tested_with().is_none() {
+            return None;
+        }
+        let mut line = format!("{} --preset {} --enforce", self.command(), preset.name);
+        add_flag(&mut line, ">", POLICY);
+        Some(line)
+    }
+}
