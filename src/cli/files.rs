@@ -11,6 +11,13 @@ use ferry_policy::{AddressOverrides, Source};
 pub(super) const POLICY: &str = "policy.yaml";
 pub(super) const SAMPLES: &str = "samples.jsonl";
 
+/// No policy was named, and the default one is missing. That is an error in the flags.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "there is no {POLICY} here; write one with `ferry init --upstream URL --write`, or name a file with --policy"
+)]
+pub(super) struct NoPolicy;
+
 /// The flags that `record` and `verify` have in common.
 #[derive(Debug, clap::Args)]
 pub(super) struct Files {
@@ -29,6 +36,23 @@ pub(super) struct Files {
 }
 
 impl Files {
+    /// That `policy`, with the default samples.
+    pub(super) fn of(policy: &Path) -> Self {
+        Self {
+            policy: policy.to_owned(),
+            samples: None,
+            file: None,
+            upstream: None,
+        }
+    }
+
+    /// A bare `ferry proxy` is the embedded store, so this always names the policy.
+    pub(super) fn proxy_command(&self) -> String {
+        let mut line = "ferry proxy".to_owned();
+        add_flag(&mut line, "--policy", self.policy.display());
+        line
+    }
+
     pub(super) fn samples(&self) -> &Path {
         self.samples
             .as_deref()
@@ -60,10 +84,7 @@ impl Files {
 
 /// Says how to get the default policy file, if `policy` is that and is missing.
 pub(super) fn ensure_policy(policy: &Path) -> Result<()> {
-    ensure!(
-        policy != POLICY || policy.exists(),
-        "there is no {POLICY} here; write one with `ferry init --upstream URL --write`, or name a file with --policy"
-    );
+    ensure!(policy != POLICY || policy.exists(), NoPolicy);
     Ok(())
 }
 

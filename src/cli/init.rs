@@ -1,9 +1,10 @@
 //! `ferry init`: writes a first policy for a service, from its descriptors.
 
 mod advice;
+mod compact;
 mod folders;
+mod output;
 pub(super) mod presets;
-mod samples;
 mod tiers;
 
 use std::{
@@ -18,7 +19,10 @@ use anyhow::{Context as _, Result, bail};
 use clap::builder::PossibleValuesParser;
 use ferry_policy::{AddressOverrides, Descriptors, Inferred, Policy, Source};
 
-use self::presets::{PRESETS, Preset};
+use self::{
+    output::Drafted,
+    presets::{PRESETS, Preset},
+};
 use super::{
     service::{self, Header, quoted},
     stderr::say,
@@ -32,7 +36,10 @@ const EQUAL_READS: &str = "  # These declare that they change nothing, so equal 
     # the live page forecasts a saving, and remove the others.\n";
 
 /// The flags that say what a policy which exists says itself.
-const FOR_A_FIRST_POLICY: [&str; 10] = [
+const FOR_A_FIRST_POLICY: [&str; 13] = [
+    "write",
+    "policy",
+    "batch_methods",
     "descriptors",
     "samples",
     "preset",
@@ -52,8 +59,8 @@ pub(super) struct Init {
     /// even that with --descriptors
     #[arg(long, value_name = "URL", required_unless_present_any = ["descriptors", "preset", "gateway"])]
     upstream: Option<String>,
-    /// A .proto file, a descriptor set, or a folder; repeat it for several. Beside files, a folder only
-    /// holds their imports. Otherwise all services below it are read
+    /// A .proto file, a descriptor set, or a folder; repeat it for several. All services in a folder are read,
+    /// unless files are named too: then it is only searched for their imports
     #[arg(long, value_name = "PATH", num_args = 1..)]
     descriptors: Vec<PathBuf>,
     /// Write the shipped policy or the recipe for this service, without calling it
@@ -70,7 +77,16 @@ pub(super) struct Init {
     /// Write the methods switched on, except those in doubt. By default they are only observed
     #[arg(long)]
     enforce: bool,
-    /// Also draft samples for `ferry verify` into this file, which must not exist
+    /// Write policy.yaml and samples.jsonl, instead of printing the policy. No file is overwritten
+    #[arg(long)]
+    write: bool,
+    /// The same, with this file for the policy
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
+    /// With --write, also merge the calls of clients that already use a batch method, as a printed policy does
+    #[arg(long)]
+    batch_methods: bool,
+    /// Draft samples for `ferry verify` into this file, unless it exists
     #[arg(long, value_name = "FILE")]
     samples: Option<PathBuf>,
     /// Send this header with the reflection calls; repeat it for several. The policy takes its value
@@ -107,9 +123,8 @@ impl Init {
         if let Some(file) = &self.sidecar {
             return tiers::sidecar(file, &endpoint, &self.header).await;
         }
-        if let Some(file) = &self.samples {
-            samples::ensure_absent(file)?;
-        }
+        self.write |= self.policy.is_some();
+        self.ensure_no_policy()?;
         if !self.descriptors.is_empty() && self.descriptors.iter().all(|it| it.is_dir()) {
             let files = folders::service_files(&self.descriptors)?;
             self.descriptors.extend(files);
@@ -143,7 +158,7 @@ impl Init {
         }
         let files = self.descriptors.iter().chain(&self.save_descriptors);
         let files = files
-            .map(|file| absolute(file))
+            .map(|file| self.path_in_policy(file))
             .collect::<Result<Vec<_>>>()?;
         let descriptors = match files.is_empty() {
             true => "reflection".to_owned(),
@@ -181,32 +196,36 @@ impl Init {
                 .load(&text)
             {
                 Ok(_) => {
-                    self.draft_samples(&text, reflected, &added)?;
-                    report_unpaired(&added);
-                    return self.print_preset(preset, &text, others.len());
+                    let mut report = unpaired(&added);
+                    report.extend(self.about_preset(preset, others.len()));
+                    return self.deliver(Drafted {
+                        text,
+                        reflected,
+                        inferred: added,
+                        report,
+                        preset: Some(preset),
+                    });
                 }
                 Err(faults) if named.is_some() => return Err(faults.into()),
                 Err(faults) => say(format_args!("note: this preset does not fit: {faults}")),
             }
         }
-        let inferred = ferry_policy::infer_some(&described, self.enforce, is_served);
-        let text = self.policy(&endpoint, &upstream, &descriptors, &inferred);
-        self.draft_samples(&text, reflected, &inferred)?;
-        super::print_result(text.as_bytes())?;
-        self.report(&inferred);
-        Ok(ExitCode::SUCCESS)
-    }
-
-    fn draft_samples(
-        &self,
-        policy: &str,
-        reflected: Option<Arc<[u8]>>,
-        inferred: &Inferred,
-    ) -> Result<()> {
-        match &self.samples {
-            Some(file) => samples::write(file, policy, reflected, inferred),
-            None => Ok(()),
+        let mut inferred = ferry_policy::infer_some(&described, self.enforce, is_served);
+        if self.write && !self.batch_methods {
+            compact::drop_batch_methods(&mut inferred);
         }
+        let mut text = self.policy(&endpoint, &upstream, &descriptors, &inferred);
+        if self.write {
+            text = compact::shortened(&text);
+        }
+        let report = self.report(&inferred);
+        self.deliver(Drafted {
+            text,
+            reflected,
+            inferred,
+            report,
+            preset: None,
+        })
     }
 
     /// The descriptors and the services of the upstream of the `bare` policy.
@@ -234,23 +253,12 @@ impl Init {
         bail!("{endpoint}: {error}. {cure}")
     }
 
-    fn print_preset(&self, preset: &Preset, text: &str, inferred: usize) -> Result<ExitCode> {
-        super::print_result(text.as_bytes())?;
-        self.about_preset(preset, inferred)
-            .into_iter()
-            .for_each(say);
-        if let Some(command) = self.enforcing(preset) {
-            say(format_args!("Next: {command}"));
-        }
-        Ok(ExitCode::SUCCESS)
-    }
-
     /// The `tls` line of the upstream, if it needs one.
     fn tls(&self) -> Result<String> {
         let mut keys = Vec::new();
         for (key, file) in [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)] {
             if let Some(file) = file {
-                keys.push(format!("{key}: {}", absolute(file)?));
+                keys.push(format!("{key}: {}", self.path_in_policy(file)?));
             }
         }
         keys.extend(
@@ -328,63 +336,60 @@ impl Init {
             + &format!("descriptors: {descriptors}\n\nmethods:{methods}")
     }
 
-    fn report(&self, inferred: &Inferred) {
+    /// What the policy leaves out, and what the user should check.
+    fn report(&self, inferred: &Inferred) -> Vec<String> {
         let mut skipped: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (selector, why) in &inferred.skipped {
             let (service, method) = selector.split_once('/').unwrap_or_default();
             skipped.entry((service, why)).or_default().push(method);
         }
+        let mut lines = Vec::new();
         for ((service, why), methods) in skipped {
-            say(format_args!(
-                "skipped {service}/{}: {why}",
-                methods.join(", ")
-            ));
+            lines.push(format!("skipped {service}/{}: {why}", methods.join(", ")));
         }
-        report_unpaired(inferred);
+        lines.extend(unpaired(inferred));
         for (selector, why) in &inferred.doubtful {
-            say(format_args!(
-                "check {selector} before you enforce it: {why}"
-            ));
+            lines.push(format!("check {selector} before you enforce it: {why}"));
         }
         if let reads @ 1.. = inferred.equal_reads.len() {
-            say(format_args!(
-                "{reads} of the skipped methods are reads whose equal calls can merge. The policy observes them."
-            ));
+            lines.push(format!("{reads} of the skipped methods are reads whose equal calls can merge. The policy observes them."));
         }
         if self.enforce && inferred.methods.len() > inferred.doubtful.len() {
-            say(format_args!(
-                "Descriptors do not show whether a server reorders results, merges equal keys or answers before it has \
-                 stored a batch. Only `ferry verify` can find that."
+            lines.push("Descriptors do not show whether a server reorders results, merges equal keys or answers before it has \
+                 stored a batch. Only `ferry verify` can find that.".into());
+        }
+        let found = inferred.methods.len();
+        if !self.write || found == 0 {
+            lines.push(format!(
+                "{found} of {} methods can batch.",
+                found + inferred.skipped.len()
             ));
         }
-        let (found, skipped) = (inferred.methods.len(), inferred.skipped.len());
-        let next = match found {
-            0 => "To put methods under the concurrency limit alone, list them under `limited`.",
-            _ => {
-                "Save the policy, then run `ferry verify --write --allow-writes --policy FILE SAMPLES` against a staging server."
-            }
-        };
-        say(format_args!(
-            "{found} of {} methods can batch. {next}",
-            found + skipped
-        ));
-    }
-}
-
-fn report_unpaired(inferred: &Inferred) {
-    for (selector, item) in &inferred.unpaired {
-        say(format_args!(
-            "To batch {selector}, check that the method under `call` keeps the records that its list \
-             leaves out. If it does, paste this under `methods`:"
-        ));
-        for line in item.lines() {
-            say(format_args!("{line}"));
+        if found == 0 {
+            lines.push(
+                "To put methods under the concurrency limit alone, list them under `limited`."
+                    .into(),
+            );
         }
+        lines
+    }
+
+    /// `file` as the policy names it. Its paths are relative to its own folder, which only `--write` knows.
+    fn path_in_policy(&self, file: &Path) -> Result<String> {
+        if self.write && self.files().policy.parent() == Some(Path::new("")) {
+            return Ok(quoted(&file.display().to_string()));
+        }
+        let file = path::absolute(file).with_context(|| file.display().to_string())?;
+        Ok(quoted(&file.display().to_string()))
     }
 }
 
-/// A policy's paths are relative to its file, and where that will be is not known.
-fn absolute(file: &Path) -> Result<String> {
-    let file = path::absolute(file).with_context(|| file.display().to_string())?;
-    Ok(quoted(&file.display().to_string()))
+fn unpaired(inferred: &Inferred) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (selector, item) in &inferred.unpaired {
+        lines.push(format!("To batch {selector}, check that the method under `call` keeps the records that its list \
+             leaves out. If it does, paste this under `methods`:"));
+        lines.extend(item.lines().map(String::from));
+    }
+    lines
 }

@@ -64,8 +64,8 @@ pub(crate) const INTERRUPTED: u8 = 130;
 
 const EXAMPLE: &str = "\
 Example, for a staging server with gRPC reflection:
-  ferry init --upstream http://127.0.0.1:50051 --samples samples.jsonl > policy.yaml
-  ferry verify --policy policy.yaml --allow-writes --write samples.jsonl
+  ferry init --upstream http://127.0.0.1:50051 --write
+  ferry verify --allow-writes --write
   ferry proxy --policy policy.yaml
 Then point clients at 127.0.0.1:1229, and open http://127.0.0.1:9901/";
 
@@ -142,7 +142,7 @@ pub fn main() -> ExitCode {
     };
     let code = cli.run().unwrap_or_else(|error| {
         stderr::say(format_args!("error: {}", with_causes(&error)));
-        ExitCode::from(if error.is::<Usage>() {
+        ExitCode::from(if error.is::<Usage>() || error.is::<files::NoPolicy>() {
             USAGE
         } else if error.is::<signals::Interrupted>() {
             INTERRUPTED

@@ -99,8 +99,7 @@ impl Verify {
             }
         }
         add_headers(&mut again, service::headers(&self.header).keys());
-        let mut proxy = "ferry proxy".to_owned();
-        add_flag(&mut proxy, "--policy", self.files.policy.display());
+        let proxy = self.files.proxy_command();
         Commands {
             again,
             record: self.files.command("record"),

@@ -4,7 +4,7 @@ use super::{
     Init,
     presets::{PRESETS, Preset},
 };
-use crate::cli::files::{POLICY, add_flag};
+use crate::cli::files::add_flag;
 
 /// Writes the descriptors of a generated Python module, and of all that it imports.
 const FROM_PYTHON: &str = "python3 -c 'import sys; __import__(sys.argv[1]); \
@@ -86,7 +86,7 @@ impl Init {
             return None;
         }
         let mut line = format!("{} --preset {} --enforce", self.command(), preset.name);
-        add_flag(&mut line, ">", POLICY);
+        add_flag(&mut line, ">", self.files().policy.display());
         Some(line)
     }
 }
