@@ -10,9 +10,13 @@ use std::{
 
 use anyhow::Result;
 use ferry_policy as policy;
-use ferry_policy::{AddressOverrides, Fault, Faults, NodeFile, Policy, Source, Upstream};
+use ferry_policy::{AddressOverrides, Fault, Faults, Mode, NodeFile, Policy, Source, Upstream};
 
-use super::{service, stderr::say};
+use super::{
+    files::{Files, POLICY, ensure_policy},
+    service,
+    stderr::say,
+};
 use crate::stack::StackError;
 
 /// The most bytes read from a file. It is more than a policy may have, so that a larger
@@ -22,11 +26,14 @@ const PIPED_MAX: u64 = 2 << 20;
 /// The flags of `ferry check`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Check {
-    /// The policies and node files to check. For `descriptors: reflection`, the upstream is asked
-    #[arg(required_unless_present = "schema", value_name = "FILE")]
+    /// The policies and node files to check (default: policy.yaml). For `descriptors: reflection`, the upstream is asked
+    #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
+    /// The same as FILE
+    #[arg(long, visible_alias = "config", value_name = "FILE")]
+    policy: Option<PathBuf>,
     /// Print the JSON Schema of policy files, for editors, instead of checking any
-    #[arg(long, conflicts_with = "files")]
+    #[arg(long, conflicts_with_all = ["files", "policy"])]
     schema: bool,
     /// Fail if a policy has warnings
     #[arg(long)]
@@ -93,6 +100,8 @@ impl Checked {
 
 /// A valid file in words.
 struct Read {
+    /// The command that uses it.
+    next: Option<String>,
     summary: String,
     plan: String,
     warnings: Vec<String>,
@@ -115,6 +124,7 @@ fn read(path: &Path) -> Result<Read, Faults> {
     {
         let plan = policy::describe_node(&NodeFile::load(&yaml, path)?);
         return Ok(Read {
+            next: None,
             summary: plan.clone(),
             plan,
             warnings: Vec::new(),
@@ -142,7 +152,18 @@ fn read(path: &Path) -> Result<Read, Faults> {
         }
     }
     warnings.extend(policy::warnings(&policy));
+    let has = |mode| policy.methods.iter().any(|rule| rule.mode == mode);
+    let is_draft = has(Mode::Observe)
+        && !has(Mode::Enforce)
+        && matches!(policy.upstream, Upstream::Remote { .. });
+    let files = Files::of(path);
+    let next = if is_draft {
+        files.command("verify") + " --allow-writes --write"
+    } else {
+        files.proxy_command()
+    };
     Ok(Read {
+        next: piped.is_none().then_some(next),
         summary: policy::summary(&policy),
         plan: policy::describe(&policy),
         warnings,
@@ -163,6 +184,27 @@ fn laid_out(warning: &str) -> String {
     }
 }
 
+/// `plan` with its long lines broken, and continued below their descriptions.
+fn wrapped(plan: &str) -> String {
+    const COLUMNS: usize = 100;
+    const TOPIC_COLUMNS: usize = 13;
+    let mut text = String::new();
+    for line in plan.lines() {
+        let mut column = 0;
+        for word in line.split_inclusive(' ') {
+            if column > TOPIC_COLUMNS && column + word.trim_end().chars().count() > COLUMNS {
+                text.pop();
+                text += &format!("\n{:TOPIC_COLUMNS$}", "");
+                column = TOPIC_COLUMNS;
+            }
+            text += word;
+            column += word.chars().count();
+        }
+        text.push('\n');
+    }
+    text
+}
+
 fn text(path: &Path) -> io::Result<String> {
     io::read_to_string(File::open(path)?.take(PIPED_MAX))
 }
@@ -180,10 +222,15 @@ impl Check {
     ///
     /// # Errors
     /// If stdout cannot be written to.
-    pub(super) fn run(self) -> Result<ExitCode> {
+    pub(super) fn run(mut self) -> Result<ExitCode> {
         if self.schema {
             super::print_json(&policy::schema())?;
             return Ok(ExitCode::SUCCESS);
+        }
+        self.files.extend(self.policy.take());
+        if self.files.is_empty() {
+            ensure_policy(POLICY.as_ref())?;
+            self.files.push(POLICY.into());
         }
         if self.format == Format::Json {
             let checked: Vec<_> = self
@@ -214,13 +261,17 @@ impl Check {
                         ));
                     }
                     let told = if self.verbose {
-                        read.plan
+                        wrapped(&read.plan)
                     } else {
                         read.summary
                     };
                     super::print_result(told.as_bytes())?;
                     if fails {
                         code = ExitCode::FAILURE;
+                    } else if let Some(next) = read.next
+                        && self.files.len() == 1
+                    {
+                        super::print_line(format_args!("Next: {next}"))?;
                     }
                 }
                 Err(faults) => {

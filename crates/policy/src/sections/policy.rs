@@ -137,6 +137,9 @@ impl File {
             let what = "looks like a node's file, which `ferry node` reads; name a policy file";
             return found.add(root.at, what);
         }
+        if matches!(root.value, Value::Null) {
+            return found.add(root.at, "the policy is empty; remove the file, and draft one with `ferry init --upstream URL --write`");
+        }
         found.top = Some(&TOP);
         let top = Section::open(root, "", &TOP, found)?;
         let defaults = version::read(&top, version::NEWEST, found).unwrap_or_default();
