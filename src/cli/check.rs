@@ -42,7 +42,7 @@ pub(super) struct Check {
     #[arg(long, short)]
     verbose: bool,
     /// How to print the result
-    #[arg(long, value_enum, default_value = "text")]
+    #[arg(long, visible_alias = "output", value_enum, default_value = "text")]
     format: Format,
 }
 

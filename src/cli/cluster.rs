@@ -73,7 +73,7 @@ enum Command {
     /// Show the members, and each group as each node sees it
     Status {
         /// How to print the result
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, visible_alias = "format", value_enum, default_value = "table")]
         output: Output,
         /// Query only the node at --node, and fail unless it can accept writes
         #[arg(long)]
@@ -82,7 +82,7 @@ enum Command {
     /// Compare the members' data by a hash at one log index, while writes go on
     Check {
         /// How to print the result
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, visible_alias = "format", value_enum, default_value = "table")]
         output: Output,
     },
     /// Add a node to the cluster, as a learner

@@ -115,6 +115,7 @@ enum Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
     /// A table.
+    #[value(alias = "text")]
     Table,
     /// JSON, for scripts.
     Json,

@@ -72,7 +72,7 @@ pub(super) struct Verify {
     #[arg(long, default_value = "30s", value_parser = parse_duration)]
     timeout: Duration,
     /// How to print the result
-    #[arg(long, value_enum, default_value = "text")]
+    #[arg(long, visible_alias = "output", value_enum, default_value = "text")]
     format: Format,
 }
 

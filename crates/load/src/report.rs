@@ -111,7 +111,7 @@ impl Report {
             ("seconds", format!("{:.2}", self.seconds)),
             (&mean, format!("{:.0}", self.avg_ops_per_sec)),
             (&peak, format!("{:.0}", self.peak_ops_per_sec)),
-            ("success", format!("{:.3} %", self.success_rate)),
+            ("success rate", format!("{:.3} %", self.success_rate)),
             ("latency min", milliseconds(latency.min)),
             ("latency avg", milliseconds(latency.avg)),
             ("latency p50", milliseconds(latency.p50)),

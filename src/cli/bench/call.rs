@@ -66,7 +66,7 @@ pub(in crate::cli) struct Call {
     #[arg(long, default_value = "60000", value_parser = at_least_one::<u64>)]
     timeout_ms: u64,
     /// How to print the report
-    #[arg(long, value_enum, default_value_t = Output::Table)]
+    #[arg(long, visible_alias = "format", value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 

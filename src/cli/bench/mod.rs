@@ -144,7 +144,7 @@ pub struct CreateSession {
     #[arg(long)]
     client_id_prefix: Option<String>,
     /// How to print the report
-    #[arg(long, value_enum, default_value_t = Output::Table)]
+    #[arg(long, visible_alias = "format", value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 

@@ -41,7 +41,7 @@ pub struct Demo {
     #[arg(long, default_value = "8", value_parser = at_least_one::<u64>)]
     seconds: u64,
     /// How to print the result
-    #[arg(long, value_enum, default_value_t = Output::Table)]
+    #[arg(long, visible_alias = "format", value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
