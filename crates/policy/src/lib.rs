@@ -45,7 +45,7 @@ pub use {
     describe::{KeyRow, key_rows, other_routes, summary, warnings},
     infer::{
         Effect, Inferred, Unaccounted, draft_samples, draft_samples_with, has_no_side_effects,
-        infer, infer_some, is_output_only,
+        infer, infer_some, is_output_only, without_stale_remarks,
     },
     method::{Descriptors, ReplyErrors},
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},

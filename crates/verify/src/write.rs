@@ -10,7 +10,10 @@ use ferry_policy::{Mode, Policy};
 use crate::{
     decide::conclusion::{Conclusion, Question, sentence},
     diagnosis::Diagnosis,
-    edit::{draft::Draft, policy_file::Setting},
+    edit::{
+        draft::Draft,
+        policy_file::{PolicyFile, Setting},
+    },
     passes::{Answers, has_succeeded},
     report::Findings,
     session::{Session, Tried, Verdict},
@@ -19,8 +22,6 @@ use crate::{
 
 /// How often the samples go through the proxy at most, and how often one method's keys are revised.
 pub(crate) const MAX_ROUNDS: usize = 3;
-
-const PASSED: &str = "Batched calls got the same answers as single ones.";
 
 /// A method that `--write` may change.
 #[derive(Default)]
@@ -182,13 +183,7 @@ pub(crate) async fn run<'a>(
     }
     let mut is_written = true;
     for (selector, subject) in &subjects {
-        let keeps_mode =
-            subject.was_enforced && subject.obstacle.is_none() && !subject.warnings.is_empty();
-        let mut changed = if keeps_mode {
-            Ok(draft.clone())
-        } else {
-            with_mode(&draft, selector, subject.obstacle.as_deref())
-        };
+        let mut changed = with_mode(&draft, selector, subject.obstacle.as_deref());
         let conditions = |draft: &Draft<'_>| draft.rule(selector).plan.alone_if().len();
         let has_new_conditions = conditions(&draft) > conditions(session.original);
         if has_new_conditions && subject.obstacle.is_none() {
@@ -201,6 +196,17 @@ pub(crate) async fn run<'a>(
                 is_written = false;
             }
         }
+    }
+    if !subjects.is_empty() {
+        let tried = subjects
+            .iter()
+            .filter(|(_, subject)| subject.tried.is_some() && subject.warnings.is_empty());
+        let verified = Vec::from_iter(tried.map(|(selector, _)| selector.as_str()));
+        draft = draft.with_file(PolicyFile::new(ferry_policy::without_stale_remarks(
+            draft.file.text(),
+            &draft.policy,
+            &verified,
+        )))?;
     }
     let has_notes = findings
         .iter()
@@ -397,7 +403,7 @@ async fn prove(
 fn with_mode<'a>(draft: &Draft<'a>, selector: &str, obstacle: Option<&str>) -> Result<Draft<'a>> {
     let (mode, value, evidence) = match obstacle {
         Some(why) => (Mode::Observe, "observe", sentence(why)),
-        None => (Mode::Enforce, "enforce", PASSED.to_owned()),
+        None => (Mode::Enforce, "enforce", String::new()),
     };
     let is_same = draft.rule(selector).mode == mode;
     let written = draft.file.get(selector, "mode");
@@ -408,7 +414,9 @@ fn with_mode<'a>(draft: &Draft<'a>, selector: &str, obstacle: Option<&str>) -> R
         );
         return Ok(draft.clone());
     }
-    if is_same && draft.file.has_evidence(selector, "mode") {
+    // Which trial is the first to show a cause depends on chance.
+    let cause = |evidence: &str| evidence.rsplit(": ").next().map(str::to_lowercase);
+    if is_same && cause(&draft.file.evidence(selector, "mode")) == cause(&evidence) {
         return Ok(draft.clone());
     }
     let setting = Setting {

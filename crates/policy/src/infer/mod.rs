@@ -13,6 +13,7 @@ mod hazards;
 mod keys;
 mod limits;
 mod reads;
+mod remarks;
 mod replies;
 mod roles;
 mod samples;
@@ -31,6 +32,7 @@ use self::{
 pub use self::{
     effect::Effect,
     fields::{has_no_side_effects, is_output_only},
+    remarks::without_stale_remarks,
     roles::Unaccounted,
     samples::{draft_samples, draft_samples_with},
 };
@@ -326,7 +328,7 @@ fn reviewed(
     );
     let has_order = plan.reply().split.is_some() && draft.value_of("reply.match").is_none();
     if has_order {
-        notes.push("Parts go by position. Only `ferry verify` can confirm that the server keeps their order.".into());
+        notes.push(remarks::BY_POSITION.into());
     }
     for warning in &plan.rules().warnings {
         // The remedy stays a comment: it is a promise that only the service's owner can make.
