@@ -179,11 +179,7 @@ impl Inquiry<'_, '_> {
                 "true",
                 "Confirmed by you: a batch is one transaction.",
             ),
-            setting(
-                BISECT,
-                format!("[{}]", names(&all, ", ")),
-                "Every status that an entry can cause.",
-            ),
+            setting(BISECT, format!("[{}]", names(&all, ", ")), ""),
         ];
         self.conclusion.advice.push(Advice {
             is_required: !shared.is_empty(),
@@ -196,6 +192,10 @@ impl Inquiry<'_, '_> {
         let mut settings = self.advise_bisection("since a batch is atomic, bisect it");
         if self.is_declared() {
             settings.retain(|setting| setting.path != ATOMIC);
+        }
+        // An empty section first, so that both keys share its line.
+        if !self.has("on_error") {
+            settings.insert(0, setting("on_error", "{}", ""));
         }
         match self.draft.with(self.case.selector(), &settings) {
             Ok(draft) => {

@@ -357,7 +357,7 @@ impl Inquiry<'_, '_> {
     }
 
     fn propose_next_batch(&mut self, why: String, need: Need) {
-        let mut settings = vec![setting("on_duplicate_key", "next_batch", &sentence(&why))];
+        let mut settings = vec![setting("on_duplicate_key", "next_batch", "")];
         if !self.has("entry_key") {
             // Without a key, a refusal may still be bisected.
             let Some(key) = self.case.keys.entry_key() else {

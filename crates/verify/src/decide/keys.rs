@@ -85,14 +85,12 @@ impl Keys {
         }
     }
 
-    /// Values for `reply.match`, each with the part's field, the most likely first.
-    pub(crate) fn matches(&self) -> Vec<(String, String)> {
+    /// Values for `reply.match`, the most likely first.
+    pub(crate) fn matches(&self) -> Vec<String> {
         let mut matches = Vec::new();
         for entry in self.ranked() {
             let nearest = self.echo_of(entry);
-            matches.extend(
-                nearest.map(|part| (format!("{{key: {{{entry}: {part}}}}}"), part.clone())),
-            );
+            matches.extend(nearest.map(|part| format!("{{key: {{{entry}: {part}}}}}")));
         }
         matches.truncate(MAX_MATCHES);
         matches

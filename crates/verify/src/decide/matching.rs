@@ -41,19 +41,11 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
             .zip(&parts)
             .map(|(entry, part)| format!("{entry}: {part}"));
         let value = format!("{{key: {{{}}}}}", Vec::from_iter(pairs).join(", "));
-        values.retain(|(other, _)| *other != value);
-        values.insert(0, (value, parts.join(" and ")));
+        values.retain(|other| *other != value);
+        values.insert(0, value);
     }
-    let by_key = values.into_iter().map(|(value, part)| {
-        let evidence = format!("The {part} of each part was that of its entry, in every order.");
-        setting(MATCH, value, &evidence)
-    });
-    let mut all = Vec::from_iter(by_key);
-    let by_position = setting(
-        MATCH,
-        POSITION,
-        "The parts differed, and followed the entries in every order.",
-    );
+    let mut all = Vec::from_iter(values.into_iter().map(|value| setting(MATCH, value, "")));
+    let by_position = setting(MATCH, POSITION, "");
     all.insert(
         if rule.plan.rules().read { all.len() } else { 0 },
         by_position,
@@ -64,11 +56,7 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
         if loaded.is_err() && draft.has(selector, "sort") && !draft.has(selector, "entry_key") {
             let written = draft.file.get(selector, MATCH)?;
             let key = Vec::from_iter(written["key"].as_object()?.keys().cloned()).join(", ");
-            settings.push(setting(
-                "entry_key",
-                format!("[{key}]"),
-                "The key for sort.",
-            ));
+            settings.push(setting("entry_key", format!("[{key}]"), ""));
             loaded = draft.with(selector, &settings);
         }
         Some(Match {
@@ -172,11 +160,7 @@ impl<'d> Inquiry<'_, 'd> {
 
     /// A server may order parts by a field that no sample sets, so a key checks their positions if there is one.
     fn checked_position(&self) -> Option<Setting> {
-        let checked = setting(
-            MATCH,
-            self.case.keys.in_order()?,
-            "The parts repeated this key, and always kept their sequence.",
-        );
+        let checked = setting(MATCH, self.case.keys.in_order()?, "");
         let draft = self
             .draft
             .with(self.case.selector(), std::slice::from_ref(&checked))
@@ -209,6 +193,5 @@ impl<'d> Inquiry<'_, 'd> {
 }
 
 fn not_found() -> Setting {
-    let evidence = "Batches left out the keys for which single calls got NOT_FOUND.";
-    setting(MISSING, "NOT_FOUND", evidence)
+    setting(MISSING, "NOT_FOUND", "")
 }

@@ -67,7 +67,11 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds a key that only makes calls faster, or says why it cannot.
-    pub(crate) fn add_optional(&mut self, host: &dyn Host, selector: &str, setting: Setting) {
+    pub(crate) fn add_optional(&mut self, host: &dyn Host, selector: &str, mut setting: Setting) {
+        // One such comment is enough for a file.
+        if self.file.text().contains(&setting.evidence) {
+            setting.evidence.clear();
+        }
         match self.with(selector, &[setting]) {
             Ok(changed) => *self = changed,
             Err(error) => host.say(format_args!("warning: {error:#}")),

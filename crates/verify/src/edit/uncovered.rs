@@ -102,7 +102,7 @@ impl Draft<'_> {
         let item = Setting {
             path: "limited",
             value: format!("{{selector: {selector}}}"),
-            evidence: "Unbatched calls wait for the concurrency limit too.".into(),
+            evidence: String::new(),
         };
         self.with_file(self.file.with_item("", &item)?)
     }

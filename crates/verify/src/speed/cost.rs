@@ -47,10 +47,7 @@ impl Cost {
         Setting {
             path: CHEAP_ENTRIES,
             value: self.is_cheap.to_string(),
-            evidence: format!(
-                "An entry added {:.1} % to the time of a call.",
-                100.0 * self.share()
-            ),
+            evidence: String::new(),
         }
     }
 
