@@ -13,6 +13,7 @@ use ferry_policy::{AddressOverrides, Policy};
 use ferry_proxy::telemetry::Metrics;
 use ferry_verify::{Commands, Host, Options, Started, Unreachable, Verification};
 use futures_util::future::LocalBoxFuture;
+use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{
     bench::{at_least_one, parse_duration},
@@ -37,6 +38,12 @@ pub(super) struct Verify {
     /// Add to the policy the keys that the trials call for, and enforce only the methods that then pass
     #[arg(long)]
     write: bool,
+    /// Print how --write has changed the policy
+    #[arg(long, requires = "write")]
+    diff: bool,
+    /// Print every check and every difference
+    #[arg(long, short)]
+    verbose: bool,
     /// Promise that this batch method stores either all entries of a request or none; repeat it for several.
     /// If that is false, writes can be applied twice
     #[arg(long, value_name = "METHOD", value_delimiter = ',')]
@@ -129,20 +136,25 @@ impl Verify {
             reset: self.reset,
             ignore: self.ignore,
             strict: self.strict,
+            diff: self.diff,
+            verbose: self.verbose,
             complete: self.complete,
             orders: self.orders,
             headers: service::headers(&self.header),
             timeout: self.timeout,
         };
+        let terminal = Rc::new(CommandLine::new());
         let verification = Verification {
             options: &options,
             source: &source,
             policy: &policy,
             descriptors: &descriptors,
             client: &client,
-            host: Rc::new(CommandLine),
+            host: terminal.clone(),
         };
-        let report = match verification.run().await {
+        let result = verification.run().await;
+        terminal.bar.finish_and_clear();
+        let report = match result {
             Ok(report) => report,
             Err(error) if error.is::<Unreachable>() => {
                 return Err(service::with_cure(error, &policy, &client).await);
@@ -156,6 +168,9 @@ impl Verify {
         for hint in report.hints {
             say(format_args!("hint: {hint}"));
         }
+        if self.format == Format::Text {
+            report.steps.iter().try_for_each(super::print_line)?;
+        }
         Ok(if report.is_ok {
             ExitCode::SUCCESS
         } else {
@@ -164,20 +179,45 @@ impl Verify {
     }
 }
 
-struct CommandLine;
+struct CommandLine {
+    /// It is hidden unless standard error is a terminal.
+    bar: ProgressBar,
+}
+
+impl CommandLine {
+    fn new() -> Self {
+        let style = ProgressStyle::with_template("{bar:24.cyan/dim} {elapsed:>3} {wide_msg}")
+            .expect("the template is valid");
+        let bar = ProgressBar::new(1)
+            .with_style(style)
+            .with_message("sending the samples");
+        bar.enable_steady_tick(Duration::from_millis(250));
+        Self { bar }
+    }
+}
 
 impl Host for CommandLine {
     fn say(&self, line: fmt::Arguments<'_>) {
-        say(line);
+        self.bar.suspend(|| say(line));
+    }
+
+    fn progress(&self, what: &str, done: usize, steps: usize) {
+        self.bar.set_length(steps as u64);
+        self.bar.set_position(done as u64);
+        self.bar.set_message(what.to_owned());
     }
 
     fn confirm(&self, question: &str) -> Option<bool> {
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
             return None;
         }
-        write!(io::stderr(), "{question} [y/N] ").ok()?;
         let mut answer = String::new();
-        io::stdin().read_line(&mut answer).ok()?;
+        self.bar
+            .suspend(|| {
+                write!(io::stderr(), "{question} [y/N] ")?;
+                io::stdin().read_line(&mut answer)
+            })
+            .ok()?;
         match &*answer.trim().to_lowercase() {
             "y" | "yes" => Some(true),
             "n" | "no" => Some(false),

@@ -78,8 +78,9 @@ impl Filler<'_> {
             }
         }
         self.server.host.say(format_args!(
-            "ferry verify: line {}: leaving out the optional {}, with which the call fails or cannot merge",
-            self.sample.line, dropped.join(", ")
+            "note: line {}: leaving out the optional {}, with which the call fails or cannot merge",
+            self.sample.line,
+            dropped.join(", ")
         ));
         Ok(accepted)
     }

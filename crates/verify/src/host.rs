@@ -9,9 +9,11 @@ use futures_util::future::LocalBoxFuture;
 
 /// The user's terminal, and the assembly of the proxy.
 pub trait Host {
-    /// Shows a line of progress, or a warning.
+    /// Shows a notice or a warning.
     fn say(&self, line: fmt::Arguments<'_>);
 
+    /// Shows what is being done, after so many of all `steps`.
+    fn progress(&self, what: &str, done: usize, steps: usize);
     /// The user's yes or no to a question. Without a terminal, it returns `None` at once.
     fn confirm(&self, question: &str) -> Option<bool>;
 

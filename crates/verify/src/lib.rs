@@ -6,6 +6,7 @@
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
 
+mod checklist;
 mod decide;
 mod diagnosis;
 mod edit;

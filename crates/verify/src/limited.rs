@@ -47,9 +47,6 @@ pub(crate) async fn run(
         let can_repeat = sample.effect == Effect::Read || !sample.needs.is_empty();
         (!can_repeat, !sample.is_recorded, sample.needs.is_empty())
     }) {
-        session
-            .host()
-            .say(format_args!("ferry verify: timing {selector}"));
         let measured = timing::of_calls(session.server, session.samples, sample).await?;
         capacity = measured.as_ref().and_then(Capacity::of);
     }

@@ -19,6 +19,8 @@ pub struct Options {
     pub reset: Option<String>,
     pub ignore: Vec<String>,
     pub strict: bool,
+    pub diff: bool,
+    pub verbose: bool,
     pub complete: bool,
     pub orders: u32,
     pub headers: HeaderMap,

@@ -25,9 +25,7 @@ pub(crate) async fn measure(
     let Some(found) = outcome.findings.iter_mut().find(|it| it.method == selector) else {
         return Ok(());
     };
-    session
-        .host()
-        .say(format_args!("ferry verify: timing {selector}"));
+
     // Drafts are smaller than real calls. Recorded writes with new keys are in the trials already.
     let recorded = session.samples.only(|sample| sample.is_recorded);
     let mut real = None;

@@ -1,6 +1,6 @@
 //! What `ferry verify` has found out about one method.
 
-use std::{collections::BTreeSet, fmt};
+use std::collections::BTreeSet;
 
 use ferry_layers::batch::KindSettings;
 
@@ -23,11 +23,6 @@ use crate::{
     },
 };
 
-/// The most characters of a value that a line shows.
-const SHOWN_CHARS: usize = 120;
-/// The most trials whose differences are shown. Later ones mostly have the same cause.
-const SHOWN_TRIALS: usize = 4;
-
 /// The result for the samples of one method.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Findings {
@@ -46,11 +41,11 @@ pub(crate) struct Findings {
     largest_batch: usize,
     /// Why calls were forwarded instead.
     unbatched: BTreeSet<String>,
-    differences: Vec<Found>,
+    pub(crate) differences: Vec<Found>,
     /// The differences that the trials have shown.
     pub(crate) trials: Vec<Flaw>,
     /// The fields that differ between single calls too.
-    varies: BTreeSet<String>,
+    pub(crate) varies: BTreeSet<String>,
     #[serde(skip)]
     pub(crate) comparison: Comparison,
     pub(crate) advice: Vec<Advice>,
@@ -69,18 +64,21 @@ pub(crate) struct Findings {
     /// Whether it is a write that passed its trials, but that no sample reads back.
     #[serde(skip)]
     pub(crate) is_unreadable: bool,
+    /// Whether its trials have shown that an invalid call fails only itself.
+    #[serde(skip)]
+    pub(crate) isolates_errors: bool,
     /// What its samples lack.
     #[serde(skip)]
     pub(crate) diagnosis: Diagnosis,
     /// What an entry costs, if that could be measured.
-    cost: Option<Cost>,
+    pub(crate) cost: Option<Cost>,
     pub(crate) capacity: Option<Capacity>,
     /// Whether those were tried.
     #[serde(skip)]
     pub(crate) is_timed: bool,
     /// Whether calls have shared a batch. One call may have many entries.
     #[serde(skip)]
-    has_merged: bool,
+    pub(crate) has_merged: bool,
     /// Whether such a batch has succeeded, so that a batched answer was compared.
     shared_batch_succeeded: bool,
     #[serde(skip)]
@@ -90,15 +88,15 @@ pub(crate) struct Findings {
 }
 
 #[derive(Clone, Debug, Serialize)]
-struct Found {
+pub(crate) struct Found {
     /// The sample's line.
-    line: usize,
+    pub(crate) line: usize,
     /// The first order in which it showed, from 1.
-    order: u32,
+    pub(crate) order: u32,
     /// Whether it makes the verification fail.
-    fails: bool,
+    pub(crate) fails: bool,
     #[serde(flatten)]
-    difference: Difference,
+    pub(crate) difference: Difference,
 }
 
 impl Findings {
@@ -146,6 +144,11 @@ impl Findings {
             .then(|| baseline.rule.target[1..].to_owned());
         self.is_unreadable =
             !baseline.is_read() && !baseline.can_read_back() && conclusion.obstacles.is_empty();
+        self.isolates_errors = !baseline.is_read()
+            && !self.is_unreadable
+            && !conclusion.shares_errors
+            && !conclusion.needs_promise
+            && conclusion.doubts.is_empty();
         self.is_timed &= !baseline.rule.plan.rules().merges_equal;
     }
 
@@ -276,7 +279,7 @@ impl Findings {
     }
 
     /// Why equal answers prove nothing, if that is so.
-    fn vacuous(&self) -> Option<String> {
+    pub(crate) fn vacuous(&self) -> Option<String> {
         if self.compared == 0 {
             return Some("its samples need the replies of others, which have not succeeded".into());
         }
@@ -301,95 +304,5 @@ impl Findings {
     pub(crate) fn fails(&self) -> bool {
         !self.skipped
             && (self.differs() || self.advice.iter().any(|it| it.fails) || self.vacuous().is_some())
-    }
-}
-
-impl fmt::Display for Findings {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            method, samples, ..
-        } = self;
-        if self.skipped {
-            let why = if self.lacks_records {
-                "other samples create its records; add --allow-writes"
-            } else {
-                "it may write; add --allow-writes, or write read: true in the policy"
-            };
-            return writeln!(to, "{method}: not called: {why}");
-        }
-        let verdict = match self.vacuous() {
-            _ if let Some(why) = &self.observed => format!("OBSERVE: {why}"),
-            _ if self.differs() => "DIFFERENT".into(),
-            Some(why) => format!("NOT VERIFIED: {why}"),
-            None if self.lacks_shared_answer() => "NOT VERIFIED: no shared batch succeeded; add valid samples, or check what the batch method requires".into(),
-            None if self.fails() => "UNSAFE under load".into(),
-            None => "same".into(),
-        };
-        let (compared, largest) = (self.compared, self.largest_batch);
-        write!(to, "{method}: {verdict}")?;
-        if self.observed.is_none() {
-            write!(
-                to,
-                " ({samples} samples, {compared} comparisons, batches of up to {largest} entries)"
-            )?;
-        }
-        writeln!(to)?;
-        let mut all: Vec<_> = self.differences.iter().collect();
-        all.sort_by_key(|it| (!it.fails, it.line));
-        for found in all {
-            let (line, order, field) = (found.line, found.order, &found.difference.field);
-            let note = if found.fails { "" } else { "note: " };
-            let [single, batched] =
-                [&found.difference.single, &found.difference.batched].map(shown);
-            writeln!(
-                to,
-                "  {note}line {line}, order {order}: {field}: single {single}, batched {batched}"
-            )?;
-        }
-        let mut flaws: Vec<_> = self.trials.iter().collect();
-        flaws.sort_by_key(|flaw| !flaw.is_wrong);
-        flaws.dedup_by_key(|flaw| &flaw.trial);
-        for flaw in flaws.into_iter().take(SHOWN_TRIALS) {
-            let (trial, field) = (&flaw.trial, &flaw.difference.field);
-            let note = if flaw.is_wrong { "" } else { "note: " };
-            let [single, batched] = [&flaw.difference.single, &flaw.difference.batched].map(shown);
-            writeln!(
-                to,
-                "  {note}{trial}: {field}: single {single}, batched {batched}"
-            )?;
-        }
-        if !self.varies.is_empty() {
-            let fields = Vec::from_iter(self.varies.iter().map(String::as_str)).join(", ");
-            writeln!(to, "  varies between single calls too: {fields}")?;
-        }
-        match &self.cost {
-            Some(cost) => writeln!(to, "  cost: {cost}")?,
-            None if self.has_merged && self.is_timed => writeln!(
-                to,
-                "  cost: not measured: that needs several valid samples, or one with {{{{run}}}} in its key"
-            )?,
-            None => {}
-        }
-        match self.capacity {
-            Some(capacity) => writeln!(to, "  capacity: {capacity}")?,
-            None if self.cost.is_some() => writeln!(
-                to,
-                "  capacity: not measured: concurrent calls failed, took too long, or would write the same keys"
-            )?,
-            None => {}
-        }
-        for warning in &self.warnings {
-            writeln!(to, "  warning: {warning}")?;
-        }
-        self.advice.iter().try_for_each(|advice| advice.fmt(to))
-    }
-}
-
-fn shown(value: &serde_json::Value) -> String {
-    let text = value.to_string();
-    match text.char_indices().nth(SHOWN_CHARS) {
-        _ if value.is_null() => "(absent)".into(),
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
     }
 }

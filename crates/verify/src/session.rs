@@ -16,6 +16,7 @@ use crate::{
     edit::draft::{Draft, rule_of},
     host::Host,
     limited::{self, Timing},
+    next_steps::short_name,
     options::Options,
     passes::{Answers, Passes, failure_of, has_succeeded},
     profiles,
@@ -148,11 +149,19 @@ impl<'a> Session<'a> {
                 methods.extend(rule.map(|rule| &rule.target[1..]));
             }
         }
-        if !methods.is_empty() {
-            let server = Vec::from_iter(endpoints.iter().map(ToString::to_string)).join(", ");
-            let methods = Vec::from_iter(methods).join(", ");
+        let server = Vec::from_iter(endpoints.iter().map(ToString::to_string)).join(", ");
+        let methods = Vec::from_iter(
+            methods
+                .into_iter()
+                .map(|selector| short_name(policy, selector)),
+        )
+        .join(", ");
+        if methods.is_empty() {
+            self.host()
+                .say(format_args!("Testing {server}; writes nothing."));
+        } else {
             self.host().say(format_args!(
-                "ferry verify: this writes at most {records} records to {server}, with {methods}"
+                "Testing {server}; writes at most {records} records, with {methods}."
             ));
         }
     }
@@ -217,10 +226,20 @@ impl<'a> Session<'a> {
                 answers,
             ));
         }
-        for case in cases.iter().filter(|_| !self.flags.skip_timing) {
+        let limited = timed_limited(self.flags, self.samples, &self.original.policy);
+        let batched = if self.flags.skip_timing { &[] } else { cases };
+        let steps = batched.len() + limited.len();
+        if steps > 0 {
+            self.host().say(format_args!("Timing loads it with up to {} callers for up to {} s a method (--skip-timing leaves this out).", Survey::MAX_CALLERS, Survey::TIME.as_secs()));
+        }
+        for (done, case) in batched.iter().enumerate() {
+            self.host()
+                .progress(&format!("timing {}", case.lab.selector()), done, steps);
             profiles::measure(self, case, &mut outcome).await?;
         }
-        for method in timed_limited(self.flags, self.samples, &self.original.policy) {
+        for (done, method) in (batched.len()..).zip(limited) {
+            self.host()
+                .progress(&format!("timing {}", &method.path[1..]), done, steps);
             let timing = limited::run(self, method, answers, &mut outcome.draft).await?;
             outcome.is_ok |= !self.has_batches() && timing.capacity.is_some();
             outcome.limited.push(timing);
@@ -236,9 +255,9 @@ impl<'a> Session<'a> {
                 break;
             }
         }
-        if let records @ 1.. = self.server.records.get() {
+        if self.flags.verbose {
             self.host()
-                .say(format_args!("ferry verify: sent {records} records"));
+                .say(format_args!("Sent {} records.", self.server.records.get()));
         }
         Ok(outcome)
     }
@@ -416,10 +435,9 @@ impl<'a> Session<'a> {
     }
 
     pub(crate) fn progress(&self, selector: &str, place: usize, count: usize) {
-        self.host().say(format_args!(
-            "ferry verify: trying {selector} ({} of {count})",
-            place + 1
-        ));
+        // The last step sends the samples through the proxy.
+        self.host()
+            .progress(&format!("trying {selector}"), place, count + 1);
     }
 
     pub(crate) fn host(&self) -> &dyn Host {

@@ -116,33 +116,13 @@ impl fmt::Display for Summary {
             let methods = self.names(&self.unverified);
             writeln!(to, "Enforced, but no samples were sent: {methods}")?;
         }
-        if !self.unadvised.is_empty() {
-            let methods = self.names(&self.unadvised);
-            writeln!(
-                to,
-                "Not safe to enforce as written, see the advice: {methods}"
-            )?;
-        }
-        for Open {
-            method, question, ..
-        } in &self.open
-        {
-            writeln!(to, "Not yet known for {}: {question}", self.name(method))?;
-        }
+
         if !self.unfinished.is_empty() {
             let lines = Vec::from_iter(self.unfinished.iter().map(ToString::to_string));
             writeln!(
                 to,
                 "Left out, since they are marked todo: lines {}",
                 lines.join(", ")
-            )?;
-        }
-        for (method, fields) in &self.uncovered {
-            writeln!(
-                to,
-                "Unbatched, since no such sample passed and was read back: {} with {}",
-                self.name(method),
-                fields.join(", ")
             )?;
         }
 

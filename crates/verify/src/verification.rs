@@ -12,6 +12,7 @@ use ferry_proxy::upstream::RemoteClient;
 use serde_json::{Value, json};
 
 use crate::{
+    checklist::Checklist,
     edit::{draft::Draft, policy_file::PolicyFile},
     filling,
     host::Host,
@@ -24,11 +25,12 @@ use crate::{
     summary::Summary,
     superseded::without_refused_drafts,
     trials::{pace::Pace, server::Server},
-    write,
 };
 
 /// The most warnings about the samples that are shown.
 const SHOWN_WARNINGS: usize = 5;
+/// Up to so many methods, each passed check has a line.
+const DETAILED_METHODS: usize = 2;
 
 /// A policy, and the server at which it is tested.
 pub struct Verification<'a> {
@@ -56,6 +58,8 @@ pub struct Report {
     pub json: Value,
     /// Likely causes of the differences.
     pub hints: Vec<&'static str>,
+    /// What the user has to do.
+    pub steps: Vec<String>,
 }
 
 impl Verification<'_> {
@@ -125,24 +129,38 @@ impl Verification<'_> {
         let is_ok = outcome.is_ok
             && (!options.strict || summary.is_safe())
             && (!options.complete || summary.is_complete());
-        let mut text: String = outcome.findings.iter().map(ToString::to_string).collect();
+        let is_brief = outcome.findings.len() > DETAILED_METHODS && !options.verbose;
+        let checklist = |found: &Findings| {
+            Checklist {
+                found,
+                rule: outcome.draft.rule(&found.method),
+                options,
+                is_brief,
+            }
+            .to_string()
+        };
+        let mut text: String = outcome.findings.iter().map(checklist).collect();
         text.extend(outcome.limited.iter().map(ToString::to_string));
-        if options.write {
-            text += &write::report(&name, &difference, &outcome.draft.policy);
-        }
         text += &summary.to_string();
-        for line in next_steps(
-            options,
-            &outcome.findings,
-            &samples,
-            &outcome.draft.policy,
-            is_ok,
-        ) {
-            text += &format!("{line}\n");
+        if options.write {
+            text += &if difference.is_empty() {
+                format!("{name} is unchanged.\n")
+            } else if options.diff {
+                format!("{difference}Updated {name}.\n")
+            } else {
+                format!("Updated {name} (--diff shows how).\n")
+            };
         }
         Ok(Report {
             is_ok,
             text,
+            steps: next_steps(
+                options,
+                &outcome.findings,
+                &samples,
+                &outcome.draft.policy,
+                is_ok,
+            ),
             hints: self.hints(&outcome.findings, &samples),
             json: json!({
                 "ok": is_ok,

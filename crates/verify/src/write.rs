@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use ferry_layers::wire::FieldState;
-use ferry_policy::{Mode, Policy};
+use ferry_policy::Mode;
 
 use crate::{
     decide::conclusion::{Conclusion, Question, sentence},
@@ -345,9 +345,11 @@ async fn prove(
     draft: &Draft<'_>,
     subjects: &mut BTreeMap<String, Subject<'_>>,
 ) -> Result<Vec<Findings>> {
-    session.host().say(format_args!(
-        "ferry verify: sending the samples through the policy"
-    ));
+    session.host().progress(
+        "sending the samples through the proxy",
+        subjects.len(),
+        subjects.len() + 1,
+    );
     let mut passes = session.passes(false);
     for (selector, _) in subjects.iter().filter(|(_, it)| it.shares_errors()) {
         let invalid = session
@@ -425,17 +427,4 @@ fn with_mode<'a>(draft: &Draft<'a>, selector: &str, obstacle: Option<&str>) -> R
         evidence,
     };
     draft.with(selector, &[setting])
-}
-
-/// What has become of the policy of this `name`.
-pub(crate) fn report(name: &str, difference: &str, policy: &Policy) -> String {
-    let methods = policy.methods.iter();
-    let enforced = methods.filter(|it| it.mode == Mode::Enforce).count();
-    let state = if difference.is_empty() {
-        "is unchanged"
-    } else {
-        "is written"
-    };
-    let all = policy.methods.len();
-    format!("\n{difference}{name} {state}: {enforced} of {all} methods are enforced.\n")
 }

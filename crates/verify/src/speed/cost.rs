@@ -77,9 +77,7 @@ impl fmt::Display for Cost {
         } = self;
         write!(
             to,
-            "a call takes {call_ms:.2} ms and a batch of {batch_entries} entries {batch_ms:.2} ms, so an \
-             entry adds {:.1} % of a call",
-            100.0 * self.share()
+            "1 call: {call_ms:.2} ms; {batch_entries} entries: {batch_ms:.2} ms"
         )
     }
 }

@@ -112,11 +112,6 @@ async fn run<'a>(
     mut survey: Survey,
     mut prepare: impl AsyncFnMut(Step) -> Result<Vec<Request<'a>>>,
 ) -> Result<Option<Measured>> {
-    server.host.say(format_args!(
-        "ferry verify: loading the server for up to {} s, with up to {} requests at once (--skip-timing leaves this out)",
-        Survey::TIME.as_secs(),
-        Survey::MAX_CALLERS
-    ));
     let began = Instant::now();
     let steps = async {
         while let Some(step) = survey.step()

@@ -87,7 +87,7 @@ pub(crate) async fn measure(server: &Server, samples: &Samples, count: usize) ->
     let lag = server.pace.lag.get();
     if lag > known {
         server.host.say(format_args!(
-            "ferry verify: reads lag behind writes, so they wait {} ms",
+            "note: reads lag behind writes, so they wait {} ms",
             lag.as_millis()
         ));
     }

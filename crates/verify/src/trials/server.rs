@@ -85,8 +85,7 @@ impl Server {
             };
             let waited = troubled_since.get_or_insert_with(Instant::now).elapsed();
             if holds.len() == STRIKES as usize {
-                self.host
-                    .say(format_args!("ferry verify: {trouble}; waiting"));
+                self.host.say(format_args!("note: {trouble}; waiting"));
             }
             if holds.len() >= STRIKES as usize {
                 ensure!(

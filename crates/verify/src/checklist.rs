@@ -1,0 +1,242 @@
+//! The findings about one method, as a verdict and a checklist.
+
+use std::fmt;
+
+use ferry_layers::wire::rules::Matching;
+use ferry_policy::{Method, Mode};
+
+use crate::{decide::advice::Advice, options::Options, report::Findings};
+
+/// The most characters of a value that a line shows.
+const SHOWN_CHARS: usize = 120;
+/// The most differences that are shown without `--verbose`. Later ones mostly have the same cause.
+const SHOWN_DIFFERENCES: usize = 3;
+
+pub(crate) struct Checklist<'a> {
+    pub(crate) found: &'a Findings,
+    /// As the file now has it.
+    pub(crate) rule: &'a Method,
+    pub(crate) options: &'a Options,
+    /// Whether the passed checks share one line, as they do among many methods.
+    pub(crate) is_brief: bool,
+}
+
+impl Checklist<'_> {
+    /// The verdict, unless the method has passed.
+    fn failure(&self) -> Option<String> {
+        let found = self.found;
+        if let Some(why) = &found.observed {
+            return Some(format!("observed: {why}"));
+        }
+        if found.differs() {
+            return Some("DIFFERENT".into());
+        }
+        if let Some(why) = found.vacuous() {
+            return Some(format!("NOT VERIFIED: {why}"));
+        }
+        if found.lacks_shared_answer() {
+            return Some("NOT VERIFIED: no shared batch succeeded; add valid samples, or check what the batch method requires".into());
+        }
+        if found.fails() {
+            return Some("UNSAFE under load".into());
+        }
+        let needs_settings = found.advice.iter().any(|advice| advice.is_required);
+        let verdict = if self.rule.mode == Mode::Enforce {
+            "enforced, but NEEDS SETTINGS"
+        } else {
+            "NEEDS SETTINGS"
+        };
+        needs_settings.then(|| verdict.into())
+    }
+
+    fn success(&self) -> String {
+        let verdict = if self.options.write && self.rule.mode == Mode::Enforce {
+            "enforced"
+        } else {
+            "same"
+        };
+        match self.rule.target.rsplit('/').next() {
+            Some(batch) if self.rule.path != self.rule.target => {
+                format!("{verdict}, through {batch}")
+            }
+            _ => verdict.into(),
+        }
+    }
+
+    fn passed(&self) -> Vec<String> {
+        let (found, plan) = (self.found, &self.rule.plan);
+        let varying = Vec::from_iter(
+            found
+                .varies
+                .iter()
+                .map(|field| field.trim_start_matches("reply.")),
+        )
+        .join(", ");
+        let mut checks = vec![if varying.is_empty() {
+            "same answers as single calls".to_owned()
+        } else {
+            format!("same answers as single calls, apart from the varying {varying}")
+        }];
+        if let Some(split) = &plan.reply().split
+            && found.open.is_empty()
+        {
+            let by = match &plan.rules().matching {
+                Matching::Key(pairs) if !pairs[0].part.name.is_empty() => &*pairs[0].part.name,
+                Matching::Key(_) => "key",
+                Matching::Index(_) => "index",
+                Matching::Position(_) => "position",
+            };
+            checks.push(format!(
+                "{} match by {by}",
+                if split.name == "." {
+                    "replies"
+                } else {
+                    &split.name
+                }
+            ));
+        }
+        if found.isolates_errors {
+            checks.push("an invalid call fails only its caller".into());
+        }
+        checks
+    }
+
+    /// The failures first.
+    fn differences(&self) -> Vec<String> {
+        let mut flaws = Vec::from_iter(&self.found.trials);
+        flaws.sort_by_key(|flaw| !flaw.is_wrong);
+        flaws.dedup_by_key(|flaw| &flaw.trial);
+        let of_samples = self.found.differences.iter().map(|found| {
+            (
+                found.fails,
+                format!("line {}, order {}", found.line, found.order),
+                &found.difference,
+            )
+        });
+        let of_trials = flaws
+            .into_iter()
+            .map(|flaw| (flaw.is_wrong, flaw.trial.clone(), &flaw.difference));
+        let mut all = Vec::from_iter(of_samples.chain(of_trials));
+        all.sort_by_key(|(fails, _, difference)| (!fails, difference.is_minor()));
+        if !self.options.verbose {
+            all.retain(|(fails, _, difference)| {
+                *fails || self.options.strict || !self.options.write || !difference.is_minor()
+            });
+            all.truncate(SHOWN_DIFFERENCES);
+        }
+        let line =
+            |(fails, place, difference): (bool, String, &ferry_policy::compare::Difference)| {
+                format!(
+                    "{} {place}: {}: single {}, batched {}",
+                    if fails { "×" } else { "! note:" },
+                    difference.field,
+                    shown(&difference.single),
+                    shown(&difference.batched)
+                )
+            };
+        all.into_iter().map(line).collect()
+    }
+
+    /// What stays in doubt, unless the verdict says it.
+    fn warnings(&self) -> Vec<String> {
+        let found = self.found;
+        let mut warnings = Vec::from_iter(
+            found
+                .warnings
+                .iter()
+                .map(|warning| format!("warning: {warning}")),
+        );
+        let is_said = |text: &str| {
+            found
+                .warnings
+                .iter()
+                .chain(&found.observed)
+                .any(|said| said.contains(text))
+        };
+        if found.diagnosis.reason().is_none() {
+            let open = found
+                .open
+                .iter()
+                .filter(|question| !is_said(&question.text));
+            warnings.extend(open.map(|question| format!("not known: {}", question.text)));
+        }
+        if !found.uncovered.is_empty() {
+            warnings.push(format!(
+                "calls with {} stay unbatched, since no such sample passed",
+                found.uncovered.join(", ")
+            ));
+        }
+        warnings
+    }
+
+    fn timing(&self) -> Option<String> {
+        let found = self.found;
+        Some(match (&found.cost, found.capacity) {
+            (Some(cost), Some(capacity)) => format!("{cost}; {capacity}"),
+            (Some(cost), None) => format!("{cost}; concurrent calls could not be timed"),
+            (None, Some(capacity)) => capacity.to_string(),
+            (None, None) if found.has_merged && found.is_timed => {
+                "not timed: that needs several valid samples, or one with {{run}} in its key".into()
+            }
+            (None, None) => return None,
+        })
+    }
+}
+
+impl fmt::Display for Checklist<'_> {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let found = self.found;
+        let method = &found.method;
+        if found.skipped {
+            let why = if found.lacks_records {
+                "other samples create its records; add --allow-writes"
+            } else {
+                "it may write; add --allow-writes, or write read: true in the policy"
+            };
+            return writeln!(to, "{method}: not called: {why}");
+        }
+        if let Some(failure) = self.failure() {
+            writeln!(to, "{method}: {failure}")?;
+        } else {
+            writeln!(to, "{method}: {}", self.success())?;
+            writeln!(
+                to,
+                "  ✓ {}",
+                self.passed()
+                    .join(if self.is_brief { "; " } else { "\n  ✓ " })
+            )?;
+        }
+        for line in self.differences() {
+            writeln!(to, "  {line}")?;
+        }
+        for warning in self.warnings() {
+            writeln!(to, "  ! {warning}")?;
+        }
+        if let Some(timing) = self.timing() {
+            writeln!(to, "  {timing}")?;
+        }
+        // With --write, the question at the end stands for the advice on `on_error`.
+        let is_asked = |advice: &Advice| {
+            self.options.write
+                && found.unconfirmed.is_some()
+                && advice
+                    .lines
+                    .as_ref()
+                    .is_some_and(|lines| lines.starts_with("on_error"))
+        };
+        let mut advice = found
+            .advice
+            .iter()
+            .filter(|advice| !is_asked(advice) && Some(&advice.why) != found.observed.as_ref());
+        advice.try_for_each(|advice| advice.fmt(to))
+    }
+}
+
+fn shown(value: &serde_json::Value) -> String {
+    let text = value.to_string();
+    match text.char_indices().nth(SHOWN_CHARS) {
+        _ if value.is_null() => "(absent)".into(),
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}
