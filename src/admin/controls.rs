@@ -117,7 +117,16 @@ async fn mode(State(controls): State<Shared>, told: String) -> Response {
     let switched = switch.await;
     match switched.unwrap_or_else(|error| Err(format!("the switch failed: {error}"))) {
         Ok(()) => {
-            format!("{selector}: mode {name}, until the policy's file changes\n").into_response()
+            let in_force = controls.live.policy();
+            let rule = in_force
+                .methods
+                .iter()
+                .find(|rule| rule.path[1..] == policy::selector(selector));
+            let warning = rule
+                .and_then(|rule| policy::unlifted(&in_force, rule))
+                .map_or_else(String::new, |warning| format!("warning: {warning}\n"));
+            format!("{selector}: mode {name}, until the policy's file changes\n{warning}")
+                .into_response()
         }
         Err(why) => (StatusCode::UNPROCESSABLE_ENTITY, format!("{why}\n")).into_response(),
     }

@@ -2,19 +2,12 @@
 
 use std::sync::Arc;
 
-use ferry_base::{
-    command::Kind,
-    proto::{
-        meta::meta_service_service_server::MetaServiceServiceServer,
-        mqtt::mqtt_service_server::MqttServiceServer,
-    },
-};
+use ferry_base::command::Kind;
 use ferry_policy::{MethodState, Resolved};
 use ferry_proxy::{forward::Forward, pipeline::GroupKey};
 use ferry_store::meta::MetaService;
-use tonic::{codec::CompressionEncoding, service::Routes};
 
-use super::batches::embedded_batches;
+use super::{batches::embedded_batches, services};
 use crate::stack::{
     StackError,
     upstreams::{Lanes, batch_method},
@@ -54,14 +47,10 @@ pub(in crate::stack) fn lanes(
     let bounds = resolved.methods.iter();
     let bounds = bounds.map(|method| method.max_message_bytes);
     let bound = bounds.fold(MESSAGE_MAX, usize::max);
-    let mut mqtt = MqttServiceServer::new(service.clone()).max_decoding_message_size(bound);
-    let mut meta = MetaServiceServiceServer::new(service.clone()).max_decoding_message_size(bound);
-    for encoding in [CompressionEncoding::Gzip, CompressionEncoding::Deflate] {
-        mqtt = mqtt.accept_compressed(encoding);
-        meta = meta.accept_compressed(encoding);
-    }
-    let routes = Routes::new(mqtt).add_service(meta);
-    Ok((lanes, Forward::Local(Box::new(routes.prepare()))))
+    Ok((
+        lanes,
+        Forward::Local(Box::new(services::routes(service, bound))),
+    ))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 mod batches;
 mod lanes;
 mod node;
+mod services;
 mod snapshot;
 
 pub use self::batches::embedded_upstream;

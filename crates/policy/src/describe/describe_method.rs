@@ -28,15 +28,8 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         (Mode::Off, Upstream::Remote { .. }) => "off: forwarded, as if it were not listed",
         (Mode::Off, Upstream::Embedded { .. }) => "off: every call is a proposal of its own",
     };
-    let of_another_type = |lift: &&Lift| lift.from != method.plan.request_name();
-    let lift = method.plan.lift().filter(of_another_type);
-    let unlifted = lift.filter(|_| method.mode != Mode::Enforce);
-    let unlifted = unlifted.map_or_else(String::new, |lift| {
-        format!(
-            "; {} is not lifted, so an upstream that takes only the batch form refuses it",
-            lift.from
-        )
-    });
+    let unlifted =
+        unlifted(policy, method).map_or_else(String::new, |warning| format!("; {warning}"));
     text.push(("mode", format!("{mode}{unlifted}")));
     let state = policy.resolve().state_of(method);
     text.push(("route", super::describe_route::route(policy, &state.route)));
@@ -148,6 +141,15 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         ),
     ));
     lines
+}
+
+/// A warning, if the mode of `method` sends its legacy form to an upstream that may not know it.
+pub fn unlifted(policy: &Policy, method: &Method) -> Option<String> {
+    let from = &method.plan.lift()?.from;
+    let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
+    (is_remote && method.mode != Mode::Enforce && from != method.plan.request_name()).then(|| {
+        format!("{from} is not lifted, so an upstream that takes only the batch form refuses it")
+    })
 }
 
 /// Which calls a call waits for. Also says which of the methods that the policy names it does

@@ -21,7 +21,7 @@ use crate::{
     sections::{Compression, Health, OtherMetadata, Policy, Upstream, guards, on_error, telemetry},
     yaml::{show_duration, show_size},
 };
-pub use describe_method::plan;
+pub use describe_method::{plan, unlifted};
 pub use describe_node::describe_node;
 pub use describe_route::other_routes;
 pub use reference::{KeyRow, key_rows};

@@ -1,0 +1,85 @@
+//! The store's gRPC services, for the calls that are not batched.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use ferry_base::proto::{
+    DESCRIPTORS,
+    meta::meta_service_service_server::{self, MetaServiceServiceServer},
+    mqtt::{
+        CreateSessionRaw, CreateSessionRequest,
+        mqtt_service_server::{self, MqttService as _, MqttServiceServer},
+    },
+};
+use ferry_store::meta::MetaService;
+use tonic::{codec::CompressionEncoding, server::Grpc, service::Routes};
+use tonic_prost::ProstCodec;
+use tower::service_fn;
+
+const ENCODINGS: [CompressionEncoding; 2] =
+    [CompressionEncoding::Gzip, CompressionEncoding::Deflate];
+
+/// Both forms of `CreateSession`, which share no field number.
+#[derive(prost::Message)]
+struct AnySessions {
+    #[prost(message, repeated, tag = "1")]
+    sessions: Vec<CreateSessionRaw>,
+    #[prost(string, optional, tag = "2")]
+    client_id: Option<String>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    session: Option<Bytes>,
+}
+
+impl From<AnySessions> for CreateSessionRequest {
+    fn from(
+        AnySessions {
+            mut sessions,
+            client_id,
+            session,
+        }: AnySessions,
+    ) -> Self {
+        if sessions.is_empty() && (client_id.is_some() || session.is_some()) {
+            sessions.push(CreateSessionRaw {
+                client_id: client_id.unwrap_or_default(),
+                session: session.unwrap_or_default(),
+            });
+        }
+        Self { sessions }
+    }
+}
+
+/// All methods of `service`, for messages of up to `bound` bytes, and server reflection for them.
+pub(super) fn routes(service: &MetaService, bound: usize) -> Routes {
+    let mut mqtt = MqttServiceServer::new(service.clone()).max_decoding_message_size(bound);
+    let mut meta = MetaServiceServiceServer::new(service.clone()).max_decoding_message_size(bound);
+    for encoding in ENCODINGS {
+        mqtt = mqtt.accept_compressed(encoding);
+        meta = meta.accept_compressed(encoding);
+    }
+    let reflection = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(DESCRIPTORS)
+            .with_service_name(mqtt_service_server::SERVICE_NAME)
+            .with_service_name(meta_service_service_server::SERVICE_NAME)
+    };
+    let valid = "the build script wrote these descriptors";
+    let routes = Routes::new(mqtt)
+        .add_service(meta)
+        .add_service(reflection().build_v1().expect(valid))
+        .add_service(reflection().build_v1alpha().expect(valid));
+
+    // The generated server knows only the batch form, and the proxy lifts only calls of an enforced rule.
+    let service = service.clone();
+    let create = service_fn(move |request: tonic::Request<AnySessions>| {
+        let service = service.clone();
+        async move { service.create_session(request.map(Into::into)).await }
+    });
+    let any_form = service_fn(move |request: axum::extract::Request| {
+        let create = create.clone();
+        let grpc = Grpc::new(ProstCodec::default()).max_decoding_message_size(bound);
+        let mut grpc = ENCODINGS.into_iter().fold(grpc, Grpc::accept_compressed);
+        async move { Ok::<_, Infallible>(grpc.unary(create, request).await) }
+    });
+    let path = format!("/{}/CreateSession", mqtt_service_server::SERVICE_NAME);
+    Routes::from(routes.into_axum_router().route_service(&path, any_form)).prepare()
+}
