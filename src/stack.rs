@@ -26,7 +26,9 @@ use ferry_base::{
     transport::{ListenAddress, Listener, ServerTls},
 };
 use ferry_layers::lock::lock;
-use ferry_policy::{Guards, Policy, Reload, ReloadCause, Resolved, Source, Upstream};
+use ferry_policy::{
+    Guards, Policy, Reload, ReloadCause, ReloadablePolicy, Resolved, Source, Upstream,
+};
 use ferry_proxy::{
     accept::{
         connection::Server,
@@ -346,6 +348,11 @@ impl Stack {
     pub fn ghosts(&self) -> u64 {
         let sidecar = self.sidecar.as_ref();
         sidecar.map_or(0, |sidecar| sidecar.assembly.ghosts())
+    }
+
+    /// A sidecar's policy.
+    pub(crate) fn live_policy(&self) -> Option<&ReloadablePolicy> {
+        Some(&self.sidecar.as_ref()?.live)
     }
 
     /// Reads a sidecar's policy again; `None` for a node, which has no policy.

@@ -81,7 +81,7 @@ impl MethodPlan {
             let name = format!("{name} ");
             writeln!(text, "  {name:<11}{what}").expect("a String takes all that is written");
         };
-        self.plan.iter().for_each(|(name, what)| line(name, what));
+
         let verdict = if self.merging { "in part" } else { "no" };
         let why_not = self
             .why_not_merging
@@ -129,6 +129,7 @@ impl MethodPlan {
                 line("refusal", &format!("the last one: {refusal}"));
             }
         }
+        self.plan.iter().for_each(|(name, what)| line(name, what));
         text
     }
 }
@@ -141,6 +142,10 @@ struct Route {
 
 #[derive(Serialize)]
 struct Plans {
+    /// What is done with each method, in a line.
+    states: Vec<String>,
+    /// Why the policy's file is not in force, if it is not.
+    refused: Vec<String>,
     methods: Vec<MethodPlan>,
     /// The routes of all other methods.
     routes: Vec<Route>,
@@ -151,9 +156,14 @@ struct Plans {
 
 impl Plans {
     fn text(&self) -> String {
-        let mut parts: Vec<_> = self.methods.iter().map(MethodPlan::text).collect();
-        let pending = "pending    forwarded until the upstream's descriptors have been read";
-        parts.extend(self.pending.iter().map(|it| format!("{it}\n  {pending}\n")));
+        let mut head = self.states.join("\n") + "\n";
+        head.extend(
+            self.refused
+                .iter()
+                .map(|error| format!("refused: {error}\n")),
+        );
+        let mut parts = vec![head];
+        parts.extend(self.methods.iter().map(MethodPlan::text));
         let route = |it: &Route| format!("{}\n  route      {}\n", it.methods.join("\n"), it.route);
         parts.extend(self.routes.iter().map(route));
         if !self.separating_keys.is_empty() {
@@ -191,7 +201,10 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
         }
     });
     let routes = policy::other_routes(&policy).into_iter();
+    let refused = controls.live.refusal();
     Plans {
+        states: policy::states(&policy, !refused.is_empty()),
+        refused,
         methods: methods.collect(),
         routes: routes
             .map(|(methods, route)| Route { methods, route })

@@ -1,7 +1,12 @@
 //! `ferry proxy`: runs the sidecar until it is asked to end.
 
 use std::{
-    future::pending, io, net::SocketAddr, path::PathBuf, pin::pin, process::ExitCode,
+    future::pending,
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    pin::pin,
+    process::ExitCode,
     time::Duration,
 };
 
@@ -19,6 +24,7 @@ use sd_notify::NotifyState;
 use tokio::{signal::unix::Signal, time::Instant};
 
 use super::{
+    files::POLICY,
     settings::{Setting, effective},
     signals::{Signals, hangups, unless_interrupted_twice},
     stderr::say,
@@ -100,8 +106,17 @@ impl Proxy {
         let stack =
             stack.map_err(|error| anyhow::anyhow!(policy.redact(&super::with_causes(&error))))?;
         announce("ferry proxy", &stack);
+        if file.is_none() && Path::new(POLICY).exists() {
+            say(format_args!(
+                "note: this is the embedded store; to use {POLICY}, run: ferry proxy --policy {POLICY}"
+            ));
+        }
         let asked = async {
-            let asked_by = until_asked(&stack, &mut signals, &mut hangups).await;
+            let asked_by = tokio::select! {
+                biased;
+                never = say_states(&stack).then(|()| pending()) => never,
+                asked_by = until_asked(&stack, &mut signals, &mut hangups) => asked_by,
+            };
             let delay = self.shutdown_delay;
             if asked_by == AskedBy::Signal && !delay.is_zero() {
                 say(format_args!(
@@ -122,6 +137,32 @@ impl Proxy {
             },
         };
         end(stack, groups, asked_by).await
+    }
+}
+
+/// Says what is done with each method, once server reflection has had its time, and again when that has settled it.
+async fn say_states(stack: &Stack) {
+    const POLL: Duration = Duration::from_millis(50);
+    const REFLECTION_TIME: Duration = Duration::from_secs(2);
+    let Some(live) = stack.live_policy() else {
+        return;
+    };
+    let began = Instant::now();
+    let mut said = Vec::new();
+    loop {
+        let (policy, refusal) = (live.policy(), live.refusal());
+        let is_settled = policy.reflection().pending.is_empty();
+        let is_due = is_settled || !refusal.is_empty() || began.elapsed() > REFLECTION_TIME;
+        let mut lines = policy::states(&policy, !refusal.is_empty());
+        lines.extend(refusal.iter().map(|error| format!("refused: {error}")));
+        if is_due && lines != said {
+            lines.iter().for_each(say);
+            said = lines;
+        }
+        if is_settled {
+            return;
+        }
+        tokio::time::sleep(if is_due { REFLECTION_TIME } else { POLL }).await;
     }
 }
 

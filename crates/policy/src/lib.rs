@@ -42,7 +42,7 @@ pub use sections::{
 pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
-    describe::{KeyRow, key_rows, other_routes, summary, unlifted, warnings},
+    describe::{KeyRow, key_rows, other_routes, states, summary, unlifted, warnings},
     infer::{
         Effect, Inferred, Unaccounted, draft_samples, draft_samples_with, has_no_side_effects,
         infer, infer_some, is_output_only, without_stale_remarks,

@@ -443,11 +443,12 @@
     const called = ["ferry_entries_total", "ferry_forwarded_total"].some((name) => sum(series, name) > 0);
     const listed = ["ferry_entries_total", "ferry_entries_alone_total", "ferry_observed_calls_total", "ferry_limited_calls_total"].some((name) => sum(series, name) > 0);
     const next = byId("state").textContent.startsWith("not ready") ? "Start the upstream, or correct its address in the policy."
+      : told.refused.length ? `Correct the policy, which was refused: ${told.refused.join("; ")}`
       : told.pending.length ? "Enable server reflection at the upstream, or see the log. Until its descriptors are read, all calls are forwarded."
       : !called ? `Point a client at ${byId("listeners").textContent}.`
       : !told.methods.length && !listed ? "No method batches. Write a policy with: ferry init --upstream URL"
       : !listed ? "Calls arrive, but none of a method in the policy. Compare its selectors with what clients call."
-      : forecasts.length ? "If the forecast is worth it, run ferry verify, and then write mode: enforce."
+      : forecasts.length ? "If the forecast is worth it, run ferry verify --write, which sets mode: enforce."
       : "";
     say("next", next && `Next: ${next}`);
   }

@@ -27,7 +27,7 @@ pub use describe_route::other_routes;
 pub use reference::{KeyRow, key_rows};
 pub use schema::schema;
 pub use set_keys::{SetKey, set_keys};
-pub use summary::summary;
+pub use summary::{states, summary};
 pub use warnings::warnings;
 
 /// What `policy` does, method by method, as `ferry check` prints it.

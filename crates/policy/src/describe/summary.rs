@@ -15,7 +15,12 @@ pub fn summary(policy: &Policy) -> String {
     lines.extend(policy.methods.iter().map(method));
     let pending = policy.reflection().pending.iter();
     lines.extend(pending.map(|name| format!("{name}: forwarded until its descriptors are read")));
-    let limited = resolved.limited.iter();
+    let limited = resolved.limited.iter().filter(|limited| {
+        !policy
+            .methods
+            .iter()
+            .any(|method| method.path == limited.path && method.mode == Mode::Enforce)
+    });
     lines.extend(limited.map(|it| format!("{}: not merged, but under the limit", &it.path[1..])));
     lines
         .push("Other methods are forwarded. `ferry check --verbose` prints the whole plan.".into());
@@ -73,4 +78,51 @@ fn method(method: &Method) -> String {
         Mode::Observe => format!("{name}: observed; set mode: enforce to batch it"),
         Mode::Off => format!("{name}: off"),
     }
+}
+
+/// What the proxy does with each method of `policy`, one line for each. Rules that need server reflection
+/// may have been `refused`.
+pub fn states(policy: &Policy, refused: bool) -> Vec<String> {
+    let state = |method: &Method| {
+        let state = match method.mode {
+            Mode::Enforce if method.plan.rules().merges_equal => "merging equal calls".to_owned(),
+            Mode::Enforce if method.path == method.target => "batching".into(),
+            Mode::Enforce => format!(
+                "batching, through {}",
+                method.target.rsplit('/').next().unwrap_or_default()
+            ),
+            Mode::Observe => "only observed; its calls are forwarded".into(),
+            Mode::Off => "off; its calls are forwarded".into(),
+        };
+        let warning = super::unlifted(policy, method)
+            .map_or_else(String::new, |warning| format!("; {warning}"));
+        format!("{}: {state}{warning}", &method.path[1..])
+    };
+    let mut lines = Vec::from_iter(policy.methods.iter().map(state));
+    let pending = &policy.reflection().pending;
+    let why = if refused {
+        ", since the policy's rules were refused"
+    } else {
+        " until the upstream's descriptors have been read"
+    };
+    lines.extend(
+        pending
+            .iter()
+            .map(|selector| format!("{selector}: forwarded{why}")),
+    );
+    for limited in policy.resolve().limited {
+        let selector = &limited.path[1..];
+        if !policy
+            .methods
+            .iter()
+            .any(|method| method.path == limited.path)
+            && !pending.iter().any(|own| own == selector)
+        {
+            lines.push(format!("{selector}: limited, not merged"));
+        }
+    }
+    if lines.is_empty() {
+        lines.push("The policy has no methods, so all calls are forwarded.".into());
+    }
+    lines
 }

@@ -180,6 +180,15 @@ impl ReloadablePolicy {
         }
     }
 
+    /// Why the policy's file is not in force; empty if it is.
+    #[doc(hidden)]
+    pub fn refusal(&self) -> Vec<String> {
+        match lock(&self.recent).back() {
+            Some(last) if self.source.is_some() => last.faults.clone(),
+            _ => Vec::new(),
+        }
+    }
+
     fn was_refused(&self) -> bool {
         let recent = lock(&self.recent);
         recent.back().is_some_and(|last| !last.accepted)
