@@ -168,8 +168,8 @@ fn the_node_page_is_current() {
     keep_current("node.md", &page(&rows, &NodeFile::schema()));
 }
 
-#[test]
-fn the_documented_defaults_of_a_policy_are_the_real_ones() {
+/// Policies that together have a place for most keys.
+fn bases() -> [Value; 4] {
     let remote = json!({
         "version": policies::NEWEST,
         "upstream": {"endpoints": ["http://127.0.0.1:1"]},
@@ -201,8 +201,49 @@ fn the_documented_defaults_of_a_policy_are_the_real_ones() {
     });
     let embedded =
         json!({"version": policies::NEWEST, "upstream": {"embedded": {}}, "methods": []});
+    [remote, embedded, audited, keyed]
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_key_that_changes_a_policy_changes_its_description() {
+    let load = |file: &Value| {
+        let mut policy = Policy::load(&file.to_string(), Path::new("policy.yaml")).ok()?;
+        policy.text = "".into();
+        Some((format!("{policy:?}"), policy::describe(&policy)))
+    };
     let [rows, _] = policy::key_rows();
-    assert_defaults(&rows, &[remote, embedded, audited, keyed], |file| {
+    let mut is_shown = BTreeMap::new();
+    let [remote, embedded, audited, keyed] = bases();
+    let mut read = keyed.clone();
+    read["methods"][0]["read"] = true.into();
+    for mut base in [remote, embedded, audited, keyed, read] {
+        if base["limited"].is_array() {
+            base["upstream"]["idempotent"] = json!(["etcdserverpb.KV/Range"]);
+        } else {
+            base["methods"] = json!([{"selector": "meta.service.mqtt.MqttService/CreateSession", "batched_field": "sessions", "window": {"close": "fixed"}}]);
+        }
+        let before = load(&base).unwrap();
+        for [path, _, _, example, _] in &rows {
+            let mut file = base.clone();
+            let Some(place) = slot(&mut file, path) else {
+                continue;
+            };
+            *place = yaml(example.trim_matches('`'));
+            if let Some(after) = load(&file).filter(|after| after.0 != before.0) {
+                *is_shown.entry(path).or_insert(false) |= after.1 != before.1;
+            }
+        }
+    }
+    assert!(is_shown.len() > 80, "{is_shown:?}");
+    is_shown.retain(|_, is_shown| !*is_shown);
+    assert!(is_shown.is_empty(), "{is_shown:?}");
+}
+
+#[test]
+fn the_documented_defaults_of_a_policy_are_the_real_ones() {
+    let [rows, _] = policy::key_rows();
+    assert_defaults(&rows, &bases(), |file| {
         let policy = Policy::load(&file.to_string(), Path::new("policy.yaml"));
         let mut policy = policy.map_err(|errors| errors.to_string())?;
         policy.text = "".into();

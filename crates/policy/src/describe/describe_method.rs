@@ -3,7 +3,10 @@
 use ferry_layers::{
     batch::{Close, Wait},
     limit::Algorithm,
-    wire::{Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField, rules::Matching},
+    wire::{
+        Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField,
+        rules::{Bound, Matching},
+    },
 };
 use tonic::Code;
 
@@ -110,6 +113,9 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     {
         text.push(("profile", profile_of(profile)));
     }
+    if state.kind.priority > 0 {
+        text.push(("priority", state.kind.priority.to_string()));
+    }
     let window = method.window;
     let linger = show_duration(window.linger);
     let close = match window.close {
@@ -202,17 +208,33 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
             let unanswered = retry.attempt_timeout.map_or_else(String::new, |timeout| {
                 format!(" and after {} without an answer", show_duration(timeout))
             });
-            format!("sent {attempts} times at most, again on {on}{unanswered}")
+            format!(
+                "sent {attempts} times at most, again on {on}{unanswered}, with a backoff of {}",
+                show_duration(retry.backoff)
+            )
         }
     };
     if plan.rules().merges_equal {
         return format!("{retried}; the status is copied to every caller");
     }
     let unbatch_on = plan.rules().unbatch_on.iter();
-    let unbatched = match unbatch_on.map(|rule| &rule.message).collect::<Vec<_>>() {
+    let mut unbatched = match unbatch_on
+        .clone()
+        .map(|rule| &rule.message)
+        .collect::<Vec<_>>()
+    {
         messages if messages.is_empty() => String::new(),
         messages => format!("; its calls are forwarded one by one after {messages:?}"),
     };
+    for rule in unbatch_on {
+        if let Some(bound) = rule.lower {
+            let key = match bound {
+                Bound::Entries => "max_entries",
+                Bound::Bytes => "max_bytes",
+            };
+            unbatched += &format!("; {:?} lowers {key}", rule.message);
+        }
+    }
     let inherited = match &plan.rules().inherited_from[..] {
         [] => String::new(),
         rules => format!(" (inherited from {})", rules.join(", ")),
@@ -530,8 +552,10 @@ pub(super) fn wait_of(max_wait: std::time::Duration, wait: Wait) -> String {
 
 pub(super) fn profile_of(profile: ferry_layers::limit::Profile) -> String {
     format!(
-        "the limit expects a concurrency of {} and a latency of {}",
+        "the limit expects a concurrency of {} and a latency of {}, with an entry cost of {} and a jitter of {}",
         profile.concurrency(),
-        show_duration(profile.latency())
+        show_duration(profile.latency()),
+        profile.entry_cost(),
+        profile.jitter()
     )
 }

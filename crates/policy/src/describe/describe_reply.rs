@@ -2,7 +2,7 @@
 
 use ferry_layers::wire::{
     Plan,
-    rules::{KeyPair, Matching, Missing, Path},
+    rules::{Fails, KeyPair, Matching, Missing, Path, Role, StatusRule},
 };
 
 use crate::sections::{Method, name};
@@ -14,11 +14,28 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     if plan.reply().split.is_some() {
         lines.push(("matched", matched(plan)));
     }
+    for status in &rules.statuses {
+        lines.push((
+            "status",
+            format!("in {}{}", named(&status.at, "part"), reading(status)),
+        ));
+    }
+    if let Some(table) = &rules.table {
+        lines.push((
+            "columns",
+            format!(
+                "by field numbers: {}; in the reply: {}",
+                layout(&table.request),
+                layout(&table.reply)
+            ),
+        ));
+    }
     for list in &rules.status_lists {
         let what = format!(
-            "{} holds the entries' statuses, {}",
+            "{} holds the entries' statuses, {}{}",
             list.name,
-            by(&list.matching)
+            by(&list.matching),
+            reading(&list.status)
         );
         lines.push(("statuses", what));
     }
@@ -29,12 +46,12 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
             (None, _, true) => "copied to every caller".into(),
             (None, _, false) => "every caller gets it as a status".into(),
         };
-        let means = if error.status.fails == ferry_layers::wire::rules::Fails::IfPresent {
+        let means = if error.status.fails == Fails::IfPresent {
             "must be absent"
         } else {
             "reports an error of the whole batch"
         };
-        let what = format!("{} {means}; {then}", error.name);
+        let what = format!("{} {means}; {then}{}", error.name, reading(&error.status));
         lines.push(("errors", what));
     }
     for summary in rules.summaries.iter().filter(|summary| summary.fails_calls) {
@@ -88,14 +105,23 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
 /// How parts find their entries, and what becomes of an entry without one.
 fn matched(plan: &Plan) -> String {
     let rules = plan.rules();
-    let how = match (&rules.matching, rules.generated_id) {
+    let mut how = match (&rules.matching, rules.generated_id) {
         (Matching::Key(pairs), Some(_)) => {
             format!("by an id that ferry generates: {}", keys(pairs))
         }
         (matching, _) => by(matching),
     };
+
+    if rules.is_in_order {
+        how += ", and by position if a key comes back in another form";
+    }
+    if rules.is_inferred {
+        how += "; the key is a guess, which single calls have to confirm";
+    }
     let missing = match (rules.missing, plan.wrap()) {
-        _ if matches!(&rules.matching, Matching::Position(clues) if clues.is_empty()) => {
+        _ if matches!(&rules.matching, Matching::Position(clues) if clues.is_empty())
+            && rules.missing.is_none() =>
+        {
             return how;
         }
         (Some(Missing::Status(code)), _) => name(code.into()),
@@ -132,4 +158,36 @@ fn named(path: &Path, holder: &str) -> String {
         "" => holder.to_owned(),
         name => format!("{holder}.{name}"),
     }
+}
+
+/// How the codes and the text of a `status` are read.
+fn reading(status: &StatusRule) -> String {
+    let mut text = String::new();
+    if !status.codes.is_empty() {
+        let codes = Vec::from_iter(status.codes.iter().map(|code| named(code, "status")));
+        text += &format!("; {} must be one of {:?}", codes.join(" and "), status.ok);
+    }
+    for (own, code) in &status.mapped {
+        text += &format!("; {own} becomes {}", name((*code).into()));
+    }
+    if let Some(code) = status.otherwise {
+        text += &format!("; any other failure becomes {}", name(code.into()));
+    }
+    if let Some(message) = &status.message {
+        text += &format!("; its text is {}", named(message, "status"));
+    }
+    text
+}
+
+fn layout(fields: &[(u32, Role)]) -> String {
+    let field = |(number, role): &(u32, Role)| match role {
+        Role::Message(inner) | Role::Columns(inner) => format!("{number} ({})", layout(inner)),
+        Role::Values { element, is_wide } => format!(
+            "{number} {}{element:?}",
+            if *is_wide { "wide " } else { "" }
+        )
+        .to_lowercase(),
+        other => format!("{number} {other:?}").to_lowercase(),
+    };
+    Vec::from_iter(fields.iter().map(field)).join(", ")
 }

@@ -18,7 +18,9 @@ use ferry_layers::{batch::Timeout, limit::Algorithm};
 
 use crate::{
     Resolved,
-    sections::{Compression, Health, OtherMetadata, Policy, Upstream, guards, on_error, telemetry},
+    sections::{
+        Compression, Health, OtherMetadata, Policy, Role, Upstream, guards, on_error, telemetry,
+    },
     yaml::{show_duration, show_size},
 };
 pub use describe_method::{plan, unlifted};
@@ -54,6 +56,7 @@ pub fn describe(policy: &Policy) -> String {
     };
     line(&mut text, "health", health);
     line(&mut text, "upstream", &upstream(&resolved));
+    connections(&mut text, &resolved);
     if let Some(outlook) = resolved.defaults.outlook() {
         line(&mut text, "version", outlook);
     }
@@ -98,6 +101,14 @@ pub fn describe(policy: &Policy) -> String {
             rules.ignored().join(", ")
         ),
     );
+    for (topic, keys) in [
+        ("call ids", &rules.written(Role::Id)),
+        ("withheld", &resolved.upstream.dropped),
+    ] {
+        if !keys.is_empty() {
+            line(&mut text, topic, &keys.join(", "));
+        }
+    }
     line(
         &mut text,
         "telemetry",
@@ -113,10 +124,7 @@ fn methods(resolved: &Resolved<'_>) -> String {
         for (name, what) in plan(policy, method) {
             line(&mut text, &format!("  {name} "), &what);
         }
-        if method.kind.priority > 0 {
-            let priority = method.kind.priority.to_string();
-            line(&mut text, "  priority ", &priority);
-        }
+
         text.push('\n');
     }
     for selector in &policy.reflection().pending {
@@ -206,6 +214,45 @@ fn upstream(resolved: &Resolved<'_>) -> String {
         ),
     };
     format!("{target}{leader}; a batch may take {time}{twice}{waits}{http1}{compression}")
+}
+
+/// How connections are secured and renewed.
+fn connections(text: &mut String, resolved: &Resolved<'_>) {
+    if let Some(age) = resolved.routes.max_connection_age {
+        line(
+            text,
+            "clients",
+            &format!("reconnect after {}", show_duration(age)),
+        );
+    }
+    if resolved.policy.admin_token.is_some() {
+        line(text, "admin token", "lets other machines change the proxy");
+    }
+    let Upstream::Remote { tls, .. } = &resolved.policy.upstream else {
+        return;
+    };
+    let pooling = resolved.upstream.pooling;
+    let mut pool = format!("at least {} to each endpoint", pooling.min);
+    if pooling.pins_clients() {
+        pool += &format!("; clients are spread over {}", pooling.spread);
+    }
+    if let Some(age) = pooling.max_age {
+        pool += &format!("; replaced after {}", show_duration(age));
+    }
+    line(text, "connections", &pool);
+    let secured = [
+        tls.ca.as_ref().map(|ca| format!("trusts {}", ca.display())),
+        tls.identity
+            .as_ref()
+            .map(|(cert, _)| format!("presents {}", cert.display())),
+        tls.server_name
+            .as_ref()
+            .map(|name| format!("expects the name {name}")),
+    ];
+    let secured = Vec::from_iter(secured.into_iter().flatten());
+    if !secured.is_empty() {
+        line(text, "tls", &secured.join("; "));
+    }
 }
 
 fn limit(policy: &Policy) -> String {
