@@ -178,6 +178,10 @@ impl Cluster {
     fn refused(&self, status: &Status, asked: Asked) -> anyhow::Error {
         let unconnected = never_sent(status);
         let why = match transport_error(status, "") {
+            // That is how an alert of TLS reads as HTTP/2.
+            Some(why) if self.ca.is_none() && why.contains("frame with invalid size") => {
+                "seems to speak TLS; give --ca, --cert and --key".to_owned()
+            }
             Some(why) => why,
             // tonic's own status when `Endpoint::timeout` has passed.
             None if status.code() == Code::Cancelled => format!("gave no answer within {CHANGE:?}"),

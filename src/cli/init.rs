@@ -244,10 +244,9 @@ impl Init {
             Err(error) => error.to_string(),
         };
         let cure = match client.unreachable() {
-            Some(why) => tls_hint::cure(endpoint, upstream, &why)
+            Some(why) => tls_hint::cure(endpoint, upstream, &why, tls_hint::Settings::Flags)
                 .await
-                .unwrap_or("Check the address, and that the server is running")
-                .to_owned(),
+                .unwrap_or("Check the address, and that the server is running".into()),
             None => self.without_reflection(),
         };
         bail!("{endpoint}: {error}. {cure}")

@@ -78,7 +78,13 @@ pub(super) async fn with_cure(
     if let Upstream::Remote { endpoints, .. } = &policy.upstream
         && let Some((endpoint, why)) = endpoints.first().zip(client.unreachable())
         && policy.resolve().upstream.proxy.is_none()
-        && let Some(cure) = super::tls_hint::cure(&endpoint.to_string(), "", &why).await
+        && let Some(cure) = super::tls_hint::cure(
+            &endpoint.to_string(),
+            "",
+            &why,
+            super::tls_hint::Settings::Policy,
+        )
+        .await
     {
         return anyhow!("{error}. {cure}");
     }

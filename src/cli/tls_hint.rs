@@ -10,13 +10,33 @@ use super::service;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// What rustls says of a certificate that it does not accept.
 const UNTRUSTED: &str = "invalid peer certificate";
-const CLIENT_CERTIFICATE: &str = "If it wants a TLS client certificate, give --cert and --key (in a policy, upstream.tls.cert and key)";
+
+/// Where a command takes its TLS settings from.
+#[derive(Clone, Copy)]
+pub(super) enum Settings {
+    Flags,
+    Policy,
+}
+
+impl Settings {
+    fn name(self, key: &str) -> String {
+        match self {
+            Self::Flags => format!("--{}", key.replace('_', "-")),
+            Self::Policy => format!("upstream.tls.{key}"),
+        }
+    }
+}
 
 /// The cure for a call to `endpoint` that failed with this `error`, if TLS is the cause. `upstream` has the
 /// further keys by which the endpoint is reached.
-pub(super) async fn cure(endpoint: &str, upstream: &str, error: &str) -> Option<&'static str> {
+pub(super) async fn cure(
+    endpoint: &str,
+    upstream: &str,
+    error: &str,
+    settings: Settings,
+) -> Option<String> {
     let Some(address) = endpoint.strip_prefix("http://") else {
-        return of_handshake(error);
+        return of_handshake(error, settings);
     };
     let policy = service::policy_for(&format!("https://{address}"), upstream).ok()?;
     let (client, headers) = (service::client(&policy).ok()?, HeaderMap::new());
@@ -26,25 +46,28 @@ pub(super) async fn cure(endpoint: &str, upstream: &str, error: &str) -> Option<
     let speaks_tls = client
         .unreachable()
         .is_none_or(|why| why.contains(UNTRUSTED) || why.contains("fatal alert"));
-    speaks_tls.then_some("The server speaks TLS: write https://, and name its CA with --ca (in a policy, upstream.tls.ca) unless the system trusts it")
+    speaks_tls.then(|| format!("The server speaks TLS: write https://, and name its CA with {} unless the system trusts it", settings.name("ca")))
 }
 
-fn of_handshake(error: &str) -> Option<&'static str> {
+fn of_handshake(error: &str, settings: Settings) -> Option<String> {
+    let [server_name, ca, cert, key] =
+        ["server_name", "ca", "cert", "key"].map(|key| settings.name(key));
+    let client_certificate = format!("If it wants a TLS client certificate, give {cert} and {key}");
     let cures = [
         (
             "not valid for name",
-            "Give the name in its TLS certificate with --server-name (in a policy, upstream.tls.server_name)",
+            format!("Give the name in its TLS certificate with {server_name}"),
         ),
         (
             UNTRUSTED,
-            "Name the CA of its TLS certificate with --ca (in a policy, upstream.tls.ca)",
+            format!("Name the CA of its TLS certificate with {ca}"),
         ),
-        ("fatal alert", CLIENT_CERTIFICATE),
+        ("fatal alert", client_certificate.clone()),
         (
             "TLS handshake failed",
-            "If the server has no TLS, write http://",
+            "If the server has no TLS, write http://".into(),
         ),
-        ("close_notify", CLIENT_CERTIFICATE),
+        ("close_notify", client_certificate),
     ];
     cures
         .into_iter()

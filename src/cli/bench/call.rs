@@ -144,7 +144,8 @@ impl Call {
     async fn described(&self, selector: &str) -> Result<MethodDescriptor> {
         let reflected = match self.descriptors.is_empty() {
             true => {
-                Some(service::reflect(&service::policy_for(&self.address, "")?, &self.header).await)
+                let client = service::client(&service::policy_for(&self.address, "")?)?;
+                Some(client.reflect(&service::headers(&self.header)).await)
             }
             false => None,
         };

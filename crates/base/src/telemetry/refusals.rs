@@ -133,6 +133,7 @@ impl Refusals {
     pub fn record_error(&self, refusal: Refusal, peer: &str, error: &impl Display) {
         let what = match refusal {
             Refusal::Tls => "TLS handshakes with clients failed",
+            Refusal::Handshake => "clients spoke another protocol",
             _ => {
                 "clients violated the HTTP/2 protocol or its limits; if legitimate clients send \
                  long headers, raise guards.max_header_bytes"

@@ -52,6 +52,9 @@ pub use server::Server;
 /// How every HTTP/2 connection begins.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
 
+/// How a handshake record of TLS begins: <https://www.rfc-editor.org/rfc/rfc8446#section-5.1>
+const TLS_HELLO: &[u8] = &[22, 3];
+const TLS_CLIENT: &str = "a TLS client called a plaintext port; set tls under listen in the policy, or turn TLS off in the client";
 /// How long a client may take to read why its connection ends.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -112,6 +115,9 @@ pub(super) async fn serve_on<IO, F, Fut>(
         }
         // A probe that opens a connection and closes it is no abuse.
         Ok(Ok(Protocol::Other) | Err(_)) if first.is_empty() => return,
+        Ok(Ok(Protocol::Other)) if first.starts_with(TLS_HELLO) => {
+            return client.refuse_for(Refusal::Handshake, &TLS_CLIENT);
+        }
         Ok(Ok(Protocol::Other) | Err(_)) | Err(_) => return client.refuse(Refusal::Handshake),
     }
     let socket = ReadAhead::with_prefix(first[..].into(), socket);

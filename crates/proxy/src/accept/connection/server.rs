@@ -320,7 +320,13 @@ async fn handshake(
         return Ok(None);
     }
     let socket = ReadAhead::with_prefix(hello[..].into(), socket);
-    TlsAcceptor::from(tls).accept(socket).await.map(Some)
+    let accepted = TlsAcceptor::from(tls).accept(socket).await;
+    if accepted.is_err() && hello[0].is_ascii_uppercase() {
+        return Err(io::Error::other(
+            "a plaintext client called a TLS port; turn TLS on in the client",
+        ));
+    }
+    accepted.map(Some)
 }
 
 #[cfg(test)]

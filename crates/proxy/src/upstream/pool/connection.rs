@@ -332,10 +332,9 @@ impl Connection {
 }
 
 /// Load balancers do this while they have nobody to pass a connection to.
-const CLOSED_AT_ONCE: &str =
-    "the peer closed the connection immediately; check the service behind that address";
+const CLOSED_AT_ONCE: &str = "the peer closed the connection immediately; check the service behind that address, and whether it expects TLS";
 
 /// The error may be HTTP/2's own, the socket's, or an alert of TLS.
 fn no_http2(error: h2::Error) -> String {
-    format!("no HTTP/2: {error}")
+    format!("no HTTP/2: {error}; if that port expects TLS, the endpoint must begin with https://")
 }

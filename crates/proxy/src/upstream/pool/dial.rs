@@ -188,7 +188,15 @@ impl Target {
                 let connector = TlsConnector::from(config);
                 let socket = connector.connect(name.clone(), socket).await;
                 Ok(Box::new(socket.map_err(|error| {
-                    format!("the TLS handshake failed: {error}")
+                    let cause = error
+                        .get_ref()
+                        .and_then(|inner| inner.downcast_ref::<rustls::Error>());
+                    let hint = if matches!(cause, None | Some(rustls::Error::InvalidMessage(_))) {
+                        "; if that port is plaintext, write http://"
+                    } else {
+                        ""
+                    };
+                    format!("the TLS handshake failed: {error}{hint}")
                 })?))
             }
         }
