@@ -2,6 +2,7 @@
 
 mod desk;
 mod first_policy;
+mod record;
 mod reload;
 mod schema;
 mod verify;

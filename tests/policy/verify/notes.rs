@@ -15,13 +15,13 @@ use tonic::Code;
 use crate::support::{described, root};
 
 /// The most entries of a batch.
-pub(super) const CAP: usize = 12;
+pub(crate) const CAP: usize = 12;
 const LAG: Duration = Duration::from_millis(100);
 /// The id of a note that someone else has stored.
-pub(super) const BYSTANDER: &str = "bystander";
+pub(crate) const BYSTANDER: &str = "bystander";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Quirk {
+pub(crate) enum Quirk {
     None,
     /// Parts are sorted by id.
     Sorts,
@@ -60,30 +60,30 @@ pub(super) enum Quirk {
 }
 
 /// It sees each method and request first, and may refuse it.
-pub(super) type Gate = Box<dyn FnMut(&str, &Value) -> Option<Code> + Send>;
+pub(crate) type Gate = Box<dyn FnMut(&str, &Value) -> Option<Code> + Send>;
 
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) notes: BTreeMap<String, Value>,
+pub(crate) struct State {
+    pub(crate) notes: BTreeMap<String, Value>,
     /// The method and the entry of each write that has arrived.
-    pub(super) writes: Vec<(String, Value)>,
-    pub(super) gate: Option<Gate>,
+    pub(crate) writes: Vec<(String, Value)>,
+    pub(crate) gate: Option<Gate>,
     clock: u64,
     deleted: BTreeMap<String, Value>,
     created_at: BTreeMap<String, Instant>,
 }
 
-pub(super) struct Notes {
-    pub(super) address: SocketAddr,
-    pub(super) state: Arc<Mutex<State>>,
+pub(crate) struct Notes {
+    pub(crate) address: SocketAddr,
+    pub(crate) state: Arc<Mutex<State>>,
 }
 
-pub(super) fn proto() -> PathBuf {
+pub(crate) fn proto() -> PathBuf {
     root().join("tests/proto/notes.proto")
 }
 
 impl Notes {
-    pub(super) async fn start(quirk: Quirk) -> Self {
+    pub(crate) async fn start(quirk: Quirk) -> Self {
         let mut state = State::default();
         state
             .notes

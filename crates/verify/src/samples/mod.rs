@@ -9,6 +9,8 @@ pub(crate) mod relations;
 pub(crate) mod run;
 pub(crate) mod sharing;
 pub(crate) mod template;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, path::Path, rc::Rc};
 
