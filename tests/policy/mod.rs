@@ -2,6 +2,7 @@
 
 mod desk;
 mod first_policy;
+mod plain;
 mod record;
 mod reload;
 mod schema;
