@@ -51,7 +51,7 @@ class Total(MLModel):
 
 
 class Linear(MLModel):
-    """Four scores from 16 features, for the benchmark."""
+    """Four scores from 16 features, which may differ in their last digits with the batch size."""
 
     weights = np.linspace(-1, 1, 64, dtype=np.float32).reshape(16, 4)
 

@@ -3,6 +3,7 @@
 import generated
 import harness
 import pytest
+import recorded
 import yaml
 from cerbos.engine.v1.engine_pb2 import Principal
 from cerbos.request.v1.request_pb2 import CheckResourcesRequest
@@ -117,3 +118,16 @@ def test_repeated_ids_and_invalid_checks(policy, lingers, rng):
     with policy.proxy(lingers) as pair:
         harness.assert_same(calls, direct, answers(pair.ferry, calls))
         assert pair.ferry.metric("ferry_batches_total") > 0
+
+
+def test_a_recording_and_one_pasted_command_enforce_the_check(server, rng, tmp_path):
+    calls = some_calls(rng, lambda: rng.randbytes(8).hex())
+    direct = answers(server, calls)
+    desk = recorded.Desk(tmp_path, server)
+    desk.init()
+    with desk.recording() as recorder:
+        harness.assert_same(calls, direct, answers(recorder, calls))
+    desk.paste("Next:")
+    desk.paste("--call-id CheckResources=")
+    with desk.merging(METHOD, CALLS) as ferry:
+        harness.assert_same(calls, direct, answers(ferry, calls))

@@ -6,6 +6,7 @@ import generated
 import grpc
 import harness
 import pytest
+import recorded
 from feast.protos.feast.serving import GrpcServer_pb2
 from feast.protos.feast.serving.GrpcServer_pb2_grpc import GrpcFeatureServerStub
 from feast.protos.feast.serving.ServingService_pb2 import (
@@ -56,15 +57,16 @@ def some_lookup(rng):
     return ParseDict(lookup(rows, FEATURES[: rng.randint(1, 2)]), GetOnlineFeaturesRequest())
 
 
-def compare(policy, lingers, requests):
-    def answers(server):
-        with grpc.insecure_channel(server.address) as channel:
-            call = GrpcFeatureServerStub(channel).GetOnlineFeatures
-            return harness.together(lambda it: call(it, timeout=harness.TIMEOUT_SECONDS), requests)
+def answers(server, requests):
+    with grpc.insecure_channel(server.address) as channel:
+        call = GrpcFeatureServerStub(channel).GetOnlineFeatures
+        return harness.together(lambda it: call(it, timeout=harness.TIMEOUT_SECONDS), requests)
 
-    direct = answers(policy.server)
+
+def compare(policy, lingers, requests):
+    direct = answers(policy.server, requests)
     with policy.proxy(lingers) as pair, pair.batching(METHOD, len(requests)):
-        harness.assert_same(requests, direct, answers(pair.ferry))
+        harness.assert_same(requests, direct, answers(pair.ferry, requests))
     return direct
 
 
@@ -83,3 +85,18 @@ def test_uneven_columns_shift_no_rows(policy, lingers, rng):
         other.entities["city"].val.add(string_val="Rome")
         third.features.val.append("absent:feature")
     assert {status for status, _ in compare(policy, lingers, requests)} == {"OK", "UNKNOWN"}
+
+
+def test_a_recording_and_one_pasted_command_enforce_the_lookup(server, rng, tmp_path):
+    requests = [some_lookup(rng) for _ in range(CALLS)]
+    desk = recorded.Desk(tmp_path, server)
+    desk.init(check=False)
+    desk.paste("python3")
+    with desk.recording() as recorder:
+        answers(recorder, requests[:32])
+    desk.paste("Next:")
+    # No recorded reply had the field that these ask for.
+    for request in requests[::100]:
+        request.include_feature_view_version_metadata = True
+    with desk.merging(METHOD, CALLS) as ferry:
+        harness.assert_same(requests, answers(server, requests), answers(ferry, requests))

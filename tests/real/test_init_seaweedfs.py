@@ -8,6 +8,7 @@ import json
 import generated
 import harness
 import pytest
+import recorded
 
 CALLS = 320
 METHOD = "master_pb.Seaweed/LookupVolume"
@@ -92,3 +93,30 @@ def test_weed_downloads_what_it_uploaded(policy, lingers, rng, tmp_path):
         merge_volumes(pair, rng)
         master = f"-master={policy.server.http}.{pair.ferry.port}"
         assert harness.together(round_trip, texts) == [("OK", text) for text in texts]
+
+
+def test_a_recording_of_weed_enforces_the_lookup(server, tmp_path):
+    weed, texts = generated.tool("weed"), [f"text{number}" for number in range(16)]
+
+    def upload(text):
+        (tmp_path / text).write_text(text)
+        master = f"-master={server.http}.{server.port}"
+        return json.loads(generated.run(weed, "upload", master, tmp_path / text).stdout)[0]["fid"]
+
+    def download_all(proxy):
+        back = tmp_path / f"back{proxy.port}"
+        back.mkdir()
+        flags = [f"-master={server.http}.{proxy.port}", f"-dir={back}"]
+        harness.together(lambda file: generated.run(weed, "download", *flags, file), files)
+        assert [(back / text).read_text() for text in texts] == texts
+
+    files = [upload(text) for text in texts]
+    desk = recorded.Desk(tmp_path, server)
+    desk.init()
+    with desk.recording() as recorder:
+        download_all(recorder)
+    desk.paste("Next:")
+    requests = lookups(number % VOLUMES for number in range(CALLS))
+    with desk.merging(METHOD, CALLS) as ferry:
+        download_all(ferry)
+        compare(harness.Pair(server, server, ferry, lingers=True), requests)

@@ -6,6 +6,7 @@ import grpc
 import harness
 import numpy as np
 import pytest
+import recorded
 import tritonclient.grpc as triton
 from tritonclient.grpc import service_pb2, service_pb2_grpc
 from tritonclient.utils import InferenceServerException, triton_to_np_dtype
@@ -203,3 +204,25 @@ def test_a_reply_without_rows_is_not_split(pair):
     direct = replies(pair.direct, requests)
     harness.assert_same(requests, direct, replies(pair.ferry, requests))
     assert {status for status, _ in direct} == {"OK"}
+
+
+def test_a_recording_and_one_pasted_command_enforce_a_model(rng, tmp_path_factory):
+    rows = [np.float32([[rng.random() for _ in range(16)]]) for _ in range(CALLS)]
+
+    def scores(server):
+        def infer(row):
+            tensor = triton.InferInput("x", row.shape, "FP32").set_data_from_numpy(row)
+            return client.infer("linear", [tensor]).as_numpy("scores")
+
+        with triton.InferenceServerClient(server.address) as client:
+            return np.array([result for _, result in harness.together(infer, rows)])
+
+    with harness.mlserver(tmp_path_factory.mktemp("server")) as server:
+        desk = recorded.Desk(tmp_path_factory.mktemp("ferry"), server)
+        desk.init(check=False)
+        desk.paste("--preset kserve")
+        with desk.recording() as recorder:
+            assert np.array_equal(scores(recorder), scores(server))
+        desk.paste("Next:")
+        with desk.merging("ModelInfer", CALLS) as ferry:
+            assert np.allclose(scores(ferry), scores(server), atol=1e-5)

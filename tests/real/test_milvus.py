@@ -1,10 +1,12 @@
 """policies/milvus.yaml in front of Milvus Lite, called with pymilvus."""
 
 import contextlib
+import json
 
 import grpc
 import harness
 import pytest
+import recorded
 from pymilvus import DataType, MilvusClient, MilvusException
 from pymilvus.grpc_gen import milvus_pb2, milvus_pb2_grpc, schema_pb2
 
@@ -307,3 +309,35 @@ def test_sizes_that_disagree_shift_no_rows(pair, rng, method):
         harness.assert_same(requests, direct, replies(pair.ferry))
     assert {reply.status.code for _, reply in direct} == {0, 6, 100}
     assert_same_rows(pair, name)
+
+
+def test_a_recorded_insert_needs_only_consent_and_a_key(tmp_path_factory):
+    def insert(server, keys):
+        def one(key):
+            return list(client.insert("docs", [{"id": key, "vector": [key, 1]}])["ids"])
+
+        with connect(server) as client:
+            assert harness.together(one, keys) == [("OK", [key]) for key in keys]
+
+    with harness.milvus(tmp_path_factory.mktemp("server")) as server, connect(server) as direct:
+        direct.create_collection("docs", 2)
+        desk = recorded.Desk(tmp_path_factory.mktemp("ferry"), server)
+        desk.init("--preset milvus")
+        with desk.recording() as recorder:
+            insert(recorder, range(4))
+        samples = desk.home / "samples.jsonl"
+        lines = [json.loads(line) for line in samples.read_text().splitlines()]
+        for number, line in enumerate(line for line in lines if line.get("recorded")):
+            del line["todo"]
+            key = line["request"]["fields_data"][0]["scalars"]["long_data"]
+            key["data"] = ["{{number}}" + str(number)]
+        samples.write_text("".join(f"{json.dumps(line)}\n" for line in lines))
+        desk.paste("Next:")
+        assert "whether an accepted batch is stored whole" in desk.said
+        assert "bisect" not in desk.rule("Insert")["on_error"]
+        with desk.merging("Insert", CALLS) as ferry:
+            insert(ferry, range(4, CALLS))
+        rows = direct.query("docs", f"id >= 0 and id < {CALLS}", ["vector"], limit=2 * CALLS)
+        assert sorted([row["id"], *row["vector"]] for row in rows) == [
+            [key, key, 1] for key in range(CALLS)
+        ]
