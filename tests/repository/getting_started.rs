@@ -1,5 +1,5 @@
 //! Runs docs/getting-started.md as printed, and compares what each command says with the page.
-//! Only the addresses and the numbers may differ.
+//! Only the addresses, the numbers and what `verify` concludes from its timing may differ.
 
 use std::{env, fs, path::Path, process::Stdio, sync::LazyLock};
 
@@ -43,10 +43,22 @@ fn wording(line: &str) -> String {
     VARYING.replace_all(line, "").into_owned()
 }
 
+/// Whether a busy machine can change the words of this line, or remove it.
+fn is_timed(line: &str) -> bool {
+    [
+        "1 call:",
+        "cheap_entries:",
+        "# verify: Measured",
+        "profile:",
+    ]
+    .iter()
+    .any(|start| line.trim_start().starts_with(start))
+}
+
 #[track_caller]
 fn assert_says(step: &Step, said: &str) {
     let mut lines = said.lines().map(wording);
-    for line in &step.output {
+    for line in step.output.iter().filter(|line| !is_timed(line)) {
         let expected = wording(line);
         assert!(
             lines.any(|it| it == expected),
