@@ -89,9 +89,14 @@ async fn serve(flags: &[&str]) {
 async fn every_command_of_the_readme_is_one_that_works() {
     let commands = commands();
     assert!(commands.len() >= 4, "{commands:?}");
+    let readme = read("README.md");
+    let (_, section) = readme.split_once("A first session\n").unwrap();
+    let first_session = section.split("```").nth(1).unwrap();
     for command in commands {
         let words: Vec<_> = command.split_whitespace().collect();
         match words.as_slice() {
+            // tests/real/test_first_session.py runs that section, since it needs grpcurl.
+            _ if first_session.contains(&format!("$ {command}\n")) => {}
             ["ferry", "proxy", ..] => serve(&words[1..]).await,
             ["ferry", "check", ..] => run(FERRY, &words[1..]).await,
             ["make", "test"] => assert!(read(".ci/run").contains("\nmake test\n")),
