@@ -1,4 +1,4 @@
-"""Each recipe, in policies/recipes/ or in docs/recipes.md, passes `ferry check --strict`.
+"""Each recipe in policies/recipes/ passes `ferry check --strict`.
 
 The descriptors of Qdrant, SpiceDB and Pub/Sub come from their official clients. Those are
 imported on use, since `-k qdrant` also runs where only an older client of Qdrant is installed.
@@ -14,12 +14,10 @@ import pytest
 import yaml
 from google.protobuf import empty_pb2
 
-TEXT = (harness.ROOT / "docs" / "recipes.md").read_text()
-RECIPES = [yaml.safe_load(block) for block in re.findall(r"```yaml\n(.*?)```", TEXT, re.DOTALL)]
 FILES = {it.stem: it.read_text() for it in sorted(harness.ROOT.glob("policies/recipes/*.yaml"))}
-RECIPES += [yaml.safe_load(text) for text in FILES.values()]
+RECIPES = [yaml.safe_load(text) for text in FILES.values()]
 CLIENTS = {"qdrant": "qdrant-client", "spicedb": "authzed", "pubsub": "google-cloud-pubsub"}
-OWN = {"example": "library.proto", "openfga": "openfga.proto", "tikvpb": "tikv.proto"}
+OWN = {"openfga": "openfga.proto", "tikvpb": "tikv.proto"}
 
 
 def pubsub_descriptors():

@@ -1,6 +1,7 @@
 //! The manual, the released Rust API, the scripts, and the rules that this repository keeps.
 
 mod getting_started;
+mod policy_blocks;
 mod readme;
 mod reference;
 #[cfg(feature = "store")]
