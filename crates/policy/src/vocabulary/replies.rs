@@ -102,3 +102,24 @@ impl Name {
         self.has(&ASIDES)
     }
 }
+
+/// Words of a field that speaks of all entries at once.
+const OF_ALL: &[&str] = &[
+    "all",
+    "every",
+    "none",
+    "no",
+    "not",
+    "nothing",
+    "empty",
+    "only",
+    "complete",
+    "cached",
+    "hit",
+    "unchanged",
+];
+
+/// Whether a single call's reply may set the field at this dotted `path` although its batch's does not, as with `all_sold_out`.
+pub fn may_need_all_entries(path: &str) -> bool {
+    Name::of(path).has(OF_ALL)
+}

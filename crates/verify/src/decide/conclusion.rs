@@ -3,7 +3,10 @@
 //! Each question tries its keys on a draft of the policy, and judges the trials again under that.
 
 use ferry_layers::wire::{KeyUse, rules::Matching};
-use ferry_policy::{Effect, Method, Mode, Unaccounted, vocabulary::is_clock};
+use ferry_policy::{
+    Effect, Method, Mode, Unaccounted,
+    vocabulary::{is_clock, may_need_all_entries},
+};
 use ferry_proxy::pipeline::resends_apart;
 use serde::Serialize;
 use serde_json::Value;
@@ -452,7 +455,7 @@ impl Inquiry<'_, '_> {
     /// Has reads sent again apart if their batch's reply ever sets this `field`. Returns whether that is possible:
     /// a batch does not show a field that only the single method's reply has.
     fn guard_unset(&mut self, field: &str) -> bool {
-        if !self.case.baseline.is_read() {
+        if !self.case.baseline.is_read() || may_need_all_entries(field) {
             return false;
         }
         let evidence = "No trial saw these fields. If a reply has one, its calls are resent apart.";
