@@ -31,6 +31,32 @@ pub(crate) struct Allowed {
     pub(crate) unordered: BTreeSet<String>,
 }
 
+impl Allowed {
+    /// A double outside a list may be an amount or a time, so the tolerance does not grow with its size.
+    fn differences(&self, single: &Value, batched: &Value) -> Vec<Difference> {
+        if single == batched {
+            return Vec::new();
+        }
+        let beyond = differences(single, batched, &self.audit);
+        let beyond = BTreeSet::from_iter(beyond.into_iter().map(|found| found.field));
+        let is_double = |value: f64| f64::from(value as f32).to_bits() != value.to_bits();
+        let is_other_amount = |(one, other): (f64, f64)| {
+            (is_double(one) || is_double(other)) && (one - other).abs() > self.audit.tolerance
+        };
+        let exact = Audit {
+            tolerance: 0.0,
+            ..self.audit.clone()
+        };
+        let mut all = differences(single, batched, &exact);
+        all.retain(|found| {
+            let numbers = found.single.as_f64().zip(found.batched.as_f64());
+            beyond.contains(&found.field)
+                || !found.field.ends_with(']') && numbers.is_some_and(is_other_amount)
+        });
+        all
+    }
+}
+
 /// What a caller got.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
@@ -186,10 +212,9 @@ impl Answer {
     /// How the `batched` answer differs from this one, beyond what is `allowed`.
     fn differences(&self, batched: &Self, allowed: &Allowed) -> Vec<Difference> {
         if self.status().0 == batched.status().0 {
-            return differences(
+            return allowed.differences(
                 &self.sorted(&allowed.unordered),
                 &batched.sorted(&allowed.unordered),
-                &allowed.audit,
             );
         }
         // All else follows from that.
@@ -369,5 +394,23 @@ mod tests {
         assert_eq!(field(json!({"id": "3", "time": 9})), None);
         assert_eq!(field(json!({"id": "4", "time": 9})).unwrap(), "reply.id");
         assert_eq!(field(json!({"id": "3"})).unwrap(), "reply.time");
+    }
+
+    #[test]
+    fn a_score_may_be_rounded_but_no_amount_or_time() {
+        let allowed = Allowed {
+            audit: ferry_policy::default_audit(),
+            ..Allowed::default()
+        };
+        let differs = |one, other| {
+            !allowed
+                .differences(&json!({"value": one}), &json!({"value": other}))
+                .is_empty()
+        };
+        assert!(!differs(json!(0.731_000_1), json!(0.731_000_4)));
+        assert!(!differs(json!(350_000.0_f32), json!(350_000.03_f32)));
+        assert!(!differs(json!([350_000.01]), json!([350_000.02])));
+        assert!(differs(json!(1_234_667.89), json!(1_234_667.875)));
+        assert!(differs(json!(1_790_000_600.0), json!(1_790_001_200.0)));
     }
 }
