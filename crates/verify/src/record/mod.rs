@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use ferry_policy::{
     Descriptors, Effect, Policy,
-    vocabulary::{may_be_secret, only_routes},
+    vocabulary::{may_be_secret, may_hold_secret, only_routes},
 };
 use ferry_proxy::accept::request::tap::Exchange;
 
@@ -136,6 +136,11 @@ impl<'a> Recorder<'a> {
             .map(|(pointer, _)| dotted(&pointer));
         self.secrets
             .extend(fields.filter(|field| may_be_secret(field)));
+        let raw = String::from_utf8_lossy(&call.message);
+        if raw.contains("Bearer ") || raw.contains("eyJhbGci") {
+            self.secrets
+                .insert(format!("a request of {}", track.selector));
+        }
         for (name, value) in call.headers {
             if only_routes(&name) && !may_be_token(&value) {
                 line.metadata.insert(name, value);
@@ -298,4 +303,5 @@ fn may_be_token(value: &str) -> bool {
         || value.contains("eyJ")
         || value.contains(' ')
         || !value.is_ascii()
+        || may_hold_secret(value)
 }
