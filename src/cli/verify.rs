@@ -24,6 +24,9 @@ use super::{
 };
 use crate::stack::Stack;
 
+const ORDERS: u32 = 3;
+const TIMEOUT: &str = "30s";
+
 /// The flags of `ferry verify`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Verify {
@@ -70,13 +73,13 @@ pub(super) struct Verify {
     #[arg(long)]
     complete: bool,
     /// How many orders to try: as written, reversed, and then shuffled
-    #[arg(long, value_name = "N", default_value = "3", value_parser = at_least_one::<u32>)]
+    #[arg(long, value_name = "N", default_value_t = ORDERS, value_parser = at_least_one::<u32>)]
     orders: u32,
     /// Send this header with every call; repeat it for several
     #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
     header: Vec<Header>,
     /// How long one call may take
-    #[arg(long, default_value = "30s", value_parser = parse_duration)]
+    #[arg(long, default_value = TIMEOUT, value_parser = parse_duration)]
     timeout: Duration,
     /// How to print the result
     #[arg(long, visible_alias = "output", value_enum, default_value = "text")]
@@ -90,8 +93,24 @@ impl Verify {
             again += " --allow-writes";
         }
         again += " --write";
-        if self.skip_timing {
-            again += " --skip-timing";
+        for (flag, is_set) in [
+            (" --skip-timing", self.skip_timing),
+            (" --strict", self.strict),
+            (" --complete", self.complete),
+        ] {
+            if is_set {
+                again += flag;
+            }
+        }
+        if self.orders != ORDERS {
+            add_flag(&mut again, "--orders", self.orders);
+        }
+        if parse_duration(TIMEOUT).ok() != Some(self.timeout) {
+            add_flag(
+                &mut again,
+                "--timeout",
+                format_args!("{}ms", self.timeout.as_millis()),
+            );
         }
         let lists = [
             ("--method", self.method.as_slice()),

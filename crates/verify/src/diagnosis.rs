@@ -20,6 +20,8 @@ const MAX_CANDIDATES: usize = 100;
 pub(crate) struct Diagnosis {
     /// The error of the first sample, if all fail.
     pub(crate) refusal: Option<String>,
+    /// Whether no sample was sent, since each needs the reply to another.
+    lacks_input: bool,
     pub(crate) separators: Vec<Separator>,
     /// Whether it is about recorded samples, and so about real clients.
     pub(crate) is_recorded: bool,
@@ -35,6 +37,9 @@ impl Diagnosis {
     ) -> Self {
         let mut own = Vec::from_iter(samples.of(selector));
         let is_recorded = own.iter().any(|sample| sample.is_recorded);
+        let was_sent = |sample: &&Sample| !matches!(answers.get(&sample.line), Some(Err(_)));
+        let lacks_input = !own.is_empty() && !own.iter().any(was_sent);
+        own.retain(was_sent);
         let failures: Option<Vec<_>> = own
             .iter()
             .map(|sample| failure_of(answers, sample))
@@ -69,6 +74,7 @@ impl Diagnosis {
             refusal: failures.and_then(|all| all.into_iter().next()),
             separators: separators.unwrap_or_default(),
             is_recorded,
+            lacks_input,
         }
     }
 
@@ -76,6 +82,9 @@ impl Diagnosis {
     pub(crate) fn reason(&self) -> Option<String> {
         if self.refusal.is_some() {
             return Some("the server refuses its samples".into());
+        }
+        if self.lacks_input {
+            return Some("its samples need others to succeed first".into());
         }
         why_apart(&self.separators)
     }

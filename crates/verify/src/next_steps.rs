@@ -2,15 +2,37 @@
 
 use std::collections::BTreeSet;
 
-use ferry_policy::{Mode, Policy};
+use anyhow::{Result, ensure};
+use ferry_policy::{Effect, Mode, Policy};
 
 use crate::{
     edit::draft::rule_of,
-    options::{Commands, Options},
+    options::Options,
     promises::atomic_question,
     report::Findings,
-    samples::{Samples, sharing::Separator},
+    samples::{Sample, Samples, sharing::Separator},
 };
+
+/// Fails if a recorded write would be sent without a header that it had. That may have chosen its account.
+pub(crate) fn ensure_withheld_headers(options: &Options, samples: &Samples) -> Result<()> {
+    let writes = samples
+        .all()
+        .filter(|sample| options.allow_writes && sample.effect != Effect::Read);
+    let flags = lacking_headers(options, writes);
+    ensure!(
+        flags.is_empty(),
+        "the recorded writes had headers that were not stored, and may go elsewhere without them. Remove \"withheld\" from their lines if those do not matter, or run: {}{flags}",
+        options.commands.again
+    );
+    Ok(())
+}
+
+/// The flags for the withheld headers of `samples` that the user has not given.
+fn lacking_headers<'a>(options: &Options, samples: impl Iterator<Item = &'a Sample>) -> String {
+    let mut names = BTreeSet::from_iter(samples.flat_map(|sample| sample.withheld.keys()));
+    names.retain(|name| !options.headers.contains_key(*name));
+    Vec::from_iter(names.iter().map(|name| format!(" -H '{name}: VALUE'"))).concat()
+}
 
 /// The last lines of a report. `policy` is as the file now has it.
 pub(crate) fn next_steps(
@@ -20,105 +42,193 @@ pub(crate) fn next_steps(
     policy: &Policy,
     is_ok: bool,
 ) -> Vec<String> {
-    let Commands {
-        again,
-        record,
-        proxy,
-    } = &options.commands;
-    let name = |selector: &str| short_name(policy, selector).to_owned();
-    let mut lines = Vec::new();
-    let mut next = None;
+    let mut steps = Steps {
+        options,
+        findings,
+        samples,
+        policy,
+        lines: Vec::new(),
+    };
+    let repair = steps.repair();
+    steps.unreadable_writes();
+    let has_question = steps.questions();
+    let usual = steps.usual_command(is_ok);
+    let last = match repair {
+        Some(command) => Some(format!("Next: {command}")),
+        None if has_question => usual
+            .filter(|command| **command == options.commands.proxy)
+            .map(|command| format!("  If not: {command}")),
+        None => Some(usual.map_or_else(
+            || format!("After the changes above: {}", options.commands.again),
+            |command| format!("Next: {command}"),
+        )),
+    };
+    steps.lines.extend(last);
+    steps.lines
+}
 
-    let refused = Vec::from_iter(
-        findings
+struct Steps<'a> {
+    options: &'a Options,
+    findings: &'a [Findings],
+    samples: &'a Samples,
+    policy: &'a Policy,
+    lines: Vec<String>,
+}
+
+impl<'a> Steps<'a> {
+    /// Says how to get samples accepted. Returns the command to run then, if that is `verify`.
+    fn repair(&mut self) -> Option<String> {
+        let (options, samples) = (self.options, self.samples);
+        let again = &options.commands.again;
+        let mut refused = Vec::from_iter(
+            self.findings
+                .iter()
+                .filter(|found| found.diagnosis.refusal.is_some()),
+        );
+        let flags = lacking_headers(
+            options,
+            refused.iter().flat_map(|found| samples.of(&found.method)),
+        );
+        if !flags.is_empty() {
+            self.lines
+                .push("The recorded calls had headers that were not stored.".into());
+            return Some(format!("{again}{flags}"));
+        }
+        if refused
             .iter()
-            .filter(|found| found.diagnosis.refusal.is_some()),
-    );
-    let withheld = refused
-        .iter()
-        .flat_map(|found| samples.of(&found.method))
-        .flat_map(|sample| sample.withheld.keys());
-    let lacking =
-        BTreeSet::from_iter(withheld.filter(|header| !options.headers.contains_key(*header)));
-    if !lacking.is_empty() {
-        lines.push("The recorded calls had headers that were not stored.".to_owned());
-        next = Some(lacking.iter().fold(again.clone(), |line, header| {
-            format!("{line} -H '{header}: VALUE'")
-        }));
-    } else if !refused.is_empty() {
-        let methods = Vec::from_iter(refused.iter().map(|found| name(&found.method))).join(", ");
-        lines.push(format!(
-            "To test {methods}, edit the samples, or take some from a client with: {record}"
-        ));
-    }
-    if findings.iter().any(|found| found.skipped) && !samples.all().any(|sample| sample.is_recorded)
-    {
-        next.get_or_insert(format!("{again} --allow-writes"));
-    }
-    for found in findings
-        .iter()
-        .filter(|found| found.is_unreadable && found.observed.is_some())
-    {
-        lines.push(format!(
-            "If nothing can read back what {} writes, set `mode: enforce` in its rule yourself.",
-            name(&found.method)
-        ));
-        lines.push("  Its answers were compared, but not what it stores. Calls in one batch then share errors.".into());
-    }
-    let before_questions = lines.len();
-    for found in findings {
-        if let Some(field) = found
-            .diagnosis
-            .separators
-            .iter()
-            .find_map(Separator::call_id)
+            .flat_map(|found| &found.diagnosis.refusal)
+            .any(|why| why.contains("UNAUTHENTICATED"))
         {
-            let method = name(&found.method);
-            lines.push(format!("Does the {field} of {method} only name a call, so that a batch can have one for all?"));
-            lines.push(format!("  If so: {again} --call-id {method}={field}"));
+            self.lines
+                .push("The server needs valid credentials. Put them in place of VALUE.".into());
+            let flag = if options.headers.is_empty() {
+                " -H 'authorization: VALUE'"
+            } else {
+                ""
+            };
+            return Some(format!("{again}{flag}"));
+        }
+
+        let mut needs_writes = self.findings.iter().any(|found| found.skipped)
+            && !samples.all().any(|sample| sample.is_recorded);
+        for (method, lines) in &samples.unapproved {
+            if rule_of(self.policy, method).is_some_and(|rule| rule.mode == Mode::Observe)
+                && !self.has_usable_samples(method)
+            {
+                let lines = Vec::from_iter(lines.iter().map(ToString::to_string)).join(", ");
+                self.lines.push(format!(
+                    "To test {}, do what the todo says and remove it, on lines {lines} of {}.",
+                    short_name(self.policy, method),
+                    options.samples.display()
+                ));
+                refused.retain(|found| found.method != *method);
+                needs_writes = true;
+            }
+        }
+        if !refused.is_empty() {
+            let methods = Vec::from_iter(
+                refused
+                    .iter()
+                    .map(|found| short_name(self.policy, &found.method)),
+            )
+            .join(", ");
+            self.lines.push(format!(
+                "To test {methods}, edit the samples, or take some from a client with: {}",
+                options.commands.record
+            ));
+        }
+        let flag = if options.allow_writes {
+            ""
+        } else {
+            " --allow-writes"
+        };
+        needs_writes.then(|| format!("{again}{flag}"))
+    }
+
+    fn has_usable_samples(&self, method: &str) -> bool {
+        self.findings
+            .iter()
+            .any(|found| found.method == method && found.diagnosis.reason().is_none())
+    }
+
+    fn unreadable_writes(&mut self) {
+        for found in self.findings {
+            if found.is_unreadable && found.observed.is_some() {
+                self.lines.push(format!(
+                    "If nothing can read back what {} writes, set `mode: enforce` in its rule yourself.",
+                    short_name(self.policy, &found.method)
+                ));
+                self.lines.push("  Its answers were compared, but not what it stores. Calls in one batch then share errors.".into());
+            }
         }
     }
-    for method in BTreeSet::from_iter(
-        findings
+
+    /// Asks what only the owner knows. Returns whether there is any such question.
+    fn questions(&mut self) -> bool {
+        let again = &self.options.commands.again;
+        let before = self.lines.len();
+        for found in self.findings {
+            if let Some(field) = found
+                .diagnosis
+                .separators
+                .iter()
+                .find_map(Separator::call_id)
+            {
+                let method = short_name(self.policy, &found.method);
+                self.lines.push(format!("Does the {field} of {method} only name a call, so that a batch can have one for all?"));
+                self.lines
+                    .push(format!("  If so: {again} --call-id {method}={field}"));
+            }
+        }
+        let unconfirmed = self
+            .findings
             .iter()
-            .filter_map(|found| found.unconfirmed.as_deref()),
-    ) {
-        lines.push(atomic_question(&name(method)));
-        lines.push(format!("  If so: {again} --atomic {}", name(method)));
+            .filter_map(|found| found.unconfirmed.as_deref());
+        let methods =
+            BTreeSet::from_iter(unconfirmed.map(|method| short_name(self.policy, method)));
+        self.lines
+            .extend(methods.iter().map(|method| atomic_question(method)));
+        if !methods.is_empty() {
+            let condition = if methods.len() == 1 {
+                "If so"
+            } else {
+                "Name those that do"
+            };
+            self.lines.push(format!(
+                "  {condition}: {again} --atomic {}",
+                Vec::from_iter(methods).join(" --atomic ")
+            ));
+        }
+        self.lines.len() > before
     }
-    let has_question = lines.len() > before_questions;
-    let is_enforced = |found: &Findings| {
-        rule_of(policy, &found.method).is_some_and(|rule| rule.mode == Mode::Enforce)
-    };
-    let needs_write = !options.write
-        && findings.iter().any(|found| {
+
+    /// `None` if the user must first change something.
+    fn usual_command(&self, is_ok: bool) -> Option<&'a String> {
+        let (options, findings) = (self.options, self.findings);
+        let is_enforced = |found: &Findings| {
+            rule_of(self.policy, &found.method).is_some_and(|rule| rule.mode == Mode::Enforce)
+        };
+        let would_change = |found: &Findings| {
             !found.skipped
                 && found.diagnosis.reason().is_none()
                 && (!is_enforced(found) || found.has_failed_trial())
-        });
-    let usual = if has_question {
-        None
-    } else if needs_write {
-        Some(again)
-    } else if findings.iter().any(is_enforced) && (is_ok || options.write)
-        || findings.is_empty() && is_ok
-    {
-        Some(proxy)
-    } else if findings
-        .iter()
-        .any(|found| found.diagnosis.reason().is_some())
-        || findings.is_empty()
-    {
-        Some(record)
-    } else {
-        Some(again)
-    };
-    lines.extend(
-        next.as_ref()
-            .or(usual)
-            .map(|command| format!("Next: {command}")),
-    );
-    lines
+        };
+        if !options.write && findings.iter().any(would_change) {
+            Some(&options.commands.again)
+        } else if findings.iter().any(is_enforced) && (is_ok || options.write)
+            || findings.is_empty() && is_ok
+        {
+            Some(&options.commands.proxy)
+        } else if findings.is_empty()
+            || findings
+                .iter()
+                .any(|found| found.diagnosis.reason().is_some() && !found.diagnosis.is_recorded)
+        {
+            Some(&options.commands.record)
+        } else {
+            None
+        }
+    }
 }
 
 /// `selector` without its service, unless that would fit another method of `policy` too.

@@ -16,7 +16,7 @@ use crate::{
     edit::{draft::Draft, policy_file::PolicyFile},
     filling,
     host::Host,
-    next_steps::next_steps,
+    next_steps::{ensure_withheld_headers, next_steps},
     options::Options,
     promises::Promises,
     report::Findings,
@@ -93,6 +93,7 @@ impl Verification<'_> {
             pace: Pace::default(),
             troubles: RefCell::default(),
         };
+        ensure_withheld_headers(options, &samples)?;
         let original = Draft::new(self.source, PolicyFile::new(text), self.policy.clone());
         let mut promised = original.clone();
         for flag in &options.call_ids {
@@ -148,7 +149,7 @@ impl Verification<'_> {
             } else if options.diff {
                 format!("{difference}Updated {name}.\n")
             } else {
-                format!("Updated {name} (--diff shows how).\n")
+                format!("Updated {name}.\n")
             };
         }
         Ok(Report {

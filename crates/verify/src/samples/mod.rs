@@ -40,6 +40,8 @@ pub(crate) struct Samples {
     pub(crate) groups: Vec<Group>,
     /// The lines that the user has yet to fill in.
     pub(crate) unfinished: Vec<usize>,
+    /// Those of them that were recorded, by their methods.
+    pub(crate) unapproved: BTreeMap<String, Vec<usize>>,
     /// Each warning, with the first line that it is about.
     pub(crate) warnings: BTreeMap<String, usize>,
 }
@@ -126,12 +128,20 @@ impl Samples {
         let mut samples = Self {
             groups: Vec::new(),
             unfinished: Vec::new(),
+            unapproved: BTreeMap::new(),
             warnings: BTreeMap::new(),
         };
         let mut last_sent = None;
         for (number, mut line) in lines {
             if line.todo.is_some() {
                 samples.unfinished.push(number);
+                if line.recorded {
+                    samples
+                        .unapproved
+                        .entry(line.method)
+                        .or_default()
+                        .push(number);
+                }
                 last_sent = None;
                 continue;
             }
@@ -157,6 +167,14 @@ impl Samples {
             sample
                 .and_then(|sample| samples.add(sample))
                 .context(at(number))?;
+        }
+        if samples.groups.is_empty()
+            && let Some(lines) = samples.unapproved.values().next()
+        {
+            bail!(
+                "{}: the recorded writes from here on have a todo; do what it says, and remove it",
+                at(lines[0])
+            );
         }
         match samples.unfinished.first() {
             _ if !samples.groups.is_empty() => Ok(samples),

@@ -134,7 +134,8 @@ impl Sharing<'_> {
             .find(|(path, state)| has_value(&request, path) == (*state == FieldState::Present));
         Err(match (reason, holding) {
             (Reason::Condition, Some((path, state))) => Separator::Condition(path.clone(), *state),
-            (Reason::UnknownField, _) => Separator::Message("they have a field that the descriptors lack; list the clients' .proto files under descriptors".into()),
+            (Reason::ManyFields, _) => Separator::Message("they have over 64 fields or 16 KiB outside their entries".into()),
+(Reason::UnknownField, _) => Separator::Message("they have a field that the descriptors lack; list the clients' .proto files under descriptors".into()),
             _ => Separator::Message(format!("the proxy forwards them for the reason {}", reason.as_str())),
         })
     }
