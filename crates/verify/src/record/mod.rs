@@ -20,7 +20,7 @@ use ferry_proxy::accept::request::tap::Exchange;
 use self::{
     journal::Journal,
     track::Track,
-    writes::{make_replayable, read_back_line},
+    writes::{Digits, make_replayable, read_back_line},
 };
 use crate::{
     edit::draft::rule_of,
@@ -52,6 +52,7 @@ pub struct Recorder<'a> {
     withheld: BTreeMap<String, Vec<String>>,
     /// The saved fields that are named like credentials.
     secrets: BTreeSet<String>,
+    digits: BTreeMap<String, Digits>,
     /// The last state of each method that [`Self::news`] has returned.
     reported: BTreeMap<String, usize>,
 }
@@ -92,6 +93,7 @@ impl<'a> Recorder<'a> {
             journal: Journal::open(file, only)?,
             withheld: BTreeMap::new(),
             secrets: BTreeSet::new(),
+            digits: BTreeMap::new(),
             reported: BTreeMap::new(),
         })
     }
@@ -165,6 +167,7 @@ impl<'a> Recorder<'a> {
             track.rule,
             &track.method.input(),
             Effect::of(&track.method),
+            self.digits.entry(path.to_owned()).or_default(),
         );
         let drafts = self
             .journal

@@ -173,7 +173,7 @@ impl fmt::Display for Track<'_> {
             }
             (saved, _) if largest > 1 => write!(
                 to,
-                "{saved} samples, of which {largest} can share a batch; {ENOUGH} would be better"
+                "{saved} samples; a batch of them has {largest}, and {ENOUGH} would be better"
             ),
             (saved, _) => write!(
                 to,

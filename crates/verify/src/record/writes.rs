@@ -26,6 +26,7 @@ pub(crate) fn make_replayable(
     rule: Option<&Method>,
     request: &MessageDescriptor,
     effect: Effect,
+    digits: &mut Digits,
 ) {
     // With a new key, these would find no record.
     let needs_record = matches!(effect, Effect::Update | Effect::Delete);
@@ -35,20 +36,38 @@ pub(crate) fn make_replayable(
     {
         pointers = pointers_to(key, &line.request);
     }
+    let fresh = |(place, pointer): (usize, &String)| {
+        let old = line.request.pointer(pointer)?.as_str().unwrap_or_default();
+        fresh_key(old, &kind_at(request, pointer)?, number, place).or_else(|| digits.next_key())
+    };
+    let keys: Option<Vec<_>> = pointers.iter().enumerate().map(fresh).collect();
+    let keys = keys.unwrap_or_default();
     line.todo = Some(
-        if pointers.is_empty() {
+        if keys.is_empty() {
             WITH_OLD_KEYS
         } else {
             WITH_NEW_KEYS
         }
         .into(),
     );
-    for (place, pointer) in pointers.iter().enumerate() {
-        if let Some(value) = line.request.pointer_mut(pointer)
-            && let Some(kind) = kind_at(request, pointer)
-        {
-            *value = fresh_key(value.as_str().unwrap_or_default(), &kind, number, place).into();
+    for (pointer, key) in pointers.iter().zip(keys) {
+        if let Some(value) = line.request.pointer_mut(pointer) {
+            *value = key.into();
         }
+    }
+}
+
+/// Hands out a method's keys of 32 bits. Those leave room for one digit after the placeholder.
+#[derive(Default)]
+pub(crate) struct Digits {
+    used: u8,
+}
+
+impl Digits {
+    fn next_key(&mut self) -> Option<String> {
+        let digit = 9_u8.checked_sub(self.used)?;
+        self.used += 1;
+        Some(format!("{NUMBER}{digit}"))
     }
 }
 
@@ -83,13 +102,13 @@ fn kind_at(request: &MessageDescriptor, pointer: &str) -> Option<Kind> {
         })
 }
 
-/// A placeholder of the form of the `old` key, for the entry at this `place` of a `line`.
-fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> String {
-    match kind {
+/// A placeholder of the form of the `old` key, for the entry at this `place` of a `line`. `None` for 32 bits.
+fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> Option<String> {
+    Some(match kind {
         Kind::String => {
             let (parent, name) = old.split_at(old.rfind(['/', ':']).map_or(0, |end| end + 1));
             if name.split('-').map(str::len).eq(UUID_GROUPS) {
-                return format!("{parent}{NAMED_UUID}r{line}-{place}}}}}");
+                return Some(format!("{parent}{NAMED_UUID}r{line}-{place}}}}}"));
             }
             let host = if name.contains('@') {
                 "@example.invalid"
@@ -108,7 +127,7 @@ fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> String {
                 .unwrap_or_default();
             [
                 "{{base64:",
-                &fresh_key(&text, &Kind::String, line, place),
+                &fresh_key(&text, &Kind::String, line, place)?,
                 "}}",
             ]
             .concat()
@@ -116,9 +135,8 @@ fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> String {
         Kind::Int64 | Kind::Uint64 | Kind::Sint64 | Kind::Fixed64 | Kind::Sfixed64 => {
             format!("{NUMBER}{line:03}{place:03}")
         }
-        // 32 bits leave room for one more digit.
-        _ => format!("{NUMBER}{}", (line + place) % 10),
-    }
+        _ => return None,
+    })
 }
 
 /// The read that is to the recorded `write` what `read` is to the `draft` of the same method. It may give
