@@ -145,10 +145,14 @@ fn read(path: &Path) -> Result<Read, Faults> {
     if !faults.is_empty() {
         return Err(refused(faults));
     }
+    let mut is_checked = true;
     if policy.reflection().is_used {
         match service::block_on(service::reflect(&policy, &[])) {
             Ok(set) => policy = load(Some(set))?,
-            Err(error) => warnings.push(format!("the methods were not checked: {error}")),
+            Err(error) => {
+                is_checked = false;
+                warnings.push(format!("the methods were not checked: {error}"));
+            }
         }
     }
     warnings.extend(policy::warnings(&policy));
@@ -163,7 +167,7 @@ fn read(path: &Path) -> Result<Read, Faults> {
         files.proxy_command()
     };
     Ok(Read {
-        next: piped.is_none().then_some(next),
+        next: (is_checked && piped.is_none()).then_some(next),
         summary: policy::summary(&policy),
         plan: policy::describe(&policy),
         warnings,

@@ -86,7 +86,19 @@ impl Init {
             return None;
         }
         let mut line = format!("{} --preset {} --enforce", self.command(), preset.name);
-        add_flag(&mut line, ">", self.files().policy.display());
+        if self.write {
+            // Into a file of its own, since the user may have edited the one just written.
+            add_flag(
+                &mut line,
+                "--write --policy",
+                self.files()
+                    .policy
+                    .with_extension("enforced.yaml")
+                    .display(),
+            );
+        } else {
+            add_flag(&mut line, ">", self.files().policy.display());
+        }
         Some(line)
     }
 }

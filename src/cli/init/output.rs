@@ -101,6 +101,12 @@ impl Init {
             save_samples(files.samples(), &samples)?
         };
         print_line(format_args!("Wrote {}. {saved}", files.policy.display()))?;
+        if policy.methods.is_empty() {
+            return print_line(format_args!(
+                "Add a rule to it, then: {}",
+                Files::of(&files.policy).command("check")
+            ));
+        }
         print_line(format_args!(
             "Next: {}",
             self.next_command(drafted, is_kept || is_runnable(&samples))

@@ -75,7 +75,9 @@ fn method(method: &Method) -> String {
             "{name}: batches of up to {} entries{linger}",
             window.max_entries
         ),
-        Mode::Observe => format!("{name}: observed; set mode: enforce to batch it"),
+        Mode::Observe => {
+            format!("{name}: observed; `ferry verify --write` sets mode: enforce if that is safe")
+        }
         Mode::Off => format!("{name}: off"),
     }
 }
