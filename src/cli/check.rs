@@ -13,7 +13,7 @@ use ferry_policy as policy;
 use ferry_policy::{AddressOverrides, Fault, Faults, Mode, NodeFile, Policy, Source, Upstream};
 
 use super::{
-    files::{Files, POLICY, ensure_policy},
+    files::{Files, POLICY, ensure_default_policy},
     service,
     stderr::say,
 };
@@ -233,7 +233,7 @@ impl Check {
         }
         self.files.extend(self.policy.take());
         if self.files.is_empty() {
-            ensure_policy(POLICY.as_ref())?;
+            ensure_default_policy()?;
             self.files.push(POLICY.into());
         }
         if self.format == Format::Json {

@@ -11,19 +11,25 @@ use ferry_policy::{AddressOverrides, Source};
 pub(super) const POLICY: &str = "policy.yaml";
 pub(super) const SAMPLES: &str = "samples.jsonl";
 
-/// No policy was named, and the default one is missing. That is an error in the flags.
+/// A file was not named, and the default one is missing. That is an error in the flags.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "there is no {POLICY} here; write one with `ferry init --upstream URL --write`, or name a file with --policy"
-)]
-pub(super) struct NoPolicy;
+pub(super) enum NoFile {
+    #[error(
+        "there is no {POLICY} here; write one with `ferry init --upstream URL --write`, or name a file with --policy"
+    )]
+    Policy,
+    #[error(
+        "there is no {SAMPLES} here; take samples with `ferry record`, or name a file with --samples"
+    )]
+    Samples,
+}
 
 /// The flags that `record` and `verify` have in common.
 #[derive(Debug, clap::Args)]
 pub(super) struct Files {
-    /// The policy file
-    #[arg(long, visible_alias = "config", value_name = "FILE", default_value = POLICY)]
-    pub(super) policy: PathBuf,
+    /// The policy file (default: policy.yaml)
+    #[arg(long, visible_alias = "config", value_name = "FILE")]
+    pub(super) policy: Option<PathBuf>,
     /// The samples, one request in JSON a line (default: samples.jsonl)
     #[arg(long, value_name = "FILE")]
     pub(super) samples: Option<PathBuf>,
@@ -39,7 +45,7 @@ impl Files {
     /// That `policy`, with the default samples.
     pub(super) fn of(policy: &Path) -> Self {
         Self {
-            policy: policy.to_owned(),
+            policy: Some(policy.to_owned()),
             samples: None,
             file: None,
             upstream: None,
@@ -49,8 +55,21 @@ impl Files {
     /// A bare `ferry proxy` is the embedded store, so this always names the policy.
     pub(super) fn proxy_command(&self) -> String {
         let mut line = "ferry proxy".to_owned();
-        add_flag(&mut line, "--policy", self.policy.display());
+        add_flag(&mut line, "--policy", self.policy().display());
         line
+    }
+
+    pub(super) fn policy(&self) -> &Path {
+        self.policy.as_deref().unwrap_or(Path::new(POLICY))
+    }
+
+    /// Says how to get the default samples, if they are meant and missing.
+    pub(super) fn ensure_samples(&self) -> Result<()> {
+        ensure!(
+            self.samples.is_some() || self.file.is_some() || self.samples().exists(),
+            NoFile::Samples
+        );
+        Ok(())
     }
 
     pub(super) fn samples(&self) -> &Path {
@@ -61,16 +80,18 @@ impl Files {
     }
 
     pub(super) fn source(&self, overrides: AddressOverrides) -> Result<Source> {
-        ensure_policy(&self.policy)?;
-        Ok(Source::new(self.policy.clone(), overrides)
+        if self.policy.is_none() {
+            ensure_default_policy()?;
+        }
+        Ok(Source::new(self.policy().to_owned(), overrides)
             .with_endpoints(Vec::from_iter(self.upstream.clone())))
     }
 
     /// The command of this `name` for the same files and server.
     pub(super) fn command(&self, name: &str) -> String {
         let mut line = format!("ferry {name}");
-        if self.policy != Path::new(POLICY) {
-            add_flag(&mut line, "--policy", self.policy.display());
+        if self.policy() != Path::new(POLICY) {
+            add_flag(&mut line, "--policy", self.policy().display());
         }
         if self.samples() != SAMPLES {
             add_flag(&mut line, "--samples", self.samples().display());
@@ -82,9 +103,9 @@ impl Files {
     }
 }
 
-/// Says how to get the default policy file, if `policy` is that and is missing.
-pub(super) fn ensure_policy(policy: &Path) -> Result<()> {
-    ensure!(policy != POLICY || policy.exists(), NoPolicy);
+/// Says how to get the default policy file, if it is missing.
+pub(super) fn ensure_default_policy() -> Result<()> {
+    ensure!(Path::new(POLICY).exists(), NoFile::Policy);
     Ok(())
 }
 

@@ -375,7 +375,7 @@ impl Init {
 
     /// `file` as the policy names it. Its paths are relative to its own folder, which only `--write` knows.
     fn path_in_policy(&self, file: &Path) -> Result<String> {
-        if self.write && self.files().policy.parent() == Some(Path::new("")) {
+        if self.write && self.files().policy().parent() == Some(Path::new("")) {
             return Ok(quoted(&file.display().to_string()));
         }
         let file = path::absolute(file).with_context(|| file.display().to_string())?;

@@ -143,7 +143,7 @@ pub fn main() -> ExitCode {
     };
     let code = cli.run().unwrap_or_else(|error| {
         stderr::say(format_args!("error: {}", with_causes(&error)));
-        ExitCode::from(if error.is::<Usage>() || error.is::<files::NoPolicy>() {
+        ExitCode::from(if error.is::<Usage>() || error.is::<files::NoFile>() {
             USAGE
         } else if error.is::<signals::Interrupted>() {
             INTERRUPTED

@@ -135,6 +135,7 @@ impl Verify {
 
     pub(super) async fn run(self) -> Result<ExitCode> {
         let source = self.files.source(AddressOverrides::default())?;
+        self.files.ensure_samples()?;
         let Described {
             policy,
             source,
@@ -145,7 +146,7 @@ impl Verify {
             commands: self.commands(),
             presets: super::init::presets::vouching(),
             samples: self.files.samples().to_owned(),
-            policy: self.files.policy,
+            policy: self.files.policy().to_owned(),
             method: self.method,
             allow_writes: self.allow_writes,
             write: self.write,

@@ -92,12 +92,12 @@ impl Init {
                 &mut line,
                 "--write --policy",
                 self.files()
-                    .policy
+                    .policy()
                     .with_extension("enforced.yaml")
                     .display(),
             );
         } else {
-            add_flag(&mut line, ">", self.files().policy.display());
+            add_flag(&mut line, ">", self.files().policy().display());
         }
         Some(line)
     }

@@ -45,7 +45,7 @@ impl Init {
 
     /// Fails before any work is done, if `--write` would overwrite a policy.
     pub(super) fn ensure_no_policy(&self) -> Result<()> {
-        let policy = self.files().policy;
+        let policy = self.files().policy().to_owned();
         ensure!(
             !self.write || !exists(&policy),
             "{} exists, and is kept; remove it, or draft another with --policy FILE",
@@ -87,7 +87,7 @@ impl Init {
     fn write_files(&self, drafted: &Drafted) -> Result<()> {
         let files = self.files();
         let (policy, samples) = drafted.with_samples()?;
-        create(&files.policy, &drafted.text)?;
+        create(files.policy(), &drafted.text)?;
         policy
             .methods
             .iter()
@@ -100,11 +100,11 @@ impl Init {
         } else {
             save_samples(files.samples(), &samples)?
         };
-        print_line(format_args!("Wrote {}. {saved}", files.policy.display()))?;
+        print_line(format_args!("Wrote {}. {saved}", files.policy().display()))?;
         if policy.methods.is_empty() {
             return print_line(format_args!(
                 "Add a rule to it, then: {}",
-                Files::of(&files.policy).command("check")
+                Files::of(files.policy()).command("check")
             ));
         }
         print_line(format_args!(
