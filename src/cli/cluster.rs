@@ -182,6 +182,17 @@ impl Cluster {
             Some(why) if self.ca.is_none() && why.contains("frame with invalid size") => {
                 "seems to speak TLS; give --ca, --cert and --key".to_owned()
             }
+            Some(why)
+                if self.ca.is_none()
+                    && ["connection closed", "broken pipe", "reset"]
+                        .iter()
+                        .any(|sign| why.contains(sign)) =>
+            {
+                format!("{why}; if it speaks TLS, give --ca, --cert and --key")
+            }
+            Some(why) if why.contains("InvalidContentType") => {
+                "seems not to speak TLS; leave out --ca, --cert and --key".to_owned()
+            }
             Some(why) => why,
             // tonic's own status when `Endpoint::timeout` has passed.
             None if status.code() == Code::Cancelled => format!("gave no answer within {CHANGE:?}"),

@@ -72,4 +72,5 @@ fn of_handshake(error: &str, settings: Settings) -> Option<String> {
     cures
         .into_iter()
         .find_map(|(sign, cure)| error.contains(sign).then_some(cure))
+        .filter(|_| !error.contains("write http://"))
 }

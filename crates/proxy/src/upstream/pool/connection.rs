@@ -191,7 +191,8 @@ impl Connection {
             .initial_max_send_streams(FIRST_STREAMS)
             .enable_push(false)
             .handshake(socket.share());
-        let (calls, mut machine) = handshake.await.map_err(no_http2)?;
+        let has_tls = upstream.starts_with("https://");
+        let (calls, mut machine) = handshake.await.map_err(|error| no_http2(&error, has_tls))?;
         let (resets, barrier) = Resets::new();
         let state = Arc::new(ConnectionState {
             resets,
@@ -215,7 +216,7 @@ impl Connection {
         poll_fn(|cx| match Pin::new(&mut driven).poll(cx) {
             Poll::Ready(ended) => Poll::Ready(Err(match (state.end_cause(), ended) {
                 (Some(cause), _) => format!("the peer closed the connection: {cause}"),
-                (None, Err(error)) => no_http2(error),
+                (None, Err(error)) => no_http2(&error, has_tls),
                 (None, Ok(())) => CLOSED_AT_ONCE.to_owned(),
             })),
             Poll::Pending if lock(&state.received).has_settings => Poll::Ready(Ok(())),
@@ -335,6 +336,11 @@ impl Connection {
 const CLOSED_AT_ONCE: &str = "the peer closed the connection immediately; check the service behind that address, and whether it expects TLS";
 
 /// The error may be HTTP/2's own, the socket's, or an alert of TLS.
-fn no_http2(error: h2::Error) -> String {
-    format!("no HTTP/2: {error}; if that port expects TLS, the endpoint must begin with https://")
+fn no_http2(error: &h2::Error, has_tls: bool) -> String {
+    let hint = if has_tls {
+        "the server may want a client certificate"
+    } else {
+        "if that port expects TLS, the endpoint must begin with https://"
+    };
+    format!("no HTTP/2: {error}; {hint}")
 }
