@@ -238,6 +238,11 @@ impl ReloadablePolicy {
         let mut policy = Policy::clone(&self.policy());
         let mut methods = policy.methods.iter_mut();
         let Some(method) = methods.find(|method| method.path[1..] == *selector) else {
+            if policy.methods.is_empty() {
+                return Err(format!(
+                    "method \"{selector}\": no rule is in force; /plan shows refused ones"
+                ));
+            }
             let known: Vec<_> = policy.methods.iter().map(|m| &m.path[1..]).collect();
             return Err(format!(
                 "method \"{selector}\": must be one of the policy's: {}",
