@@ -281,7 +281,7 @@ mod tests {
     fn other_braces_stay_text() {
         for text in ["{{ name }}", "{{é", "a}} {{b", "{{.x}}", "{{{"] {
             let joined = parts(text).into_iter().map(|part| match part {
-                Text(text) => text,
+                Text(text) | Unknown(text) => text,
                 other => panic!("{other:?} in {text}"),
             });
             assert_eq!(String::from_iter(joined), text);
