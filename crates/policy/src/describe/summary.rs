@@ -105,7 +105,7 @@ pub fn states(policy: &Policy, refused: bool) -> Vec<String> {
     let why = if refused {
         ", since the policy's rules were refused"
     } else {
-        " until the upstream's descriptors have been read"
+        ", pending the upstream's descriptors"
     };
     lines.extend(
         pending
