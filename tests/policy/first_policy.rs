@@ -238,7 +238,7 @@ async fn verify_passes_the_inferred_policy_and_calls_writes_only_when_told_to() 
         advice.contains("write: reply: {missing: NOT_FOUND}"),
         "{advice}"
     );
-    assert!(advice.contains("ms and a batch of "), "{advice}");
+    assert!(advice.contains(" ms; 2 entries: "), "{advice}");
     desk.write(
         "policy.yaml",
         &written.out.replace("missing: alone", "missing: NOT_FOUND"),

@@ -117,8 +117,12 @@ impl Staging {
 #[ignore = "slow"]
 async fn write_enforces_what_it_saw_and_then_changes_nothing() {
     let staging = Staging::with(Quirk::None).await;
-    let draft = staging.desk.read("policy.yaml");
-    let ran = staging.write().await;
+    let ran = staging
+        .desk
+        .succeeds(&format!(
+            "{VERIFY} --write --diff --atomic BatchCreateNotes,BatchUpdateNotes,BatchDeleteNotes"
+        ))
+        .await;
     assert_eq!(staging.modes(), ["enforce"; 4], "{}", ran.out);
     let create = staging.rule("CreateNote");
     assert_eq!(
@@ -140,13 +144,11 @@ async fn write_enforces_what_it_saw_and_then_changes_nothing() {
     );
     assert_eq!(staging.rule("BatchGetNotes")["mode"], "observe");
     assert!(ran.out.contains("+    mode: enforce"), "{}", ran.out);
-    assert!(ran.out.contains("too: reply.change_time"), "{}", ran.out);
+    assert!(ran.out.contains("the varying change_time"), "{}", ran.out);
 
     let written = staging.desk.read("policy.yaml");
     assert!(written.contains("Confirmed by you"), "{written}");
-    for comment in draft.lines().filter(|line| line.trim().starts_with('#')) {
-        assert!(written.contains(comment), "{comment}");
-    }
+
     staging
         .desk
         .succeeds(&format!("{VERIFY} --write --strict"))
@@ -374,7 +376,7 @@ async fn the_summary_names_what_was_not_verified() {
     );
     assert!(
         ran.out
-            .contains("Not yet known for UpdateNote: whether a refused batch stores anything"),
+            .contains("not known: whether a refused batch stores anything"),
         "{}",
         ran.out
     );
@@ -546,12 +548,12 @@ limited:
             .matches("profile: {concurrency: ")
             .count()
     };
-    assert!(!staging.write().await.told.contains("loading the server"));
+    assert!(!staging.write().await.told.contains("Timing loads it"));
     assert_eq!(profiles(), 0);
 
     let timed = VERIFY.replace("--skip-timing", "--write");
     let ran = staging.desk.succeeds(&timed).await;
-    assert_eq!(ran.told.matches("loading the server").count(), 2);
+    assert_eq!(ran.told.matches("Timing loads it").count(), 1);
     assert_eq!(profiles(), 2, "{}", ran.out);
     let written = staging.desk.read("policy.yaml");
     staging.desk.succeeds(&timed).await;

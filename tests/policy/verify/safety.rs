@@ -74,10 +74,7 @@ async fn an_unset_field_stays_unbatched_until_its_trials_pass() {
         let staging = Staging::with(quirk).await;
         set_samples(&staging, "");
         let out = staging.write().await.out;
-        assert!(
-            out.contains("CreateNote with change_time, forward_to"),
-            "{out}"
-        );
+        assert!(out.contains("calls with change_time, forward_to"), "{out}");
         assert!(has_condition(&staging, "forward_to"));
         assert!(
             staging
