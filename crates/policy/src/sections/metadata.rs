@@ -5,10 +5,9 @@
 //! alone. The usual per-call keys are ignored by default; otherwise ferry would batch nothing
 //! behind a service mesh.
 
-use std::cmp::Ordering;
-
 use ferry_base::command::WRITE_ID;
 use http::HeaderValue;
+use rustc_hash::FxHashMap;
 
 use super::Extensions;
 use crate::yaml::{At, Found, Keys, Section, Takes::*, key, literal, names};
@@ -225,8 +224,8 @@ impl Role {
 /// The checked `metadata` section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataRules {
-    /// In the order of [`order`].
-    named: Vec<(String, Role)>,
+    /// Each key of each call is looked up here. Callers add none, so a weak hash does no harm.
+    named: FxHashMap<String, Role>,
     /// The policy's own come first.
     prefixes: Vec<(String, Role)>,
     other: OtherMetadata,
@@ -263,14 +262,13 @@ impl MetadataRules {
             )
             .chain(owned(ignore).map(|name| (name, Role::Ignored)))
             .chain(built_in.map(|(name, role)| (name.to_owned(), role)));
-        let (mut prefixes, mut named): (Vec<_>, Vec<_>) =
+        let (mut prefixes, named): (Vec<_>, Vec<_>) =
             all.partition(|(name, role)| name.ends_with('*') && *role != Role::Identity);
         for (prefix, _) in &mut prefixes {
             prefix.pop();
         }
-        // The sort is stable: if a name is in both lists, the first is kept, which is identity.
-        named.sort_by(|(a, _), (b, _)| order(a, b));
-        named.dedup_by(|(later, _), (first, _)| later == first);
+        // If a name is in both lists, the first is kept, which is identity.
+        let named = named.into_iter().rev().collect();
         Self {
             prefixes,
             named,
@@ -293,9 +291,8 @@ impl MetadataRules {
     /// The same in full.
     #[doc(hidden)]
     pub fn role(&self, name: &str) -> Role {
-        let found = self.named.binary_search_by(|(held, _)| order(held, name));
-        if let Ok(place) = found {
-            return self.named[place].1;
+        if let Some(role) = self.named.get(name) {
+            return *role;
         }
         let mut prefixes = self.prefixes.iter();
         let found = prefixes.find(|(prefix, _)| name.starts_with(prefix.as_str()));
@@ -354,7 +351,7 @@ impl MetadataRules {
     }
 
     fn names(&self, has: impl Fn(Role) -> bool) -> impl Iterator<Item = String> {
-        let named = self.named.iter().filter(move |(_, role)| has(*role));
+        let named = self.named.iter().filter(move |(_, role)| has(**role));
         named.map(|(name, _)| name.clone())
     }
 
@@ -388,14 +385,6 @@ pub fn application_baggage<'a>(
     members.sort_by_key(|member| member.split(|byte| *byte == b'=').next());
     let value = HeaderValue::from_bytes(&members.join(&b','));
     value.ok().filter(|value| !value.is_empty())
-}
-
-/// By length first. The keys of each call are looked up here, and few names have the same
-/// length as one of them, so few are compared.
-fn order(a: &str, b: &str) -> Ordering {
-    // Most names differ in their length or their last byte, which costs less than a comparison.
-    let brief = |name: &str| (name.len(), name.as_bytes().last().copied());
-    brief(a).cmp(&brief(b)).then_with(|| a.cmp(b))
 }
 
 /// Whether `name` is `pattern`, or begins with what stands before its `*`.
@@ -516,9 +505,7 @@ pub(crate) fn check(
     rules.certificate = !ignore.iter().any(|name| name == CERTIFICATE);
     rules.authority = by_authority;
     for name in PER_CALL.into_iter().filter(|name| !is_ignored(name)) {
-        if let Err(place) = rules.named.binary_search_by(|(held, _)| order(held, name)) {
-            rules.named.insert(place, (name.into(), Role::Alone));
-        }
+        rules.named.entry(name.into()).or_insert(Role::Alone);
     }
     rules
 }
