@@ -5,7 +5,7 @@
 
 use std::{
     cell::RefCell,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Instant,
 };
 
@@ -47,7 +47,7 @@ impl Kept {
 
     /// The call again, and its whole body.
     pub(super) fn restore(self, routes: &Table) -> (Arrived, Option<Bytes>) {
-        let head = self.head.unpack().expect("it was packed from a valid head");
+        let head = self.head.restored();
         let call = Arrived {
             route: Arc::clone(routes.get(head.uri.path())),
             head,
@@ -67,6 +67,8 @@ struct PackedHead {
     /// Scheme, authority, path and method, then names and values in turn. None can contain a line feed.
     lines: Box<[u8]>,
     identity: Option<Arc<Identity>>,
+    /// Set once the first of several calls has left the queue. A clone costs less than parsing.
+    parsed: OnceLock<Box<Parts>>,
 }
 
 impl PackedHead {
@@ -82,6 +84,7 @@ impl PackedHead {
                 let new = Arc::new(Self {
                     lines: lines[..].into(),
                     identity,
+                    parsed: OnceLock::new(),
                 });
                 *last = Arc::downgrade(&new);
                 new
@@ -119,6 +122,14 @@ impl PackedHead {
                 });
             }
         }
+    }
+
+    fn restored(self: Arc<Self>) -> Parts {
+        let parse = || self.unpack().expect("it was packed from a valid head");
+        if Arc::strong_count(&self) == 1 && self.parsed.get().is_none() {
+            return parse();
+        }
+        Parts::clone(self.parsed.get_or_init(|| Box::new(parse())))
     }
 
     fn unpack(&self) -> Option<Parts> {
@@ -181,8 +192,12 @@ mod tests {
                 [(); 2].map(|()| PackedHead::of(&sent, Some(Arc::clone(&identity)), false));
             assert!(Arc::ptr_eq(&packed, &again));
             assert!(packed.lines.len() < 64);
-            let restored = packed.unpack().expect("it is valid");
-            assert_eq!((restored.uri, restored.headers), (sent.uri, sent.headers));
+            for restored in [packed.restored(), again.restored()] {
+                assert_eq!(
+                    (&restored.uri, &restored.headers),
+                    (&sent.uri, &sent.headers)
+                );
+            }
         }
     }
 }
