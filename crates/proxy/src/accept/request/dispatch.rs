@@ -437,13 +437,14 @@ impl<S: Submit> Dispatcher<S> {
             None => None,
         };
         let (route, head) = (&call.route, &call.head);
-        let identity = || caller::identity(&self.metadata, head);
+
         let unary = whole
             .as_ref()
             .filter(|it| skip.is_some() || route.spec.admit.is_some() && frame::unary(it).is_ok());
+        let identity = unary.and_then(|_| caller::identity(&self.metadata, head));
         let size = |it: &Bytes| {
             (
-                identity().map_or(0, |it| it.flow()),
+                identity.as_ref().map_or(0, Identity::flow),
                 it.len() + header_bytes(&head.headers),
             )
         };
@@ -465,7 +466,7 @@ impl<S: Submit> Dispatcher<S> {
                 call.body.budget(),
             );
         }
-        let identity = identity().map(Identity::shared);
+        let identity = identity.map(Identity::shared);
         Step::Queued {
             admit: Arc::clone(route).queue(ticket, skip),
             reason: reason.map(Box::new),
