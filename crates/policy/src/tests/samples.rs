@@ -243,3 +243,20 @@ fn a_put_whose_read_takes_another_key_waits() {
         Drafts::new(&[methods], types).assert_todo(method, "may overwrite");
     }
 }
+
+#[test]
+fn a_key_that_is_a_uuid_gets_one() {
+    let drafts = Drafts::new(
+        &[CREATE, "rpc BatchCreateItems(Items) returns (Items);"],
+        "message Item { string uuid = 1; string title = 2; }",
+    );
+    for line in drafts.of("CreateItem") {
+        assert!(
+            line["request"]["uuid"]
+                .as_str()
+                .unwrap()
+                .starts_with("{{uuid:"),
+            "{line}"
+        );
+    }
+}
