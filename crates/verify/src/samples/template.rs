@@ -8,7 +8,7 @@ use serde_json::Value;
 pub(crate) const RUN: &str = "{{run}}";
 /// This stands for digits that are new in each run.
 pub(crate) const NUMBER: &str = "{{number}}";
-/// In a sample, this is the same as [`NUMBER`]. In a load, it is the number of the call.
+/// In a sample, this is the same as `{{number}}`. In a load, it is the number of the call.
 pub const COUNTER: &str = "{{n}}";
 /// This stands for a UUID that nothing else has. `{{uuid:a}}` is the same one wherever a run has it.
 const UUID: &str = "{{uuid}}";
