@@ -483,14 +483,16 @@ impl<S: Submit> Dispatcher<S> {
         admit: Result<Admit, BatchError<Status>>,
         to: &Arc<ClientConnection>,
     ) -> Step<S::Answer> {
-        let (call, whole) = kept.restore(self.table());
         let error = match admit {
-            Ok(admit) => return self.send(call, whole, reason, admit, false),
+            Ok(admit) => {
+                let (call, whole) = kept.restore(self.table());
+                return self.send(call, whole, reason, admit, false);
+            }
             Err(error) => error,
         };
         let (outcome, reason) = (outcome_name(&error, false), log_if_shed(&error));
         let mut response = relayed::failure(error, &self.table().shed, None, to);
-        if self.wants_explain(&call.head.headers) {
+        if self.wants_explain(&kept.headers()) {
             response
                 .headers_mut()
                 .append(EXPLAIN, explained(outcome, reason));

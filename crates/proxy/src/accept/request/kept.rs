@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{
-    HeaderName, HeaderValue, Request, Uri, Version,
+    HeaderMap, HeaderName, HeaderValue, Request, Uri, Version,
     request::Parts,
     uri::{Authority, PathAndQuery},
 };
@@ -45,6 +45,11 @@ impl Kept {
         }
     }
 
+    /// Those of a call that is refused. They are not cached, since equal calls may wait for long.
+    pub(super) fn headers(&self) -> HeaderMap {
+        self.head.parse().headers
+    }
+
     /// The call again, and its whole body.
     pub(super) fn restore(self, routes: &Table) -> (Arrived, Option<Bytes>) {
         let head = self.head.restored();
@@ -67,7 +72,7 @@ struct PackedHead {
     /// Scheme, authority, path and method, then names and values in turn. None can contain a line feed.
     lines: Box<[u8]>,
     identity: Option<Arc<Identity>>,
-    /// Set once the first of several calls has left the queue. A clone costs less than parsing.
+    /// Set once the first of several calls is sent. A clone costs less than parsing.
     parsed: OnceLock<Box<Parts>>,
 }
 
@@ -125,11 +130,14 @@ impl PackedHead {
     }
 
     fn restored(self: Arc<Self>) -> Parts {
-        let parse = || self.unpack().expect("it was packed from a valid head");
         if Arc::strong_count(&self) == 1 && self.parsed.get().is_none() {
-            return parse();
+            return self.parse();
         }
-        Parts::clone(self.parsed.get_or_init(|| Box::new(parse())))
+        Parts::clone(self.parsed.get_or_init(|| Box::new(self.parse())))
+    }
+
+    fn parse(&self) -> Parts {
+        self.unpack().expect("it was packed from a valid head")
     }
 
     fn unpack(&self) -> Option<Parts> {
