@@ -15,7 +15,7 @@ pub(super) const SAMPLES: &str = "samples.jsonl";
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoFile {
     #[error(
-        "there is no {POLICY} here; write one with `ferry init --upstream URL --write`, or name a file with --policy"
+        "there is no {POLICY} here; write one with `ferry init --upstream URL --write`, or name one with --policy FILE"
     )]
     Policy,
     #[error(
