@@ -103,6 +103,16 @@ impl Name {
     }
 }
 
+/// Words of a flag that one entry's trouble sets.
+const OF_TROUBLE: &[&str] = &[
+    "status",
+    "error",
+    "errors",
+    "failed",
+    "partial",
+    "truncated",
+    "stale",
+];
 /// Words of a field that speaks of all entries at once.
 const OF_ALL: &[&str] = &[
     "all",
@@ -120,6 +130,8 @@ const OF_ALL: &[&str] = &[
 ];
 
 /// Whether a single call's reply may set the field at this dotted `path` although its batch's does not, as with `all_sold_out`.
-pub fn may_need_all_entries(path: &str) -> bool {
-    Name::of(path).has(OF_ALL)
+/// That is assumed of each flag that reports no trouble.
+pub fn may_need_all_entries(path: &str, is_flag: bool) -> bool {
+    let name = Name::of(path);
+    name.has(OF_ALL) || is_flag && !name.has(OF_TROUBLE)
 }

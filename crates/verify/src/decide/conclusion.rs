@@ -8,6 +8,7 @@ use ferry_policy::{
     vocabulary::{is_clock, may_need_all_entries},
 };
 use ferry_proxy::pipeline::resends_apart;
+use prost_reflect::Kind;
 use serde::Serialize;
 use serde_json::Value;
 use tonic::Code;
@@ -455,7 +456,11 @@ impl Inquiry<'_, '_> {
     /// Has reads sent again apart if their batch's reply ever sets this `field`. Returns whether that is possible:
     /// a batch does not show a field that only the single method's reply has.
     fn guard_unset(&mut self, field: &str) -> bool {
-        if !self.case.baseline.is_read() || may_need_all_entries(field) {
+        let reply = Kind::Message(self.case.baseline.templates[0].sample.method.output());
+        let kind = field.split('.').try_fold(reply, |kind, step| {
+            Some(kind.as_message()?.get_field_by_name(step)?.kind())
+        });
+        if !self.case.baseline.is_read() || may_need_all_entries(field, kind == Some(Kind::Bool)) {
             return false;
         }
         let evidence = "No trial saw these fields. If a reply has one, its calls are resent apart.";
