@@ -85,7 +85,7 @@ fn cold_starts_fail_few_calls() {
         (
             &format!("ferries: 6, {one_worker}"),
             "rate: 100, fixed_ms: 100, deadline_s: 1.2",
-            0.08,
+            0.04,
         ),
     ] {
         let both = format!("seconds: 40, {server}, loads: [{{{load}}}]");
