@@ -228,6 +228,12 @@ fn a_right_profile_keeps_its_gain_in_a_fleet() {
         ),
         (
             20,
+            unordered,
+            "rate: 600, fixed_ms: 10, deadline_s: 1",
+            580.0,
+        ),
+        (
+            20,
             "workers: 1",
             "rate: 400, fixed_ms: 25, deadline_s: 1.2",
             385.0,

@@ -14,6 +14,16 @@ const MARGIN_NOISE: f64 = 0.01;
 const CONFIRMING_REPLIES: u32 = 8;
 /// An overruled profile holds again once the measured cost has fallen to this fraction.
 const RESTORED_OF_COST: f64 = 0.5;
+/// It also does once a single call was passed over for this fraction of the time that was blamed on entries.
+const RESTORED_OF_ENTRIES: f64 = 0.5;
+
+/// The measurement that overruled a profile.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refutation {
+    pub(super) per_entry: f64,
+    /// What all further entries of the slow batch took.
+    pub(super) entries: f64,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Claims {
@@ -21,8 +31,8 @@ pub(super) struct Claims {
     has_cheap_entries: bool,
     /// The number of latest replies in a row that the profile explains; `None` before the first reply.
     explained: Option<u32>,
-    /// The measured cost of an entry that refuted the profile, and with it `has_cheap_entries`.
-    overruled_by: Option<f64>,
+    /// What refuted the profile, and with it `has_cheap_entries`.
+    overruled_by: Option<Refutation>,
 }
 
 impl Claims {
@@ -63,8 +73,15 @@ impl Claims {
         self.profile().is_some() && self.explained >= Some(CONFIRMING_REPLIES)
     }
 
-    pub(super) const fn overrule(&mut self, per_entry: f64) {
-        self.overruled_by = Some(per_entry);
+    pub(super) const fn overrule(&mut self, refutation: Refutation) {
+        self.overruled_by = Some(refutation);
+    }
+
+    /// A single call took these `seconds` longer than a later request. A pool that serves its waiters in any
+    /// order does that, and may have done the same to the batch that seemed costly.
+    pub(super) fn on_passed_over(&mut self, seconds: f64) {
+        self.overruled_by
+            .take_if(|found| seconds > RESTORED_OF_ENTRIES * found.entries);
     }
 
     /// A reply took `rtt`, and scouts now find that an entry adds `per_entry`.
@@ -73,7 +90,7 @@ impl Claims {
             return;
         };
         self.overruled_by
-            .take_if(|cost| per_entry < RESTORED_OF_COST * *cost);
+            .take_if(|found| per_entry < RESTORED_OF_COST * found.per_entry);
         let latency = profile.latency().as_secs_f64();
         let margin = (MARGIN_OF_LATENCY + MARGIN_JITTERS * profile.jitter()) * latency;
         let is_explained = (rtt - latency).abs() <= margin + MARGIN_NOISE;
