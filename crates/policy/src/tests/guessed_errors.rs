@@ -186,7 +186,7 @@ fn an_unexplained_summary_is_no_success() {
 #[test]
 fn a_nested_count_fails_no_call_that_has_its_part() {
     let (paid, count) = (twin("Pay", "Paid", ""), "summary {total: 2 failed: 1}");
-    let (a, b) = ("id: 'a' is_booked: true", "id: 'b'");
+    let (a, b) = ("id: 'a' is_booked: true", "id: 'b' is_declined: true");
     assert_replies(
         &paid,
         &format!("results {{{a}}} results {{{b}}} {count}"),
