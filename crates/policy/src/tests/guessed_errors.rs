@@ -199,6 +199,10 @@ fn a_nested_count_fails_no_call_that_has_its_part() {
     );
     assert_eq!(answers(&paid, count), [UNKNOWN; 2]);
     assert_eq!(answers(&paid, &format!("{BOTH} {count}")), [UNKNOWN; 2]);
+    let echo_of_b = format!("results {{{a}}} results {{id: 'b'}} {count}");
+    assert_eq!(answers(&paid, &echo_of_b), [UNKNOWN; 2]);
+    let empty_b = format!("results {{{a}}} results {{}} {count}");
+    assert_eq!(answers(&paid, &empty_b), [UNKNOWN; 2]);
     let lenient = twin("Pay", "Paid", "missing: empty");
     assert_eq!(answers(&lenient, &without_b), [UNKNOWN; 2]);
 }

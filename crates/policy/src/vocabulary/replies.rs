@@ -103,6 +103,11 @@ impl Name {
     }
 }
 
+/// Whether a field with this `name` says how an entry fared.
+pub fn is_outcome(name: &str) -> bool {
+    Name::of(name).has(&["status", "state", "result", "outcome", "reason", "code"])
+}
+
 /// Words of a flag that one entry's trouble sets.
 const OF_TROUBLE: &[&str] = &[
     "status",

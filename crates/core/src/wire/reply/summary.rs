@@ -32,7 +32,7 @@ pub(super) struct Failed<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Parts {
     None,
-    /// Nothing: each is a copy of an entry.
+    /// One is empty or a copy of an entry, as that of a refused write may be.
     Echoes,
     Results,
 }
@@ -103,7 +103,10 @@ impl Plan {
         let entries: HashSet<_> = entries.iter().collect();
         let kind = if parts.is_empty() {
             Parts::None
-        } else if parts.iter().all(|part| entries.contains(part)) {
+        } else if parts
+            .iter()
+            .any(|part| part.is_empty() || entries.contains(part))
+        {
             Parts::Echoes
         } else {
             Parts::Results

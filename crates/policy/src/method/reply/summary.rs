@@ -6,7 +6,10 @@ use prost_reflect::{FieldDescriptor, Kind};
 use super::{parts::Parts, status_type::partial_codes, statuses};
 use crate::{
     method::descriptors::{Place, single},
-    vocabulary::loader::{self, is_failure_name, is_key_name},
+    vocabulary::{
+        is_outcome,
+        loader::{self, is_failure_name},
+    },
 };
 
 fn is_count(place: &Place) -> bool {
@@ -67,10 +70,12 @@ pub(super) fn of_partial_codes(place: &Place, error: &ErrorRule) -> Option<Error
     Some(error)
 }
 
-/// Whether callers get a part with more than a key, so that it may say how its entry fared.
+/// Whether callers get a part with a field that may say how its entry fared.
 pub(super) fn may_show_outcome(parts: &Parts, unwrap: Option<u32>) -> bool {
     let fields = given(parts, unwrap).children();
-    fields.iter().any(|field| !is_key_name(field.name()))
+    fields
+        .iter()
+        .any(|field| matches!(field.kind, Kind::Bool | Kind::Enum(_)) || is_outcome(field.name()))
 }
 
 /// What callers get of a part. `unwrap` is that field, if they do not get all.
