@@ -164,6 +164,21 @@ async fn lone_calls_return_to_a_method_that_was_mistaken_for_a_stub() {
 }
 
 #[tokio::test]
+async fn ordinary_errors_send_only_one_call_back_to_a_stub() {
+    let server = Server::of_records(|method, _| match method {
+        "Create" => Err(Code::Unimplemented),
+        _ => Err(Code::AlreadyExists),
+    })
+    .await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    let mut answers = Vec::new();
+    for key in keys("k", 8) {
+        answers.extend(server.ask(ferry.address, "Create", &[key]).await);
+    }
+    assert_eq!(answers[5..], vec![Err(Code::AlreadyExists); 3]);
+}
+
+#[tokio::test]
 async fn a_probe_reaches_no_handler() {
     let server = Server::of_records(|_, _| Err(Code::Unimplemented)).await;
     let ferry = server.behind(&[CREATE, BY_POSITION]).await;

@@ -46,6 +46,7 @@ pub(crate) struct Methods {
     lacks_own: AtomicBool,
     own_has_worked: AtomicBool,
     own_refusals: AtomicU32,
+    has_retried_own: AtomicBool,
 }
 
 impl Methods {
@@ -59,6 +60,7 @@ impl Methods {
             lacks_own: false.into(),
             own_has_worked: false.into(),
             own_refusals: 0.into(),
+            has_retried_own: false.into(),
         }
     }
 
@@ -187,9 +189,12 @@ impl Methods {
     }
 
     /// A batch of one has failed with this `status`. If only a guess sent its call there, the next call tries
-    /// its own method again, which may word that error differently.
+    /// its own method again, which may word that error differently. A stub fails that call, so this happens once.
     pub(crate) fn on_lone_failure(&self, status: &Status) {
-        if self.own_refusals.load(Relaxed) >= OWN_REFUSALS && status.code() != Code::Unimplemented {
+        if self.own_refusals.load(Relaxed) >= OWN_REFUSALS
+            && status.code() != Code::Unimplemented
+            && !self.has_retried_own.swap(true, Relaxed)
+        {
             self.own_refusals.store(OWN_REFUSALS - 1, Relaxed);
             self.set_lacks_own(false);
         }
