@@ -80,8 +80,9 @@ pub(crate) struct Windows {
     path: u32,
     told: u32,
     unread: Unread,
-    /// The open streams, if they belong to several clients.
+    /// The open streams, if they may belong to several clients.
     sharing: Option<u32>,
+    has_sole_client: bool,
     pings: PingPong,
     /// When the PING was sent that has no answer yet.
     pinged: Option<Instant>,
@@ -101,6 +102,7 @@ impl Windows {
             told: stream,
             unread,
             sharing: None,
+            has_sole_client: false,
             pings,
             pinged: None,
             least_round_trip: Duration::MAX,
@@ -109,8 +111,9 @@ impl Windows {
         }
     }
 
-    /// The connection has this number of `streams`, none of which may stall because of the others.
-    pub(crate) fn share_among(&mut self, streams: usize) {
+    /// The connection has this number of `streams`, none of which may stall because of another client's.
+    pub(crate) fn share_among(&mut self, streams: usize, has_sole_client: bool) {
+        self.has_sole_client = has_sole_client;
         self.sharing = Some(u32::try_from(streams).unwrap_or(u32::MAX));
     }
 
@@ -174,7 +177,7 @@ impl Windows {
         STREAMS * (self.path - self.first.0)
     }
 
-    /// Whether unread replies could take the connection's window, so that its streams get less than usual.
+    /// Whether unread replies could take the connection's window.
     pub(crate) fn is_crowded(&self) -> bool {
         let connection = self.connection_window() as usize;
         let promised = self.sharing.unwrap_or(0) as usize * self.first.0 as usize;
@@ -192,7 +195,8 @@ impl Windows {
             false => self.first.0,
         };
         match self.sharing {
-            Some(streams) if self.is_crowded() => {
+            // A sole client stays on its connection, so small windows would slow all its other calls.
+            Some(streams) if self.is_crowded() && !self.has_sole_client => {
                 let share = self.connection_window() / CROWDED_SHARE / streams;
                 // A power of two, so that it seldom changes.
                 usual.min(1 << share.max(MIN_STREAM_WINDOW).ilog2())

@@ -58,7 +58,6 @@ const OWN_SHARE: usize = 10;
 pub(crate) struct Connection {
     calls: SendRequest<Bytes>,
     pub(crate) state: Arc<ConnectionState>,
-    pub(super) clients: Pinned,
     /// The paths of the batch methods that have succeeded on it.
     pub(crate) served: Mutex<Vec<String>>,
     /// Whether it has carried a call since this was last checked.
@@ -82,7 +81,8 @@ pub(crate) struct ConnectionState {
     pub(super) has_new_call: AtomicBool,
     /// Whether its clients have had more than [`ROOM`] calls on it, which doubles its window.
     pub(super) is_busy: AtomicBool,
-    /// Whether unread replies have made the windows of its streams shrink.
+    pub(super) clients: Pinned,
+    /// Whether unread replies could take its whole window.
     pub(super) is_crowded: AtomicBool,
     /// Why ferry has closed it, if it has.
     pub(super) closed_for: OnceLock<&'static str>,
@@ -202,6 +202,7 @@ impl Connection {
             carried: AtomicUsize::new(0),
             has_new_call: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
+            clients: Pinned::default(),
             is_crowded: AtomicBool::new(false),
             closed_for: OnceLock::new(),
             is_closed: AtomicBool::new(false),
@@ -228,7 +229,6 @@ impl Connection {
         Ok(Self {
             calls,
             state,
-            clients: Pinned::default(),
             served: Mutex::default(),
             used: AtomicBool::new(true),
             own_calls: AtomicUsize::new(0),
@@ -279,9 +279,9 @@ impl Connection {
         self.has_stream() && self.state.unread.bytes() < 2 * ROOM * STREAM_WINDOW as usize
     }
 
-    /// Whether an upload waits for flow control, so that another request might too.
+    /// Whether an upload or unread replies use up its flow control, so that another request might wait.
     pub(super) fn is_blocked(&self) -> bool {
-        self.state.backpressure.is_blocked()
+        self.state.backpressure.is_blocked() || self.state.is_crowded.load(Ordering::Relaxed)
     }
 
     /// Whether the upstream takes another call before one ends.

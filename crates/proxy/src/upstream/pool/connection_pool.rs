@@ -406,7 +406,7 @@ impl ConnectionPool {
             connections.split_at(connections.len().min(self.settings.pooling.min));
         let used = others
             .iter()
-            .filter(|one| one.was_used() || one.clients.count() > 0);
+            .filter(|one| one.was_used() || one.state.clients.count() > 0);
         self.set_connections(first.iter().chain(used).cloned().collect());
     }
 

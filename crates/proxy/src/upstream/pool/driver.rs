@@ -169,7 +169,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
         if this.state.is_busy.load(Relaxed) {
             this.windows.double_connection(&mut this.machine);
         }
-        this.windows.share_among(this.state.carried.load(Relaxed));
+        let has_sole_client = this.state.clients.count() == 1;
+        this.windows
+            .share_among(this.state.carried.load(Relaxed), has_sole_client);
         this.windows.follow(cx, &mut this.machine, data_bytes);
         this.state
             .is_crowded

@@ -81,9 +81,9 @@ impl ConnectionPool {
     fn pinned(&self, client: &Connected) -> Option<Affinity> {
         let all = self.connections.load();
         let open = all.iter().filter(|one| !one.is_closed());
-        let own = client.find(open, |one| &one.clients)?;
+        let own = client.find(open, |one| &one.state.clients)?;
         // Directly, a stalled upload or unread replies would hold up only their own client.
-        let is_held_up = own.clients.count() > 1
+        let is_held_up = own.state.clients.count() > 1
             && (own.state.backpressure.is_stalled() || own.state.is_crowded.load(Relaxed));
         if is_held_up || !own.make_room() {
             return Some(Affinity::Any);
@@ -102,8 +102,8 @@ impl ConnectionPool {
         let best = open
             .take(self.settings.pooling.spread)
             .filter(|one| one.has_room())
-            .min_by_key(|one| (one.is_blocked(), one.clients.count()));
-        let is_vacant = best.is_some_and(|one| one.clients.count() == 0);
+            .min_by_key(|one| (one.is_blocked(), one.state.clients.count()));
+        let is_vacant = best.is_some_and(|one| one.state.clients.count() == 0);
         if may_wait && !is_vacant && self.shortfall(&all) > 0 {
             self.pinning.has_pending.store(true, Relaxed);
             self.wakeup.notify_one();
@@ -115,7 +115,7 @@ impl ConnectionPool {
         let Some(best) = best else {
             return Affinity::Any;
         };
-        client.pin_to(&best.clients);
+        client.pin_to(&best.state.clients);
         Affinity::Pinned(Arc::clone(best))
     }
 
@@ -217,7 +217,7 @@ mod tests {
                 pool.connections
                     .load()
                     .iter()
-                    .map(|one| one.clients.count()),
+                    .map(|one| one.state.clients.count()),
             )
         };
         assert_eq!(kept(), [2; 4]);
@@ -248,7 +248,7 @@ mod tests {
         let deadline = Instant::now() + MAX_WAIT / 10;
         pool.until_pinned(&clients[1], Some(deadline)).await;
         assert!(Instant::now() < deadline);
-        assert_eq!(first.clients.count(), 2);
+        assert_eq!(first.state.clients.count(), 2);
     }
 
     #[tokio::test]
