@@ -145,3 +145,23 @@ async fn a_read_that_finds_deleted_records_is_not_enforced() {
         "{out}"
     );
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_sample_of_another_partition_does_not_stop_the_clean_up() {
+    let staging = Staging::with(Quirk::None).await;
+    staging.edit_create("    discriminator_fields: [text]\n");
+    let lines = r#"{"method": "CreateNote", "request": {"id": "{{run}}-@", "text": "@"}}
+{"method": "GetNote", "request": {"id": "{{run}}-@"}}
+{"method": "DeleteNote", "request": {"id": "{{run}}-@"}}
+"#;
+    let samples = lines.replace('@', "a") + &lines.replace('@', "b");
+    staging.desk.write("samples.jsonl", &samples);
+    let ran = staging.write().await;
+    assert_eq!(
+        staging.rule("CreateNote")["mode"],
+        "enforce",
+        "{}",
+        ran.told
+    );
+}

@@ -40,7 +40,15 @@ pub(crate) struct Lab<'a> {
     /// Whether only repeating a write shows that it was applied.
     repeats: bool,
     /// The calls whose records a sample can delete.
-    deletable: RefCell<Vec<Call>>,
+    deletable: RefCell<Vec<Deletable>>,
+    all_samples: &'a Samples,
+}
+
+/// A call to clean up after. Its template may have been moved or dropped since, so samples go by their lines.
+struct Deletable {
+    call: Call,
+    line: usize,
+    deletes: Vec<usize>,
 }
 
 impl<'a> Deref for Lab<'a> {
@@ -69,6 +77,7 @@ impl<'a> Lab<'a> {
             common: Run::fresh(),
             repeats: false,
             deletable: RefCell::default(),
+            all_samples: samples,
         };
         let Some(first) = lab.find_scope(&own, &callable).await? else {
             return Ok(None);
@@ -286,8 +295,13 @@ impl<'a> Lab<'a> {
             piece,
             oddity: oddity.clone(),
         };
-        if !self.templates[template].deletes().is_empty() {
-            self.deletable.borrow_mut().push(call.clone());
+        let deletes = self.templates[template].deletes();
+        if !deletes.is_empty() {
+            self.deletable.borrow_mut().push(Deletable {
+                call: call.clone(),
+                line: sample.line,
+                deletes: deletes.iter().map(|delete| delete.line).collect(),
+            });
         }
         Ok(Some(call))
     }
@@ -295,9 +309,18 @@ impl<'a> Lab<'a> {
     /// Deletes the records of all calls so far, as far as the samples' own deletes can. It takes no id from
     /// the reply to a batch, which might be that of another record.
     pub(crate) async fn clean_up(&self) -> Result<()> {
-        let delete = async |call: &Call| {
-            let mut run = self.with_predicted(call);
-            for delete in self.templates[call.template].deletes() {
+        let delete = async |deletable: &Deletable| {
+            let call = &deletable.call;
+            let is_own = |template: &Template<'_>| template.sample.line == deletable.line;
+            let mut run = match self.templates.iter().position(is_own) {
+                Some(template) => self.with_predicted(&Call {
+                    template,
+                    ..call.clone()
+                }),
+                None => call.run.clone(),
+            };
+            let samples = self.all_samples.all();
+            for delete in samples.filter(|it| deletable.deletes.contains(&it.line)) {
                 self.server
                     .patiently(async || self.server.run(delete, &mut run).await)
                     .await?;
