@@ -1,5 +1,7 @@
 //! What the fields of a reply report.
 
+use prost_reflect::Kind;
+
 use super::Name;
 
 const FAILURES: [&str; 5] = ["error", "failed", "failure", "unprocessed", "rejected"];
@@ -116,7 +118,6 @@ const OF_TROUBLE: &[&str] = &[
     "failed",
     "partial",
     "truncated",
-    "stale",
 ];
 /// Words of a field that speaks of all entries at once.
 const OF_ALL: &[&str] = &[
@@ -135,8 +136,31 @@ const OF_ALL: &[&str] = &[
 ];
 
 /// Whether a single call's reply may set the field at this dotted `path` although its batch's does not, as with `all_sold_out`.
-/// That is assumed of each flag that reports no trouble.
-pub fn may_need_all_entries(path: &str, is_flag: bool) -> bool {
+/// That is assumed of each number, such as a fee for small totals, and of each flag or enum that reports no trouble.
+pub fn may_need_all_entries(path: &str, kind: &Kind) -> bool {
     let name = Name::of(path);
-    name.has(OF_ALL) || is_flag && !name.has(OF_TROUBLE)
+    name.has(OF_ALL)
+        || match kind {
+            Kind::String | Kind::Bytes | Kind::Message(_) => false,
+            Kind::Bool | Kind::Enum(_) => !name.has(OF_TROUBLE),
+            _ => true,
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_text_or_a_sign_of_trouble_is_taken_to_show_in_a_batch() {
+        for (path, kind, may_be_hidden) in [
+            ("shipping_fee", Kind::Int32, true),
+            ("stale", Kind::Bool, true),
+            ("all_failed", Kind::Bool, true),
+            ("partial", Kind::Bool, false),
+            ("metadata.stale_view", Kind::String, false),
+        ] {
+            assert_eq!(may_need_all_entries(path, &kind), may_be_hidden, "{path}");
+        }
+    }
 }

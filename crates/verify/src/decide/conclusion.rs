@@ -454,13 +454,16 @@ impl Inquiry<'_, '_> {
     }
 
     /// Has reads sent again apart if their batch's reply ever sets this `field`. Returns whether that is possible:
-    /// a batch does not show a field that only the single method's reply has.
+    /// another method's handler may never set it.
     fn guard_unset(&mut self, field: &str) -> bool {
         let reply = Kind::Message(self.case.baseline.templates[0].sample.method.output());
         let kind = field.split('.').try_fold(reply, |kind, step| {
             Some(kind.as_message()?.get_field_by_name(step)?.kind())
         });
-        if !self.case.baseline.is_read() || may_need_all_entries(field, kind == Some(Kind::Bool)) {
+        if !self.case.baseline.is_read()
+            || self.rule().target != self.rule().path
+            || kind.is_none_or(|kind| may_need_all_entries(field, &kind))
+        {
             return false;
         }
         let evidence = "No trial saw these fields. If a reply has one, its calls are resent apart.";
