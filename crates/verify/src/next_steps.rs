@@ -53,8 +53,13 @@ pub(crate) fn next_steps(
     steps.unreadable_writes();
     let has_question = steps.questions();
     let usual = steps.usual_command(is_ok);
+    let unsafe_rules = steps.bisecting_without_promise();
     let last = match repair {
         Some(command) => Some(format!("Next: {command}")),
+        None if !unsafe_rules.is_empty() => Some(format!(
+            "  If not: remove on_error from {}, or a write may be applied twice.",
+            unsafe_rules.join(", ")
+        )),
         None if has_question => usual
             .filter(|command| **command == options.commands.proxy)
             .map(|command| format!("  If not: {command}")),
@@ -200,6 +205,18 @@ impl<'a> Steps<'a> {
             ));
         }
         self.lines.len() > before
+    }
+
+    /// The methods whose rules resend writes, although the owner has yet to answer.
+    fn bisecting_without_promise(&self) -> Vec<&'a str> {
+        let bisects = |found: &Findings| {
+            rule_of(self.policy, &found.method).is_some_and(|rule| !rule.on_error.bisect.is_empty())
+        };
+        self.findings
+            .iter()
+            .filter(|found| found.unconfirmed.is_some() && bisects(found))
+            .map(|found| short_name(self.policy, &found.method))
+            .collect()
     }
 
     /// `None` if the user must first change something.

@@ -57,6 +57,10 @@ async fn an_enforced_rule_is_warned_of_and_widened_only_on_request() {
         out.contains("warning: you have not confirmed") && out.contains("warning: no sample set"),
         "{out}"
     );
+    assert!(
+        out.contains("If not: remove on_error from CreateNote"),
+        "{out}"
+    );
     for key in ["mode", "on_error", "unbatchable_if", "on_duplicate_key"] {
         assert_eq!(staging.rule("CreateNote")[key], before[key], "{key}");
     }
@@ -150,7 +154,7 @@ async fn a_read_that_finds_deleted_records_is_not_enforced() {
 #[ignore = "slow"]
 async fn a_sample_of_another_partition_does_not_stop_the_clean_up() {
     let staging = Staging::with(Quirk::None).await;
-    staging.edit_create("    discriminator_fields: [text]\n");
+    staging.edit_create("    mode: observe\n    discriminator_fields: [text]\n");
     let lines = r#"{"method": "CreateNote", "request": {"id": "{{run}}-@", "text": "@"}}
 {"method": "GetNote", "request": {"id": "{{run}}-@"}}
 {"method": "DeleteNote", "request": {"id": "{{run}}-@"}}
