@@ -137,10 +137,11 @@ impl<'a> Steps<'a> {
                     .map(|found| short_name(self.policy, &found.method)),
             )
             .join(", ");
-            self.lines.push(format!(
-                "To test {methods}, edit the samples, or take some from a client with: {}",
-                options.commands.record
-            ));
+            self.lines.push(if refused.iter().all(|found| found.diagnosis.is_recorded) {
+                format!("To test {methods}, edit the samples, or add some that create the records they need.")
+            } else {
+                format!("To test {methods}, edit the samples, or take some from a client with: {}", options.commands.record)
+            });
         }
         let flag = if options.allow_writes {
             ""
