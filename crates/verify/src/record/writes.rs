@@ -71,13 +71,18 @@ impl Digits {
     }
 }
 
-/// The last field of a composite key is enough, and the others may be scopes.
+/// The last field of a composite key is enough, and the others may be scopes. One that the calls of a batch
+/// must share is a scope in any place.
 fn key_of(rule: &Method) -> Option<&String> {
     let matched = match &rule.plan.rules().matching {
         Matching::Key(pairs) => pairs.last().map(|pair| &pair.entry.name),
         _ => None,
     };
-    rule.plan.entry_key().last().or(matched)
+    let is_own = |name: &&String| {
+        !rule.plan.discriminators().contains(name)
+            && rule.plan.shared_names().all(|shared| shared != **name)
+    };
+    rule.plan.entry_key().iter().rfind(is_own).or(matched)
 }
 
 /// Where `request` has the `key` of its entries. A field of that name in a deeper message is another one.
