@@ -24,7 +24,7 @@ fn among_others(prefix: &str, count: usize) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn an_empty_answer_costs_no_second_read() {
+async fn an_empty_answer_reaches_its_caller() {
     let orders: [fn(&mut [Value]); 2] = [|_| {}, <[Value]>::reverse];
     for (reply, order) in [
         (KEYED, orders[0]),
@@ -38,10 +38,9 @@ async fn an_empty_answer_costs_no_second_read() {
             .same(&ferry, "Get", &among_others("blank", MANY))
             .await;
         for asked in [among_others("blank", 5), keys("blank", 5)] {
-            let seen = server.same(&ferry, "Get", &asked).await;
             assert!(
-                seen.iter().all(|it| it.get("ids").is_some()),
-                "{reply}: {seen:?}"
+                has_merged(&server.same(&ferry, "Get", &asked).await),
+                "{reply}"
             );
         }
     }
