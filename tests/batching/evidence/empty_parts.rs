@@ -47,10 +47,14 @@ async fn an_empty_answer_reaches_its_caller() {
 }
 
 #[tokio::test]
-async fn both_meanings_are_told_apart_under_missing_not_found() {
-    for prefixes in [["gone", "blank"], ["blank", "gone"]] {
+async fn both_meanings_are_told_apart() {
+    for (reply, prefixes) in [
+        (BY_KEY, ["gone", "blank"]),
+        (BY_KEY, ["blank", "gone"]),
+        (KEYED, ["blank", "gone"]),
+    ] {
         let server = Server::of_each(record, |_| {}).await;
-        let ferry = server.behind(&[GET, BY_KEY]).await;
+        let ferry = server.behind(&[GET, reply]).await;
         for prefix in prefixes {
             let asked = among_others(prefix, MANY);
             assert!(has_merged(&server.same(&ferry, "Get", &asked).await));
@@ -76,4 +80,22 @@ async fn an_empty_record_is_told_from_one_that_is_left_out() {
         .await;
     let mixed = [among_others("blank", 2), keys("gone", 2)].concat();
     assert!(has_merged(&server.same(&ferry, "Get", &mixed).await));
+}
+
+#[tokio::test]
+async fn a_server_that_refuses_resends_gets_no_more_of_them() {
+    let over_quota = |id: &str, is_batch: bool| match is_batch {
+        true => record(id, true),
+        false => Err(Code::ResourceExhausted),
+    };
+    let server = Server::of_each(over_quota, |_| {}).await;
+    let ferry = server.behind(&[GET, BY_KEY]).await;
+    for is_first in [true, false] {
+        let answers = server
+            .ask(ferry.address, "Get", &among_others("gone", 5))
+            .await;
+        assert_eq!(answers[10..], vec![Err(Code::NotFound); 5]);
+        let has_resent = server.take_seen().iter().any(|it| it.get("ids").is_none());
+        assert_eq!(has_resent, is_first);
+    }
 }

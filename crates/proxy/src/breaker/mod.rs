@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use self::ledger::Ledger;
 pub(crate) use self::{
-    backlog::Backlog,
+    backlog::{BACKLOGGED_AFTER, Backlog},
     codes::Codes,
     event::{Admission, Answer, Event, Harm},
     evidence::{Evidence, Level, Scope},

@@ -1,17 +1,23 @@
 //! What a wholly empty part of a read stands for, as single calls have shown.
 //!
 //! It is an answer with some servers, and a placeholder for an absent record with others. A server may
-//! use it for both, so each such read is resent until enough of them in a row have agreed.
+//! use it for both, so each such read is resent as long as the server keeps up with that.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ferry_layers::wire::rules::Missing;
 
 use super::proof::Proof;
-use crate::{breaker::Backlog, gated::Gated};
+use crate::{breaker::BACKLOGGED_AFTER, gated::Gated};
 
 /// Once the meaning is known, one such read in this number is still resent. Nothing else could refute it.
 const RECHECK_ONE_IN: u32 = 64;
+/// Strain stops the resends for this long.
+const FIRST_RELIEF: Duration = Duration::from_secs(2);
+/// That time grows by this factor if the strain returns soon after it.
+const RELIEF_GROWTH: u32 = 8;
+const RELAPSE_WITHIN: Duration = Duration::from_secs(60);
+const MAX_RELIEF: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
@@ -25,8 +31,6 @@ pub(crate) enum Meaning {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Confirmation {
     Of(Meaning),
-    /// A record, which may have been created meanwhile.
-    Record,
     OtherError,
 }
 
@@ -35,15 +39,13 @@ pub(crate) struct EmptyParts(Gated<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The policy gives absent records a status.
+    /// The policy gives absent records a status, and no resend has shown another meaning.
     expects_absences: bool,
+    has_seen_empty: bool,
     answers: Proof,
     absences: Proof,
-    /// That resends find no record.
-    no_records: Proof,
-    backlog: Backlog,
-    /// Calls have backed up while resends only confirmed what is likely.
-    has_backed_up: bool,
+    /// The end and the length of the latest time without resends.
+    relief: Option<(Instant, Duration)>,
     unchecked: u32,
 }
 
@@ -51,22 +53,50 @@ impl State {
     const fn likely(&self) -> Option<Meaning> {
         if self.answers.holds() {
             Some(Meaning::Answer)
-        } else if self.absences.holds() {
+        } else if self.absences.holds() || self.expects_absences && self.has_seen_empty {
             Some(Meaning::Absence)
         } else {
             None
         }
     }
 
-    /// Where records can be absent, an empty part may have both meanings, however many had one before. And
-    /// a batch may lack a record that a single call finds. So those resends go on as long as the server keeps up.
-    const fn known(&self) -> Option<Meaning> {
-        let is_certain = self.answers.holds() && self.no_records.holds() && !self.expects_absences;
-        if is_certain || self.has_backed_up {
-            self.likely()
-        } else {
-            None
+    fn next_meaning(&mut self, now: Instant) -> Option<Meaning> {
+        self.has_seen_empty = true;
+        let (until, _) = self.relief?;
+        // Each new attempt at resending can fail calls, which an undisputed key does not justify.
+        let meaning = self
+            .likely()
+            .filter(|_| now < until || self.expects_absences)?;
+        self.unchecked = (self.unchecked + 1) % RECHECK_ONE_IN;
+        (self.unchecked > 0).then_some(meaning)
+    }
+
+    fn confirm(&mut self, confirmation: Confirmation) {
+        self.expects_absences &= confirmation == Confirmation::Of(Meaning::Absence);
+        let proofs = [
+            (Meaning::Answer, &mut self.answers),
+            (Meaning::Absence, &mut self.absences),
+        ];
+        for (meaning, proof) in proofs {
+            if confirmation == Confirmation::Of(meaning) {
+                proof.agree();
+            } else {
+                proof.refute();
+            }
         }
+    }
+
+    fn strain(&mut self, now: Instant) -> Option<Meaning> {
+        let meaning = self.likely()?;
+        let length = match self.relief {
+            Some((until, _)) if now < until => return Some(meaning),
+            Some((until, length)) if now < until + RELAPSE_WITHIN => {
+                (RELIEF_GROWTH * length).min(MAX_RELIEF)
+            }
+            _ => FIRST_RELIEF,
+        };
+        self.relief = Some((now + length, length));
+        Some(meaning)
     }
 }
 
@@ -76,83 +106,73 @@ impl EmptyParts {
             expects_absences: matches!(missing, Some(Missing::Status(_))),
             ..State::default()
         };
-        Self(Gated::new(state, |state| state.likely() == state.known()))
+        Self(Gated::new(state, |state| state.likely().is_none()))
     }
 
     /// That of one empty part; `None` if its read is to be resent.
     pub(crate) fn next_meaning(&self) -> Option<Meaning> {
-        self.0.with(|state, _| {
-            let meaning = state.known()?;
-            state.unchecked = (state.unchecked + 1) % RECHECK_ONE_IN;
-            (state.unchecked > 0).then_some(meaning)
-        })
+        self.0.with(State::next_meaning)
     }
 
     pub(crate) fn on_confirmation(&self, confirmation: Confirmation) {
-        self.0.with(|state, _| {
-            if confirmation == Confirmation::Record {
-                return state.no_records.refute();
-            }
-            state.no_records.agree();
-            let proofs = [
-                (Meaning::Answer, &mut state.answers),
-                (Meaning::Absence, &mut state.absences),
-            ];
-            for (meaning, proof) in proofs {
-                if confirmation == Confirmation::Of(meaning) {
-                    proof.agree();
-                } else {
-                    proof.refute();
-                }
-            }
-        });
+        self.0.with(|state, _| state.confirm(confirmation));
+    }
+
+    /// The server does not keep up with the resends. Returns the meaning that holds instead.
+    pub(crate) fn on_strain(&self) -> Option<Meaning> {
+        self.0.with(State::strain)
     }
 
     /// The first call of a batch has `waited`.
     pub(super) fn on_wait(&self, waited: Duration) {
-        if !self.0.is_clear() {
-            self.0.with(|state, now| {
-                state.has_backed_up |= state.backlog.on_wait(now, waited);
-            });
+        if waited >= BACKLOGGED_AFTER && !self.0.is_clear() {
+            self.on_strain();
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ferry_layers::clock::now;
+
     use super::*;
 
-    fn after(count: usize, confirmation: Confirmation) -> EmptyParts {
-        let parts = EmptyParts::new(None);
-        (0..count).for_each(|_| parts.on_confirmation(confirmation));
-        parts
+    fn after(count: usize, meaning: Meaning) -> State {
+        let mut state = State::default();
+        (0..count).for_each(|_| state.confirm(Confirmation::Of(meaning)));
+        state
     }
 
     #[test]
     fn a_known_meaning_is_still_checked_and_can_be_refuted() {
-        let parts = after(32, Confirmation::Of(Meaning::Answer));
-        let resent = (0..128).filter(|_| parts.next_meaning().is_none());
+        let (mut state, now) = (after(32, Meaning::Answer), now());
+        state.strain(now);
+        let resent = (0..128).filter(|_| state.next_meaning(now).is_none());
         assert_eq!(resent.count(), 2);
-        parts.on_confirmation(Confirmation::OtherError);
-        assert_eq!(parts.next_meaning(), None);
+        state.confirm(Confirmation::OtherError);
+        assert_eq!(state.next_meaning(now), None);
     }
 
     #[test]
-    fn only_a_backlog_ends_the_resends_for_absences_or_new_records() {
+    fn only_strain_ends_the_resends_and_for_longer_if_it_returns_soon() {
         for meaning in [Meaning::Answer, Meaning::Absence] {
-            let parts = after(32, Confirmation::Of(meaning));
-            parts.on_confirmation(Confirmation::Record);
-            parts.on_wait(Duration::from_millis(10));
-            assert_eq!(parts.next_meaning(), None);
-            parts.on_wait(Duration::from_secs(1));
-            assert_eq!(parts.next_meaning(), Some(meaning));
+            let (mut state, mut now) = (after(32, meaning), now());
+            for (calm, relief) in [(0, 2), (1, 16), (1, 128), (60, 2)] {
+                now += Duration::from_secs(calm);
+                assert_eq!(state.next_meaning(now), None);
+                state.strain(now);
+                now += Duration::from_secs(relief - 1);
+                assert_eq!(state.next_meaning(now), Some(meaning));
+                now += Duration::from_secs(1);
+                assert_eq!(state.next_meaning(now), None);
+            }
         }
     }
 
     #[test]
-    fn a_backlog_alone_proves_nothing() {
-        let parts = after(31, Confirmation::Of(Meaning::Absence));
-        parts.on_wait(Duration::from_secs(1));
-        assert_eq!(parts.next_meaning(), None);
+    fn strain_alone_proves_nothing() {
+        let mut state = after(31, Meaning::Absence);
+        state.strain(now());
+        assert_eq!(state.next_meaning(now()), None);
     }
 }

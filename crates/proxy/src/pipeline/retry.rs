@@ -345,7 +345,7 @@ impl<S: Below> Recovering<S> {
                     Recovery::Singly(why) => {
                         self.book_unbatching(&status);
                         let calls: Vec<_> = share.places.clone().map(|at| (at, why)).collect();
-                        self.singly(&share, &calls).await
+                        self.singly(&share, &calls, &[]).await
                     }
                 };
                 return Ok(BatchReply::Each(parts));
@@ -441,9 +441,9 @@ impl<S: Below> Recovering<S> {
             }
         }
         let first = share.places.start;
-        for ((place, _), own) in open.iter().zip(self.singly(share, &open).await) {
-            let part = &mut parts[place - first];
-            *part = self.book_empty_part(part, own);
+        let answers = self.singly(share, &open, &parts).await;
+        for ((place, _), own) in open.iter().zip(answers) {
+            parts[place - first] = own;
         }
         for &(place, code) in &unconfirmed {
             self.book_confirmation(place, code, &parts[place - first], unconfirmed.len() > 1);

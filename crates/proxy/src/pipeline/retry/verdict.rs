@@ -100,7 +100,7 @@ impl<S: Below> Recovering<S> {
     }
 
     /// A read that got `withheld` from its batch got `own` by itself. Returns its caller's answer.
-    pub(super) fn book_empty_part(&self, withheld: &Part, own: Part) -> Part {
+    pub(super) fn book_empty_part(&self, withheld: &Part, own: Part, was_slow: bool) -> Part {
         let failure = withheld.as_ref().err().and_then(Failure::of_part);
         let Some(Cause::EmptyPart { reply, absence }) = failure.and_then(|failure| failure.cause)
         else {
@@ -109,9 +109,14 @@ impl<S: Below> Recovering<S> {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return own;
         };
+        // Callers with a short deadline fail before any call has waited long.
+        if was_slow {
+            knowledge.empty_parts.on_strain();
+        }
         let confirmation = match own.as_ref().map_err(Failure::of_part) {
             Ok(own) if reply.as_ref() == Some(own) => Confirmation::Of(Meaning::Answer),
-            Ok(_) => Confirmation::Record,
+            // The record may have been created meanwhile.
+            Ok(_) => return own,
             Err(Some(failure)) if failure.asked().is_some() && !failure.topic().is_transient() => {
                 match absence {
                     // The server has only the batch method.
@@ -124,7 +129,15 @@ impl<S: Below> Recovering<S> {
                     _ => Confirmation::OtherError,
                 }
             }
-            Err(_) => return own,
+            Err(_) => {
+                return match (knowledge.empty_parts.on_strain(), reply, absence) {
+                    (Some(Meaning::Answer), Some(reply), _) => Ok(reply.clone()),
+                    (Some(Meaning::Absence), _, Some(absence)) => {
+                        Err(BatchError::Own(absence.clone()))
+                    }
+                    _ => own,
+                };
+            }
         };
         // A read that may have had no part at all says nothing of empty ones.
         if reply.is_some() {
