@@ -22,6 +22,8 @@ const UNDISPUTED: Duration = Duration::from_secs(2);
 const RESPITE: Duration = Duration::from_secs(30);
 /// The least time between two trials of a stub.
 const BETWEEN_TRIALS: Duration = Duration::from_secs(30);
+/// Under overload it is at most one part in this number of the suspension. A trial then risks one call, while many are shed.
+const OVERLOADED_SHARE: u32 = 60;
 /// That time if single calls get UNIMPLEMENTED too. A trial then fails only a call that would fail anyway.
 const DISPUTED_LENGTH: Duration = Duration::from_secs(1);
 
@@ -183,7 +185,7 @@ impl Backoff {
             Event::Permitted if self.schedule == Trigger::Denied.terms().schedule => {
                 self.forget(now)
             }
-            Event::Reconnected => self.on_change(now),
+            Event::Reconnected => self.on_change(now, BETWEEN_TRIALS),
             Event::Probing if self.wants_probe() => self.set_probe(Probe::Unasked),
             Event::Saved(_) if may_pay && self.has_parts() => self.debt = None,
             Event::Saved(calls) if may_pay => {
@@ -226,13 +228,13 @@ impl Backoff {
             self.last = now;
             self.respite_until = now + RESPITE;
         }
-        self.on_change(now);
+        self.on_change(now, BETWEEN_TRIALS.min(self.length / OVERLOADED_SHARE));
     }
 
-    /// Ends a suspension that waits for a change. A relapse still doubles it.
-    fn on_change(&mut self, now: Instant) {
+    /// Ends a suspension that waits for a change, once it has lasted for `least`. A relapse still doubles it.
+    fn on_change(&mut self, now: Instant, least: Duration) {
         if self.suspension(now).map(Suspension::exit) == Some(Exit::Change)
-            && now + self.length >= self.last + BETWEEN_TRIALS
+            && now + self.length >= self.last + least
             && let Some(latest) = &mut self.latest
         {
             latest.until = Some(now);

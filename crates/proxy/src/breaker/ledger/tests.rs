@@ -291,14 +291,14 @@ fn costly_bisection_stays_suspended_while_many_calls_fail() {
 
 #[test]
 fn trials_of_a_stub_become_rare_until_something_changes() {
-    for change in [Event::Reconnected, Event::Shed] {
+    for (change, least) in [(Event::Reconnected, 30), (Event::Shed, 8)] {
         let (mut books, own) = (Books::new(), scope(1, 1));
         for held in [60, 120, 240] {
             books.strike(own, Trigger::Stub);
             assert_eq!(books.sit_out(own), held);
         }
         books.strike(own, Trigger::Stub);
-        for (after, merges) in [(29, false), (1, true)] {
+        for (after, merges) in [(least - 1, false), (1, true)] {
             books.now += after * SECOND;
             books.note(own, &change);
             assert_eq!(books.merges(own), merges, "{change:?}");
