@@ -1,4 +1,4 @@
-"""PostgreSQL and a Python model: directly, under the policy of `ferry init`, and with fixed limits.
+"""PostgreSQL and a Python model: directly, under a verified policy, and with fixed limits.
 
 The table goes to stdout, and each measurement to stderr. It needs two quiet cores.
 """
@@ -28,8 +28,6 @@ LEGS = ["direct", "default", *FIXED_LIMITS]
 DEADLINE_SECONDS = 1
 # A literal without indexing (RFC 7541, section 6.2.2).
 DEADLINE_HEADER = b"\x00\x0cgrpc-timeout\x02%dS" % DEADLINE_SECONDS
-# An encoded Item with an id of 10 digits and a text of 100 bytes.
-ITEM = b"\x0a\x0a%010d\x12\x64" + b"x" * 100
 COLUMNS = [
     "server and load",
     "best fixed limit",
@@ -51,6 +49,10 @@ class Scenario:
     # The number of ids to draw from. With None, each id is new.
     rows: int | None = None
     sidecars: int = 1
+
+    @property
+    def method(self) -> str:
+        return working.PUT if self.sql_flags else working.CLASSIFY
 
 
 SCENARIOS = {
@@ -96,12 +98,14 @@ def on_core(core: int) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def front(leg: str, server: harness.Process, sidecars: int) -> Iterator[list[harness.Process]]:
+def front(
+    leg: str, server: harness.Process, verified: str, sidecars: int
+) -> Iterator[list[harness.Process]]:
     """The target of each connection: a fresh sidecar, or the server itself."""
     if leg == "direct":
         yield [server] * sidecars
         return
-    rules = yaml.safe_load(working.init_policy(server))
+    rules = yaml.safe_load(verified)
     if leg in FIXED_LIMITS:
         rules["upstream"]["limit"] = {"algorithm": "fixed", "max": FIXED_LIMITS[leg]}
     policy = server.home / "policy.yaml"
@@ -121,17 +125,17 @@ def ids_of(scenario: Scenario) -> Iterator[int]:
 
 
 def measure(
-    targets: list[harness.Process], callers: int, ids: Iterator[int], seconds: float
+    targets: list[harness.Process], scenario: Scenario, ids: Iterator[int], seconds: float
 ) -> Figures:
     """Divides the callers among the targets. A reply after the deadline counts as failed."""
 
     def call(target: harness.Process) -> load.Result:
         return load.run(
             target.port,
-            f"/{working.PUT}",
-            request=lambda: ITEM % next(ids),
+            f"/{scenario.method}",
+            request=lambda: working.ITEM % next(ids),
             is_right=bool,
-            in_flight=callers // len(targets),
+            in_flight=scenario.callers // len(targets),
             seconds=seconds,
             metadata=lambda: DEADLINE_HEADER,
         )
@@ -165,15 +169,20 @@ def compare(scenario: Scenario, options: argparse.Namespace) -> dict[str, list[F
             else:
                 server = working.model(Path(folder))
             stack.enter_context(server)
+        with on_core(client_core):
+            verified = working.verified_policy(server, scenario.method)
         for number in range(options.rounds):
             for leg in reversed(LEGS) if number % 2 else LEGS:
                 if database:
                     # No leg inherits the rows of another, or pays for their checkpoint.
                     database.sql("TRUNCATE items")
                     database.sql("CHECKPOINT")
-                with on_core(client_core), front(leg, server, scenario.sidecars) as targets:
-                    measure(targets, scenario.callers, ids, options.warm_up)
-                    figures = measure(targets, scenario.callers, ids, options.seconds)
+                with (
+                    on_core(client_core),
+                    front(leg, server, verified, scenario.sidecars) as targets,
+                ):
+                    measure(targets, scenario, ids, options.warm_up)
+                    figures = measure(targets, scenario, ids, options.seconds)
                 rounds[leg].append(figures)
                 seen = "{} calls/s, p50 {} ms, p99 {} ms, {} % failed".format(*figures.cells())
                 print(f"{scenario.title}: {leg}: {seen}", file=sys.stderr)

@@ -1,4 +1,4 @@
-"""Serves proto/items.proto with a numpy classifier. A batch reads the weights only once.
+"""Serves proto/model.proto with a numpy classifier. A batch reads the weights only once.
 
 usage: items_model.py HOST:PORT
 """
@@ -14,10 +14,10 @@ THREADS = 10
 LAYERS = 4
 WIDTH = 1024
 
-messages, services = grpc.protos_and_services("proto/items.proto")
+messages, services = grpc.protos_and_services("proto/model.proto")
 
 
-class Model(services.ItemsServicer):
+class Model(services.ModelServicer):
     def __init__(self) -> None:
         shape = (LAYERS, WIDTH, WIDTH)
         self.layers = np.random.default_rng(1).standard_normal(shape, np.float32) / WIDTH**0.5
@@ -30,10 +30,10 @@ class Model(services.ItemsServicer):
         labelled = zip(items, rows.argmax(axis=1), strict=True)
         return [messages.Result(id=item.id, value=str(label)) for item, label in labelled]
 
-    def PutItem(self, item: messages.Item, _context: grpc.ServicerContext) -> messages.Result:
+    def Classify(self, item: messages.Item, _context: grpc.ServicerContext) -> messages.Result:
         return self.classify([item])[0]
 
-    def BatchPutItems(
+    def BatchClassify(
         self, batch: messages.ItemList, _context: grpc.ServicerContext
     ) -> messages.ResultList:
         return messages.ResultList(results=self.classify(batch.items))
@@ -41,7 +41,7 @@ class Model(services.ItemsServicer):
 
 def main() -> None:
     server = grpc.server(ThreadPoolExecutor(THREADS))
-    services.add_ItemsServicer_to_server(Model(), server)
+    services.add_ModelServicer_to_server(Model(), server)
     server.add_insecure_port(sys.argv[1])
     server.start()
     server.wait_for_termination()

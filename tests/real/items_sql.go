@@ -20,10 +20,11 @@ const (
 	poolConnections = 10
 	insertOne       = "INSERT INTO items VALUES ($1, $2)"
 	insertMany      = "INSERT INTO items SELECT * FROM unnest($1::text[], $2::text[])"
+	selectOne       = "SELECT body FROM items WHERE id = $1"
 	orUpdate        = " ON CONFLICT (id) DO UPDATE SET body = excluded.body"
 )
 
-// Item and List also stand for Result and ResultList, which have the same wire format.
+// Item and List also stand for ItemId, Result and ResultList, which have the same wire format.
 type Item struct {
 	Id   string `protobuf:"bytes,1,opt,name=id,proto3"`
 	Text string `protobuf:"bytes,2,opt,name=text,proto3"`
@@ -98,6 +99,11 @@ func (s *service) put(ctx context.Context, items []*Item) error {
 		return status.FromContextError(ctx.Err()).Err()
 	case errors.As(err, &rejected) && rejected.Code.Name() == "deadlock_detected":
 		return status.Error(codes.Aborted, err.Error())
+	case rejected != nil && rejected.Code.Name() == "unique_violation":
+		return status.Error(codes.AlreadyExists, err.Error())
+	// Invalid data, or a key that is too long for the index.
+	case rejected != nil && (rejected.Code.Class() == "22" || rejected.Code.Class() == "54"):
+		return status.Error(codes.InvalidArgument, err.Error())
 	default:
 		return status.Error(codes.Internal, err.Error())
 	}
@@ -117,6 +123,18 @@ func batchPutItems(s any, ctx context.Context, decode func(any) error, _ grpc.Un
 		return nil, err
 	}
 	return list, s.(*service).put(ctx, list.Items)
+}
+
+func getItem(s any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+	item := &Item{}
+	if err := decode(item); err != nil {
+		return nil, err
+	}
+	err := s.(*service).db.QueryRowContext(ctx, selectOne, item.Id).Scan(&item.Text)
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil, status.Error(codes.NotFound, "there is no such item")
+	}
+	return item, err
 }
 
 func main() {
@@ -145,6 +163,7 @@ func main() {
 		Methods: []grpc.MethodDesc{
 			{MethodName: "PutItem", Handler: putItem},
 			{MethodName: "BatchPutItems", Handler: batchPutItems},
+			{MethodName: "GetItem", Handler: getItem},
 		},
 	}, &service{db: db, write: writers[*write]})
 	log.Fatal(server.Serve(listener))

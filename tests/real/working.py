@@ -1,4 +1,4 @@
-"""Starts the servers of proto/items.proto: a Go service on PostgreSQL, and a Python model."""
+"""Starts a Go service on PostgreSQL and a Python model, and makes their policies."""
 
 import contextlib
 import os
@@ -9,11 +9,18 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+import grpc
 import harness
+import recorded
 from generated import run
 
 PROTO = harness.HERE / "proto" / "items.proto"
 PUT = "working.Items/PutItem"
+MODEL_PROTO = PROTO.with_name("model.proto")
+CLASSIFY = "working.Model/Classify"
+# An encoded Item with an id of 10 digits and a text of 100 bytes.
+ITEM = b"\x0a\x0a%010d\x12\x64" + b"x" * 100
+RECORDED_CALLS = 16
 # The database's superuser, and the account that Debian's package creates.
 USER = "postgres"
 
@@ -81,6 +88,24 @@ def model(home: Path) -> harness.Process:
 
 
 def init_policy(server: harness.Process) -> str:
-    """The policy that `ferry init --enforce` writes for either server."""
+    """The policy that `ferry init --enforce` writes for the Go service."""
     flags = ["--enforce", f"--descriptors={PROTO}", f"--upstream=http://{server.address}"]
     return run(harness.ferry_binary(), "init", *flags).stdout
+
+
+def verified_policy(server: harness.Process, method: str) -> str:
+    """The policy that the README's commands leave, if the owner promises what is true."""
+    desk = recorded.Desk(server.home, server)
+    is_write = method == PUT
+    with contextlib.redirect_stdout(sys.stderr):
+        desk.init(f"--descriptors {PROTO if is_write else MODEL_PROTO}")
+        if is_write:
+            desk.run("ferry verify --allow-writes --write --atomic BatchPutItems")
+        else:
+            with desk.recording() as recorder, grpc.insecure_channel(recorder.address) as channel:
+                for number in range(RECORDED_CALLS):
+                    channel.unary_unary(f"/{method}")(ITEM % number)
+            desk.paste("Next:")
+    if desk.rule(method)["mode"] != "enforce":
+        raise RuntimeError(f"ferry verify has not enforced {method}")
+    return desk.file.read_text()
