@@ -8,6 +8,7 @@ import hashlib
 import itertools
 import os
 import statistics
+import subprocess
 import tempfile
 import time
 from pathlib import Path
@@ -133,13 +134,22 @@ if RELEASED:
     LEGS["through the release"] = 1
 
 
+def preset(name: str, home: Path) -> Path:
+    policy = home / "preset.yaml"
+    command = [harness.ferry_binary(), "init", "--preset", name, "--enforce"]
+    policy.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
+    return policy
+
+
 def measure(kind, leg, seconds):
     """One leg on a fresh server, since a server that holds more rows is slower."""
-    rows, policy, binary = LEGS[leg], harness.shipped(kind.policy), None
-    if leg == "through the release":
-        policy, binary = RELEASED_POLICIES / policy.name, RELEASED
+    rows = LEGS[leg]
     with tempfile.TemporaryDirectory() as folder:
         home = Path(folder)
+        if leg == "through the release":
+            policy, binary = RELEASED_POLICIES / f"{kind.policy}.yaml", RELEASED
+        else:
+            policy, binary = preset(kind.policy, home), None
         with (
             kind.server(home) as server,
             harness.Ferry(home, policy, server.address, binary=binary) as ferry,
