@@ -1,5 +1,6 @@
 """Installs ferry as users do, outside the checkout, and batches calls to etcd with the result."""
 
+import shutil
 import subprocess
 import tempfile
 
@@ -76,6 +77,28 @@ def test_the_deb_installs(batches, tmp_path):
     assert "rocksdb" not in run("readelf", "--dynamic", ferry).stdout
     batches(ferry, root / "usr/share/ferry/policies/etcd.yaml")
     run(ferry, "demo", "--count", "200", "--seconds", "2", cwd=tmp_path)
+
+
+def test_the_full_binary_stores_legacy_sessions(tmp_path):
+    (full,) = DIST.glob("ferry-[0-9]*")
+    port, admin = harness.free_ports(2)
+    command = [shutil.copy(full, tmp_path), "proxy"]
+    command += ["--listen", f"{harness.HOST}:{port}", "--admin", f"{harness.HOST}:{admin}"]
+    ids = [b"%04d" % number for number in range(2 * harness.CALLERS)]
+
+    def in_a_new_process(method, requests):
+        with (
+            harness.Process(command, tmp_path, port) as ferry,
+            grpc.insecure_channel(ferry.address) as channel,
+        ):
+            path = f"/meta.service.mqtt.MqttService/{method}"
+            return harness.together(channel.unary_unary(path), requests)
+
+    # The single form has the client's id in field 2, and the session in field 3.
+    written = in_a_new_process("CreateSession", [b"\x12\x04%s\x1a\x05s%s" % (id, id) for id in ids])
+    assert written == [("OK", b"")] * len(ids)
+    read = in_a_new_process("ListSession", [b"\x12\x04" + id for id in ids])
+    assert read == [("OK", b"\x0a\x05s" + id) for id in ids]
 
 
 def test_cargo_installs_from_the_git_url(batches, tmp_path):
