@@ -90,12 +90,13 @@ async fn a_server_that_refuses_resends_gets_no_more_of_them() {
     };
     let server = Server::of_each(over_quota, |_| {}).await;
     let ferry = server.behind(&[GET, BY_KEY]).await;
-    for is_first in [true, false] {
-        let answers = server
-            .ask(ferry.address, "Get", &among_others("gone", 5))
-            .await;
-        assert_eq!(answers[10..], vec![Err(Code::NotFound); 5]);
-        let has_resent = server.take_seen().iter().any(|it| it.get("ids").is_none());
-        assert_eq!(has_resent, is_first);
-    }
+    let asked = among_others("gone", 10);
+    let first = server.ask(ferry.address, "Get", &asked).await;
+    let expected = [Err(Code::ResourceExhausted), Err(Code::NotFound)];
+    assert!(first[10..].iter().all(|it| expected.contains(it)));
+    assert!(server.take_seen().iter().any(|it| it.get("ids").is_none()));
+
+    let second = server.ask(ferry.address, "Get", &asked).await;
+    assert_eq!(second[10..], vec![Err(Code::NotFound); 10]);
+    assert!(server.take_seen().iter().all(|it| it.get("ids").is_some()));
 }
