@@ -100,3 +100,29 @@ async fn a_server_that_refuses_resends_gets_no_more_of_them() {
     assert_eq!(second[10..], vec![Err(Code::NotFound); 10]);
     assert!(server.take_seen().iter().all(|it| it.get("ids").is_some()));
 }
+
+#[tokio::test]
+async fn one_failed_resend_is_no_reason_to_guess() {
+    for code in [
+        Code::Unavailable,
+        Code::ResourceExhausted,
+        Code::DeadlineExceeded,
+    ] {
+        for (reply, before, after) in [
+            (BY_KEY, "full", "blank"),
+            (BY_KEY, "gone", "blank"),
+            (KEYED, "blank", "gone"),
+        ] {
+            let fails_one = move |id: &str, is_batch: bool| match id.contains("odd") && !is_batch {
+                true => Err(code),
+                false => record(id, is_batch),
+            };
+            let server = Server::of_each(fails_one, |_| {}).await;
+            let ferry = server.behind(&[GET, reply]).await;
+            for (prefix, count) in [(before, MANY), ("blank-odd", 1), (after, 5)] {
+                let asked = among_others(prefix, count);
+                assert!(has_merged(&server.same(&ferry, "Get", &asked).await));
+            }
+        }
+    }
+}

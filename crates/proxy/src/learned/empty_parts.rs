@@ -12,6 +12,11 @@ use crate::{breaker::BACKLOGGED_AFTER, gated::Gated};
 
 /// Once the meaning is known, one such read in this number is still resent. Nothing else could refute it.
 const RECHECK_ONE_IN: u32 = 64;
+/// This many failed resends are strain. Fewer may be a passing fault.
+const FAILURES: u32 = 8;
+/// This many confirmations make up for one failure.
+const FAILURE_WEIGHT: u32 = 8;
+const MAX_DEBT: u32 = FAILURES * FAILURE_WEIGHT;
 /// Strain stops the resends for this long.
 const FIRST_RELIEF: Duration = Duration::from_secs(2);
 /// That time grows by this factor if the strain returns soon after it.
@@ -41,7 +46,8 @@ pub(crate) struct EmptyParts(Gated<State>);
 struct State {
     /// The policy gives absent records a status, and no resend has shown another meaning.
     expects_absences: bool,
-    has_seen_empty: bool,
+    /// The weight of the failed resends, less the confirmations since.
+    debt: u32,
     answers: Proof,
     absences: Proof,
     /// The end and the length of the latest time without resends.
@@ -51,9 +57,11 @@ struct State {
 
 impl State {
     const fn likely(&self) -> Option<Meaning> {
+        // The policy alone decides only if the server answers no resend.
+        let has_asked = self.absences.has_begun() || self.debt == MAX_DEBT;
         if self.answers.holds() {
             Some(Meaning::Answer)
-        } else if self.absences.holds() || self.expects_absences && self.has_seen_empty {
+        } else if self.absences.holds() || self.expects_absences && has_asked {
             Some(Meaning::Absence)
         } else {
             None
@@ -61,7 +69,6 @@ impl State {
     }
 
     fn next_meaning(&mut self, now: Instant) -> Option<Meaning> {
-        self.has_seen_empty = true;
         let (until, _) = self.relief?;
         // Each new attempt at resending can fail calls, which an undisputed key does not justify.
         let meaning = self
@@ -72,6 +79,7 @@ impl State {
     }
 
     fn confirm(&mut self, confirmation: Confirmation) {
+        self.debt = self.debt.saturating_sub(1);
         self.expects_absences &= confirmation == Confirmation::Of(Meaning::Absence);
         let proofs = [
             (Meaning::Answer, &mut self.answers),
@@ -84,6 +92,14 @@ impl State {
                 proof.refute();
             }
         }
+    }
+
+    fn fail(&mut self, now: Instant) -> Option<Meaning> {
+        self.debt = (self.debt + FAILURE_WEIGHT).min(MAX_DEBT);
+        if self.debt < MAX_DEBT {
+            return None;
+        }
+        self.strain(now)
     }
 
     fn strain(&mut self, now: Instant) -> Option<Meaning> {
@@ -118,9 +134,14 @@ impl EmptyParts {
         self.0.with(|state, _| state.confirm(confirmation));
     }
 
-    /// The server does not keep up with the resends. Returns the meaning that holds instead.
-    pub(crate) fn on_strain(&self) -> Option<Meaning> {
-        self.0.with(State::strain)
+    /// A resend got no answer about its record. Returns the meaning that holds instead.
+    pub(crate) fn on_failure(&self) -> Option<Meaning> {
+        self.0.with(State::fail)
+    }
+
+    /// The server does not keep up with the resends.
+    pub(crate) fn on_strain(&self) {
+        self.0.with(State::strain);
     }
 
     /// The first call of a batch has `waited`.
@@ -167,6 +188,28 @@ mod tests {
                 assert_eq!(state.next_meaning(now), None);
             }
         }
+    }
+
+    #[test]
+    fn only_frequent_failures_end_the_resends() {
+        for (answers_between, ends) in [(0, true), (3, true), (20, false)] {
+            let (mut state, now) = (after(32, Meaning::Answer), now());
+            for _ in 0..100 {
+                state.fail(now);
+                (0..answers_between).for_each(|_| state.confirm(Confirmation::Of(Meaning::Answer)));
+            }
+            assert_eq!(state.next_meaning(now).is_some(), ends);
+        }
+    }
+
+    #[test]
+    fn a_backlog_applies_the_policys_status_only_after_a_confirmation() {
+        let (mut state, now) = (State::default(), now());
+        state.expects_absences = true;
+        assert_eq!(state.next_meaning(now), None);
+        assert_eq!(state.strain(now), None);
+        state.confirm(Confirmation::Of(Meaning::Absence));
+        assert_eq!(state.strain(now), Some(Meaning::Absence));
     }
 
     #[test]

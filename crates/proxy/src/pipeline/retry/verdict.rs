@@ -109,10 +109,6 @@ impl<S: Below> Recovering<S> {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return own;
         };
-        // Callers with a short deadline fail before any call has waited long.
-        if was_slow {
-            knowledge.empty_parts.on_strain();
-        }
         let confirmation = match own.as_ref().map_err(Failure::of_part) {
             Ok(own) if reply.as_ref() == Some(own) => Confirmation::Of(Meaning::Answer),
             // The record may have been created meanwhile.
@@ -130,7 +126,7 @@ impl<S: Below> Recovering<S> {
                 }
             }
             Err(_) => {
-                return match (knowledge.empty_parts.on_strain(), reply, absence) {
+                return match (knowledge.empty_parts.on_failure(), reply, absence) {
                     (Some(Meaning::Answer), Some(reply), _) => Ok(reply.clone()),
                     (Some(Meaning::Absence), _, Some(absence)) => {
                         Err(BatchError::Own(absence.clone()))
@@ -142,6 +138,10 @@ impl<S: Below> Recovering<S> {
         // A read that may have had no part at all says nothing of empty ones.
         if reply.is_some() {
             knowledge.empty_parts.on_confirmation(confirmation);
+        }
+        // Callers with a short deadline fail before any call has waited long.
+        if was_slow {
+            knowledge.empty_parts.on_strain();
         }
         own
     }
