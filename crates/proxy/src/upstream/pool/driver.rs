@@ -206,9 +206,12 @@ mod tests {
     };
 
     use super::{super::connection::Connection, *};
-    use crate::http2::{
-        Inbox,
-        long_path::{ROUND_TRIP, long_path},
+    use crate::{
+        connected::Connected,
+        http2::{
+            Inbox,
+            long_path::{ROUND_TRIP, long_path},
+        },
     };
 
     const REPLY: usize = 3 << 20;
@@ -297,6 +300,24 @@ mod tests {
         }
         let download = timeout(Duration::from_secs(60), download(&connection));
         download.await.expect("it gets its whole reply");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unread_replies_shrink_windows_only_where_clients_share_a_connection() {
+        for (count, shrinks) in [(1, false), (2, true)] {
+            let connection = connection(duplex(1 << 20)).await;
+            let clients = Vec::from_iter((0..count).map(|_| Connected::new()));
+            for client in &clients {
+                client.pin_to(&connection.state.clients);
+            }
+            let _quiet = Vec::from_iter((0..1_000).map(|_| connection.take(&Arc::default())));
+            let mut readers = Vec::new();
+            while !connection.state.is_crowded.load(Relaxed) {
+                assert!(readers.len() < 1_000, "it never gets crowded");
+                readers.push(stalled(&connection).await);
+            }
+            assert_eq!(stalled(&connection).await.1 < readers[0].1 / 2, shrinks);
+        }
     }
 
     #[tokio::test(start_paused = true)]
