@@ -199,15 +199,6 @@ async fn an_absent_method_fails_no_call_under_fixed_batching() {
     let ferry = server.behind(&[&method, BY_POSITION]).await;
     assert_eq!(server.same(&ferry, "Create", &keys("k", 4)).await.len(), 4);
     ferry.until_said("merging is suspended").await;
-
-    let (_, batch_method) = method.split_once("call: ").unwrap();
-    let (batch_method, _) = batch_method.split_once(',').unwrap();
-    let rule = format!("selector: {batch_method}, batched_field: ids");
-    let gateway = server.behind(&[&rule, BY_POSITION]).await;
-    server.address = gateway.address;
-    let sidecar = server.behind(&[&method, BY_POSITION]).await;
-    let answers = server.ask(sidecar.address, "Create", &keys("k", 4)).await;
-    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ mod grpc;
 mod model_config;
 mod partition;
 mod pass_on;
-pub(crate) mod probe;
+mod probe;
 mod prune;
 mod received;
 mod record_calls;

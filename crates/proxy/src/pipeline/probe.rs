@@ -29,7 +29,7 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 /// A frame that announces two bytes, and breaks off after one that is no protobuf. An empty body would not
 /// do: grpc-js 1.3 takes it for an empty message, and runs the handler. Up to 1.8 it ignores the length, so
 /// there it is the decoder that refuses this frame.
-pub(crate) const NO_MESSAGE: [u8; 6] = [0, 0, 0, 0, 2, 0xff];
+const NO_MESSAGE: [u8; 6] = [0, 0, 0, 0, 2, 0xff];
 
 /// The connection on which a method last got UNIMPLEMENTED, without having succeeded there. The next trial
 /// takes it: one that succeeds on another replica would say nothing of this one.

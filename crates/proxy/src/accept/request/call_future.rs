@@ -163,7 +163,6 @@ impl<S: Submit> Future for CallFuture<S> {
                         call.as_deref_mut().expect("a body is read once");
                     let read = match body.poll_whole(cx, &head.headers) {
                         Poll::Ready(read) => Some(read),
-                        Poll::Pending if body.is_probe() => None,
                         Poll::Pending if *needs_message => return Poll::Pending,
                         Poll::Pending => {
                             let patience =

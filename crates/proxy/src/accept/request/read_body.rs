@@ -20,7 +20,6 @@ use super::incoming_body::IncomingBody;
 use crate::{
     call::status,
     clients::{ClientConnection, IncompleteMessage, ReadBudget, header_bytes},
-    pipeline::probe::NO_MESSAGE,
 };
 
 /// A first piece smaller than this is copied before it is kept. It is a slice of what the
@@ -114,11 +113,6 @@ impl BodyReader {
             return self.poll_wait(cx, headers);
         }
         Poll::Ready(Ok(std::mem::take(&mut self.here).kept()))
-    }
-
-    /// Whether it is the probe of another ferry, whose rest never comes.
-    pub(super) fn is_probe(&self) -> bool {
-        self.here.bytes() == NO_MESSAGE
     }
 
     /// The body again, from its first byte, for a call that is sent singly. If it has all been read,
