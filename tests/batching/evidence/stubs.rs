@@ -179,6 +179,26 @@ async fn ordinary_errors_send_only_one_call_back_to_a_stub() {
 }
 
 #[tokio::test]
+async fn lone_calls_leave_a_batch_method_that_never_works() {
+    let mut own_calls = 0;
+    let server = Server::of_records(move |method, _| {
+        own_calls += usize::from(method == "Create");
+        match method {
+            "Create" if own_calls <= 5 => Err(Code::Unimplemented),
+            "Create" => Ok(json!({})),
+            _ => Err(Code::PermissionDenied),
+        }
+    })
+    .await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    let mut answers = Vec::new();
+    for key in keys("k", 10) {
+        answers.extend(server.ask(ferry.address, "Create", &[key]).await);
+    }
+    assert!(answers[8..].iter().all(Result::is_ok), "{answers:?}");
+}
+
+#[tokio::test]
 async fn a_probe_reaches_no_handler() {
     let server = Server::of_records(|_, _| Err(Code::Unimplemented)).await;
     let ferry = server.behind(&[CREATE, BY_POSITION]).await;

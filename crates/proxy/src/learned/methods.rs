@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 use super::{permitted::Permitted, presence::Presence, subject::Subject};
 use crate::{
     breaker::{Admission, Breaker, Event, Evidence, Level, Scope, Trigger},
+    call::codes::Topic,
     gated::Gated,
 };
 
@@ -189,11 +190,13 @@ impl Methods {
     }
 
     /// A batch of one has failed with this `status`. If only a guess sent its call there, the next call tries
-    /// its own method again, which may word that error differently. A stub fails that call, so this happens once.
+    /// its own method again, which may word that error differently. A stub fails that call, so this happens only
+    /// once with a batch method that serves calls.
     pub(crate) fn on_lone_failure(&self, status: &Status) {
+        let serves = self.has_worked() || Topic::of(status.code()) == Topic::Record;
         if self.own_refusals.load(Relaxed) >= OWN_REFUSALS
             && status.code() != Code::Unimplemented
-            && !self.has_retried_own.swap(true, Relaxed)
+            && !self.has_retried_own.fetch_or(serves, Relaxed)
         {
             self.own_refusals.store(OWN_REFUSALS - 1, Relaxed);
             self.set_lacks_own(false);
