@@ -55,13 +55,8 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
         lines.push(("errors", what));
     }
     for summary in rules.summaries.iter().filter(|summary| summary.fails_calls) {
-        let lack = if summary.spares_parts {
-            "the reply has no parts"
-        } else {
-            "no part accounts for it"
-        };
         let what = format!(
-            "{} sums up the entries' failures; the whole batch fails if {lack}",
+            "{} sums up the entries' failures; the whole batch fails if no part accounts for it",
             summary.error.name
         );
         lines.push(("errors", what));

@@ -208,6 +208,22 @@ fn a_nested_count_fails_no_call_that_has_its_part() {
 }
 
 #[test]
+fn only_a_part_that_names_a_refusal_accounts_for_a_nested_count() {
+    let paid = twin("Pay", "Paid", "");
+    let a = "id: 'a' stage: STAGE_BOOKED";
+    let reply = |b| format!("results {{{a}}} results {{{b}}} summary {{failed: 1}}");
+    for b in [
+        "id: 'b' stage: STAGE_DECLINED",
+        "id: 'b' outcome: 'declined'",
+    ] {
+        assert_replies(&paid, &reply(b), [a, b]);
+    }
+    for b in ["id: 'b' stage: STAGE_BOOKED", "id: 'b' language_code: 'en'"] {
+        assert_eq!(answers(&paid, &reply(b)), [UNKNOWN; 2], "{b}");
+    }
+}
+
+#[test]
 fn a_missing_result_accounts_for_a_summary() {
     let twin = twin("Store", "Bare", "");
     assert_eq!(

@@ -5,6 +5,17 @@ use prost_reflect::Kind;
 use super::Name;
 
 const FAILURES: [&str; 5] = ["error", "failed", "failure", "unprocessed", "rejected"];
+/// Further words for an entry that was turned down.
+const REFUSALS: [&str; 8] = [
+    "decline",
+    "declined",
+    "denied",
+    "refused",
+    "invalid",
+    "duplicate",
+    "insufficient",
+    "bounced",
+];
 const ABSENCES: [&str; 3] = ["missing", "absent", "unknown"];
 /// Last words of values that say when, where or at which revision a request was served.
 const OF_THE_MOMENT: &[&str] = &[
@@ -59,6 +70,10 @@ pub fn is_clock(path: &str) -> bool {
 impl Name {
     pub(crate) fn is_failure(&self) -> bool {
         self.has(&FAILURES)
+    }
+
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.is_failure() || self.has(&REFUSALS)
     }
 
     pub(crate) fn is_absence(&self) -> bool {

@@ -315,6 +315,8 @@ pub enum Fails {
     ByCode,
     /// It is a text with a word such as "error".
     ByWords,
+    /// The same, or with the word "declined".
+    ByOutcome,
     /// It is not empty, and its text is none such as "OK".
     IfFilled,
     /// It is there.
@@ -348,8 +350,8 @@ pub struct Summary {
     pub is_count: bool,
     /// Whether calls fail if the parts do not account for it.
     pub fails_calls: bool,
-    /// Even so, a call that has its own part gets it: the part may show a failure that ferry cannot read.
-    pub spares_parts: bool,
+    /// Where a part may show a result that it counts, such as a declined payment.
+    pub refusals: Vec<StatusRule>,
     /// Where a caller's reply has it, if callers get it.
     pub in_own_reply: Option<Path>,
 }

@@ -192,6 +192,9 @@ impl StatusRule {
         let has_failed = match self.fails {
             Fails::ByCode => false,
             Fails::ByWords => says_failure(&status),
+            Fails::ByOutcome => {
+                says_failure(&status) || words(&status).iter().any(|word| word == "declined")
+            }
             Fails::IfFilled => !status.is_empty(),
             Fails::IfPresent => true,
         };

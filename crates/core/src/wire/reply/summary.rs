@@ -3,7 +3,7 @@
 //! A summary fails no call while the parts account for it, and each caller that gets the field gets
 //! the value for its own entries. If they do not, any call may be the one that failed.
 
-use std::{collections::HashSet, ops::Range};
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -28,13 +28,13 @@ pub(super) struct Failed<'a> {
     pub(super) is_copied: bool,
 }
 
-/// What the parts of a reply can say of their entries.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Parts {
-    None,
-    /// One is empty or a copy of an entry, as that of a refused write may be.
-    Echoes,
-    Results,
+/// What a reply reports for single entries.
+#[derive(Default)]
+struct Reported {
+    has_parts: bool,
+    failures: usize,
+    /// The parts that show one of a summary's `refusals`.
+    refusals: usize,
 }
 
 impl Plan {
@@ -50,18 +50,11 @@ impl Plan {
             let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? else {
                 continue;
             };
-            let (reported, parts) = self.reported_failures(reply, pieces)?;
-            let has_parts = parts != Parts::None;
-            // Under `missing: empty`, an entry without a part would pass for a success.
-            if summary.spares_parts
-                && parts == Parts::Results
-                && self.rules.missing != Some(Missing::Empty)
-            {
-                continue;
-            }
+            let reported = self.reported_failures(reply, pieces, &summary.refusals)?;
             let claimed = if summary.is_count { code.max(1) } else { 1 };
-            if (reported as i64) < claimed {
-                let is_true_of_all = pieces.len() == 1 || !has_parts && !summary.is_count;
+            // More refusals than it counts suggest that their field means something else.
+            if (reported.failures as i64) < claimed && reported.refusals as i64 != claimed {
+                let is_true_of_all = pieces.len() == 1 || !reported.has_parts && !summary.is_count;
                 return Ok(Some(Failed {
                     rule,
                     code,
@@ -73,14 +66,14 @@ impl Plan {
         Ok(None)
     }
 
-    /// How many failures `reply` reports for single entries, and what parts it has.
     fn reported_failures(
         &self,
         reply: &[u8],
         pieces: &[&Piece],
-    ) -> Result<(usize, Parts), SplitError> {
+        refusals: &[StatusRule],
+    ) -> Result<Reported, SplitError> {
         let Some(shape) = &self.reply.split else {
-            return Ok((0, Parts::None));
+            return Ok(Reported::default());
         };
         let within = match &self.rules.parts_holder {
             Some(holder) => holder.find(reply).map_err(|why| self.no_reply(why))?,
@@ -99,19 +92,17 @@ impl Plan {
             let sent: usize = pieces.iter().map(|piece| piece.entries() as usize).sum();
             reported += sent.saturating_sub(parts.len());
         }
-        let entries = self.entries(pieces);
-        let entries: HashSet<_> = entries.iter().collect();
-        let kind = if parts.is_empty() {
-            Parts::None
-        } else if parts
-            .iter()
-            .any(|part| part.is_empty() || entries.contains(part))
-        {
-            Parts::Echoes
-        } else {
-            Parts::Results
+        let is_refused = |part: &[u8]| {
+            !part.is_empty()
+                && refusals
+                    .iter()
+                    .any(|rule| matches!(rule.failure(part), Ok(Some(_))))
         };
-        Ok((reported, kind))
+        Ok(Reported {
+            has_parts: !parts.is_empty(),
+            failures: reported,
+            refusals: parts.iter().filter(|part| is_refused(part)).count(),
+        })
     }
 
     /// Whether the lack of a part is the only way in which a reply shows that an entry failed.

@@ -2,7 +2,7 @@
 
 use ferry_layers::wire::{
     Fill,
-    rules::{ErrorRule, Fails, Path, Rules, Summary},
+    rules::{ErrorRule, Fails, Path, Rules, StatusRule, Summary},
 };
 use prost_reflect::FieldDescriptor;
 
@@ -23,8 +23,8 @@ pub(super) struct Envelope<'a> {
     pub(super) is_copied: bool,
     /// The policy allows lists among those fields.
     pub(super) copies_lists: bool,
-    /// A part has fields that may say how its entry fared.
-    pub(super) parts_show_outcome: bool,
+    /// Where a part may show that its entry was turned down.
+    pub(super) refusals: &'a [StatusRule],
     /// The holder's fields under `reply.fill`.
     pub(super) filled: &'a [Fill],
 }
@@ -218,7 +218,9 @@ impl Envelope<'_> {
             .holder
             .steps
             .starts_with(&place.steps[..place.steps.len() - 1]);
-        summary.spares_parts = summary.is_count && is_nested && self.parts_show_outcome;
+        if summary.is_count && is_nested {
+            summary.refusals = self.refusals.to_vec();
+        }
         summary.error.is_copied = self.copies(place);
         summary.in_own_reply = self.in_own_reply(place);
         rules.summaries.push(summary);

@@ -66,7 +66,7 @@ pub(super) fn check(
     };
     let root = Place::root(Kind::Message(reply.clone()));
     let mut holder = root.clone();
-    let mut parts_show_outcome = false;
+    let mut refusals = Vec::new();
     let (split, lacks, unread) = match &file.subresponse {
         Some(_) if let (Some(at), false) = (file.replicate, is_same) => {
             let what = "cannot be combined with subresponse_field: keep one of them";
@@ -85,7 +85,7 @@ pub(super) fn check(
             let (split, lacks, unread) = splitting.check(method, &mut rules, found)?;
             let unwrap = split.unwrap.as_ref().map(|(number, _)| *number);
             rules.part_errors = summary::part_errors(&splitting.parts, unwrap, &rules);
-            parts_show_outcome = summary::may_show_outcome(&splitting.parts, unwrap);
+            refusals = summary::refusals(&splitting.parts, unwrap);
             (Some(split), lacks, unread)
         }
         None => {
@@ -137,7 +137,7 @@ pub(super) fn check(
         holder: &holder,
         is_copied: is_same || split.is_none(),
         copies_lists: !is_same || file.replicate.is_some(),
-        parts_show_outcome,
+        refusals: &refusals,
         filled: split.as_ref().map_or(&[], |split| &split.fill),
     };
     statuses::errors(whole, &envelope, &mut rules, found)?;

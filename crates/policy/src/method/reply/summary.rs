@@ -7,7 +7,7 @@ use super::{parts::Parts, status_type::partial_codes, statuses};
 use crate::{
     method::descriptors::{Place, single},
     vocabulary::{
-        is_outcome,
+        Name, is_outcome,
         loader::{self, is_failure_name},
     },
 };
@@ -49,7 +49,7 @@ pub(super) fn of(place: &Place, error: ErrorRule) -> Summary {
         error,
         is_count: is_count(place),
         fails_calls: true,
-        spares_parts: false,
+        refusals: Vec::new(),
         in_own_reply: None,
     }
 }
@@ -70,12 +70,38 @@ pub(super) fn of_partial_codes(place: &Place, error: &ErrorRule) -> Option<Error
     Some(error)
 }
 
-/// Whether callers get a part with a field that may say how its entry fared.
-pub(super) fn may_show_outcome(parts: &Parts, unwrap: Option<u32>) -> bool {
+/// Where a part may show its caller that its entry was turned down, although that is no error.
+pub(super) fn refusals(parts: &Parts, unwrap: Option<u32>) -> Vec<StatusRule> {
     let fields = given(parts, unwrap).children();
-    fields
-        .iter()
-        .any(|field| matches!(field.kind, Kind::Bool | Kind::Enum(_)) || is_outcome(field.name()))
+    fields.iter().filter_map(refusal).collect()
+}
+
+fn refusal(field: &Place) -> Option<StatusRule> {
+    let unless = |ok| StatusRule {
+        codes: vec![field.path()],
+        ok,
+        ..StatusRule::default()
+    };
+    let by_text = |fails| StatusRule {
+        at: field.path(),
+        fails,
+        ..StatusRule::default()
+    };
+    let name = Name::of(field.name());
+    match &field.kind {
+        Kind::Bool if name.is_refusal() => Some(unless(vec![0])),
+        Kind::String if name.is_refusal() => Some(by_text(Fails::IfFilled)),
+        Kind::String if is_outcome(field.name()) => Some(by_text(Fails::ByOutcome)),
+        Kind::Enum(codes) => {
+            // An unset field shows nothing: the part may be a placeholder.
+            let (refused, others): (Vec<_>, Vec<_>) = codes
+                .values()
+                .partition(|value| value.number() != 0 && Name::of(value.name()).is_refusal());
+            let ok = others.iter().map(|value| value.number().into());
+            (!refused.is_empty()).then(|| unless(ok.collect()))
+        }
+        _ => None,
+    }
 }
 
 /// What callers get of a part. `unwrap` is that field, if they do not get all.
