@@ -102,12 +102,8 @@ async fn a_server_that_refuses_resends_gets_no_more_of_them() {
 }
 
 #[tokio::test]
-async fn one_failed_resend_is_no_reason_to_guess() {
-    for code in [
-        Code::Unavailable,
-        Code::ResourceExhausted,
-        Code::DeadlineExceeded,
-    ] {
+async fn a_passing_fault_is_no_reason_to_guess() {
+    for code in [Code::Unavailable, Code::DeadlineExceeded] {
         for (reply, before, after) in [
             (BY_KEY, "full", "blank"),
             (BY_KEY, "gone", "blank"),

@@ -94,9 +94,10 @@ impl State {
         }
     }
 
-    fn fail(&mut self, now: Instant) -> Option<Meaning> {
+    fn fail(&mut self, is_overload: bool, now: Instant) -> Option<Meaning> {
         self.debt = (self.debt + FAILURE_WEIGHT).min(MAX_DEBT);
-        if self.debt < MAX_DEBT {
+        // Resends that exceed a quota fail batches too, so few of the refusals are their own.
+        if self.debt < MAX_DEBT && !is_overload {
             return None;
         }
         self.strain(now)
@@ -135,8 +136,8 @@ impl EmptyParts {
     }
 
     /// A resend got no answer about its record. Returns the meaning that holds instead.
-    pub(crate) fn on_failure(&self) -> Option<Meaning> {
-        self.0.with(State::fail)
+    pub(crate) fn on_failure(&self, is_overload: bool) -> Option<Meaning> {
+        self.0.with(|state, now| state.fail(is_overload, now))
     }
 
     /// The server does not keep up with the resends.
@@ -195,7 +196,7 @@ mod tests {
         for (answers_between, ends) in [(0, true), (3, true), (20, false)] {
             let (mut state, now) = (after(32, Meaning::Answer), now());
             for _ in 0..100 {
-                state.fail(now);
+                state.fail(false, now);
                 (0..answers_between).for_each(|_| state.confirm(Confirmation::Of(Meaning::Answer)));
             }
             assert_eq!(state.next_meaning(now).is_some(), ends);
@@ -203,12 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_applies_the_policys_status_only_after_a_confirmation() {
+    fn strain_applies_the_policys_status_only_after_a_confirmation() {
         let (mut state, now) = (State::default(), now());
         state.expects_absences = true;
         assert_eq!(state.next_meaning(now), None);
         assert_eq!(state.strain(now), None);
+        assert_eq!(state.fail(true, now), None);
         state.confirm(Confirmation::Of(Meaning::Absence));
+        assert_eq!(state.fail(true, now), Some(Meaning::Absence));
         assert_eq!(state.strain(now), Some(Meaning::Absence));
     }
 

@@ -125,8 +125,13 @@ impl<S: Below> Recovering<S> {
                     _ => Confirmation::OtherError,
                 }
             }
-            Err(_) => {
-                return match (knowledge.empty_parts.on_failure(), reply, absence) {
+            Err(failure) => {
+                let is_overload = failure.is_some_and(|it| it.topic() == Topic::Overload);
+                return match (
+                    knowledge.empty_parts.on_failure(is_overload),
+                    reply,
+                    absence,
+                ) {
                     (Some(Meaning::Answer), Some(reply), _) => Ok(reply.clone()),
                     (Some(Meaning::Absence), _, Some(absence)) => {
                         Err(BatchError::Own(absence.clone()))
