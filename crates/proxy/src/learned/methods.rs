@@ -14,7 +14,6 @@ use tonic::{Code, Status};
 use super::{permitted::Permitted, presence::Presence, subject::Subject};
 use crate::{
     breaker::{Admission, Breaker, Event, Evidence, Level, Scope, Trigger},
-    call::codes::Topic,
     gated::Gated,
 };
 
@@ -193,7 +192,8 @@ impl Methods {
     /// its own method again, which may word that error differently. A stub fails that call, so this happens only
     /// once with a batch method that serves calls.
     pub(crate) fn on_lone_failure(&self, status: &Status) {
-        let serves = self.has_worked() || Topic::of(status.code()) == Topic::Record;
+        let serves =
+            self.has_worked() || matches!(status.code(), Code::NotFound | Code::AlreadyExists);
         if self.own_refusals.load(Relaxed) >= OWN_REFUSALS
             && status.code() != Code::Unimplemented
             && !self.has_retried_own.fetch_or(serves, Relaxed)
