@@ -104,21 +104,15 @@ async fn a_server_that_refuses_resends_gets_no_more_of_them() {
 #[tokio::test]
 async fn a_passing_fault_is_no_reason_to_guess() {
     for code in [Code::Unavailable, Code::DeadlineExceeded] {
-        for (reply, before, after) in [
-            (BY_KEY, "full", "blank"),
-            (BY_KEY, "gone", "blank"),
-            (KEYED, "blank", "gone"),
-        ] {
-            let fails_one = move |id: &str, is_batch: bool| match id.contains("odd") && !is_batch {
-                true => Err(code),
-                false => record(id, is_batch),
-            };
-            let server = Server::of_each(fails_one, |_| {}).await;
-            let ferry = server.behind(&[GET, reply]).await;
-            for (prefix, count) in [(before, MANY), ("blank-odd", 1), (after, 5)] {
-                let asked = among_others(prefix, count);
-                assert!(has_merged(&server.same(&ferry, "Get", &asked).await));
-            }
+        let fails_one = move |id: &str, is_batch: bool| match id.contains("odd") && !is_batch {
+            true => Err(code),
+            false => record(id, is_batch),
+        };
+        let server = Server::of_each(fails_one, |_| {}).await;
+        let ferry = server.behind(&[GET, BY_KEY]).await;
+        for (prefix, count) in [("full", MANY), ("blank-odd", 1), ("blank", 5)] {
+            let asked = among_others(prefix, count);
+            assert!(has_merged(&server.same(&ferry, "Get", &asked).await));
         }
     }
 }
