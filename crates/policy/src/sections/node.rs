@@ -448,6 +448,7 @@ mod tests {
             ("min: 100ms", "min: 30ms", "3 heartbeats"),
             ("max: 200ms", "max: 100ms", "more than min"),
             ("ca: c.pem", "cd: c.pem", "did you mean ca?"),
+            ("heartbeat:", "tick:", "(valid keys: heartbeat, min, max)"),
             ("cluster:", "clutser:", "cluster"),
             (
                 "election:",

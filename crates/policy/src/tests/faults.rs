@@ -34,27 +34,27 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "linger: 2ms",
         "lingr: 2ms",
-        "line 25, column 49: methods[0].window.lingr: unknown key; did you mean linger?",
+        "line 25, column 49: methods[0].window.lingr: unknown key; did you mean linger? (valid keys: max_entries, max_bytes, linger, close)",
     ),
     (
         "shed:",
         "limit:",
-        "line 9, column 1: limit: unknown key here; move it to upstream.limit",
+        "line 9, column 1: limit: unknown key here; move it to upstream.limit (valid keys: version, listen, guards, health, admin, upstream, shed, metadata, telemetry, descriptors, methods, limited)",
     ),
     (
         "reply: replicate",
         "linger: 2ms",
-        "line 24, column 5: methods[0].linger: unknown key here; move it to methods[].window.linger",
+        "line 24, column 5: methods[0].linger: unknown key here; move it to methods[].window.linger (valid keys: selector, mode, call, lone_call, batched_field, columns, tensors, read, deduplicate, audit, wrap, share, lift, call_id, discriminator_fields, entry_key, on_duplicate_key, sort, barrier, require, unbatchable_if, reply, on_error, cheap_entries, profile, window, queue, priority, max_message_bytes, max_field_bytes)",
     ),
     (
         "shed:",
         "shred:",
-        "line 9, column 1: shred: unknown key; did you mean shed?",
+        "line 9, column 1: shred: unknown key; did you mean shed? (valid keys: version, listen, guards, health, admin, upstream, shed, metadata, telemetry, descriptors, methods, limited)",
     ),
     (
         "other: alone",
         "everything: alone",
-        "line 13, column 3: metadata.everything: unknown key",
+        "line 13, column 3: metadata.everything: unknown key (valid keys: identity, ignore, call_ids, other, drop_from_replies)",
     ),
     (
         "version: 1\n",
@@ -272,7 +272,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "reply: replicate",
         "on_error: {retry: {true: [UNAVAILABLE], idempotent: true}}",
-        "line 24, column 24: methods[0].on_error.retry.true: unknown key; did you mean \"on\"? keep it in quotes",
+        "line 24, column 24: methods[0].on_error.retry.true: unknown key; did you mean \"on\"? keep it in quotes (valid keys: attempts, on, idempotent, backoff, attempt_timeout)",
     ),
     (
         "listen:\n  - address: 127.0.0.1:0",
@@ -580,7 +580,7 @@ fn a_key_that_stands_twice_hides_no_other_fault() {
         faults,
         [
             "test.yaml: line 25, column 79: linger: appears twice; keep one of them",
-            "test.yaml: line 26, column 13: methods[0].queue.max_wiat: unknown key; did you mean max_wait?"
+            "test.yaml: line 26, column 13: methods[0].queue.max_wiat: unknown key; did you mean max_wait? (valid keys: max_wait, max_bytes, max_partitions)"
         ]
     );
 }
@@ -614,4 +614,34 @@ fn a_nodes_file_is_told_as_one_and_not_key_by_key() {
             "test.yaml: line 1, column 1: looks like a node's file, which `ferry node` reads; name a policy file"
         ]
     );
+}
+
+#[test]
+fn an_unknown_window_key_lists_the_valid_ones() {
+    for (name, hint) in [
+        ("batch_size", ""),
+        ("timeout", ""),
+        ("linger_ms", ""),
+        ("max_wait", "; did you mean linger?"),
+        ("batch_timeout", "; did you mean linger?"),
+    ] {
+        let expected = format!(
+            "test.yaml: line 25, column 49: methods[0].window.{name}: unknown key{hint} \
+             (valid keys: max_entries, max_bytes, linger, close)"
+        );
+        let yaml = with("linger: 2ms", &format!("{name}: 5s"));
+        assert_eq!(faults(&yaml), [expected]);
+    }
+}
+
+#[test]
+fn an_unknown_key_leads_to_the_right_section() {
+    for (from, to, expected) in [
+        ("reply: replicate", "batch: {size: 5}", ", window, "),
+        ("reply: replicate", "max_wait: 5ms", "set window.linger"),
+        ("batch_timeout: 10s", "max_concurrency: 4", ", limit, "),
+    ] {
+        let faults = faults(&with(from, to)).join("\n");
+        assert!(faults.contains(expected), "{faults}");
+    }
 }

@@ -10,6 +10,7 @@ mod section;
 pub(crate) mod spelling;
 pub(crate) mod tree;
 pub(crate) mod units;
+mod unknown_key;
 mod variables;
 mod watch;
 

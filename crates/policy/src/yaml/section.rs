@@ -1,11 +1,11 @@
 //! Reads typed values out of one YAML map, and notes every fault on the way.
 //!
-//! A key that is not in the table ([`Keys`]) is refused, with the nearest valid name: a
+//! A key that is not in the table ([`Keys`]) is refused, with the valid names: a
 //! rule that is silently ignored is worse than a file that does not load.
 
 use std::fmt;
 
-use super::{At, Found, Key, Keys, Node, Position, Takes, Value, fault, nearest};
+use super::{At, Found, Key, Keys, Node, Position, Takes, Value, nearest, unknown_key::UnknownKey};
 
 /// One map of the file.
 pub(crate) struct Section<'a> {
@@ -15,30 +15,6 @@ pub(crate) struct Section<'a> {
     /// What stands under misspelt keys, by the key that each was probably meant to be.
     misspelt: Vec<(&'static str, &'a Node)>,
     pub(crate) keys: &'static Keys,
-}
-
-/// The paths of the keys with this `name` among `keys`, which begin with `path`, and within them.
-fn homes(name: &str, keys: &Keys, path: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    for key in keys.known {
-        if key.name == name {
-            let top = if path.is_empty() {
-                "the top-level "
-            } else {
-                ""
-            };
-            found.push(format!("{top}{path}{name}"));
-        }
-        let list = if matches!(key.takes, Takes::Maps(_)) {
-            "[]"
-        } else {
-            ""
-        };
-        if let Some(within) = key.takes.keys() {
-            found.extend(homes(name, within, &format!("{path}{}{list}.", key.name)));
-        }
-    }
-    found
 }
 
 impl<'a> Section<'a> {
@@ -71,25 +47,7 @@ impl<'a> Section<'a> {
             }
             let name = key.value.as_str();
             if !keys.names().any(|known| known == name) {
-                // A key of a section within this one is more likely misplaced than misspelt.
-                let is_inner = !homes(name, keys, "").is_empty();
-                let homes = found
-                    .top
-                    .map(|top| homes(name, top, ""))
-                    .unwrap_or_default();
-                let meant = match name {
-                    _ if is_inner => None,
-                    // Some tools take the key `on` for a boolean, and write it as `true`.
-                    "true" => keys.names().find(|known| *known == "on"),
-                    _ => fault::meant(name, keys.names()),
-                };
-                let hint = match meant {
-                    Some("on") => "; did you mean \"on\"? keep it in quotes".to_owned(),
-                    Some(known) => format!("; did you mean {known}?"),
-                    None if homes.is_empty() => String::new(),
-                    None => format!(" here; move it to {}", homes.join(" or ")),
-                };
-                let what = format!("unknown key{hint}");
+                let UnknownKey { what, meant } = UnknownKey::of(name, keys, found.top);
                 found.add::<()>(key.at, format!("{}: {what}", section.path_of(name)));
                 section.misspelt.extend(meant.map(|known| (known, value)));
             }
