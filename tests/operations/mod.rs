@@ -6,6 +6,7 @@ mod deploy;
 mod explain;
 mod log;
 mod memory;
+mod pace;
 mod page;
 mod prometheus;
 mod scrape;

@@ -68,16 +68,33 @@ names! {
     QUEUE_SECONDS = "ferry_queue_seconds",
         "Time from a call's arrival to the sealing of its batch, in seconds.";
     BATCH_SECONDS = "ferry_batch_seconds", "Time from sending a batch to its reply, in seconds.";
-    LIMIT = "ferry_limit", "The adaptive limit, in batches in flight.";
+    LIMIT = "ferry_limit",
+        "The adaptive limit, in batches in flight, summed over the busy methods. The pace often \
+         keeps far fewer in flight; ferry_in_flight says when there are more.";
     LIMIT_MIN = "ferry_limit_min", "The lower bound of the limit, in batches in flight.";
     LIMIT_MAX = "ferry_limit_max", "The upper bound of the limit, in batches in flight.";
-    IN_FLIGHT = "ferry_in_flight", "Batches that hold a permit.";
+    IN_FLIGHT = "ferry_in_flight",
+        "Batches that hold a permit. Calls that cannot merge, calls near their deadline, scouts, \
+         hung batches and those sent before the limit fell can take it above ferry_limit, up to \
+         ferry_limit_max.";
     QUEUED_ENTRIES = "ferry_queued_entries", "Entries that wait in windows or at a barrier.";
     QUEUED_BYTES = "ferry_queued_bytes",
         "Bytes of the messages that wait in windows or at a barrier.";
     LIMIT_BDP = "ferry_limit_bdp", "The estimated bandwidth-delay product, in batches.";
     LIMIT_SLOWDOWN = "ferry_limit_slowdown",
         "The ratio of the present latency to the unloaded latency.";
+    #[doc(hidden)]
+    LIMIT_PACE = "ferry_limit_pace_seconds",
+        "Time from an unanswered batch to the next partial one, in seconds. Only under the \
+         algorithm little, for methods used in the last minute.";
+    #[doc(hidden)]
+    LIMIT_QUEUEING_DELAY = "ferry_limit_queueing_delay_seconds",
+        "Estimated time that a batch queues at the upstream, in seconds. Only under the algorithm \
+         little, for methods used in the last minute.";
+    #[doc(hidden)]
+    LIMIT_AT_FLOOR = "ferry_limit_at_floor",
+        "1 while partial batches beyond limit.min wait for a reply, whatever the pace. Only under \
+         the algorithm little, for methods used in the last minute.";
     BUILD_INFO = "ferry_build_info", "1; its label is the version of ferry.";
     UPSTREAM_UP = "ferry_upstream_up",
         "1 while an upstream endpoint is considered reachable.";

@@ -15,6 +15,7 @@ mod fixed;
 mod gradient2;
 mod limiter;
 mod little;
+mod pace;
 mod permit;
 mod profile;
 mod rule;
@@ -35,6 +36,8 @@ pub use limiter::{Limiter, Sent};
 pub use little::Little;
 #[doc(hidden)]
 pub use little::Mechanism;
+#[doc(hidden)]
+pub use pace::Pace;
 #[doc(hidden)]
 pub use permit::Permit;
 pub(crate) use permit::SharedLimiter;

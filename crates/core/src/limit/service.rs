@@ -5,6 +5,7 @@
 //! no permit, so replacing a ready service with its clone gives the permit back, unsampled.
 
 use std::{
+    collections::BTreeMap,
     future::Future,
     pin::Pin,
     sync::{
@@ -21,6 +22,7 @@ use tower::{Layer, Service};
 
 use super::{
     limiter::{LimitSettings, Limiter},
+    pace::{self, Pace},
     permit::{Permit, SharedLimiter},
     rule::{Outcome, Patience, Rule},
     tiers::PartitionId,
@@ -290,6 +292,13 @@ impl LimitView {
     #[must_use]
     pub fn slowdown(&self) -> f64 {
         lock(&self.0).with(|limiter| limiter.rule().slowdown())
+    }
+
+    /// The pace of each kind of call that is in use, by its number. Empty unless the rule paces batches.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn paces(&self) -> BTreeMap<u64, Pace> {
+        lock(&self.0).with(|limiter| pace::by_method(limiter, now()))
     }
 }
 

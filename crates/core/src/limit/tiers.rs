@@ -88,6 +88,11 @@ impl PartitionId {
     }
 }
 
+/// The number of the method that this class belongs to.
+pub(super) const fn method_of(class: usize) -> u64 {
+    (class / TIERS / 2) as u64
+}
+
 /// Whether the entries of this class are declared cheap.
 pub(super) const fn has_cheap_entries(class: usize) -> bool {
     class / TIERS % 2 == 1

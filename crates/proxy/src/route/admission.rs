@@ -348,7 +348,7 @@ impl Coalesce<Ticket> for Methods {
             let suffix = if method.kind.merges_equal {
                 ""
             } else {
-                " unbatched"
+                crate::telemetry::UNBATCHED_SUFFIX
             };
             [&method.path, suffix].concat()
         };

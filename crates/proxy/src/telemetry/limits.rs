@@ -6,7 +6,7 @@ use ferry_base::telemetry::{names, opts};
 use ferry_layers::{batch::Queue, limit::LimitView};
 use prometheus::{Gauge, IntGauge};
 
-use super::metrics::Metrics;
+use super::{metrics::Metrics, pace::PaceGauges};
 
 /// The gauges of one limiter and the queue in front of it.
 #[derive(Debug)]
@@ -58,6 +58,8 @@ impl Metrics {
         };
         let count = |name| self.keep(IntGauge::with_opts(opts(name))?);
         let value = |name| self.keep(Gauge::with_opts(opts(name))?);
+        let paces = PaceGauges::new(opts, view.clone(), Arc::clone(&queue))?;
+        self.registry().register(Box::new(paces))?;
         Ok(LimitMetrics {
             limit: count(names::LIMIT)?,
             least: count(names::LIMIT_MIN)?,

@@ -182,6 +182,14 @@ impl Queue {
         self.predicts.store(predicts, Ordering::Relaxed);
     }
 
+    /// The name of every kind that there has been, by the number that the limit knows it by.
+    #[doc(hidden)]
+    pub fn kind_names(&self) -> BTreeMap<u64, String> {
+        let kinds = self.shared.kinds();
+        let named = kinds.iter().map(|(name, kind)| (kind.number, name.clone()));
+        named.collect()
+    }
+
     /// What the limit calls a `partition` of this kind.
     #[doc(hidden)]
     pub fn partition_id(&self, kind: usize, partition: &impl Hash) -> limit::PartitionId {
