@@ -138,6 +138,8 @@ async fn the_live_page_under_load_says_how_many_proposals_are_saved() {
         "{shown}"
     );
     assert!(text(&shown, "chart").starts_with("limit "), "{shown}");
+    assert_ne!(text(&shown, "pace"), "–", "{shown}");
+    assert!(text(&shown, "delay").ends_with('s'), "{shown}");
     assert!(!text(&shown, "group-rows").is_empty(), "{shown}");
     let without = text(&shown, "p50-note");
     assert!(without.ends_with("s without the queue"), "{without}");

@@ -24,7 +24,7 @@ STARTS = 5
 
 READ = """
 const text = (id) => document.getElementById(id).textContent;
-const ids = ['state', 'sentence', 'limit', 'shed', 'shed-note', 'failed', 'queued',
+const ids = ['state', 'sentence', 'limit', 'pace', 'delay', 'shed', 'shed-note', 'failed', 'queued',
              'ghosts', 'p50', 'p50-note', 'p99', 'method-rows', 'group-rows', 'recent', 'policy', 'reloads',
              'about', 'next', 'forecast', 'unbatched'];
 const texts = Object.fromEntries(ids.map((id) => [id, text(id)]));

@@ -28,6 +28,10 @@
   const matches = (labels, want) => Object.keys(want).every((key) => labels[key] === want[key]);
   const sum = (series, name, want = {}) =>
     series.reduce((total, one) => (one.name === name && matches(one.labels, want) ? total + one.value : total), 0);
+  function highest(series, name, want) {
+    const found = series.filter((one) => one.name === name && matches(one.labels, want));
+    return found.length ? Math.max(...found.map((one) => one.value)) : NaN;
+  }
   const values = (series, name, label) =>
     [...new Set(series.filter((one) => one.name === name && label in one.labels).map((one) => one.labels[label]))].sort();
 
@@ -228,6 +232,22 @@
     return busiest.why_not_merging ? ` ${short(method)} is ${busiest.merging ? "merging in part" : "not merging"}: ${busiest.why_not_merging}.` : "";
   }
 
+  // Idle methods, and algorithms other than little, have no such series.
+  const pacing = (series, want = {}) => ({
+    pace: highest(series, "ferry_limit_pace_seconds", want),
+    delay: highest(series, "ferry_limit_queueing_delay_seconds", want),
+    atFloor: highest(series, "ferry_limit_at_floor", want) > 0,
+  });
+  const paceText = ({ pace, atFloor }) => (atFloor ? "at the floor" : time(pace));
+
+  function showPacing(paced) {
+    const unknown = Number.isNaN(paced.pace) ? "needs recent batches under the algorithm little" : "";
+    say("pace", paceText(paced));
+    say("pace-note", unknown || (paced.atFloor ? "a method's partial batches wait for a reply" : "between partial batches, unless a reply comes first"));
+    say("delay", time(paced.delay));
+    say("delay-note", unknown || "at the upstream, estimated");
+  }
+
   function show(before, after) {
     const now = figures(before, after), series = after.series;
     const limit = sum(series, "ferry_limit"), flight = sum(series, "ferry_in_flight");
@@ -237,7 +257,8 @@
     // Forwarded calls reach the upstream one by one, and so do batches that are sent again.
     const sent = now.carried + now.forwarded, out = now.out + now.again + now.forwarded;
     const calls = sent + now.shed + now.cancelled + now.invalid, gone = now.cancelled + now.abandoned;
-    history.push({ at, calls, requests: out, limit, flight, little: now.out ? little : 0, ...now });
+    const paced = pacing(series);
+    history.push({ at, calls, requests: out, limit, flight, ...paced, little: now.out ? little : 0, ...now });
     while (at - history[0].at > KEEP * 1000) history.shift();
     stored((storage) => storage.setItem("ferry-history", JSON.stringify(history)));
 
@@ -270,7 +291,8 @@
 
     say("p50", time(now.p50)); say("p50-note", forwards ? "of forwarded calls" : unqueued(now.alone50));
     say("p99", time(now.p99)); say("p99-note", forwards ? "of forwarded calls" : unqueued(now.alone99));
-    say("limit", number(limit)); say("limit-note", `batches allowed at once; ${number(flight)} in flight`);
+    say("limit", number(limit)); say("limit-note", `${number(flight)} in flight${flight > limit ? "; the chart below says why" : ""}`);
+    showPacing(paced);
     say("queued", number(sum(series, "ferry_queued_entries")));
     const budget = sum(series, "ferry_memory_limit_bytes");
     const memory = budget > 0 ? `; memory ${size(sum(series, "ferry_memory_used_bytes"))} of ${size(budget)}` : "";
@@ -301,6 +323,8 @@
     draw("chart-limit", [line("limit", "a", (one) => one.limit), line("in flight", "b", (one) => one.flight), line("average", "c", (one) => one.little)], { format: (value) => number(value, 1) });
     const ms = (value) => number(value, value < 1 ? 2 : value < 10 ? 1 : 0);
     draw("chart-latency", [line("p50", "a", (one) => one.p50 * 1e3), line("p99", "b", (one) => one.p99 * 1e3), line("upstream", "c", (one) => one.alone50 * 1e3)], { log: true, format: ms });
+    // The tab's storage turns NaN into null.
+    draw("chart-pace", [line("pace", "a", (one) => (one.pace ?? NaN) * 1e3), line("queueing delay", "b", (one) => (one.delay ?? NaN) * 1e3)], { format: ms });
     draw("chart-size", [line("entries", "a", (one) => one.size)], { format: (value) => number(value, value < 10 ? 1 : 0) });
   }
 
@@ -339,9 +363,10 @@
         .map((why) => [why, rate(before, after, "ferry_batches_total", { method, closed_by: why })])
         .filter(([, value]) => value > 0).sort((a, b) => b[1] - a[1])
         .map(([why, value]) => `${CLOSED_BY[why] || why} ${number((100 * value) / of.out)}\u00a0%`);
+      const paced = pacing(after.series, { method });
       return [short(method), rateText(calls), rateText(unbatched), rateText(of.out), number(of.size, 1),
-        time(of.p50), time(of.p99), time(of.wait50), rateText(of.shed), rateText(of.errors), closed.join(", ") || "–"];
-    }), 11, "No method is batched.");
+        time(of.p50), time(of.p99), time(of.wait50), paceText(paced), time(paced.delay), rateText(of.shed), rateText(of.errors), closed.join(", ") || "–"];
+    }), 13, "No method is batched.");
   }
 
   function groups(before, after) {
