@@ -1,5 +1,7 @@
 //! With debug logging, one search finds each decision about a call.
 
+use std::time::Duration;
+
 use ferry::wire::frame::framed;
 use tonic::{Code, Status};
 
@@ -165,4 +167,63 @@ async fn a_suspension_and_its_calls_are_logged() {
             &[BATCHED, "calls=1", unbatched, SENT, "recovery=Answer"],
         )
         .await;
+}
+
+/// Has one call leave and one expire while they are `waiting_for` something, behind a held call.
+async fn expect_drops(change: fn(String) -> String, waiting_for: &str) {
+    let upstream = Upstream::holding().await;
+    let logged = Logged::start(&upstream, change).await;
+    let dropped =
+        |reason: &str| format!("dropped a call reason={reason:?} waiting_for={waiting_for:?}");
+    let _first = logged.create("first").await;
+    upstream.until_batches(1).await;
+
+    let leaver = logged.create("leaver").await;
+    logged.lines_of("leaver", "routed a call").await;
+    leaver.reset();
+    logged.lines_of("leaver", &dropped("its caller left")).await;
+
+    let hasty = with(
+        CREATE,
+        &[("x-request-id", "hasty"), ("grpc-timeout", "300m")],
+    );
+    let hasty = logged.line.send(hasty, old_form("hasty", b"s")).await;
+    if waiting_for == "upstream" {
+        // Once a call is forwarded, its client and its server enforce the deadline.
+        logged.lines_of("hasty", SENT).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        hasty.reset();
+    }
+    logged
+        .lines_of("hasty", &dropped("its deadline passed"))
+        .await;
+    assert_eq!(logged.sidecar.said().matches("dropped a call").count(), 2);
+}
+
+#[tokio::test]
+async fn a_dropped_batched_call_is_logged() {
+    expect_drops(|policy| policy, "batch").await;
+}
+
+#[tokio::test]
+async fn a_dropped_forwarded_call_is_logged() {
+    expect_drops(|policy| policy + "    mode: off\n", "upstream").await;
+}
+
+#[tokio::test]
+async fn a_dropped_limited_call_is_logged() {
+    let limited = |policy| format!("{policy}    mode: off\nlimited: [{}]\n", &CREATE[1..]);
+    expect_drops(limited, "permit").await;
+}
+
+#[tokio::test]
+async fn a_call_dropped_before_its_message_is_logged() {
+    let upstream = Upstream::answering().await;
+    let logged = Logged::start(&upstream, |policy| policy).await;
+    let unfinished = logged.line.begin(with(CREATE, &[])).await;
+    // It shares the connection, so its answer shows that the first call has arrived.
+    acknowledged(logged.create("marker").await).await;
+    unfinished.reset();
+    let dropped = r#"reason="its caller left" waiting_for="request""#;
+    logged.sidecar.until_said(dropped).await;
 }

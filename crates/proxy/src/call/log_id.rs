@@ -13,17 +13,16 @@ pub(crate) struct LogId(u64);
 const DIGITS: usize = 12;
 
 impl LogId {
-    /// A new id and the span of its call, unless debug logging is off. The span is boxed, since every
-    /// call pays for the size of its future.
+    /// A new id and the span of its call, unless debug logging is off.
     #[inline]
-    pub(crate) fn with_span() -> Option<(Self, Box<Span>)> {
+    pub(crate) fn with_span() -> Option<(Self, Span)> {
         let span = debug_span!("call", id = Empty);
         if span.is_disabled() {
             return None;
         }
         let id = Self(fastrand::u64(..1 << (4 * DIGITS)));
         span.record("id", tracing::field::display(id));
-        Some((id, Box::new(span)))
+        Some((id, span))
     }
 }
 

@@ -16,9 +16,9 @@ use futures_util::{FutureExt, future::BoxFuture};
 use http::{Response, request::Parts};
 use pin_project_lite::pin_project;
 use tokio::time::{Sleep, sleep};
-use tracing::Span;
 
 use super::{
+    call_log::{CallLog, Stage},
     dispatch::Dispatcher,
     kept::Kept,
     read_body::BodyReader,
@@ -55,7 +55,7 @@ pin_project! {
         from: Arc<ClientConnection>,
         // Boxed: few calls have such a line, and every call pays for the size of this field.
         access: Option<Box<AccessLine>>,
-        span: Option<Box<Span>>,
+        log: Option<Box<CallLog>>,
         #[pin]
         step: Step<S::Answer>,
     }
@@ -104,6 +104,20 @@ impl<A> Step<A> {
         let response = Some(Box::new(response));
         Self::Refused { response }
     }
+
+    #[inline]
+    fn report_to(&self, log: Option<&CallLog>) {
+        let Some(log) = log else {
+            return;
+        };
+        match self {
+            Self::Reading { .. } => log.on_stage(Stage::Request),
+            Self::Waiting { .. } => log.on_stage(Stage::Batch),
+            Self::Queued { .. } => log.on_stage(Stage::Permit),
+            Self::Forwarding { .. } => log.on_stage(Stage::Upstream),
+            Self::Refused { .. } => {}
+        }
+    }
 }
 
 impl<S: Submit> CallFuture<S> {
@@ -112,14 +126,15 @@ impl<S: Submit> CallFuture<S> {
         dispatcher: Arc<Dispatcher<S>>,
         from: Arc<ClientConnection>,
         access: Option<Box<AccessLine>>,
-        span: Option<Box<Span>>,
+        log: Option<Box<CallLog>>,
         step: Step<S::Answer>,
     ) -> Self {
+        step.report_to(log.as_deref());
         Self {
             dispatcher: Some(dispatcher),
             from,
             access,
-            span,
+            log,
             step,
         }
     }
@@ -130,8 +145,10 @@ impl<S: Submit> Future for CallFuture<S> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        let _entered = this.span.as_deref().map(Span::enter);
+        let log = this.log.as_deref();
+        let _entered = log.map(|log| log.span.enter());
         loop {
+            this.step.report_to(log);
             let mut response = match this.step.as_mut().project() {
                 StepProjection::Waiting {
                     method,
@@ -197,6 +214,9 @@ impl<S: Submit> Future for CallFuture<S> {
                     *response.take().expect("a call is answered once")
                 }
             };
+            if let Some(log) = log {
+                log.on_answered(response.headers());
+            }
             response::count_unread(&mut response, this.from);
             return Poll::Ready(match this.access.take() {
                 Some(line) => response::logged(line, response),

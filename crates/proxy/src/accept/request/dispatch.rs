@@ -19,10 +19,10 @@ use ferry_policy::{Fallback, Merge, MetadataRules};
 use futures_util::FutureExt;
 use http::{HeaderMap, Request, Response, StatusCode, Version, request::Parts};
 use tonic::{Code, Status, body::Body};
-use tracing::Span;
 
 use super::{
     call_future::{Arrived, CallFuture, Step},
+    call_log::CallLog,
     incoming_body::IncomingBody,
     kept::Kept,
     observe::{ObservedBody, Observer},
@@ -105,11 +105,12 @@ impl<S: Submit> Dispatcher<S> {
         if !is_http1 {
             caller::take_host(&mut request);
         }
-        let (log_id, span) = LogId::with_span().unzip();
-        if let Some(log_id) = log_id {
+        let log = LogId::with_span().map(|(log_id, span)| {
             request.extensions_mut().insert(log_id);
-        }
-        let entered = span.as_deref().map(Span::enter);
+            let deadline = caller::deadline(request.headers());
+            CallLog::boxed(span, request.uri().path(), deadline)
+        });
+        let entered = log.as_deref().map(|log| log.span.enter());
         let path = request.uri().path();
         let route = self.table().get(path);
         let access = self.access.as_ref();
@@ -145,7 +146,7 @@ impl<S: Submit> Dispatcher<S> {
             None => self.begin(route, request, &mut access),
         };
         drop(entered);
-        CallFuture::new(self, from, access, span, step)
+        CallFuture::new(self, from, access, log, step)
     }
 
     /// Whether a caller of the method with this `path` has got its answer from a shared batch.

@@ -1,6 +1,7 @@
 //! One call: its body, the steps that take it along its route, and its response.
 
 mod call_future;
+mod call_log;
 mod dispatch;
 mod incoming_body;
 mod kept;

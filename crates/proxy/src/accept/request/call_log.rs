@@ -1,0 +1,100 @@
+//! Logs that a call was dropped, because its caller left or its deadline passed.
+//!
+//! Wherever a call waits, its future is dropped or answered, so this one place covers every queue.
+
+use std::{cell::Cell, time::Instant};
+
+use ferry_layers::clock::now;
+use http::HeaderMap;
+use tonic::{Code, Status};
+use tracing::Span;
+
+/// What a call is waiting for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Request,
+    Batch,
+    Permit,
+    Upstream,
+}
+
+impl Stage {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Request => "request",
+            Self::Batch => "batch",
+            Self::Permit => "permit",
+            Self::Upstream => "upstream",
+        }
+    }
+}
+
+/// A call has one only under debug logging.
+pub(super) struct CallLog {
+    pub(super) span: Span,
+    method: String,
+    deadline: Option<Instant>,
+    /// `None` once the call is answered.
+    stage: Cell<Option<Stage>>,
+}
+
+impl CallLog {
+    /// Boxed, since every call pays for the size of its future.
+    #[cold]
+    pub(super) fn boxed(span: Span, method: &str, deadline: Option<Instant>) -> Box<Self> {
+        Box::new(Self {
+            span,
+            method: method.to_owned(),
+            deadline,
+            stage: Cell::new(Some(Stage::Request)),
+        })
+    }
+
+    pub(super) fn on_stage(&self, stage: Stage) {
+        self.stage.set(Some(stage));
+    }
+
+    /// The call is answered with these response `headers`.
+    #[cold]
+    pub(super) fn on_answered(&self, headers: &HeaderMap) {
+        let Some(stage) = self.stage.take() else {
+            return;
+        };
+        let status = headers.get(Status::GRPC_STATUS);
+        let is_dropped = match status.map(|status| Code::from_bytes(status.as_bytes())) {
+            Some(Code::Cancelled) if stage == Stage::Request => true,
+            // Before the deadline, these are the upstream's own errors or a batch's timeout.
+            Some(Code::Cancelled | Code::DeadlineExceeded) => self.has_expired(),
+            _ => false,
+        };
+        if is_dropped {
+            self.log_dropped(stage);
+        }
+    }
+
+    fn has_expired(&self) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now())
+    }
+
+    fn log_dropped(&self, stage: Stage) {
+        let reason = if self.has_expired() {
+            "its deadline passed"
+        } else {
+            "its caller left"
+        };
+        tracing::debug!(
+            reason,
+            waiting_for = stage.name(),
+            method = self.method,
+            "dropped a call"
+        );
+    }
+}
+
+impl Drop for CallLog {
+    fn drop(&mut self) {
+        if let Some(stage) = self.stage.get() {
+            self.span.in_scope(|| self.log_dropped(stage));
+        }
+    }
+}
