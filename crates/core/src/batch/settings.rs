@@ -13,8 +13,8 @@ pub enum Close {
     /// At once when the upstream is idle, otherwise at the upstream's pace, and after the
     /// linger at the latest. The algorithm `little` ignores the linger.
     Adaptive,
-    /// Whatever the upstream does: only when it is full, when the linger has elapsed, when
-    /// an entry's deadline presses, or when intake has ended.
+    /// Only when it is full, when the linger has elapsed, when an entry's deadline is near, or
+    /// when intake has ended. The algorithm `little` may hold it longer while the upstream queues.
     Fixed,
 }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{lingering::Lingering, paced::Paced};
 use crate::{
-    batch::{Close, ClosedBy, Due, UpstreamState, Window},
+    batch::{ClosedBy, Due, UpstreamState, Window},
     limit::ClassState,
 };
 
@@ -44,7 +44,7 @@ impl Discipline {
         matches!(self, Self::Paced(_))
     }
 
-    /// When `window` wants a permit. A fixed linger and draining override the rule's pacing.
+    /// When `window` wants a permit. Draining overrides the rule's pacing.
     pub(super) fn due<T>(
         &self,
         window: &mut Window<T>,
@@ -52,12 +52,8 @@ impl Discipline {
         timer: &mut Option<Instant>,
     ) -> Due {
         match self {
-            Self::Paced(paced)
-                if window.closes() == Close::Adaptive && !moment.upstream.draining =>
-            {
-                paced.due(window, moment, timer)
-            }
-            Self::Paced(_) => Lingering::default().due(window, moment),
+            Self::Paced(_) if moment.upstream.draining => Lingering::default().due(window, moment),
+            Self::Paced(paced) => paced.due(window, moment, timer),
             Self::Lingering(lingering) => lingering.due(window, moment),
         }
     }

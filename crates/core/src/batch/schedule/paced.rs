@@ -1,9 +1,10 @@
 //! Scheduling under a rule that paces each window, as `little` does. PURE.
 //!
 //! A window is due when the rule's gap behind its unanswered batches has passed, when it is full, or at a
-//! call's last chance. The linger has no part in that. Calls are shed from their windows, not on arrival.
+//! call's last chance. A fixed window first waits for its linger; an adaptive one ignores that.
+//! Calls are shed from their windows, not on arrival.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::discipline::Moment;
 use crate::{
@@ -15,12 +16,35 @@ use crate::{
     limit::{Pacing, Want},
 };
 
+/// A timer fires up to this late, so a linger also gathers the calls that arrive this long after its end.
+const TIMER_SLACK: Duration = Duration::from_millis(2);
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Paced(pub(super) Pacing);
 
 impl Paced {
     /// When `window` is due. Moves `timer` up to its last chance, at which it may take another permit.
     pub(super) fn due<T>(
+        &self,
+        window: &mut Window<T>,
+        moment: &Moment,
+        timer: &mut Option<Instant>,
+    ) -> Due {
+        // A scout that lingered would not meet the same queue as its batch.
+        if window.closes() == Close::Adaptive || window.cadence.owes_scout {
+            return self.due_by_pace(window, moment, timer);
+        }
+        let by_linger = window.due(moment.now, &moment.upstream);
+        if !matches!(by_linger, Due::Now(_)) {
+            return by_linger;
+        }
+        match self.due_by_pace(window, moment, timer) {
+            Due::Now(ClosedBy::Ready | ClosedBy::Full) => by_linger,
+            by_pace => by_pace,
+        }
+    }
+
+    fn due_by_pace<T>(
         &self,
         window: &mut Window<T>,
         moment: &Moment,
@@ -63,13 +87,12 @@ impl Paced {
             .last_chance(&self.0, window.leader()?, window.timeout()?, is_full)
     }
 
-    /// Whether the next batch need not keep a distance from the last: none is unanswered, waiting cannot
-    /// make it any larger, or the window's own settings say when it closes.
+    /// Whether the next batch need not keep a distance from the last: none is unanswered, or waiting
+    /// cannot make it any larger.
     fn needs_no_gap<T>(&self, window: &Window<T>) -> bool {
         window.cadence.is_below_floor(&self.0)
             || window.bounds.max_entries == 1
             || window.has_hot_key()
-            || window.closes() == Close::Fixed
     }
 
     /// Whether the batch that is due counts against the higher limit for calls that cannot merge.
@@ -77,12 +100,20 @@ impl Paced {
         // These calls leave singly only for now, and the upstream may depend on their batches.
         let is_held_apart =
             window.bounds.max_entries == 1 && !window.cadence.is_below_floor(&self.0);
-        window.closes() == Close::Adaptive && closed_by == ClosedBy::Deadline
-            || self.needs_no_gap(window) && !is_held_apart
+        closed_by == ClosedBy::Deadline || self.needs_no_gap(window) && !is_held_apart
     }
 
-    /// Adds what scouting means for the batch that has got the permit for `want`.
-    pub(super) fn constrain(&self, constraints: &mut Constraints, want: Want, closed_by: ClosedBy) {
+    /// Adds what the linger and scouting mean for the batch that has got the permit for `want`.
+    pub(super) fn constrain<T>(
+        &self,
+        window: &Window<T>,
+        constraints: &mut Constraints,
+        want: Want,
+        closed_by: ClosedBy,
+    ) {
+        if window.closes() == Close::Fixed && !want.is_scout {
+            keep_linger_together(window, constraints);
+        }
         if closed_by == ClosedBy::Deadline
             && self.0.is_probing
             && let Some(size) = &mut constraints.rule
@@ -106,5 +137,16 @@ impl Paced {
             estimate.latest = estimate.latest.min(window.in_flight.likely());
         }
         estimate
+    }
+}
+
+/// The calls of one linger share a batch whatever their entries cost, since the policy may be meant to
+/// save requests. The rule decides only about the calls that arrived while the limit held those.
+fn keep_linger_together<T>(window: &Window<T>, constraints: &mut Constraints) {
+    let gathered = window.entries_within(window.settings.linger.saturating_add(TIMER_SLACK));
+    if u64::from(gathered) >= window.count() || gathered >= window.settings.max_entries.get() {
+        constraints.rule = None;
+    } else if let Some(size) = &mut constraints.rule {
+        size.most = size.most.max(gathered);
     }
 }

@@ -340,7 +340,10 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             scouting: Scouting::None,
         };
         if let Discipline::Paced(paced) = &class.discipline {
-            paced.constrain(&mut constraints, want, closed_by);
+            paced.constrain(window, &mut constraints, want, closed_by);
+        } else if window.closes() == Close::Fixed {
+            // A fixed linger asks for batches that are as large as possible.
+            constraints.rule = None;
         }
         window.bound(constraints);
         let share = constraints.rule.and_then(|size| size.share);

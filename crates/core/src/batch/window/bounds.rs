@@ -1,7 +1,7 @@
 //! How large the next batch of a window may be, and which bound decides that. PURE.
 
 use crate::{
-    batch::{Close, WindowSettings},
+    batch::WindowSettings,
     limit::{BatchSize, BoundBy},
 };
 
@@ -97,8 +97,7 @@ impl BatchBounds {
             is_ruled: false,
             is_scouted: false,
         };
-        // A fixed linger asks for batches that are as large as possible.
-        let (Some(rule), Close::Adaptive) = (rule, settings.close) else {
+        let Some(rule) = rule else {
             return bounds;
         };
         let full = allowed.and(rule.most, rule.bound_by);
