@@ -15,6 +15,8 @@ pub(super) struct Moment {
     /// Whether the calls that waited lately could not share batches.
     pub(super) is_futile: bool,
     pub(super) batch_timeout: Option<Duration>,
+    /// The longest that the pace may hold a call, if the policy sets `max_wait`.
+    pub(super) longest_hold: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@ use super::discipline::Moment;
 use crate::{
     batch::{
         Close, ClosedBy, Due, LatencyEstimate, Window,
-        settings::earlier,
+        settings::{after, earlier},
         window::bounds::{Constraints, Scouting},
     },
     limit::{Pacing, Want},
@@ -62,16 +62,23 @@ impl Paced {
         } else if self.needs_no_gap(window) || window.cadence.owes_scout {
             Due::Now(ClosedBy::Ready)
         } else {
-            match window
-                .cadence
-                .next_at(now, &self.0, window.timeout().or(moment.batch_timeout))
-            {
+            match self.held_until(window, moment) {
                 at if at <= now => Due::Now(ClosedBy::Ready),
                 at => Due::At(at),
             }
         };
         window.cadence.is_waiting = matches!(due, Due::At(_));
         due
+    }
+
+    /// When a partial batch may follow the unanswered ones of `window`.
+    fn held_until<T>(&self, window: &Window<T>, moment: &Moment) -> Instant {
+        let timeout = window.timeout().or(moment.batch_timeout);
+        let paced = window.cadence.next_at(moment.now, &self.0, timeout);
+        match (window.oldest(), moment.longest_hold) {
+            (Some(oldest), Some(longest)) => paced.min(after(oldest, longest)),
+            _ => paced,
+        }
     }
 
     /// When the call that leads `window` must leave to be answered in time.

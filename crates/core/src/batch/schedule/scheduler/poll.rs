@@ -6,7 +6,7 @@ use std::{hash::Hash, time::Instant};
 use super::{Candidate, Scheduler, Windowing};
 use crate::{
     batch::{
-        Close, Held,
+        Close, Held, Wait,
         admit::flows::FLOWS,
         schedule::discipline::{Discipline, Moment},
         schedule::turns::{Turn, Turns},
@@ -123,12 +123,16 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
             let mut upstream = class.upstream;
             upstream.draining = self.is_draining;
-            let method = &mut self.methods[rules.kind(partition)];
+            let kind = rules.kind(partition);
+            let method = &mut self.methods[kind];
+            let has_max_wait = self.queue.settings_of(kind).wait == Wait::Written;
             let moment = Moment {
                 now,
                 upstream,
                 is_futile: method.merging.is_futile(),
                 batch_timeout: rules.timeout(partition),
+                longest_hold: has_max_wait
+                    .then(|| self.queue.longest_wait(kind, rules.max_wait(partition))),
             };
             let due = class.discipline.due(window, &moment, &mut next.timer);
             method.contents.add(window.contents());
