@@ -49,19 +49,22 @@ impl Board {
         for name in names {
             table += &self.line(&format!("`{name}`"), Some(&|| anchors::limiter(name)));
             if *name == "little" {
-                table += &self.verified("`little`, verified", 1.0);
-                table += &self.verified("the same, wrong by up to 4 times", 4.0);
+                table += &self.variant("`little`, `linger: 5ms`", |drawn| drawn.lingering(5.0));
+                table += &self.variant("`little`, verified", |drawn| drawn.verified(1.0));
+                table += &self.variant("the same, wrong by up to 4 times", |drawn| {
+                    drawn.verified(4.0)
+                });
             }
         }
         table
     }
 
-    /// A line for verified policies, whose numbers are wrong by factors of up to `error`.
-    fn verified(&self, name: &str, error: f64) -> String {
-        let verified = |row: &Vec<Drawn>| row.iter().map(|drawn| drawn.verified(error)).collect();
+    /// A line for `little` under the policy that `change` gives each scenario.
+    fn variant(&self, name: &str, change: fn(&Drawn) -> Drawn) -> String {
+        let changed = |row: &Vec<Drawn>| row.iter().map(change).collect();
         let board = Self {
             seeds: self.seeds.clone(),
-            rows: self.rows.iter().map(verified).collect(),
+            rows: self.rows.iter().map(changed).collect(),
             threads: self.threads,
         };
         board.line(name, Some(&|| anchors::limiter("little")))
