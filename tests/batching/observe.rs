@@ -30,7 +30,7 @@ async fn observing(upstream: &Upstream, window: &str) -> Served {
         ("127.0.0.1:1228", upstream.address.to_string()),
         ("max_entries: 500, max_bytes: 1MiB", window.to_owned()),
         (
-            "    queue: {max_wait: 1s, max_bytes: 64MiB}\n",
+            "    queue: {max_wait: 5s, max_bytes: 64MiB}\n",
             String::new(),
         ),
     ] {

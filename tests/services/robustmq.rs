@@ -34,8 +34,8 @@ fn shipped(name: &str, members: &[SocketAddr]) -> String {
         ("http://127.0.0.1:1228", members.join(", ")),
         ("127.0.0.1:1229\n\n", format!("{ANY}\n\n")),
         ("attempts: 16", "attempts: 3".to_owned()),
-        // A machine that stands still for a second must not cause shedding.
-        ("max_wait: 1s", "max_wait: 50s".to_owned()),
+        // A machine that stands still for seconds must not cause shedding.
+        ("max_wait: 5s,", "max_wait: 50s,".to_owned()),
         ("{address: 127.0.0.1:9901}", format!("{{address: {ANY}}}")),
     ] {
         assert_eq!(served.matches(from).count(), 1, "{from}");
