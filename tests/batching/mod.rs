@@ -8,6 +8,7 @@ mod cold_start;
 mod compression;
 mod evidence;
 mod fairness;
+mod linger;
 mod merging;
 mod metadata;
 mod observe;

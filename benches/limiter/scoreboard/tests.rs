@@ -2,6 +2,8 @@
 
 mod pipelines;
 mod rows;
+mod settings;
+mod slowdown;
 mod upstreams;
 
 use super::*;

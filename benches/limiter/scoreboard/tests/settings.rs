@@ -1,0 +1,81 @@
+//! The default rule under a linger or a `max_wait` that is written by hand.
+
+use super::{fleet::Record, *};
+
+fn record(yaml: &str, max_wait: Option<Duration>) -> Record {
+    let path = Path::Sidecars {
+        limiter: &|| anchors::limiter("little"),
+        max_wait,
+    };
+    fleet::run(&serde_yaml::from_str(yaml).unwrap(), path, 1)
+}
+
+#[test]
+fn a_linger_builds_no_queue_at_a_serial_server() {
+    for ferries in [1, 20] {
+        let [plain, lingering] = ["", "linger_ms: 5,"].map(|linger| {
+            seen(&format!(
+                "{{{linger} ferries: {ferries}, upstream: {{workers: 1, finishes: true}}, \
+                 loads: [{{rate: 200, fixed_ms: 25}}]}}"
+            ))[0]
+        });
+        assert_eq!(lingering.failed, 0.0, "{ferries}");
+        assert!(
+            lingering.p50_ms < 1.2 * plain.p50_ms + 5.0,
+            "{ferries}: {lingering} against {plain}"
+        );
+    }
+}
+
+#[test]
+fn a_linger_bounds_the_requests_whatever_entries_cost() {
+    for cost in ["fixed_ms: 2", "fixed_ms: 600", "fixed_ms: 5, entry_ms: 20"] {
+        let yaml = format!("{{linger_ms: 50, seconds: 10, loads: [{{rate: 300, {cost}}}]}}");
+        let record = record(&yaml, None);
+        assert!(record.calls[0].iter().all(|(_, took)| took.is_some()));
+        let requests = record.batches.len();
+        assert!(requests <= 200, "{cost}: {requests}");
+    }
+}
+
+#[test]
+fn a_full_batch_or_a_near_deadline_ends_the_linger() {
+    for (load, most_ms) in [
+        ("burst: 10, deadline_s: 60", 20.0),
+        ("burst: 3, deadline_s: 1", 270.0),
+    ] {
+        let seen = seen(&format!(
+            "{{linger_ms: 900, max_entries: 10, loads: [{{{load}, every_s: 3, fixed_ms: 5}}]}}"
+        ))[0];
+        assert!(
+            seen.failed == 0.0 && seen.p99_ms < most_ms,
+            "{load}: {seen}"
+        );
+    }
+}
+
+#[test]
+fn no_call_outwaits_max_wait_in_a_stall() {
+    for policy in ["", "linger_ms: 5,", "cheap_entries: true,"] {
+        let yaml = format!(
+            "{{{policy} seconds: 20, upstream: {{workers: 1, pause: [8, 9, 1000]}}, \
+             loads: [{{rate: 40, fixed_ms: 50, untold: true, deadline_s: 60}}]}}"
+        );
+        let record = record(&yaml, Some(Duration::from_secs(1)));
+        let stalled = record.calls[0]
+            .iter()
+            .filter(|(at, _)| (8.0..15.0).contains(at));
+        let served = Vec::from_iter(stalled.filter_map(|(at, took)| Some((*at, at + (*took)?))));
+        assert!(served.len() > 40, "{policy} {}", served.len());
+        for (made, answered) in served {
+            let batch = record
+                .batches
+                .iter()
+                .rfind(|batch| batch.at <= answered)
+                .unwrap();
+            let waited = batch.at - batch.round_trip - made;
+            // One max_wait for the pace, and one for a permit.
+            assert!(waited < 2.1, "{policy} {waited} s from {made}");
+        }
+    }
+}
