@@ -125,6 +125,9 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         Close::Adaptive => format!(
             "linger {linger}; closes at once while the upstream is idle, otherwise at its pace"
         ),
+        Close::Fixed if policy.limit.algorithm == Algorithm::Little => format!(
+            "linger {linger}; closes when it is full or the linger has passed, or later while the upstream queues"
+        ),
         Close::Fixed => format!("linger {linger}; closes when it is full or the linger has passed"),
     };
     let sizes = format!(

@@ -22,17 +22,18 @@ pub(super) static WINDOW: Keys = Keys::new(&[
         .help("The most bytes in a batch."),
     key("linger", Time("50us", "10s"))
         .default("2ms")
-        .unset("{}, and close is adaptive")
-        .example("500us")
-        .help("The longest that the first entry of a batch waits for others. With close: adaptive, the \
-             algorithm little ignores it."),
+        .unset("none with the algorithm little; with the others, {} and close is adaptive")
+        .example("5ms")
+        .help("How long the first entry of a batch waits for others. A full batch leaves sooner, as does \
+             one whose call has used a quarter of its timeout. The limit may hold a batch longer. \
+             With close: adaptive, the algorithm little ignores the linger."),
     key("close", OneOf(&names(&CLOSES)))
         .default("adaptive")
         .unset("fixed if linger is set, else {}; in version 1, adaptive")
         .example("fixed")
         .help(
             "adaptive: calls wait for each other only while the upstream queues. \
-             fixed: a batch leaves when it is full or its linger has passed.",
+             fixed: they also wait for the linger while it keeps up.",
         ),
 ]);
 
@@ -58,7 +59,8 @@ pub(super) const MAX_WAIT: Key = key("max_wait", Time("1ms", "1h"))
     .example("5s")
     .help(
         "How long an entry may wait before it is shed, but at least 2.5 times as long as a batch \
-         takes. The time in which the limit is still rising does not count.",
+         takes. The time in which the limit is still rising does not count. An entry that the pace \
+         has held this long leaves with the next permit, and is shed if that takes as long again.",
     );
 
 pub(super) const MAX_BYTES: Key = key("max_bytes", Size("1KiB", "64GiB"))
