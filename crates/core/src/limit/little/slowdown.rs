@@ -7,12 +7,17 @@
 
 use std::time::{Duration, Instant};
 
-use crate::limit::Sample;
+use super::latency::{FEW_IN_FLIGHT, Latency};
+use crate::limit::{Outcome, Sample};
 
 /// The requests in flight are a mean over about this number of seconds.
 const MEAN_OVER: f64 = 4.0;
-/// The upstream must have carried this number of them without a queue.
+/// The upstream must have carried this number of them for this number of flat replies in a row.
 const MIN_CARRIED: f64 = 0.3;
+const CARRIED_REPLIES: u32 = 8;
+/// A queueing delay of this fraction of the least latency keeps a window at its floor, where too few replies
+/// come side by side to raise the least latency gradually.
+const SLOWED_OF_LEAST: f64 = 0.6;
 /// The delay must last this long, and for this number of replies. Elections and most storms are shorter.
 const MIN_DURATION: Duration = Duration::from_secs(15);
 const MIN_REPLIES: u32 = 8;
@@ -39,18 +44,27 @@ pub(super) struct Slowdown {
 }
 
 impl Slowdown {
-    /// Learns from a success that showed no long delay, or one that this proxy may have caused.
-    pub(super) fn on_usual(&mut self, sample: &Sample, is_flat: bool) {
+    /// Learns from a sample that `latency` has seen. Returns the new least latency, if the upstream has become
+    /// slower. One below `slow` may be that of large batches, and waiting for it costs callers little.
+    pub(super) fn learn(&mut self, sample: &Sample, latency: &Latency, slow: f64) -> Option<f64> {
+        if sample.outcome != Outcome::Success {
+            return None;
+        }
         self.count(sample);
+        // A scout that straddled the change can make the further delay look like the cost of entries.
+        let is_delayed = latency.queued() > SLOWED_OF_LEAST * latency.least()?
+            || self.streak.is_some() && !latency.is_prompt(sample.rtt().as_secs_f64());
+        if is_delayed && sample.in_flight <= FEW_IN_FLIGHT {
+            return self.on_delayed(sample, latency.is_parallel(), slow);
+        }
         self.streak = None;
-        if is_flat {
+        if latency.flat_replies() >= CARRIED_REPLIES {
             self.carried = self.in_flight;
         }
+        None
     }
 
-    /// Learns from any other success. Returns the new least latency, if the upstream has become slower.
-    pub(super) fn on_delayed(&mut self, sample: &Sample, is_parallel: bool) -> Option<f64> {
-        self.count(sample);
+    fn on_delayed(&mut self, sample: &Sample, is_parallel: bool, slow: f64) -> Option<f64> {
         let streak = self.streak.get_or_insert(Streak {
             since: sample.now,
             replies: 0,
@@ -62,7 +76,11 @@ impl Slowdown {
         streak.latency += weight * (sample.rtt().as_secs_f64() - streak.latency);
         streak.was_parallel |= is_parallel;
         let has_lasted = sample.now >= streak.since + MIN_DURATION && streak.replies >= MIN_REPLIES;
-        if !has_lasted || !streak.was_parallel || self.carried < MIN_CARRIED {
+        if !has_lasted
+            || streak.latency < slow
+            || !streak.was_parallel
+            || self.carried < MIN_CARRIED
+        {
             return None;
         }
         // If it was a queue after all, the next rise would only follow that queue.
