@@ -95,7 +95,9 @@ fn the_shipped_policies_say_what_the_defaults_are() {
                  - {selector: meta.service.mqtt.MqttService/CreateSession, batched_field: sessions}\n";
     let default = load(least).expect("everything else has a default");
     let remote = load(ROBUSTMQ).expect("the shipped policy is sound");
-    for written in [Policy::embedded(), remote] {
+    // RobustMQ's clients wait for 5 s.
+    let max_waits = [default.methods[0].queue.max_wait, Duration::from_secs(5)];
+    for (written, max_wait) in [Policy::embedded(), remote].into_iter().zip(max_waits) {
         assert_eq!(written.listen, default.listen);
         assert_eq!(written.admin, default.admin);
         assert_eq!(written.limit, default.limit);
@@ -108,7 +110,8 @@ fn the_shipped_policies_say_what_the_defaults_are() {
         assert_eq!(written.metadata.classify("baggage"), Classify::Ignore);
         let (written, default) = (&written.methods[0], &default.methods[0]);
         assert_eq!(written.window, default.window);
-        assert_eq!(written.queue, default.queue);
+        assert_eq!(written.queue.max_wait, max_wait);
+        assert_eq!(written.queue.max_bytes, default.queue.max_bytes);
         assert_eq!(written.max_message_bytes, default.max_message_bytes);
     }
 }
