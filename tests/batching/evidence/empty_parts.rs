@@ -5,7 +5,7 @@ use super::*;
 const KEYED: &str = "reply: {subresponse_field: records, match: {key: {.: id}}}";
 const ALONE: &str = "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}";
 const GUESSED: &str = "reply: {subresponse_field: records}";
-/// More than ferry needs to trust what single calls show.
+/// Enough resends to count as frequent.
 const MANY: usize = 40;
 
 /// A `blank` record exists and is empty. A `gone` one is absent, and has an empty part.
@@ -49,8 +49,8 @@ async fn an_empty_answer_reaches_its_caller() {
 #[tokio::test]
 async fn both_meanings_are_told_apart() {
     for (reply, prefixes) in [
-        (BY_KEY, ["gone", "blank"]),
-        (BY_KEY, ["blank", "gone"]),
+        (ALONE, ["gone", "blank"]),
+        (ALONE, ["blank", "gone"]),
         (KEYED, ["blank", "gone"]),
     ] {
         let server = Server::of_each(record, |_| {}).await;
@@ -74,7 +74,7 @@ async fn an_empty_record_is_told_from_one_that_is_left_out() {
         Ok(json!({"records": Vec::from_iter(records)}))
     })
     .await;
-    let ferry = server.behind(&[GET, BY_KEY]).await;
+    let ferry = server.behind(&[GET, ALONE]).await;
     server
         .same(&ferry, "Get", &among_others("blank", MANY))
         .await;
@@ -83,36 +83,60 @@ async fn an_empty_record_is_told_from_one_that_is_left_out() {
 }
 
 #[tokio::test]
-async fn a_server_that_refuses_resends_gets_no_more_of_them() {
-    let over_quota = |id: &str, is_batch: bool| match is_batch {
-        true => record(id, true),
-        false => Err(Code::ResourceExhausted),
-    };
-    let server = Server::of_each(over_quota, |_| {}).await;
-    let ferry = server.behind(&[GET, BY_KEY]).await;
-    let asked = among_others("gone", 10);
-    let first = server.ask(ferry.address, "Get", &asked).await;
-    let expected = [Err(Code::ResourceExhausted), Err(Code::NotFound)];
-    assert!(first[10..].iter().all(|it| expected.contains(it)));
-    assert!(server.take_seen().iter().any(|it| it.get("ids").is_none()));
-
-    let second = server.ask(ferry.address, "Get", &asked).await;
-    assert_eq!(second[10..], vec![Err(Code::NotFound); 10]);
-    assert!(server.take_seen().iter().all(|it| it.get("ids").is_some()));
-}
-
-#[tokio::test]
-async fn a_passing_fault_is_no_reason_to_guess() {
-    for code in [Code::Unavailable, Code::DeadlineExceeded] {
-        let fails_one = move |id: &str, is_batch: bool| match id.contains("odd") && !is_batch {
-            true => Err(code),
-            false => record(id, is_batch),
+async fn a_resent_read_gets_its_own_error() {
+    for (reply, code) in [
+        (ALONE, Code::Unavailable),
+        (ALONE, Code::DeadlineExceeded),
+        (KEYED, Code::ResourceExhausted),
+    ] {
+        let fails_some = move |id: &str, is_batch: bool| {
+            if id.contains("down") && !is_batch {
+                return Err(code);
+            }
+            record(id, is_batch)
         };
-        let server = Server::of_each(fails_one, |_| {}).await;
-        let ferry = server.behind(&[GET, BY_KEY]).await;
-        for (prefix, count) in [("full", MANY), ("blank-odd", 1), ("blank", 5)] {
+        let server = Server::of_each(fails_some, |_| {}).await;
+        let ferry = server.behind(&[GET, reply]).await;
+        for (prefix, count) in [
+            ("blank", MANY),
+            ("blank-down", 10),
+            ("blank-down", 10),
+            ("blank", 5),
+        ] {
             let asked = among_others(prefix, count);
             assert!(has_merged(&server.same(&ferry, "Get", &asked).await));
         }
+    }
+}
+
+#[tokio::test]
+async fn a_promised_meaning_costs_no_resend() {
+    for (missing, prefix) in [("empty", "blank"), ("NOT_FOUND", "gone")] {
+        let server = Server::of_each(record, |_| {}).await;
+        let ferry = server
+            .behind(&[GET, &ALONE.replace("alone", missing)])
+            .await;
+        let seen = server
+            .same(&ferry, "Get", &among_others(prefix, MANY))
+            .await;
+        assert!(has_merged(&seen));
+        assert!(seen.iter().all(|request| request.get("ids").is_some()));
+        assert!(!why_not_merging(&ferry).await.contains("reply.missing"));
+    }
+}
+
+#[tokio::test]
+async fn frequent_resends_name_the_key_and_its_condition() {
+    const ADVICE: &str = "missing: empty only if";
+    for reply in [ALONE, KEYED, GUESSED] {
+        let server = Server::of_each(record, |_| {}).await;
+        let ferry = server.behind(&[GET, reply]).await;
+        for (count, is_advised) in [(2, false), (MANY, true)] {
+            let asked = among_others("blank", count);
+            assert!(has_merged(&server.same(&ferry, "Get", &asked).await));
+            assert_eq!(why_not_merging(&ferry).await.contains(ADVICE), is_advised);
+        }
+        ferry.until_said(ADVICE).await;
+        assert_eq!(plan(&ferry).await["merging"], true);
     }
 }

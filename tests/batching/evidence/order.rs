@@ -43,7 +43,7 @@ async fn an_empty_part_of_a_read_is_missing() {
         _ => echo(id, is_batch),
     };
     for (reply, requests) in [
-        (BY_KEY, 2),
+        (BY_KEY, 1),
         (
             "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}",
             2,
