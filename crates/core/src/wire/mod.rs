@@ -83,7 +83,7 @@ pub mod rules {
     pub use super::{
         encoding::{IdShape, Path, Step, ValueType},
         plan::{Learned, LearnedSize, rules::*, table::*},
-        reply::{Divided, Doubt, Echo, Echoes, EmptyPart, Failure, Fields, Findings, Guess, Trust},
+        reply::{Divided, Doubt, Echo, Echoes, Failure, Fields, Findings, Guess, Trust},
     };
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 /// A call that has waited this long shows a backlog. That finding holds for the second time.
-pub(crate) const BACKLOGGED_AFTER: Duration = Duration::from_millis(250);
+const BACKLOGGED_AFTER: Duration = Duration::from_millis(250);
 const BACKLOGGED_FOR: Duration = Duration::from_secs(1);
 /// A call shows overload once it has waited this long, and for this many latencies of a single call.
 /// A slow server alone causes shorter waits.

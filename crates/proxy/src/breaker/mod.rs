@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use self::ledger::Ledger;
 pub(crate) use self::{
-    backlog::{BACKLOGGED_AFTER, Backlog},
+    backlog::Backlog,
     codes::Codes,
     event::{Admission, Answer, Event, Harm},
     evidence::{Evidence, Level, Scope},

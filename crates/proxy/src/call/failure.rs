@@ -5,7 +5,6 @@
 
 use std::{error::Error as _, sync::Arc};
 
-use bytes::Bytes;
 use ferry_layers::batch::BatchError;
 use tonic::{Code, Status, metadata::MetadataValue};
 
@@ -41,14 +40,6 @@ pub(crate) enum Cause {
     /// The same in a shared read, where it may be a neighbour's.
     #[error("the status of one entry, which no single call has confirmed")]
     Unconfirmed(i32),
-    /// The part of a read is wholly empty, and single calls have yet to show what that means.
-    #[error("the part is empty")]
-    EmptyPart {
-        /// The caller's reply if the part is an answer.
-        reply: Option<Bytes>,
-        /// Its status under `reply.missing`.
-        absence: Option<Status>,
-    },
     /// An OK reply reports that some entries made the whole batch fail.
     #[error("the reply rejects the batch")]
     RejectedInReply,
@@ -144,12 +135,7 @@ impl<'a> Failure<'a> {
     pub(crate) const fn lacks_part(self) -> bool {
         matches!(
             self.cause,
-            Some(
-                Cause::NoPart
-                    | Cause::Unmatched { .. }
-                    | Cause::Unconfirmed(_)
-                    | Cause::EmptyPart { .. }
-            )
+            Some(Cause::NoPart | Cause::Unmatched { .. } | Cause::Unconfirmed(_))
         )
     }
 }

@@ -11,8 +11,8 @@ use ferry_layers::{
 };
 
 use super::{
-    absences::Absences, audits::AuditSchedule, conflicts::Conflicts, empty_parts::EmptyParts,
-    guesses::Standing, keys::GuessedKeys, methods::Methods, rows::ModelRows, subject::Subject,
+    absences::Absences, audits::AuditSchedule, conflicts::Conflicts, guesses::Standing,
+    keys::GuessedKeys, methods::Methods, resends::Resends, rows::ModelRows, subject::Subject,
 };
 use crate::breaker::{Breaker, Event, Evidence, Notices, Scope, Trigger};
 
@@ -27,7 +27,7 @@ pub(crate) struct Knowledge {
     pub(crate) keys: Option<GuessedKeys>,
     pub(crate) rows: Option<ModelRows>,
     pub(crate) absences: Absences,
-    pub(crate) empty_parts: EmptyParts,
+    pub(crate) resends: Resends,
     pub(crate) conflicts: Conflicts,
     pub(crate) audits: AuditSchedule,
     /// A request with gzip has succeeded, and none has been refused since.
@@ -42,7 +42,7 @@ impl Knowledge {
             keys: GuessedKeys::new(&subject, &breaker),
             rows: ModelRows::new(&subject, &breaker, model.is_some()),
             absences: Absences::new(&subject),
-            empty_parts: EmptyParts::new(subject.plan.rules().missing),
+            resends: Resends::new(&subject),
             conflicts: Conflicts::new(),
             audits: AuditSchedule::new(subject.audited.is_some()),
             takes_gzip: false.into(),
@@ -118,6 +118,7 @@ impl Knowledge {
         };
         let mut reasons = Vec::from_iter(self.breaker.describe(may_see_data).or_else(unproven));
         reasons.extend(self.absences.advice().map(str::to_owned));
+        reasons.extend(self.resends.advice().map(str::to_owned));
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 }

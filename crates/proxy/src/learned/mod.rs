@@ -4,7 +4,6 @@
 mod absences;
 mod audits;
 mod conflicts;
-mod empty_parts;
 mod guesses;
 mod keys;
 mod knowledge;
@@ -14,6 +13,7 @@ mod passage;
 mod permitted;
 mod presence;
 mod proof;
+mod resends;
 mod rows;
 mod subject;
 mod trials;
@@ -32,7 +32,6 @@ use ferry_policy::{MethodState, Policy, kserve};
 
 use self::subject::Subject;
 pub(crate) use self::{
-    empty_parts::{Confirmation, Meaning},
     knowledge::Knowledge,
     methods::Refusal,
     model::ConfigAnswer,

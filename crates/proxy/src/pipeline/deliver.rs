@@ -8,7 +8,7 @@ use ferry_layers::{
     batch::{Batch, BatchError},
     wire::{
         Form, SplitError,
-        rules::{Bound, Divided, Doubt, EmptyPart, Failure, Findings, Trust},
+        rules::{Bound, Divided, Doubt, Failure, Findings, Trust},
     },
 };
 use tonic::{Code, Status, metadata::MetadataMap};
@@ -29,7 +29,7 @@ use crate::{
         status::PUSHBACK,
         tee::Tee,
     },
-    learned::{Company, Knowledge, Meaning, Passage},
+    learned::{Company, Knowledge, Passage},
     upstream::pool::status_in,
 };
 
@@ -430,7 +430,11 @@ impl Delivery<'_> {
                 let parts = parts.into_iter().map(|part| part.or_else(failed));
                 let mut parts: Vec<_> = parts.collect();
                 self.withhold_errors(&mut parts, &findings.errors);
-                self.interpret_empty(&mut parts, findings.empty_parts);
+                if rules.read
+                    && let Some(knowledge) = self.knowledge()
+                {
+                    knowledge.resends.on_reply(calls.len(), findings.unanswered);
+                }
                 Ok(BatchReply::Each(parts))
             }
             Ok(Divided::Rejected(status)) => Err(Cause::RejectedInReply.of(of_entry(status))),
@@ -461,36 +465,6 @@ impl Delivery<'_> {
                 let status = Status::internal("the reply has an error that may be another call's");
                 parts[place] = Err(BatchError::Upstream(Cause::Unconfirmed(code).of(status)));
             }
-        }
-    }
-
-    /// Answers the reads whose parts are `empty` as single calls were answered, or withholds their `parts`.
-    fn interpret_empty(
-        &self,
-        parts: &mut [Result<Bytes, BatchError<Status>>],
-        empty: Vec<EmptyPart>,
-    ) {
-        let Some(knowledge) = self.knowledge() else {
-            return;
-        };
-        // Without the caller's own method, there is nobody else to ask.
-        if empty.is_empty() || knowledge.methods.lacks_own() {
-            return;
-        }
-        for EmptyPart { place, reply } in empty {
-            let absence = match &parts[place] {
-                Err(BatchError::Own(status)) => Some(status.clone()),
-                _ => None,
-            };
-            parts[place] = match (knowledge.empty_parts.next_meaning(), reply, absence) {
-                (Some(Meaning::Answer), Some(reply), _) => Ok(reply),
-                (Some(Meaning::Absence), _, Some(_)) => continue,
-                (_, reply, absence) => {
-                    let status = Status::internal("the upstream's part for this call is empty");
-                    let cause = Cause::EmptyPart { reply, absence };
-                    Err(BatchError::Upstream(cause.of(status)))
-                }
-            };
         }
     }
 

@@ -195,7 +195,7 @@ impl MethodErrors {
         let is_unanswered = match failure.cause? {
             Cause::Unconfirmed(_) => return Some(Unbatched::Doubt),
             Cause::Unmatched { is_in_doubt: true } if is_read => return Some(Unbatched::Doubt),
-            Cause::NoPart | Cause::EmptyPart { .. } | Cause::NoBatchMethod => true,
+            Cause::NoPart | Cause::NoBatchMethod => true,
             Cause::Unmatched { .. } => is_read,
             Cause::ReplyTooLarge => is_read && !is_shared,
             Cause::Upstream { .. } => {

@@ -345,7 +345,7 @@ impl<S: Below> Recovering<S> {
                     Recovery::Singly(why) => {
                         self.book_unbatching(&status);
                         let calls: Vec<_> = share.places.clone().map(|at| (at, why)).collect();
-                        self.singly(&share, &calls, &[]).await
+                        self.singly(&share, &calls).await
                     }
                 };
                 return Ok(BatchReply::Each(parts));
@@ -441,7 +441,7 @@ impl<S: Below> Recovering<S> {
             }
         }
         let first = share.places.start;
-        let answers = self.singly(share, &open, &parts).await;
+        let answers = self.singly(share, &open).await;
         for ((place, _), own) in open.iter().zip(answers) {
             parts[place - first] = own;
         }

@@ -11,7 +11,7 @@ mod split;
 mod status;
 mod summary;
 
-pub use split::{Divided, EmptyPart, EntryStatus, Failure, Findings, Parts};
+pub use split::{Divided, EntryStatus, Failure, Findings, Parts};
 pub use {
     doubt::Doubt,
     fit::{Fields, Trust},

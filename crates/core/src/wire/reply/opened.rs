@@ -45,19 +45,9 @@ pub(super) struct Opened<'a> {
     keeps_order: bool,
     /// Whether empty parts are out of order. That says nothing of the order of other callers' parts.
     has_moved_placeholders: bool,
-    /// For each entry that was sent, whether it counts as missing although an empty part may be its own.
-    empty_parts: Vec<Option<Ownership>>,
     statuses: Vec<Statuses<'a>>,
     /// Which entry was sent for each of the callers'; `None` if all of them were.
     places: Option<Vec<usize>>,
-}
-
-/// Whether an empty part belongs to an entry.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ownership {
-    Certain,
-    /// More entries lack a part than there are empty ones.
-    Possible,
 }
 
 /// The elements of one list of statuses.
@@ -195,7 +185,10 @@ impl<'a> Opened<'a> {
         if self.statuses.iter().any(|list| !list.elements.is_empty()) {
             return;
         }
-        let left = left_over(owned, self.parts.len());
+        let taken: HashSet<_> = owned.iter().flat_map(Owned::parts).copied().collect();
+        let left: Vec<_> = (0..self.parts.len())
+            .filter(|part| !taken.contains(part))
+            .collect();
         let gaps: Vec<_> = owned
             .iter_mut()
             .filter(|it| **it == Owned::Nothing)
@@ -208,8 +201,7 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// Counts a wholly empty part as missing, if it should have repeated a key of its entry. Notes which
-    /// entries are missing only for that reason.
+    /// Counts a wholly empty part as missing, if it should have repeated a key of its entry.
     fn drop_placeholders(&mut self, trust: Trust, entries: &[&[u8]]) {
         let is_repeated = |clue: &Clue| is_echoed(&clue.key, entries, &self.parts) == Some(true);
         let keys: Vec<_> = match self.matching {
@@ -228,32 +220,17 @@ impl<'a> Opened<'a> {
             values.any(|value| !value.is_empty())
         };
         let in_place = || (0..entries.len()).map(Owned::Part).collect();
-        let all = self.owned.get_or_insert_with(in_place);
-        let left = left_over(all, self.parts.len());
-        let empty = left.iter().filter(|part| self.parts[**part].is_empty());
-        let gaps = all.iter().filter(|owned| **owned == Owned::Nothing);
-        let of_gaps = match empty.count() {
-            0 => None,
-            count if count == gaps.count() => Some(Ownership::Certain),
-            _ => Some(Ownership::Possible),
-        };
-        for (owned, entry) in all.iter_mut().zip(entries) {
-            let ownership = match owned {
-                Owned::Part(part) if self.parts[*part].is_empty() && has_key(entry) => {
-                    *owned = Owned::Nothing;
-                    Some(Ownership::Certain)
-                }
-                Owned::Nothing => of_gaps,
-                _ => None,
-            };
-            self.empty_parts.push(ownership);
+        for (owned, entry) in self
+            .owned
+            .get_or_insert_with(in_place)
+            .iter_mut()
+            .zip(entries)
+        {
+            if matches!(owned, Owned::Part(part) if self.parts[*part].is_empty()) && has_key(entry)
+            {
+                *owned = Owned::Nothing;
+            }
         }
-    }
-
-    /// Whether an empty part belongs to the callers' `entry`, which counts as missing.
-    #[inline]
-    pub(super) fn empty_part(&self, entry: usize) -> Option<Ownership> {
-        *self.empty_parts.get(self.sent(entry))?
     }
 
     /// The parts of `reply`, and the number of failures in its lists of statuses.
@@ -333,7 +310,6 @@ impl<'a> Opened<'a> {
             owned: None,
             keeps_order: true,
             has_moved_placeholders: false,
-            empty_parts: Vec::new(),
             statuses: statuses.collect(),
             places: None,
         };
@@ -661,10 +637,4 @@ fn reindexed(element: &[u8], number: u32, index: usize) -> Vec<u8> {
         out.extend_from_slice(&element[record.start..record.end]);
     }
     out
-}
-
-/// The places of those among so many `parts` that no entry owns.
-fn left_over(owned: &[Owned], parts: usize) -> Vec<usize> {
-    let taken: HashSet<_> = owned.iter().flat_map(Owned::parts).copied().collect();
-    (0..parts).filter(|part| !taken.contains(part)).collect()
 }

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use super::{
     doubt::Doubt,
     fit::Trust,
-    opened::{Opened, Ownership, Replies},
+    opened::{Opened, Replies},
     pairing::Owned,
     summary::Failed,
 };
@@ -78,17 +78,8 @@ pub struct Findings {
     pub doubt: Option<Doubt>,
     /// The places of the reads for which it reports an error, each with that error's code.
     pub errors: Vec<(usize, i32)>,
-    /// The reads that count as missing only because an empty part repeats no key.
-    pub empty_parts: Vec<EmptyPart>,
-}
-
-/// An empty part stands for an absent record with some servers, and is an answer with others.
-#[derive(Debug)]
-pub struct EmptyPart {
-    /// The place of its read.
-    pub place: usize,
-    /// That caller's reply if the part is an answer; `None` if the part may be another's.
-    pub reply: Option<Bytes>,
+    /// How many calls have an empty part or none, where `reply.missing` promises no answer.
+    pub unanswered: usize,
 }
 
 /// A part, while others are still being written to the same buffer.
@@ -180,7 +171,7 @@ impl Plan {
         Findings {
             doubt,
             errors,
-            empty_parts,
+            unanswered,
         }: &mut Findings,
     ) -> Result<Divided, SplitError> {
         let failed = self.error_in(reply, pieces)?;
@@ -274,23 +265,16 @@ impl Plan {
                 }
                 form => self.alike(&opened, form, own, missing, &mut out)?,
             };
-            if let Some(ownership) = opened.empty_part(first)
-                && written.is_err()
-                && is_whole
-                && shape.unwrap.is_none()
-                && opened.failure(self, first)?.is_none()
+            if matches!(written, Err(Failure::Alone | Failure::Unmatched(_)))
+                && matches!(missing, Ok(None | Some(Missing::Alone)))
+                && *opened.owned(first) == Owned::Nothing
             {
-                let reply = match ownership {
-                    Ownership::Certain => Some(self.of_empty_part(shape, &opened, piece)?),
-                    Ownership::Possible => None,
-                };
-                empty_parts.push(EmptyPart { place, reply });
+                *unanswered += 1;
             }
             drafts.push(written.map(|()| start..out.len()));
         }
         if unknown.is_some() && self.rules.read {
             drafts.fill(Err(unclear()));
-            empty_parts.clear();
         }
         *doubt = doubt.take().or(unknown);
         let out = out.freeze();
@@ -419,24 +403,6 @@ impl Plan {
         };
         self.fill(shape, opened.reply, part, &opened.others, out)
             .map(Ok)
-    }
-
-    /// The reply that an empty part would give the caller of `piece`.
-    fn of_empty_part(
-        &self,
-        shape: &SplitShape,
-        opened: &Opened<'_>,
-        piece: &Piece,
-    ) -> Result<Bytes, SplitError> {
-        let (mut part, mut reply) = (Vec::new(), BytesMut::new());
-        if let Some((number, _)) = &self.rules.part_field {
-            put_record(&mut part, *number, WireType::Len, &[]);
-        }
-        self.fill(shape, opened.reply, &part, &opened.others, &mut reply)?;
-        if self.returns_call_id() {
-            return Ok(self.with_call_id(reply.freeze(), piece));
-        }
-        Ok(reply.freeze())
     }
 
     /// Writes the reply of a caller whose method answers with the same type as the batch: the

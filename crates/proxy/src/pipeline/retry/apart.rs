@@ -7,7 +7,7 @@ use ferry_layers::{batch::BatchError, lock::lock, wire::KeyUse};
 use futures_util::future::{join, join_all};
 use tonic::Status;
 
-use super::{Below, Part, Parts, Recovering, attempt::Share};
+use super::{Below, Parts, Recovering, attempt::Share};
 use crate::{
     call::{Call, Unbatched, codes::Topic, rpc_status::Throttle},
     pipeline::{
@@ -34,8 +34,8 @@ impl<S: Below> Recovering<S> {
         let middle = places.start + places.len() / 2;
         let (first, second) = self.batch.requests[places.clone()].split_at(places.len() / 2);
         let is_ordered = self.is_ordered([first, second]);
-        let first = self.send_part(share.part(places.start..middle), None);
-        let second = self.send_part(share.part(middle..places.end), None);
+        let first = self.send_part(share.part(places.start..middle));
+        let second = self.send_part(share.part(middle..places.end));
         let (mut first, second) = if is_ordered {
             (first.await, second.await)
         } else {
@@ -46,19 +46,12 @@ impl<S: Below> Recovering<S> {
     }
 
     /// The answers to the calls at these places, each of which is sent as its caller's own.
-    /// `parts` are those of `share`, if its reply had any.
-    pub(super) async fn singly(
-        &self,
-        share: &Share,
-        calls: &[(usize, Unbatched)],
-        parts: &[Part],
-    ) -> Parts {
+    pub(super) async fn singly(&self, share: &Share, calls: &[(usize, Unbatched)]) -> Parts {
         let each = calls.iter().map(|&(place, why)| {
-            let own = Share {
+            self.send_part(Share {
                 unbatched: Some(why),
                 ..share.part(place..place + 1)
-            };
-            self.send_part(own, parts.get(place - share.places.start))
+            })
         });
         let requests = &self.batch.requests;
         if !self.is_ordered(calls.iter().map(|(place, _)| &requests[*place..=*place])) {
@@ -72,8 +65,7 @@ impl<S: Below> Recovering<S> {
     }
 
     /// Sends `share`, and answers its callers, who do not wait for the rest of their batch.
-    async fn send_part(&self, share: Share, withheld: Option<&Part>) -> Parts {
-        let time_left = share.remains();
+    async fn send_part(&self, share: Share) -> Parts {
         let (first, count) = (share.places.start, share.places.len());
         let is_half = share.unbatched.is_none();
         // A single call is what the upstream would have got without ferry, so it needs no budget.
@@ -90,7 +82,7 @@ impl<S: Below> Recovering<S> {
             return vec![Err(BatchError::Upstream(status)); count];
         };
         self.upstream_calls.fetch_add(1, Relaxed);
-        let mut parts: Vec<Result<Bytes, _>> = match self.settle(share.clone(), made).await {
+        let parts: Vec<Result<Bytes, _>> = match self.settle(share.clone(), made).await {
             Ok(reply) => split_reply(reply, count),
             Err(status) => {
                 if Topic::of(status.code()) == Topic::Time {
@@ -101,10 +93,6 @@ impl<S: Below> Recovering<S> {
         };
         if is_half && matches!(parts[..], [Err(_)]) {
             self.report_refused(&share);
-        }
-        if let (Some(withheld), [own]) = (withheld, &mut parts[..]) {
-            let was_slow = share.remains() < time_left / 2;
-            *own = self.book_empty_part(withheld, own.clone(), was_slow);
         }
         answer_early(&self.batch, first, &parts);
         parts

@@ -8,8 +8,7 @@ use tonic::Status;
 use super::{Below, Part, Recovering, attempt::Share};
 use crate::{
     breaker::{Codes, Event, Evidence, Harm, Trigger},
-    call::{BatchReply, Call, Cause, Failure, batch_span, cause, codes::Topic, fingerprint},
-    learned::{Confirmation, Meaning},
+    call::{BatchReply, Call, Cause, Failure, batch_span, cause, fingerprint},
 };
 
 impl<S: Below> Recovering<S> {
@@ -97,58 +96,6 @@ impl<S: Below> Recovering<S> {
             "the upstream refused this call's batch because of one of its records, which may be \
              another call's; whether this call took effect is unknown. Call again for an answer of its own",
         )
-    }
-
-    /// A read that got `withheld` from its batch got `own` by itself. Returns its caller's answer.
-    pub(super) fn book_empty_part(&self, withheld: &Part, own: Part, was_slow: bool) -> Part {
-        let failure = withheld.as_ref().err().and_then(Failure::of_part);
-        let Some(Cause::EmptyPart { reply, absence }) = failure.and_then(|failure| failure.cause)
-        else {
-            return own;
-        };
-        let Some(knowledge) = self.batch.requests[0].knowledge() else {
-            return own;
-        };
-        let confirmation = match own.as_ref().map_err(Failure::of_part) {
-            Ok(own) if reply.as_ref() == Some(own) => Confirmation::Of(Meaning::Answer),
-            // The record may have been created meanwhile.
-            Ok(_) => return own,
-            Err(Some(failure)) if failure.asked().is_some() && !failure.topic().is_transient() => {
-                match absence {
-                    // The server has only the batch method.
-                    Some(absence) if failure.topic() == Topic::Feature => {
-                        return Err(BatchError::Own(absence.clone()));
-                    }
-                    Some(absence) if absence.code() == failure.status.code() => {
-                        Confirmation::Of(Meaning::Absence)
-                    }
-                    _ => Confirmation::OtherError,
-                }
-            }
-            Err(failure) => {
-                let is_overload = failure.is_some_and(|it| it.topic() == Topic::Overload);
-                return match (
-                    knowledge.empty_parts.on_failure(is_overload),
-                    reply,
-                    absence,
-                ) {
-                    (Some(Meaning::Answer), Some(reply), _) => Ok(reply.clone()),
-                    (Some(Meaning::Absence), _, Some(absence)) => {
-                        Err(BatchError::Own(absence.clone()))
-                    }
-                    _ => own,
-                };
-            }
-        };
-        // A read that may have had no part at all says nothing of empty ones.
-        if reply.is_some() {
-            knowledge.empty_parts.on_confirmation(confirmation);
-        }
-        // Callers with a short deadline fail before any call has waited long.
-        if was_slow {
-            knowledge.empty_parts.on_strain();
-        }
-        own
     }
 
     /// A shared reply reported an error with `code` for the call at `place`, which by itself got `own`.
