@@ -241,6 +241,35 @@ def test_old_pods_keep_their_policy_beside_large_descriptors(render, large_set):
     assert volume_files(upgraded, pod_of=old) == volume_files(old)
 
 
+def random_set(folder, size, prefix=""):
+    (folder / "set").write_bytes(base64.b64encode(random.Random(size).randbytes(size)))
+    return f"--set-file={prefix}descriptors.sets.random={folder}/set"
+
+
+def test_old_pods_keep_descriptors_that_fit_a_release(render, tmp_path):
+    flag = random_set(tmp_path, 185_000)
+    old = render(flag)
+    assert volume_files(render(flag, "--no-hooks")) == volume_files(old)
+    upgraded = hooks(old) | render(random_set(tmp_path, 160_000))
+    assert volume_files(upgraded, pod_of=old) == volume_files(old)
+
+
+def test_a_snapshot_leaves_room_for_the_rest_of_the_release(render, tmp_path):
+    def copies(*flags, chart=CHART):
+        return sum("binaryData" in one for one in render(*flags, chart=chart).values())
+
+    assert copies(random_set(tmp_path, 190_000)) == 1
+    annotation = f"--set=gateway.podAnnotations.note={'x' * 30_000}"
+    assert copies(random_set(tmp_path, 185_000), annotation) == 1
+
+    parent = shutil.copytree(VALUES / "parent", tmp_path / "parent")
+    shutil.rmtree(parent / "templates")
+    shutil.copytree(CHART, parent / "charts/ferry")
+    gateway = "--set=ferry.gateway.enabled=true,ferry.sidecar.enabled=false"
+    assert copies(random_set(tmp_path, 150_000, "ferry."), gateway, chart=parent) == 3
+    assert copies(random_set(tmp_path, 160_000, "ferry."), gateway, chart=parent) == 1
+
+
 def test_equal_files_share_a_snapshot(render):
     assert mounted(render("--set=gateway.replicas=5,image.tag=next")) == mounted(render())
 

@@ -19,7 +19,8 @@ REPOSITORY = os.environ.get("IMAGE_REPOSITORY", "registry.example/ferry")
 VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 IMAGE = f"{REPOSITORY}:{VERSION}-sidecar"
 # The gateway of 0.1.3 always mounts NAME-policy. That of 0.1.4 mounts a snapshot without a copy.
-RELEASES = {"0.1.3": "760e0fb8", "0.1.4": "00a74c69"}
+# That of 0.1.5 takes descriptors of over 200 KiB from NAME-policy.
+RELEASES = {"0.1.3": "760e0fb8", "0.1.4": "00a74c69", "0.1.5": "0986ff6d"}
 # Time for a kubelet to rewrite a pod's files, and for ferry to reload them.
 RELOAD_SECONDS = 5
 NAMESPACE = f"ferry-test-{uuid.uuid4().hex[:8]}"

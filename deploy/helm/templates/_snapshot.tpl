@@ -7,10 +7,31 @@ Empty if the pods mount NAME-policy instead, as volumes in podSpec do, which can
 {{- end -}}
 {{- end }}
 
-{{/* Not empty if the descriptors are too large for a snapshot. Helm stores a release in 1 MiB, and
-would have them four times: in the values, in NAME-policy, in the snapshot and in its copy. */}}
+{{/* Takes the fields of a ConfigMap. Returns about the most bytes that they add to a release, which
+Helm compresses and encodes in base64. Random text takes up to an eighth more than its length. */}}
+{{- define "ferry.storedBytes" -}}
+{{ add (toJson .binaryData | len) (div (mul (toJson .data | len) 9) 8) }}
+{{- end }}
+
+{{/* Takes the root context and the fields of NAME-policy. Not empty if Helm's 1 MiB holds those, and
+the files three more times: in the values, the snapshot and its copy. Other values count twice, and
+48 KiB are left for the chart and for overhead. docs/dev/helm.md has the measurements. */}}
+{{- define "ferry.fitsRelease" -}}
+{{- $values := (first .).Values -}}
+{{- $files := include "ferry.storedBytes" (include "ferry.files" $values | fromYaml) -}}
+{{- $others := include "ferry.storedBytes" (dict "data" (omit $values "policy" "descriptors")) -}}
+{{- $bytes := add (mul 3 $files) (include "ferry.storedBytes" (last .)) (mul 2 $others) -}}
+{{- if le $bytes (mul 976 1024) }}true{{ end -}}
+{{- end }}
+
+{{/* Not empty if the descriptors are too large for a snapshot. Files of up to 200 KiB never are.
+A subchart takes no more, since it cannot see how much of the release its parent needs. */}}
 {{- define "ferry.hasLargeFiles" -}}
-{{- if gt (include "ferry.files" .Values | len) (mul 200 1024) }}true{{ end -}}
+{{- $files := include "ferry.files" .Values -}}
+{{- if gt (len $files) (mul 200 1024) -}}
+  {{- $isSubchart := contains "/charts/" .Template.BasePath -}}
+  {{- if or $isSubchart (not (include "ferry.fitsRelease" (list . (fromYaml $files)))) }}true{{ end -}}
+{{- end -}}
 {{- end }}
 
 {{- define "ferry.snapshotFiles" -}}
@@ -41,14 +62,18 @@ their files are equal. The API refuses a path that occurs twice, so one source w
 {{- end }}
 {{- end }}
 
-{{/* Not empty if the running gateway may have pods that take their policy from NAME-policy: its
+{{/* Not empty if the running gateway may have pods that need NAME-policy to stay as it is: its
 template says so, or it has pods of an earlier template. `helm template` has no cluster to ask. */}}
 {{- define "ferry.mayReload" -}}
 {{- $name := include "ferry.name" . -}}
 {{- with lookup "apps/v1" "Deployment" .Release.Namespace (print $name "-gateway") -}}
   {{- range .spec.template.spec.volumes -}}
-    {{- $source := (.projected).sources | default (list .) | first -}}
-    {{- if eq (dig "configMap" "name" "" $source) (print $name "-policy") }}true{{ end -}}
+    {{- range $place, $source := (.projected).sources | default (list .) -}}
+      {{- if eq (dig "configMap" "name" "" $source) (print $name "-policy") -}}
+        {{- /* A later source has only descriptors, and large ones replace those in any case. */ -}}
+        {{- if or (eq $place 0) (not (include "ferry.hasLargeFiles" $)) }}true{{ end -}}
+      {{- end -}}
+    {{- end -}}
   {{- end -}}
   {{- if lt (int .status.observedGeneration) (int .metadata.generation) }}true{{ end -}}
   {{- if lt (int .status.updatedReplicas) (int .status.replicas) }}true{{ end -}}

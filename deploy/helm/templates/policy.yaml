@@ -25,8 +25,8 @@ files until an upgrade finds none of those pods. */}}
 {{- end }}
 {{- if not $live }}
 {{ include "ferry.files" .Values }}
-{{- else if include "ferry.hasLargeFiles" . }}
-{{- /* The new pods take their descriptors from here. */}}
+{{- else if or (include "ferry.hasLargeFiles" .) (not (include "ferry.fitsRelease" (list . $live))) }}
+{{- /* The new pods take their descriptors from here, or the release has no room for the old ones. */}}
 {{ include "ferry.files" (dict "policy" (get $live.data "policy.yaml") "descriptors" .Values.descriptors) }}
 {{- else }}
 {{ pick $live "data" "binaryData" | toYaml }}
