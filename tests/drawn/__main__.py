@@ -11,6 +11,7 @@ from pathlib import Path
 from . import kinds, report
 from .choices import draw_service
 from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, draw_kind, draw_limit
+from .releases import with_release
 from .trial import Case, run_case
 
 # A case spends much of its time waiting for a linger or a stall.
@@ -51,6 +52,7 @@ def parse_arguments():
         help=f"the kinds from which each seed draws one: {','.join(KINDS)}",
     )
     add("--limit", type=names_from(LIMITS), default=LIMITS, help=f"likewise: {','.join(LIMITS)}")
+    add("--release", action="store_true", help="replace each service by a new release in mid-run")
     add("--jobs", type=int, default=JOBS_PER_CORE * os.cpu_count(), help="seeds to run at once")
     add("--json", type=Path, metavar="FILE", help="write a line for each seed")
     add("--no-shrink", action="store_true", help="name new kinds by all odd choices; no reruns")
@@ -62,7 +64,10 @@ def parse_arguments():
 
 def draw_case(seed, arguments):
     policy = draw_kind(seed, arguments.policy)
-    return Case(seed, policy, draw_limit(seed, arguments.limit), draw_service(seed))
+    service = draw_service(seed)
+    if arguments.release:
+        service = with_release(seed, service)
+    return Case(seed, policy, draw_limit(seed, arguments.limit), service)
 
 
 def kinds_of(verdict, found):

@@ -46,6 +46,9 @@ class Service:
     call_ids: str = "none"
     # The status with which a business rule refuses a well-formed write to a frozen key.
     rule: str = "none"
+    # Only releases.py draws these two. With own_type, ferry has to convert the batch's reply.
+    single_reply: str = "shared_type"
+    release: str = "none"
 
     def odd(self):
         """The choices that are not plain, each as `choice=value`."""

@@ -229,6 +229,8 @@ class Model:
         """The parts that take the place of a refused entry, or None if it fails the batch."""
         service = self.service
         own_status = [self.part(entry, Record("", 0), error=refusal.code)]
+        if service.release == "failed_ids":
+            return own_status
         if isinstance(refusal, Absent):
             by_choice = {"omitted": [], "placeholder": [Part()], "own_status": own_status}
             return by_choice.get(service.absent)

@@ -36,6 +36,7 @@ class Setting:
     upstream: str
     home: Path
     notes: list[str]
+    has_reflection: bool = False
 
 
 async def by_init(setting):
@@ -162,6 +163,8 @@ async def write_policy(kind, limit, setting):
     policy = await KINDS[kind](setting)
     if policy is None:
         return None
+    if setting.has_reflection:
+        policy["descriptors"] = "reflection"
     if limit != "default":
         policy["upstream"]["limit"] = {"algorithm": "fixed", "max": 1}
     if limit == "window":

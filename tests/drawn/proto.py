@@ -51,13 +51,15 @@ def render(methods, messages):
     return "\n".join(lines) + "\n"
 
 
-def classes_of(messages):
-    """The class of each message by its name, from a descriptor pool of their own."""
+def pool_of(methods: list[Method], messages: dict) -> descriptor_pool.DescriptorPool:
+    """A descriptor pool with only this service."""
     file = descriptor_pb2.FileDescriptorProto(name="drawn.proto", package=PACKAGE, syntax="proto3")
     for name, fields in messages.items():
         message = file.message_type.add(name=name)
         for number, field in enumerate(fields, 1):
-            added = message.field.add(name=field.name, number=number)
+            added = message.field.add(
+                name=field.name, number=number, label=FieldProto.LABEL_OPTIONAL
+            )
             if field.is_repeated:
                 added.label = FieldProto.LABEL_REPEATED
             if field.type in SCALARS:
@@ -65,8 +67,22 @@ def classes_of(messages):
             else:
                 added.type = FieldProto.TYPE_MESSAGE
                 added.type_name = f".{PACKAGE}.{field.type}"
-    types = descriptor_pool.DescriptorPool().Add(file).message_types_by_name
-    return {name: message_factory.GetMessageClass(types[name]) for name in messages}
+    service = file.service.add(name=SERVICE)
+    for method in methods:
+        service.method.add(
+            name=method.name,
+            input_type=f".{PACKAGE}.{method.request}",
+            output_type=f".{PACKAGE}.{method.reply}",
+        )
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    return pool
+
+
+def classes_of(pool: descriptor_pool.DescriptorPool) -> dict[str, type]:
+    """The class of each message by its name."""
+    types = pool.FindFileByName("drawn.proto").message_types_by_name
+    return {name: message_factory.GetMessageClass(types[name]) for name in types}
 
 
 def as_dict(message):

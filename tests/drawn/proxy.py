@@ -5,10 +5,32 @@ import contextlib
 import os
 import re
 import subprocess
+from dataclasses import dataclass
 
 from .server import HOST
 
-LISTENING = re.compile(rb"listening on (\S+?),")
+LISTENING = re.compile(rb"listening on (\S+?),.*?admin\D*[\d.]+:(\d+)")
+
+
+@dataclass(frozen=True)
+class Proxy:
+    address: str
+    admin_port: int
+
+    async def get(self, path: str) -> str:
+        """The admin port's HTTP response, with its status line."""
+        reader, writer = await asyncio.open_connection(HOST, self.admin_port)
+        with contextlib.closing(writer):
+            writer.write(f"GET {path} HTTP/1.0\r\nHost: {HOST}\r\n\r\n".encode())
+            return (await reader.read()).decode()
+
+    async def is_ready(self) -> bool:
+        return (await self.get("/ready")).split()[1] == "200"
+
+    async def metric(self, name: str) -> float:
+        """The sum over all labels."""
+        samples = re.findall(rf"^{name}\b.* (\S+)$", await self.get("/metrics"), re.MULTILINE)
+        return sum(map(float, samples))
 
 
 def ferry_binary():
@@ -43,7 +65,7 @@ async def run_ferry(arguments, home):
 
 @contextlib.asynccontextmanager
 async def proxying(policy, home):
-    """Yields the address of a proxy with this policy, which is YAML text."""
+    """Yields a proxy with this policy, which is YAML text."""
     (home / "policy.yaml").write_text(policy)
     arguments = ["proxy", "--policy=policy.yaml", f"--listen={HOST}:0", f"--admin={HOST}:0"]
     async with started(arguments, home, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as child:
@@ -56,7 +78,7 @@ async def proxying(policy, home):
             log += line
         # A full pipe would block the proxy.
         draining = asyncio.create_task(child.stdout.read())
-        yield listening[1].decode()
+        yield Proxy(listening[1].decode(), int(listening[2]))
         if child.returncode is not None:
             raise RuntimeError(f"the proxy ended:\n{(await draining).decode()}")
     await draining

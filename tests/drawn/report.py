@@ -22,6 +22,7 @@ def row_of(verdict, kinds):
         "wrong": verdict.is_wrong,
         "failed": verdict.has_failed,
         "merged": verdict.is_merged,
+        "merged_after_release": verdict.is_merged_after_release,
         "symptoms": sorted(verdict.symptoms),
         "kinds": sorted(map(str, kinds)),
         "failed_writes": {
@@ -66,9 +67,12 @@ def print_case(verdict):
     service = case.service
     print(f"\n=== seed {case.seed}: {service.operation}, {', '.join(service.odd())}")
     flags = f"--policy {case.policy} --limit {case.limit}"
+    if case.has_release:
+        flags += " --release"
     print(f"repeat: make drawn SEEDS={case.seed} DRAWN_ARGS='{flags}'")
     sections = {
         "drawn.proto": verdict.proto,
+        "drawn.proto after the release": verdict.released_proto,
         "output": "".join(verdict.notes),
         "policy": verdict.policy,
         "error": verdict.error,

@@ -5,8 +5,9 @@ import itertools
 import grpc
 
 from . import companions, proto
-from .model import CAP, NEWER_THAN, Entry
+from .model import CAP, NEWER_THAN, Entry, Result
 from .proto import Field, Method
+from .releases import RELEASES, Release, new_values
 
 PARTICIPLES = {
     "get": "retrieved",
@@ -35,6 +36,7 @@ REPLY_ENVELOPE = "data"
 class Schema:
     def __init__(self, service, has_companions=False):
         self.service = service
+        self.release = RELEASES.get(service.release, Release())
         self.verb = service.operation.capitalize()
         if service.replaces_list and service.operation == "upsert":
             # SetItems hints at what it does. Only a trial finds that out about UpdateItems.
@@ -48,7 +50,8 @@ class Schema:
         self.companions = companions.declare(self) if has_companions else []
         methods = [method for method in (self.single, self.batch, *self.companions) if method]
         self.text = proto.render(methods, self.messages)
-        self.classes = proto.classes_of(self.messages)
+        self.pool = proto.pool_of(methods, self.messages)
+        self.classes = proto.classes_of(self.pool)
 
     def name_fields(self):
         service = self.service
@@ -82,6 +85,9 @@ class Schema:
         self.list_name = lists.get(service.entries, scalar_list)
         is_item_list = service.has_keyed_parts and not service.has_statuses
         self.parts_name = "items" if is_item_list else "results"
+        if service.release == "renamed":
+            self.list_name = f"input_{self.list_name}"
+            self.parts_name = f"output_{self.parts_name}"
 
     def declare(self, name, fields):
         self.messages[name] = fields
@@ -97,10 +103,14 @@ class Schema:
     def scope_fields(self):
         return [Field("string", self.scope_name)] if self.scope_name else []
 
-    def declare_item(self):
+    def item_fields(self) -> list[Field]:
         fields = self.fields(self.item_names)
         if self.service.answers == "random":
             fields.append(Field("int64", "sample"))
+        return fields
+
+    def declare_item(self):
+        fields = [*self.item_fields(), *self.release.part]
         return self.declare("Hit" if self.service.operation == "search" else "Item", fields)
 
     def declare_status(self):
@@ -114,12 +124,16 @@ class Schema:
         else:
             fields = self.scope_fields() + self.fields(self.entry_names)
             request = self.declare(f"{name}Request", fields)
+        added = self.release.single
+        has_own_type = service.single_reply == "own_type" or self.release.separates_replies(service)
         if not service.has_parts:
-            fields = self.batch_reply_fields()
-            reply = self.declare(f"{name}Response" if fields else "Done", fields)
+            fields = [*self.batch_reply_fields(), *added]
+            reply = self.declare(f"{name}Response" if fields or has_own_type else "Done", fields)
         elif service.beside == "total":
             item = Field(self.declare_item(), "item")
-            reply = self.declare(f"{name}Response", [item, BESIDE["total"]])
+            reply = self.declare(f"{name}Response", [item, BESIDE["total"], *added])
+        elif has_own_type:
+            reply = self.declare(f"{name}Response", [*self.item_fields(), *added])
         else:
             reply = self.declare_item()
         return Method(name, request, reply)
@@ -128,8 +142,9 @@ class Schema:
         has_prefix = self.service.is_pair and not self.service.replaces_list
         name = f"Batch{self.verb}Items" if has_prefix else f"{self.verb}Items"
         request = self.declare(f"{name}Request", self.batch_request_fields())
-        reply_fields = self.batch_reply_fields()
-        reply = self.declare(f"{name}Response" if reply_fields else "Done", reply_fields)
+        reply_fields = [*self.batch_reply_fields(), *self.release.batch]
+        has_own_type = reply_fields or self.service.single_reply == "own_type"
+        reply = self.declare(f"{name}Response" if has_own_type else "Done", reply_fields)
         return Method(name, request, reply)
 
     def declare_entry(self):
@@ -228,11 +243,13 @@ class Schema:
             values = self.single_reply_values(result)
         else:
             values = self.batch_reply_values(result)
-        return self.classes[method.reply](**values)
+        added = self.release.single if method is self.single else self.release.batch
+        return self.classes[method.reply](**values, **new_values(added, result))
 
     def single_reply_values(self, result):
         item = self.item_values(result.parts[0])
         if self.service.beside == "total":
+            item |= new_values(self.release.part, result)
             return {"item": item, "total_tokens": result.total}
         return item
 
@@ -261,14 +278,15 @@ class Schema:
         return values
 
     def part_values(self, part):
+        added = new_values(self.release.part, Result([part]))
         if not self.service.has_statuses:
-            return self.item_values(part)
+            return self.item_values(part) | added
         values = values_of(part, self.key_names) if self.service.has_keyed_parts else {}
         if part.error:
             number, text = grpc.StatusCode[part.error].value
             values["status"] = {"code": number, "message": text}
         else:
-            values["item"] = self.item_values(part)
+            values["item"] = self.item_values(part) | added
         return values
 
 

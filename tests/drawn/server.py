@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass
 
 import grpc
+from grpc_reflection.v1alpha import reflection
 
 from . import companions
 from .model import Entry, Model, Part, Refusal
@@ -43,7 +44,7 @@ class Server:
         self.exchanges = []
 
     @contextlib.asynccontextmanager
-    async def serving(self):
+    async def serving(self, address=f"{HOST}:0", has_reflection=False):
         """Yields the server's address."""
         schema = self.schema
         methods = [schema.called]
@@ -60,7 +61,9 @@ class Server:
             ],
             options=[("grpc.so_reuseport", 0)],
         )
-        port = server.add_insecure_port(f"{HOST}:0")
+        if has_reflection:
+            reflection.enable_server_reflection([f"{PACKAGE}.{SERVICE}"], server, schema.pool)
+        port = server.add_insecure_port(address)
         await server.start()
         try:
             yield f"{HOST}:{port}"

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import functools
 import tempfile
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import grpc
@@ -13,14 +13,16 @@ from . import judge
 from .choices import Service
 from .client import CHANNEL_OPTIONS, Client
 from .describe import describe_fault
-from .load import Load
+from .load import Burst, Load
 from .policies import KINDS_WITHOUT_GUESS, PROTO_FILE, Setting, write_policy
-from .proxy import proxying
+from .proxy import Proxy, proxying
 from .schema import Schema
-from .server import Server
+from .server import MARK, Server
 
 # It only ends a case that is stuck, which is an error of the run and not a verdict.
 TIMEOUT_SECONDS = 120
+POLL_SECONDS = 0.5
+RELOADS = "ferry_policy_reloads_total"
 
 
 @dataclass(frozen=True)
@@ -29,6 +31,10 @@ class Case:
     policy: str
     limit: str
     service: Service
+
+    @property
+    def has_release(self) -> bool:
+        return self.service.release != "none"
 
 
 @dataclass
@@ -39,6 +45,8 @@ class Verdict:
     # What the commands that wrote the policy printed.
     notes: list[str] = field(default_factory=list)
     is_merged: bool = False
+    released_proto: str | None = None
+    is_merged_after_release: bool = False
     # For each symptom, a description of the first calls that showed it.
     symptoms: dict[str, str] = field(default_factory=dict)
     # Failed writes, by whether the parts of their batch permuted its entries' keys.
@@ -67,17 +75,15 @@ def event_loop():
 
 
 def run_case(case):
-    schema = Schema(case.service, has_companions=case.policy == "verified")
+    schema = Schema(case.service.without("release"), has_companions=case.policy == "verified")
     verdict = Verdict(case, schema.text)
-    observing = asyncio.wait_for(observe(case, schema, verdict), TIMEOUT_SECONDS)
+    timeout = TIMEOUT_SECONDS * (2 if case.has_release else 1)
     try:
-        observations = event_loop().run_until_complete(observing)
+        event_loop().run_until_complete(asyncio.wait_for(observe(case, schema, verdict), timeout))
     except TimeoutError:
-        verdict.error = f"the case did not end within {TIMEOUT_SECONDS} s"
-    except (RuntimeError, grpc.RpcError) as error:
+        verdict.error = f"the case did not end within {timeout} s"
+    except (RuntimeError, ConnectionError, grpc.RpcError) as error:
         verdict.error = str(error)
-    else:
-        assess(observations, schema, verdict)
     return verdict
 
 
@@ -89,23 +95,59 @@ async def observe(case, schema, verdict):
     async with contextlib.AsyncExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ferry-drawn-")))
         (home / PROTO_FILE).write_text(schema.text)
-        address = await stack.enter_async_context(server.serving())
-        setting = Setting(case.seed, schema, address, home, verdict.notes)
+        deployment = await stack.enter_async_context(contextlib.AsyncExitStack())
+        serving = server.serving(has_reflection=case.has_release)
+        upstream = await deployment.enter_async_context(serving)
+        setting = Setting(case.seed, schema, upstream, home, verdict.notes, case.has_release)
         verdict.policy = await write_policy(case.policy, case.limit, setting)
         if not load.records.items() <= server.store.items():
             raise RuntimeError("writing the policy changed a record that it had not created")
         server.reset(load.records)
+        proxy = None
         if verdict.policy is not None:
-            address = await stack.enter_async_context(proxying(verdict.policy, home))
-        channel = grpc.aio.insecure_channel(address, CHANNEL_OPTIONS)
-        await stack.enter_async_context(channel)
-        return await Client(channel, server).run(load.bursts, fills_permit=case.limit != "window")
+            proxy = await stack.enter_async_context(proxying(verdict.policy, home))
+            while case.has_release and not await proxy.is_ready():
+                await asyncio.sleep(POLL_SECONDS)
+        address = proxy.address if proxy else upstream
+        verdict.is_merged = await run_load(address, server, load.bursts, verdict)
+        if not case.has_release:
+            return
+
+        server = Server(Schema(case.service, bool(schema.companions)), load.records)
+        verdict.released_proto = server.schema.text
+        reloads = await proxy.metric(RELOADS) if proxy else 0
+        await deployment.aclose()
+        await deployment.enter_async_context(server.serving(upstream, has_reflection=True))
+        if proxy:
+            await wait_for_reload(proxy, reloads)
+            if case.service.release == "renamed" and await proxy.metric("ferry_rule_stopped"):
+                raise RuntimeError(f"a rename stopped a rule:\n{await proxy.get('/plan')}")
+        bursts = [replace(burst, phase="post-release") for burst in load.bursts]
+        verdict.is_merged_after_release = await run_load(address, server, bursts, verdict)
+
+
+async def wait_for_reload(proxy: Proxy, earlier_reloads: float) -> None:
+    """Makes the proxy reconnect, and waits until it has taken or refused the new descriptors."""
+    async with grpc.aio.insecure_channel(proxy.address, CHANNEL_OPTIONS) as channel:
+        while True:
+            is_connected = await channel.unary_unary(MARK)(b"").code() == grpc.StatusCode.OK
+            if is_connected and await proxy.metric(RELOADS) > earlier_reloads:
+                return
+            await asyncio.sleep(POLL_SECONDS)
+
+
+async def run_load(address: str, server: Server, bursts: list[Burst], verdict: Verdict) -> bool:
+    """Adds the bursts' faults to the verdict, and returns whether any calls were merged."""
+    async with grpc.aio.insecure_channel(address, CHANNEL_OPTIONS) as channel:
+        client = Client(channel, server)
+        observations = await client.run(bursts, fills_permit=verdict.case.limit != "window")
+    assess(observations, server.schema, verdict)
+    return any(map(judge.has_merged, observations))
 
 
 def assess(observations, schema, verdict):
     service = schema.service
     referee = judge.Judge(schema)
-    verdict.is_merged = any(map(judge.has_merged, observations))
     for observation in observations:
         for fault in referee.faults(observation):
             if fault.symptom not in verdict.symptoms:

@@ -1,0 +1,30 @@
+"""Each drawn release changes the descriptors, and stays compatible with the old clients."""
+
+import pytest
+
+from .choices import draw_service
+from .load import Load
+from .model import Model
+from .proto import as_dict
+from .releases import RELEASES, with_release
+from .schema import Schema
+
+
+def reply_to(schema, load):
+    entries = load.bursts[0].calls[0]
+    result = Model(schema.service).call_directly(dict(load.records), entries)
+    return schema.reply(schema.called, result)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_old_clients_see_no_change(release):
+    services = [with_release(seed, draw_service(seed)) for seed in range(200)]
+    services = [service for service in services if service.release == release]
+    assert services
+    for service in services:
+        old, new = Schema(service.without("release")), Schema(service)
+        assert old.text != new.text
+        load = Load(0, service, has_warm_up=False)
+        expected = reply_to(old, load)
+        parsed = type(expected).FromString(reply_to(new, load).SerializeToString())
+        assert as_dict(parsed) == as_dict(expected)
