@@ -8,6 +8,7 @@ mod envelopes;
 mod forecast;
 mod histories;
 mod models;
+mod new_fields;
 mod order;
 mod outcomes;
 mod refusals;

@@ -300,7 +300,8 @@ impl Delivery<'_> {
                 }
                 reasons.count()
             }
-            Ok(_) | Err(SplitError::NotHeld { .. }) => return,
+            Ok(Divided::Same(_)) => 0,
+            Ok(Divided::Rejected(_)) | Err(SplitError::NotHeld { .. }) => return,
             // A lone read of an absent key is no reason to doubt.
             Err(_) if calls == 1 && self.is_read() => return,
             Err(error) => {
@@ -398,7 +399,10 @@ impl Delivery<'_> {
     fn split(&self, reply: &Bytes, ended: Option<&Status>) -> Result<BatchReply, Status> {
         let (plan, calls) = (&self.method.plan, &self.batch.requests);
         let rules = plan.rules();
-        let is_copied = !has_parts(self.method) && rules.errors.is_empty() && !rules.has_call_id();
+        let is_copied = !has_parts(self.method)
+            && rules.errors.is_empty()
+            && !rules.has_call_id()
+            && (reply.is_empty() || rules.known.copied.is_empty());
         if self.sending.unchanged.is_some()
             || plan.reply().require.is_empty() && (is_copied || self.is_direct())
         {

@@ -45,7 +45,7 @@ pub struct Rules {
     pub parts_holder: Option<Path>,
     /// The reply of the callers' own method is of the same type as a part.
     pub own_reply_is_part: bool,
-    /// The fields that the descriptors know, where converting a reply would drop any others.
+    /// The fields that the descriptors know, where others may not reach callers.
     pub known: KnownFields,
     /// How some reads are compared with single calls, if they are.
     pub audit: Option<Audit>,
@@ -158,6 +158,10 @@ pub struct KnownFields {
     pub element: Option<Vec<u32>>,
     /// Of a part that is renumbered.
     pub part: Option<Vec<u32>>,
+    /// Of each message that all callers get a copy of, from the reply down to the one that holds the parts.
+    pub copied: Vec<(Path, Vec<u32>)>,
+    /// Callers read that copy as another type, in which any other number may mean something else.
+    pub is_copy_retyped: bool,
 }
 
 /// What may differ between a batched answer and a single one.

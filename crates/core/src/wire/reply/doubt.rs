@@ -27,8 +27,16 @@ pub enum Doubt {
     #[error("a reply lacks parts, and its {0} may mean that there are more")]
     More(String),
     /// The upstream is newer than the descriptors.
-    #[error("a reply has field {0}, which the descriptors lack and callers would not get")]
+    #[error(
+        "a reply has field {0}, which the descriptors lack and callers would not get; update them"
+    )]
     UnknownField(u32),
+    /// The same, and every caller would get the elements of all entries.
+    #[error(
+        "a shared reply has a list in field {0}, which the descriptors lack and which may hold other \
+         callers' values; update them"
+    )]
+    UnknownList(u32),
     /// A row may belong to another caller.
     #[error("a reply does not have one row for each row of its request")]
     Rows,
@@ -41,7 +49,7 @@ impl Doubt {
     /// The key of the policy that would help.
     pub const fn key(&self) -> &'static str {
         match self {
-            Self::UnknownField(_) => "descriptors",
+            Self::UnknownField(_) | Self::UnknownList(_) => "descriptors",
             Self::More(_) => "window.max_entries",
             Self::Rows => "unbatchable_if",
             Self::Repeated | Self::Unasked | Self::Reordered(_) | Self::Unmatched(_) => {

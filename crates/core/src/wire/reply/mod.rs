@@ -1,5 +1,6 @@
 //! From one reply to each caller's answer: open, pair, split.
 
+mod copied;
 mod doubt;
 mod fit;
 mod guess;

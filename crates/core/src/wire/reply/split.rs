@@ -140,7 +140,19 @@ impl Plan {
         trust: Trust,
         findings: &mut Findings,
     ) -> Result<Divided, SplitError> {
-        let divided = self.parts(reply, pieces, is_whole, trust, findings)?;
+        let divided = match self.without_unsafe_fields(reply, pieces) {
+            None => self.parts(reply, pieces, is_whole, trust, findings)?,
+            Some((rest, doubt)) => {
+                // A read is resent. A write cannot be, so its caller gets the rest.
+                let divided = if self.rules.read {
+                    Divided::Each(vec![Err(unclear()); pieces.len()])
+                } else {
+                    self.parts(&rest, pieces, is_whole, trust, findings)?
+                };
+                findings.doubt = Some(doubt);
+                divided
+            }
+        };
         if !self.returns_call_id() {
             return Ok(divided);
         }

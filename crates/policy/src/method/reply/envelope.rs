@@ -39,6 +39,15 @@ impl Envelope<'_> {
         levels
     }
 
+    /// The path to each of those levels, and the numbers of its fields.
+    pub(super) fn known_fields(&self) -> Vec<(Path, Vec<u32>)> {
+        let of_level = |level: &Place| {
+            let fields = level.message().into_iter().flat_map(|own| own.fields());
+            (level.path(), fields.map(|field| field.number()).collect())
+        };
+        self.levels().iter().map(of_level).collect()
+    }
+
     /// The fields of all levels, except for the `parts` and the way to them. Lists come first.
     pub(super) fn fields(&self, parts: Option<u32>) -> Vec<Place> {
         let mut all: Vec<_> = self.levels().iter().flat_map(fields_of).collect();

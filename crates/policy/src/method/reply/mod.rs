@@ -175,11 +175,14 @@ pub(super) fn check(
             (false, true) => {}
         }
     }
+    let mut levels = envelope.known_fields();
+    rules.known.is_copy_retyped = envelope.is_copied && reply.full_name() != own.full_name();
     if !envelope.is_copied {
-        for level in &envelope.levels()[..holder.steps.len()] {
-            let known = level.message()?.fields().map(|field| field.number());
-            rules.known.around.push((level.path(), known.collect()));
-        }
+        levels.truncate(holder.steps.len());
+        rules.known.around = levels;
+    } else if rules.known.is_copy_retyped || file.replicate.is_none() && rules.stream.is_none() {
+        // The messages of a stream are read as one, in which any field may repeat.
+        rules.known.copied = levels;
     }
     if rules.stream.is_some() {
         envelope::ignore_oneofs(&mut rules);

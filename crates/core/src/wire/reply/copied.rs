@@ -1,0 +1,84 @@
+//! Removes the unknown fields that are unsafe to copy from a batch's reply to its callers.
+//!
+//! In a reply of the callers' own type, only a list is unsafe: it may have an element for each entry.
+//! Other unknown fields are usual there, since descriptors may be partial.
+
+use bytes::Bytes;
+
+use super::doubt::Doubt;
+use crate::wire::{
+    encoding::{WireType, records, unpack},
+    plan::Plan,
+    request::Piece,
+};
+
+/// The encoded length of the largest 64-bit integer.
+const MAX_VARINT_BYTES: usize = 10;
+
+impl Plan {
+    /// The `reply` to `pieces` without such fields, and the doubt that they raise. `None` if it has none.
+    pub(super) fn without_unsafe_fields(
+        &self,
+        reply: &[u8],
+        pieces: &[&Piece],
+    ) -> Option<(Bytes, Doubt)> {
+        let is_retyped = self.rules.known.is_copy_retyped;
+        if !is_retyped && pieces.len() < 2 {
+            return None;
+        }
+        let mut cleaned: Option<(Bytes, Doubt)> = None;
+        for (path, known) in &self.rules.known.copied {
+            let reply = cleaned.as_ref().map_or(reply, |(rest, _)| &rest[..]);
+            let Ok(Some(message)) = path.find(reply) else {
+                continue;
+            };
+            let fields = || records(&message).flatten();
+            let mut unknown: Vec<_> = fields()
+                .filter(|field| !known.contains(&field.number))
+                .collect();
+            unknown.sort_unstable_by_key(|field| field.number);
+            let mut numbers = Vec::new();
+            for run in unknown.chunk_by(|one, next| one.number == next.number) {
+                let first = &run[0];
+                if is_retyped
+                    || run.len() > 1
+                    || first.wire == WireType::Len && is_packed_for(first.payload(&message), pieces)
+                {
+                    numbers.push(first.number);
+                }
+            }
+            let doubt = match numbers.first() {
+                None => continue,
+                Some(&number) if is_retyped => Doubt::UnknownField(number),
+                Some(&number) => Doubt::UnknownList(number),
+            };
+            let mut rest = Vec::with_capacity(message.len());
+            for field in fields().filter(|field| numbers.binary_search(&field.number).is_err()) {
+                rest.extend_from_slice(&message[field.start..field.end]);
+            }
+            if !path.steps.is_empty() {
+                rest = path.replace(reply, Some(&rest));
+            }
+            cleaned = Some((rest.into(), doubt));
+        }
+        cleaned
+    }
+}
+
+/// Whether `payload` looks like a packed list with one integer for each entry of `pieces`.
+///
+/// Such a list is a single record, like a string or a message, so it counts only if it can be neither.
+/// See <https://protobuf.dev/programming-guides/encoding/#packed>.
+fn is_packed_for(payload: &[u8], pieces: &[&Piece]) -> bool {
+    let is_printable = |letter: char| !letter.is_control() || letter.is_ascii_whitespace();
+    if records(payload).all(|record| record.is_ok())
+        || str::from_utf8(payload).is_ok_and(|text| text.chars().all(is_printable))
+    {
+        return false;
+    }
+    let entries: usize = pieces.iter().map(|piece| piece.entries() as usize).sum();
+    let mut integers = Vec::new();
+    payload.len() <= entries * MAX_VARINT_BYTES
+        && unpack(payload, &mut integers).is_ok()
+        && integers.len() == entries
+}
