@@ -298,7 +298,15 @@ fn load(item: &str, descriptors: &Descriptors) -> Result<Method, String> {
     let root = tree::parse(&yaml).map_err(|fault| fault.what)?;
     let mut found = Found::default();
     let file = File::read(&root, Path::new(""), &mut found);
-    let methods = file.map(|file| method::check_all(file.methods, descriptors, false, &mut found));
+    let methods = file.map(|file| {
+        method::check_all(
+            file.methods,
+            descriptors,
+            false,
+            &mut method::Judge::default(),
+            &mut found,
+        )
+    });
     let method = found.finish("", methods.and_then(|mut all| all.pop()));
     method.map_err(|all| {
         let first = all.faults.first().map_or("", |fault| &fault.what);
@@ -317,6 +325,16 @@ fn reviewed(
     let list = draft.value_of("batched_field").unwrap_or_default();
     let doubts = roles::doubts(single, batch, list, plan);
     draft.doubts.extend(doubts);
+    if Unaccounted::may_grow(single, plan) {
+        let lost = Unaccounted::lost(plan);
+        let mut accepted = plan.reply().lacks.clone();
+        accepted.retain(|field| !lost.contains(field));
+        draft = draft
+            .comment(
+                "Callers may go without these fields. If a batch lacks any other, merging stops.",
+            )
+            .key("reply.lacks", format!("[{}]", accepted.join(", ")));
+    }
     let keeps_apart =
         |id: &FieldDescriptor| is_call_id(id) && plan.alone_if().iter().any(|it| it.0 == id.name());
     notes.extend(

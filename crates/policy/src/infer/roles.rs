@@ -56,9 +56,9 @@ pub(super) fn doubts(
             "ferry would drop the batch's {fields} (enforce it if that says nothing about the calls' results)"
         )
     });
-    doubt(lacking(plan), |fields| {
+    doubt(Unaccounted::lost(plan), |fields| {
         format!(
-            "callers would not get {fields} (fill it with reply.fill, or enforce it if they do not read that)"
+            "callers would not get {fields} (fill it with reply.fill, or add it to reply.lacks if they do not read that)"
         )
     });
     doubt(plan.rules().unread_errors.clone(), |fields| {
@@ -86,14 +86,6 @@ fn shared_result(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// The fields of a single reply that no batch fills.
-fn lacking(plan: &Plan) -> Vec<String> {
-    // Such a field is empty whenever a call succeeds.
-    let is_of_failures = |field: &&String| Name::of(field).is_empty_on_success();
-    let lacks = plan.reply().lacks.iter().filter(|it| !is_of_failures(it));
-    lacks.cloned().collect()
-}
-
 /// Fields without a role. A test of a method says nothing of those that its samples leave at their defaults.
 #[derive(Debug)]
 pub struct Unaccounted {
@@ -104,6 +96,26 @@ pub struct Unaccounted {
 }
 
 impl Unaccounted {
+    /// The fields of a single reply that no batch fills, and that only the owner may accept. That leaves
+    /// out those which by their names are empty whenever a call succeeds.
+    #[doc(hidden)]
+    pub fn lost(plan: &Plan) -> Vec<String> {
+        let mut fields = plan.reply().lacks.clone();
+        fields.retain(|field| !Name::of(field).is_empty_on_success());
+        fields
+    }
+
+    /// Whether the reply of `method` is made from another message, and so could gain a field that no batch fills.
+    #[doc(hidden)]
+    pub fn may_grow(method: &MethodDescriptor, plan: &Plan) -> bool {
+        let reply = plan.reply();
+        if reply.split.is_some() {
+            plan.wrap().is_some() && !plan.rules().own_reply_is_part
+        } else {
+            plan.wrap().is_some() && reply.name != method.output().full_name()
+        }
+    }
+
     /// Those of a `method` that has this `plan`.
     pub fn of(method: &MethodDescriptor, plan: &Plan) -> Self {
         let rules = plan.rules();
@@ -122,7 +134,7 @@ impl Unaccounted {
         };
         let mut in_reply = beside_the_parts(method, plan);
         in_reply.retain(|path| reaches_callers(path, plan) && is_value(path));
-        in_reply.extend(lacking(plan));
+        in_reply.extend(Self::lost(plan));
         let mut in_request = Vec::new();
         if plan.wrap().is_none() && !rules.read {
             let list = plan.batched_name();

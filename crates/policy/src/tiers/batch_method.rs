@@ -104,13 +104,16 @@ pub(super) fn rule(
                 path.value = layout.in_element(&path.value);
             }
         }
+        if matches!(&reply.value, Value::Map(keys) if keys.is_empty()) {
+            rule.remove(&["reply"]);
+        }
     }
     Ok(rule)
 }
 
 /// Removes the keys that turn a part into a single call's answer. That is the sidecar's work.
 fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescriptor) {
-    reply.remove(&["unwrap", "wrap", "fill"]);
+    reply.remove(&["unwrap", "wrap", "fill", "lacks"]);
     if method.plan.rules().missing != Some(Missing::Alone) {
         reply.remove(&["missing"]);
     }
