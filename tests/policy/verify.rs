@@ -1,5 +1,6 @@
 //! `ferry init --samples` and `ferry verify --write`, in front of servers with one quirk each.
 
+mod lacks;
 pub(super) mod notes;
 mod safety;
 mod troubles;

@@ -19,6 +19,8 @@ pub(crate) struct Checklist<'a> {
     pub(crate) options: &'a Options,
     /// Whether the passed checks share one line, as they do among many methods.
     pub(crate) is_brief: bool,
+    /// Whether its reply has a field that is neither supplied nor accepted.
+    pub(crate) is_stopped: bool,
 }
 
 impl Checklist<'_> {
@@ -40,7 +42,8 @@ impl Checklist<'_> {
         if found.fails() {
             return Some("UNSAFE under load".into());
         }
-        let needs_settings = found.advice.iter().any(|advice| advice.is_required);
+        let needs_settings =
+            self.is_stopped || found.advice.iter().any(|advice| advice.is_required);
         let verdict = if self.rule.mode == Mode::Enforce {
             "enforced, but NEEDS SETTINGS"
         } else {

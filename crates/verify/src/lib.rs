@@ -12,6 +12,7 @@ mod diagnosis;
 mod edit;
 mod filling;
 mod host;
+mod lacks;
 mod limited;
 mod next_steps;
 mod options;

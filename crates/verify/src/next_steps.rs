@@ -231,7 +231,9 @@ impl<'a> Steps<'a> {
                 && found.diagnosis.reason().is_none()
                 && (!is_enforced(found) || found.has_failed_trial())
         };
-        if !options.write && findings.iter().any(would_change) {
+        if self.policy.enforced_rules().any(|(_, stop)| stop.is_some()) {
+            None
+        } else if !options.write && findings.iter().any(would_change) {
             Some(&options.commands.again)
         } else if findings.iter().any(is_enforced) && (is_ok || options.write)
             || findings.is_empty() && is_ok

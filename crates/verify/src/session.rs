@@ -15,6 +15,7 @@ use crate::{
     diagnosis::Diagnosis,
     edit::draft::{Draft, rule_of},
     host::Host,
+    lacks,
     limited::{self, Timing},
     next_steps::short_name,
     options::Options,
@@ -58,7 +59,7 @@ pub(crate) struct Tried<'a> {
     pub(crate) evidence: Evidence,
     keys: Keys,
     is_atomic: Option<bool>,
-    is_preset: bool,
+    pub(crate) is_preset: bool,
 }
 
 impl Tried<'_> {
@@ -377,6 +378,7 @@ impl<'a> Session<'a> {
         Allowed {
             audit,
             unordered: self.unordered.borrow().clone(),
+            lacks: lacks::accepted_by_owner(&self.original.policy, rule),
         }
     }
 

@@ -14,6 +14,8 @@ use crate::{edit::draft::rule_of, report::Findings, samples::Samples};
 pub(crate) struct Summary {
     /// The enforced methods that had no samples, or were not called.
     unverified: Vec<String>,
+    /// The enforced methods whose replies have a field that is neither supplied nor accepted, each with the remedy.
+    stopped: BTreeMap<String, String>,
     open: Vec<Open>,
     /// The methods in which calls fail each other until their advice is followed.
     unadvised: Vec<String>,
@@ -43,7 +45,16 @@ struct Open {
 }
 
 impl Summary {
-    pub(crate) fn of(findings: &[Findings], policy: &Policy, samples: &Samples) -> Self {
+    /// `policy` is what `--write` has made of the `original`.
+    pub(crate) fn of(
+        findings: &[Findings],
+        original: &Policy,
+        policy: &Policy,
+        samples: &Samples,
+    ) -> Self {
+        let rules = original.enforced_rules().chain(policy.enforced_rules());
+        let stopped = rules
+            .filter_map(|(path, _)| Some((path[1..].to_owned(), policy.stop(path)?.to_string())));
         let enforced = policy.methods.iter().filter(|it| it.mode == Mode::Enforce);
         let mut unverified = Vec::from_iter(enforced.map(|it| it.path[1..].to_owned()));
         unverified.retain(|own| !findings.iter().any(|it| it.method == *own && !it.skipped));
@@ -62,6 +73,7 @@ impl Summary {
         let services = Vec::from_iter(policy.methods.iter().map(|it| it.path.split('/').nth(1)));
         Self {
             unverified,
+            stopped: stopped.collect(),
             open: open.collect(),
             has_unsafe_method: unadvised
                 .clone()
@@ -87,12 +99,15 @@ impl Summary {
 
     /// Whether `--strict` passes.
     pub(crate) fn is_safe(&self) -> bool {
-        !self.has_unsafe_method && !self.open.iter().any(|open| open.is_unsafe)
+        self.stopped.is_empty()
+            && !self.has_unsafe_method
+            && !self.open.iter().any(|open| open.is_unsafe)
     }
 
     /// Whether `--complete` passes.
-    pub(crate) const fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.unverified.is_empty()
+            && self.stopped.is_empty()
             && self.open.is_empty()
             && self.unadvised.is_empty()
             && !self.awaits_owner
@@ -112,6 +127,10 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (method, why) in &self.stopped {
+            writeln!(to, "{} does not merge: {why}", self.name(method))?;
+        }
+
         if !self.unverified.is_empty() {
             let methods = self.names(&self.unverified);
             writeln!(to, "Enforced, but no samples were sent: {methods}")?;

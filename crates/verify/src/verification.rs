@@ -126,7 +126,12 @@ impl Verification<'_> {
             original.file.save(&outcome.draft.file, &options.policy)?;
         }
 
-        let summary = Summary::of(&outcome.findings, &outcome.draft.policy, &samples);
+        let summary = Summary::of(
+            &outcome.findings,
+            self.policy,
+            &outcome.draft.policy,
+            &samples,
+        );
         let is_ok = outcome.is_ok
             && (!options.strict || summary.is_safe())
             && (!options.complete || summary.is_complete());
@@ -137,6 +142,11 @@ impl Verification<'_> {
                 rule: outcome.draft.rule(&found.method),
                 options,
                 is_brief,
+                is_stopped: outcome
+                    .draft
+                    .policy
+                    .stop(&format!("/{}", found.method))
+                    .is_some(),
             }
             .to_string()
         };

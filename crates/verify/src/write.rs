@@ -14,6 +14,7 @@ use crate::{
         draft::Draft,
         policy_file::{PolicyFile, Setting},
     },
+    lacks,
     passes::{Answers, has_succeeded},
     report::Findings,
     session::{Session, Tried, Verdict},
@@ -175,6 +176,9 @@ pub(crate) async fn run<'a>(
                         .filter(|it| it.1 == FieldState::Empty && !old.contains(it));
                     unbatched.extend(empty.map(|(path, _)| format!("an empty {path}")));
                     found.on_coverage(unbatched, tried.case().uncovered());
+                    found
+                        .warnings
+                        .extend(lacks::write(&mut draft, tried, subject.was_enforced));
                 }
             }
             None => found.open.push(Question::of_untried()),

@@ -435,10 +435,15 @@ impl Inquiry<'_, '_> {
                 .flat_map(|template| &template.answer);
             let was_set = answers.any(|answer| answer.reply().pointer(&pointer).is_some());
             let varies = comparison.varies(&format!("reply.{field}"));
-            if is_clock(&field) || comparison.ignores(&field) {
+            if comparison.ignores(&field) {
                 continue;
             }
-            if varies || !was_set && !self.guard_unset(&field) {
+            if self.rule().plan.reply().lacks.contains(&field) {
+                let text = format!(
+                    "whether callers need {field}, which a batch cannot supply; map it with reply.fill, or add it to reply.lacks if they do not read it"
+                );
+                self.ask(&text, true);
+            } else if !is_clock(&field) && (varies || !was_set && !self.guard_unset(&field)) {
                 let text = format!(
                     "whether each caller gets its own {field}; add samples that give it a fixed value, or pass --ignore {field} if callers do not read it"
                 );

@@ -93,7 +93,11 @@ impl<'a> Baseline<'a> {
             templates: Vec::new(),
             shared: Needs::default(),
             answers: RefCell::new(Comparison::new(allowed.clone())),
-            records: RefCell::new(Comparison::new(allowed)),
+            // A field that the write's reply lacks must still be stored.
+            records: RefCell::new(Comparison::new(Allowed {
+                lacks: Vec::new(),
+                ..allowed
+            })),
             unapplied: Vec::new(),
             applied: Vec::new(),
         }

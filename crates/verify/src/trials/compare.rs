@@ -29,9 +29,19 @@ pub(crate) struct Allowed {
     pub(crate) audit: Audit,
     /// The lists whose order varies between single calls, by the full names of their fields.
     pub(crate) unordered: BTreeSet<String>,
+    /// The top-level fields of the reply that the owner lets batched callers go without.
+    pub(crate) lacks: Vec<String>,
 }
 
 impl Allowed {
+    /// Whether `path`, from the top of an answer, lies in a field that callers may go without.
+    fn may_lack(&self, path: &str) -> bool {
+        let field = path
+            .strip_prefix("reply.")
+            .and_then(|rest| rest.split(['.', '[']).next());
+        self.lacks.iter().any(|name| field == Some(name.as_str()))
+    }
+
     /// A double outside a list may be an amount or a time, so the tolerance does not grow with its size.
     fn differences(&self, single: &Value, batched: &Value) -> Vec<Difference> {
         if single == batched {
@@ -286,7 +296,8 @@ impl Comparison {
                 .fold(json!(value), |inner, step| json!({step: inner}));
             json!({"reply": reply})
         };
-        differences(&with(false), &with(true), &self.allowed.audit).is_empty()
+        self.allowed.may_lack(&format!("reply.{path}"))
+            || differences(&with(false), &with(true), &self.allowed.audit).is_empty()
     }
 
     pub(crate) fn varies(&self, field: &str) -> bool {
@@ -298,6 +309,9 @@ impl Comparison {
     pub(crate) fn differences(&self, single: &Answer, batched: &Answer) -> Vec<Difference> {
         let mut all = single.differences(batched, &self.allowed);
         all.retain(|difference| {
+            if self.allowed.may_lack(&difference.field) {
+                return false;
+            }
             let Some(varying) = self.varying.get(&plain(&difference.field)) else {
                 return true;
             };
