@@ -42,7 +42,7 @@ pub use sections::{
 pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
-    describe::{KeyRow, key_rows, other_routes, states, summary, unlifted, warnings},
+    describe::{KeyRow, key_rows, notice, other_routes, states, summary, unlifted, warnings},
     infer::{
         Effect, Inferred, Unaccounted, draft_samples, draft_samples_with, has_no_side_effects,
         infer, infer_some, is_output_only, without_stale_remarks,
@@ -51,8 +51,8 @@ pub use {
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},
     sections::{
-        Compression, Defaults, Layout, Limited, Pooling, Role, UpstreamSpec, application_baggage,
-        default_audit,
+        Compression, Defaults, Layout, Limited, Pooling, Role, Stop, UpstreamSpec,
+        application_baggage, default_audit,
     },
     services::{Check, OnFailure, kserve},
     tiers::Tiers,

@@ -5,8 +5,10 @@ use std::{
     sync::Arc,
 };
 
+use prost_reflect::DescriptorPool;
+
 use crate::{
-    method::{self, Descriptors, broadcast, limited},
+    method::{self, Descriptors, Judge, Running, broadcast, limited},
     sections::{
         AddressOverrides, File, Health, MethodKeys, Policy, Secret, TOKEN_CHARS, TOP, Upstream,
         idempotent, listen, metadata, upstream,
@@ -26,10 +28,39 @@ pub struct Source {
     /// Unless there are none, they replace the policy's upstream.
     pub(crate) endpoints: Vec<String>,
     pub(crate) reflected: Reflected,
+    pub(crate) reloading: Option<Reloading>,
+}
+
+/// What a running proxy adds to a load.
+#[derive(Clone, Debug)]
+pub(crate) struct Reloading {
+    pub(crate) in_force: Arc<Policy>,
+    /// The descriptor sets of the upstream's other releases, during a rollout.
+    pub(crate) other_sets: Vec<Arc<[u8]>>,
 }
 
 /// The descriptor set that the upstream's server reflection has given, if any.
 pub(crate) type Reflected = Option<Arc<[u8]>>;
+
+impl Reloading {
+    fn running<'a>(
+        &'a self,
+        yaml: &str,
+        files: &'a Descriptors,
+        newest: DescriptorPool,
+    ) -> Running<'a> {
+        let others = self.other_sets.iter();
+        Running {
+            files,
+            newest,
+            others: others
+                .filter_map(|set| Descriptors::decode_reflected(set).ok())
+                .collect(),
+            standings: &self.in_force.extensions().standings,
+            is_edited: *self.in_force.text != *yaml,
+        }
+    }
+}
 
 impl Source {
     /// The file at `path`, with `overrides` in the place of what it says.
@@ -40,6 +71,7 @@ impl Source {
             overrides,
             endpoints: Vec::new(),
             reflected: None,
+            reloading: None,
         }
     }
 
@@ -107,7 +139,7 @@ impl Policy {
         spelling::normalize(&mut root, &TOP, &mut found);
         let folder = origin.parent().unwrap_or(Path::new(""));
         let file = File::read(&root, folder, &mut found);
-        let policy = file.and_then(|file| check(file, source, folder, &mut found));
+        let policy = file.and_then(|file| check(file, yaml, source, folder, &mut found));
         let policy = found.finish(&origin.display().to_string(), policy)?;
         Ok(policy.made_of(yaml))
     }
@@ -165,7 +197,13 @@ impl Policy {
 }
 
 /// Checks everything before it gives up, so that all faults are found.
-fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> Option<Policy> {
+fn check(
+    mut file: File,
+    yaml: &str,
+    source: &Source,
+    folder: &Path,
+    found: &mut Found,
+) -> Option<Policy> {
     let overrides = source.overrides;
     let listen = listen::check(file.listen, overrides.listen, folder, found);
     let admin = listen::admin(file.admin.as_ref(), overrides.admin, &listen, found);
@@ -217,7 +255,9 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
     let files = descriptions.chain(secrets);
     let files = files.map(|file| FileStamp::of(&file));
     let mut files: Vec<_> = files.chain(token_file).collect();
-    let mut descriptors = Descriptors::open(&file.descriptors, folder, found);
+    let of_files = Descriptors::open(&file.descriptors, folder, found);
+    let mut descriptors = of_files.clone();
+    let mut judge = Judge::default();
     // The imported files are known only after the descriptors have been read.
     files.extend(descriptors.imported.iter().map(|file| FileStamp::of(file)));
     let embedded = matches!(upstream, Some(Upstream::Embedded { .. }));
@@ -226,7 +266,16 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
         reflection.is_used = true;
         let fault = match source.reflected.as_deref() {
             _ if embedded => Some("is for endpoints; leave it out".to_owned()),
-            Some(set) => descriptors.add_reflected(set).err(),
+            Some(set) => match Descriptors::decode_reflected(set) {
+                Ok(newest) => {
+                    descriptors = of_files.with(newest.clone());
+                    let reloading = source.reloading.as_ref();
+                    judge.running =
+                        reloading.map(|reloading| reloading.running(yaml, &of_files, newest));
+                    None
+                }
+                Err(why) => Some(why),
+            },
             None => {
                 let deferred = file.methods.drain(..);
                 reflection.pending = deferred.map(|it| it.selector.value).collect();
@@ -238,7 +287,7 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
             word.fault::<()>("descriptors", why, found);
         }
     }
-    let methods = method::check_all(file.methods, &descriptors, embedded, found);
+    let methods = method::check_all(file.methods, &descriptors, embedded, &mut judge, found);
     for method in methods
         .iter()
         .filter(|method| method.plan.rules().audit.is_some())
@@ -255,7 +304,12 @@ fn check(mut file: File, source: &Source, folder: &Path, found: &mut Found) -> O
     }
     metadata.extensions.upstream.broadcast =
         broadcast::check(&broadcast, &methods, &descriptors, found);
-    metadata.extensions.limited = limited::check(file.limited, &descriptors, embedded, found);
+    let limited = limited::check(file.limited, &descriptors, embedded, found);
+    judge
+        .limited
+        .retain(|stopped| limited.iter().all(|listed| listed.path != stopped.path));
+    metadata.extensions.limited = [limited, judge.limited].concat();
+    metadata.extensions.standings = judge.standings;
     metadata.extensions.lacks_health = file.health.is_none();
     let health = health(file.health, embedded, found);
     let (limit, batch_timeout) = settings?;

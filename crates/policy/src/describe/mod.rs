@@ -7,6 +7,7 @@ mod describe_route;
 mod reference;
 mod schema;
 mod set_keys;
+pub(crate) mod stops;
 mod summary;
 mod tls_files;
 mod warnings;
@@ -29,6 +30,7 @@ pub use describe_route::other_routes;
 pub use reference::{KeyRow, key_rows};
 pub use schema::schema;
 pub use set_keys::{SetKey, set_keys};
+pub use stops::notice;
 pub use summary::{states, summary};
 pub use warnings::warnings;
 

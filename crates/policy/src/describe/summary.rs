@@ -12,7 +12,7 @@ use crate::{
 pub fn summary(policy: &Policy) -> String {
     let resolved = policy.resolve();
     let mut lines = vec![path(policy)];
-    lines.extend(policy.methods.iter().map(method));
+    lines.extend(policy.methods.iter().map(|own| method(policy, own)));
     let pending = policy.reflection().pending.iter();
     lines.extend(pending.map(|name| format!("{name}: forwarded until its descriptors are read")));
     let limited = resolved.limited.iter().filter(|limited| {
@@ -55,7 +55,7 @@ fn path(policy: &Policy) -> String {
     )
 }
 
-fn method(method: &Method) -> String {
+fn method(policy: &Policy, method: &Method) -> String {
     let mut name = method.path[1..].to_owned();
     if method.target != method.path {
         name += " -> ";
@@ -66,17 +66,26 @@ fn method(method: &Method) -> String {
         Close::Fixed => format!(", waiting {} for them", show_duration(window.linger)),
         Close::Adaptive => String::new(),
     };
+    let lacks = match &method.plan.reply().lacks[..] {
+        [] => String::new(),
+        fields => format!("; merged calls do not get {}", fields.join(", ")),
+    };
     match method.mode {
+        Mode::Enforce if policy.stop(&method.path).is_some() => {
+            format!("{name}: not merged, but under the limit")
+        }
         Mode::Enforce if method.plan.rules().merges_equal => format!(
             "{name}: up to {} equal calls become one{linger}",
             window.max_entries
         ),
         Mode::Enforce => format!(
-            "{name}: batches of up to {} entries{linger}",
+            "{name}: batches of up to {} entries{linger}{lacks}",
             window.max_entries
         ),
         Mode::Observe => {
-            format!("{name}: observed; `ferry verify --write` sets mode: enforce if that is safe")
+            format!(
+                "{name}: observed; `ferry verify --write` sets mode: enforce if that is safe{lacks}"
+            )
         }
         Mode::Off => format!("{name}: off"),
     }
@@ -85,8 +94,12 @@ fn method(method: &Method) -> String {
 /// What the proxy does with each method of `policy`, one line for each. Rules that need server reflection
 /// may have been `refused`.
 pub fn states(policy: &Policy, refused: bool) -> Vec<String> {
+    let notice = |path: &str| {
+        super::notice(policy, path).map_or_else(String::new, |notice| format!("; {notice}"))
+    };
     let state = |method: &Method| {
         let state = match method.mode {
+            Mode::Enforce if policy.stop(&method.path).is_some() => "limited, not merged".into(),
             Mode::Enforce if method.plan.rules().merges_equal => "merging equal calls".to_owned(),
             Mode::Enforce if method.path == method.target => "batching".into(),
             Mode::Enforce => format!(
@@ -98,7 +111,11 @@ pub fn states(policy: &Policy, refused: bool) -> Vec<String> {
         };
         let warning = super::unlifted(policy, method)
             .map_or_else(String::new, |warning| format!("; {warning}"));
-        format!("{}: {state}{warning}", &method.path[1..])
+        format!(
+            "{}: {state}{warning}{}",
+            &method.path[1..],
+            notice(&method.path)
+        )
     };
     let mut lines = Vec::from_iter(policy.methods.iter().map(state));
     let pending = &policy.reflection().pending;
@@ -120,7 +137,16 @@ pub fn states(policy: &Policy, refused: bool) -> Vec<String> {
             .any(|method| method.path == limited.path)
             && !pending.iter().any(|own| own == selector)
         {
-            lines.push(format!("{selector}: limited, not merged"));
+            lines.push(format!(
+                "{selector}: limited, not merged{}",
+                notice(&limited.path)
+            ));
+        }
+    }
+    for (path, _) in policy.stops() {
+        let name = format!("{}: ", &path[1..]);
+        if !lines.iter().any(|line| line.starts_with(&name)) {
+            lines.push(format!("{name}forwarded{}", notice(path)));
         }
     }
     if lines.is_empty() {

@@ -12,5 +12,7 @@ pub fn warnings(policy: &Policy) -> Vec<String> {
         let own = method.plan.rules().warnings.iter();
         own.map(|warning| format!("{}: {warning}", &method.path[1..]))
     });
-    all.chain(services::warning(policy)).collect()
+    all.chain(services::warning(policy))
+        .chain(super::stops::notices(policy))
+        .collect()
 }

@@ -9,11 +9,14 @@ mod inherit;
 pub(crate) mod limited;
 mod reply;
 mod request;
+mod standing;
 
 use std::sync::Arc;
 
 use ferry_base::command::Kind as Write;
-use ferry_layers::wire::{Condition, FieldState, KeyUse, Plan, Require, Shape};
+use ferry_layers::wire::{
+    Condition, FieldState, KeyUse, Plan, ReplyShape, Require, Shape, rules::Rules,
+};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use self::{
@@ -31,6 +34,10 @@ use crate::{
 pub use descriptors::Descriptors;
 pub(crate) use descriptors::{is_of_edition, unlike};
 pub use reply::reported::ReplyErrors;
+pub(crate) use standing::{Judge, Running};
+
+/// A method, and the types of its keys.
+type Checked = (Method, Vec<Kind>);
 
 /// The embedded group keeps a key's length in 16 bits, as MQTT does.
 const MAX_KEY: usize = 65_535;
@@ -40,6 +47,7 @@ pub(crate) fn check_all(
     mut files: Vec<MethodFile>,
     descriptors: &Descriptors,
     embedded: bool,
+    judge: &mut Judge<'_>,
     found: &mut Found,
 ) -> Vec<Method> {
     let barriers = barrier::read(&mut files);
@@ -51,7 +59,7 @@ pub(crate) fn check_all(
             break; // as in `Section::open`: finding the nearest name takes time
         }
         let (at, path) = (file.selector.at, file.path.clone());
-        let Some((method, key)) = check(file, descriptors, embedded, found) else {
+        let Some((method, key)) = judge.check(file, descriptors, embedded, found) else {
             continue;
         };
         match methods.iter().any(|held| held.path == method.path) {
@@ -72,13 +80,13 @@ pub(crate) fn check_all(
     methods
 }
 
-/// Checks one method. Returns it together with the types of its keys.
+/// Checks one method.
 fn check(
     file: MethodFile,
     descriptors: &Descriptors,
     embedded: bool,
     found: &mut Found,
-) -> Option<(Method, Vec<Kind>)> {
+) -> Option<Checked> {
     let selector = &file.selector;
     let mut called = std::iter::once(selector).chain(&file.form.call);
     if called.any(|name| descriptors.may_lack(&name.value)) {
@@ -123,7 +131,9 @@ fn check(
     }
     let plan = plan(&file, &method, &form, (descriptors, write), found)?;
     let key_types = barrier::key_types(&file, &form);
-    let is_split = plan.reply().split.is_some() || plan.rules().table.is_some();
+    let is_split = file.form.reply.is_passed_whole
+        || plan.reply().split.is_some()
+        || plan.rules().table.is_some();
     let method = Method {
         path: format!("/{}", selector.value),
         target: format!(
@@ -206,7 +216,17 @@ fn plan(
         .call
         .as_ref()
         .map_or(file.selector.at, |call| call.at);
-    let reply = reply::check(file, at, method, form, found);
+    let reply = if file.form.reply.is_passed_whole {
+        let rules = Rules {
+            read: file.form.read.is_some(),
+            keeps_equal: true,
+            has_default_bound: file.form.reply.max_bytes.is_none(),
+            ..Rules::default()
+        };
+        Some((ReplyShape::default(), rules))
+    } else {
+        reply::check(file, at, method, form, found)
+    };
     let use_of_keys = key_use(file, found);
     let bounds = max_field_bytes(file, entry, found);
     let (keys, required) = (scalar(keys?, file, found)?, required?);

@@ -6,6 +6,7 @@
 //! it was accepted: a swap replaces the dispatcher for the next call, never the one that a
 //! call has already passed.
 
+mod releases;
 mod restart_only;
 
 use std::{
@@ -20,10 +21,12 @@ use arc_swap::ArcSwap;
 use ferry_layers::lock::lock;
 use prometheus::{IntCounterVec, IntGauge};
 
+use self::releases::Releases;
 use crate::{
-    load::{Reflected, Source},
+    describe::stops,
+    load::{Reloading, Source},
     sections::{Mode, Policy},
-    yaml::{FileStamp, is_settled, spelling},
+    yaml::{Faults, FileStamp, is_settled, spelling},
 };
 
 /// How often the files are checked. A change takes effect at the second check that sees it, so
@@ -67,13 +70,13 @@ pub type Install = Box<dyn Fn(&Policy) -> Result<(), String> + Send + Sync>;
 /// The policy in force, and the means to replace it.
 pub struct ReloadablePolicy {
     source: Option<Source>,
-    reflected: Mutex<Reflected>,
+    releases: Mutex<Releases>,
     in_force: ArcSwap<Policy>,
     install: Install,
     /// Runs after each reload that an operator has asked for.
     on_request: Option<Box<dyn Fn() + Send + Sync>>,
     reloads: IntCounterVec,
-    /// 1 while the last reload was refused.
+    /// 1 while the last reload was refused, or a rule is refuted.
     refused: IntGauge,
     /// Held during a reload, so that reloads happen one after the other.
     turn: tokio::sync::Mutex<()>,
@@ -98,7 +101,9 @@ impl ReloadablePolicy {
             reloads.with_label_values(&[label(result)]);
         }
         Self {
-            reflected: Mutex::new(source.as_ref().and_then(|it| it.reflected.clone())),
+            releases: Mutex::new(Releases::of(
+                source.as_ref().and_then(|it| it.reflected.clone()),
+            )),
             source,
             read: Mutex::new(policy.files.clone()),
             in_force: ArcSwap::from_pointee(policy),
@@ -149,15 +154,56 @@ impl ReloadablePolicy {
         self.note(cause, outcome)
     }
 
-    /// Reloads the policy with the descriptor `set` of its upstream, unless it has that already.
+    /// Judges the policy in force by the descriptor `set` that one of the upstream's `connections` has given.
     #[doc(hidden)]
-    pub async fn reflect(&self, set: Arc<[u8]>) {
-        let before = lock(&self.reflected).replace(Arc::clone(&set));
-        if before != Some(set) {
-            let _turn = self.turn.lock().await;
-            tracing::info!("the upstream's descriptors were read, so the policy is loaded again");
-            self.note(ReloadCause::Request, self.replace().await);
+    pub async fn reflect(&self, set: Arc<[u8]>, connections: usize) {
+        let _turn = self.turn.lock().await;
+        let has_stops = self.policy().stops().next().is_some();
+        let before = lock(&self.releases).counting();
+        lock(&self.releases).on_read(set, connections, has_stops);
+        if before == lock(&self.releases).counting() {
+            return;
         }
+        tracing::info!("the upstream's descriptors were read, so the policy is loaded again");
+        let outcome = self.judge_text_in_force().await;
+        // A file that was refused stays so until `watch` has tried it again.
+        if !self.was_refused() {
+            self.note(ReloadCause::Request, outcome);
+        }
+    }
+
+    /// Whether a rule is stopped or the upstream runs several releases, so that its descriptors may change soon.
+    #[doc(hidden)]
+    pub fn expects_release(&self) -> bool {
+        let is_stopped = self
+            .policy()
+            .enforced_rules()
+            .any(|(_, stop)| stop.is_some());
+        is_stopped || lock(&self.releases).counting().len() > 1
+    }
+
+    /// The file may have an unrelated mistake, which must not keep a refuted plan in force.
+    async fn judge_text_in_force(&self) -> Result<(), Vec<String>> {
+        let source = self.current_source()?;
+        let old = self.policy();
+        let text = Arc::clone(&old.text);
+        let mut new = load_off_thread(move || source.load(&text)).await?;
+        new.files.clone_from(&old.files);
+        self.put_into_force(new)
+    }
+
+    fn current_source(&self) -> Result<Source, Vec<String>> {
+        let Some(mut source) = self.source.clone() else {
+            let what = "ferry was started without a policy file; start it with --policy FILE";
+            return Err(vec![what.to_owned()]);
+        };
+        let mut other_sets = lock(&self.releases).counting();
+        source.reflected = other_sets.pop();
+        source.reloading = Some(Reloading {
+            in_force: self.policy(),
+            other_sets,
+        });
+        Ok(source)
     }
 
     /// The file that the policy is read from, if any.
@@ -180,12 +226,12 @@ impl ReloadablePolicy {
         }
     }
 
-    /// Why the policy's file is not in force; empty if it is.
+    /// Why the policy's file is not wholly in force; empty if it is.
     #[doc(hidden)]
     pub fn refusal(&self) -> Vec<String> {
         match lock(&self.recent).back() {
-            Some(last) if self.source.is_some() => last.faults.clone(),
-            _ => Vec::new(),
+            Some(last) if self.source.is_some() && !last.accepted => last.faults.clone(),
+            _ => stops::errors(&self.policy()),
         }
     }
 
@@ -207,7 +253,8 @@ impl ReloadablePolicy {
             .inc();
         // Without a file there is nothing that a restart would fail to load.
         if self.source.is_some() {
-            self.refused.set(i64::from(!reload.accepted));
+            let is_refuted = self.policy().stops().any(|(_, stop)| stop.is_refuted());
+            self.refused.set(i64::from(!reload.accepted || is_refuted));
         }
         match reload.accepted {
             true => tracing::info!(?cause, "the policy was reloaded"),
@@ -260,11 +307,7 @@ impl ReloadablePolicy {
     }
 
     async fn replace(&self) -> Result<(), Vec<String>> {
-        let Some(source) = self.source.clone() else {
-            let what = "ferry was started without a policy file; start it with --policy FILE";
-            return Err(vec![what.to_owned()]);
-        };
-        let source = source.with_reflected(lock(&self.reflected).clone());
+        let source = self.current_source()?;
         let old = self.policy();
         // Taken before the files are read, so that a change in between is noticed later. A
         // network mount may not answer, so no thread that serves calls asks it.
@@ -282,12 +325,13 @@ impl ReloadablePolicy {
                 pending.filter(|new| new.upstream != before).ok_or(faults)
             })
         };
-        let read = tokio::task::spawn_blocking(read).await;
-        let mut new = match read {
-            Ok(Ok(new)) => new,
-            Ok(Err(faults)) => return Err(faults.to_string().lines().map(String::from).collect()),
-            Err(error) => return Err(vec![format!("the policy loader failed: {error}")]),
-        };
+        self.put_into_force(load_off_thread(read).await?)?;
+        lock(&self.read).clone_from(&self.policy().files);
+        Ok(())
+    }
+
+    fn put_into_force(&self, mut new: Policy) -> Result<(), Vec<String>> {
+        let old = self.policy();
         let fixed = restart_only::differences(&old, &new);
         if !fixed.is_empty() {
             return Err(fixed);
@@ -305,9 +349,9 @@ impl ReloadablePolicy {
         }
         (self.install)(&new).map_err(|why| vec![new.redact(&why)])?;
         if !new.reflection().pending.is_empty() {
-            *lock(&self.reflected) = None;
+            *lock(&self.releases) = Releases::default();
         }
-        lock(&self.read).clone_from(&new.files);
+        log_stops(&old, &new);
         self.in_force.store(Arc::new(new));
         Ok(())
     }
@@ -343,6 +387,27 @@ impl fmt::Debug for ReloadablePolicy {
         f.debug_struct("ReloadablePolicy")
             .field("source", &self.source)
             .finish_non_exhaustive()
+    }
+}
+
+async fn load_off_thread(
+    load: impl FnOnce() -> Result<Policy, Faults> + Send + 'static,
+) -> Result<Policy, Vec<String>> {
+    match tokio::task::spawn_blocking(load).await {
+        Ok(Ok(new)) => Ok(new),
+        Ok(Err(faults)) => Err(faults.to_string().lines().map(String::from).collect()),
+        Err(error) => Err(vec![format!("the policy loader failed: {error}")]),
+    }
+}
+
+/// Repeats each stop at each load, since an operator who reloads may expect that to end it.
+fn log_stops(old: &Policy, new: &Policy) {
+    for path in new.extensions().standings.keys() {
+        if let Some(notice) = stops::notice(new, path) {
+            tracing::warn!("{}: {notice}", &path[1..]);
+        } else if old.stop(path).is_some() {
+            tracing::info!("{}: the rule fits the upstream again", &path[1..]);
+        }
     }
 }
 

@@ -87,7 +87,7 @@ pub(super) const MAX_MESSAGE_BYTES: Key = key("max_message_bytes", Size("1KiB", 
     );
 
 /// The checked numbers of a method.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct MethodBounds {
     pub(crate) window: WindowSettings,
     pub(crate) queue: QueueSettings,

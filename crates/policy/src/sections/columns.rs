@@ -48,7 +48,7 @@ static VALUES_OF: Keys = Keys::new(&[
 ]);
 
 /// `columns`, of a request or a reply.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ColumnsFile {
     /// Its name in faults.
     pub(crate) path: String,
@@ -61,7 +61,7 @@ pub(crate) struct ColumnsFile {
 }
 
 /// One of `columns.values`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ValuesFile {
     pub(crate) field: At<String>,
     pub(crate) width: Option<At<String>>,

@@ -8,7 +8,7 @@ use ferry_layers::batch::{KindSettings, Timeout};
 use prost_reflect::MessageDescriptor;
 
 use super::{
-    Compression, Defaults, Layout, Limited, Policy, Pooling, reflection::Reflection,
+    Compression, Defaults, Layout, Limited, Policy, Pooling, Standing, reflection::Reflection,
     upstream::UPSTREAM,
 };
 use crate::yaml::units;
@@ -22,6 +22,8 @@ pub(crate) struct Extensions {
     pub(crate) upstream: UpstreamSpec,
     /// By the path of each method under `methods`.
     pub(crate) methods: BTreeMap<String, MethodKeys>,
+    /// By the same paths.
+    pub(crate) standings: BTreeMap<String, Standing>,
     pub(crate) limited: Vec<Limited>,
     /// `guards.max_connection_age`.
     pub(crate) max_connection_age: Option<Duration>,

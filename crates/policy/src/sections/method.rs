@@ -284,7 +284,7 @@ impl Method {
 }
 
 /// One item of `methods`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct MethodFile {
     pub(crate) path: String,
     pub(crate) selector: At<String>,
@@ -309,7 +309,7 @@ pub(crate) struct MethodFile {
 }
 
 /// The `lift` key: the single form and where its fields go.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct LiftFile {
     pub(crate) at: Position,
     /// Not needed beside `call`, where it is the method's own request.
@@ -318,7 +318,7 @@ pub(crate) struct LiftFile {
 }
 
 /// How requests merge and replies split, as written in the file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct FormFile {
     pub(crate) call: Option<At<String>>,
     /// `lone_call: unchanged`.

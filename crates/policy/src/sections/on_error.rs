@@ -122,7 +122,7 @@ impl OnError {
 }
 
 /// The keys of `on_error` that [`OnError`] has no field for.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rejections {
     /// The rule has the key `on_error`, so it inherits nothing.
     pub(crate) is_written: bool,

@@ -41,7 +41,8 @@ pub(super) static REPLY: Keys = Keys::new(&[
         .example("NOT_FOUND")
         .help(
             "What the caller of an entry without a part gets: a status, an empty reply, or (alone) \
-             the answer to its own call.",
+             the answer to its own call. An empty part of a read counts as missing, except under match: position. \
+             Set a status or empty only if a single call always gets that answer.",
         ),
     key("unwrap", Text)
         .unset("the whole part")
@@ -54,6 +55,13 @@ pub(super) static REPLY: Keys = Keys::new(&[
         "Maps fields of the batch reply to fields of a part, which are filled if the part lacks \
          them.",
     ),
+    key("lacks", Texts)
+        .unset("the fields that the rule lacked when the proxy first loaded it")
+        .example("[served_by]")
+        .help(
+            "The fields of the caller's reply that callers may go without. If a batch cannot supply \
+             any other, as after a release of the service, the method stops merging.",
+        ),
     key("status_field", Text).example("status").help(
         "The status of a single entry: a field of its part, a dot for the part itself, or a list \
          of the reply, by its dotted path.",
@@ -178,7 +186,7 @@ static HELD: Keys = Keys::new(&[
 ]);
 
 /// The `reply` key.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ReplyFile {
     /// Where the file says that every caller may have the whole reply.
     pub(crate) replicate: Option<Position>,
@@ -186,6 +194,9 @@ pub(crate) struct ReplyFile {
     pub(crate) unwrap: Option<At<String>>,
     pub(crate) wrap: Option<At<String>>,
     pub(crate) fill: Vec<(At<String>, At<String>)>,
+    pub(crate) lacks: Option<Vec<String>>,
+    /// The rule is stopped, and its other keys here do not apply.
+    pub(crate) is_passed_whole: bool,
     pub(crate) status: Option<At<String>>,
     pub(crate) status_type: StatusFile,
     pub(crate) matching: Option<At<MatchFile>>,
@@ -208,7 +219,7 @@ impl ReplyFile {
 }
 
 /// One of `reply.require`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct HeldFile {
     pub(crate) field: At<String>,
     pub(crate) is: Expected,
@@ -216,7 +227,7 @@ pub(crate) struct HeldFile {
 }
 
 /// `reply.match`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum MatchFile {
     Position,
     Key {
@@ -275,6 +286,10 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> ReplyFile {
         unwrap: reply.text("unwrap", found),
         wrap: reply.text("wrap", found),
         fill: reply.pairs("fill", found).unwrap_or_default(),
+        lacks: reply
+            .texts("lacks", found)
+            .map(|names| names.into_iter().map(|name| name.value).collect()),
+        is_passed_whole: false,
         status: reply.text("status_field", found),
         status_type: status(&reply, found),
         matching: matching(&reply, found),

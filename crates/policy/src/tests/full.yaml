@@ -61,6 +61,7 @@ methods:
       match: position
       unwrap: response_put
       fill: {header: header}
+      lacks: []
       require: [{field: succeeded, is: true, else: INTERNAL}]
       max_bytes: 32MiB
     on_error:

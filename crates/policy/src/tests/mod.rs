@@ -16,6 +16,7 @@ mod numbers;
 mod other_forms;
 mod poison;
 mod recipes;
+mod releases;
 mod roles;
 mod routes;
 mod rows;

@@ -1,4 +1,4 @@
-//! The causes of a suspension, and the terms of each. docs/troubleshooting.md has this table for users. PURE.
+//! The causes of a suspension, and the terms of each. PURE.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -32,6 +32,8 @@ pub(crate) enum Trigger {
     Audit,
     Guess,
     Model,
+    /// The rule and the upstream's descriptors disagree. Only a load begins and ends that.
+    Descriptors,
 }
 
 /// Whose calls are suspended.
@@ -106,6 +108,7 @@ impl Trigger {
             Self::Audit         => ("audit",    Spreading, 1, Lasting, Exit::None),
             Self::Guess         => ("guess",    Method,    1, Brief,   Exit::None),
             Self::Model         => ("model",    Method,    1, Brief,   Exit::None),
+            Self::Descriptors   => ("descriptors", Method, 1, Lasting, Exit::None),
         };
         Terms {
             label,

@@ -34,7 +34,9 @@ pub(crate) enum Company {
 impl Knowledge {
     /// The most entries of a batch of this `scope`, whose first call has `waited`.
     pub(crate) fn max_entries(&self, scope: impl Fn() -> Scope, waited: Duration) -> u32 {
-        self.empty_parts.on_wait(waited);
+        if self.subject.stop.is_some() {
+            return 1;
+        }
         let standing = self.standing(waited);
         match self.breaker.admit(&scope, waited) {
             Admission::Probe | Admission::Suspended(_) => 1,
@@ -47,6 +49,9 @@ impl Knowledge {
 
     /// How a batch of one call of this `scope` leaves now. The caller must end a trial.
     pub(crate) fn passage(&self, scope: impl Fn() -> Scope, company: Company) -> Passage {
+        if self.subject.stop.is_some() {
+            return Passage::Suspended(Trigger::Descriptors);
+        }
         let otherwise = match self.breaker.admit(&scope, Duration::ZERO) {
             Admission::Suspended(cause) | Admission::Waived(cause) => {
                 return Passage::Suspended(cause);

@@ -10,6 +10,7 @@ pub(super) mod fields;
 mod files;
 mod footprint;
 mod nesting;
+mod renames;
 mod value_path;
 
 use std::{
@@ -29,10 +30,11 @@ use self::files::{pool, reflected};
 use crate::yaml::{At, Found, Position, fault, nearest};
 pub(crate) use editions::is_of_edition;
 pub(crate) use fields::{alike, field, is_choice, kind, own_default, unlike};
+pub(super) use renames::Renames;
 pub(super) use value_path::{Place, is_integer, single, type_name};
 
 /// All descriptors that a policy can refer to.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Descriptors {
     pools: Vec<DescriptorPool>,
     /// How many of them are not built in.
@@ -94,17 +96,23 @@ impl Descriptors {
         let (files, mut found) = (Vec::from_iter(files.iter().map(named)), Found::default());
         let opened = Self::open(&files, Path::new(""), &mut found);
         let opened = found.finish("", Some(opened));
-        let mut opened = opened.map_err(|mut all| all.faults.swap_remove(0).what)?;
-        reflected.map_or(Ok(()), |set| opened.add_reflected(set))?;
-        Ok(opened)
+        let opened = opened.map_err(|mut all| all.faults.swap_remove(0).what)?;
+        match reflected {
+            Some(set) => Ok(opened.with(Self::decode_reflected(set)?)),
+            None => Ok(opened),
+        }
     }
 
-    /// Adds what server reflection has given, after the policy's files.
-    pub(crate) fn add_reflected(&mut self, set: &[u8]) -> Result<(), String> {
-        let pool = reflected(set).map_err(|why| format!("the upstream's descriptors: {why}"))?;
-        self.pools.insert(self.own, pool);
-        self.own += 1;
-        Ok(())
+    pub(crate) fn decode_reflected(set: &[u8]) -> Result<DescriptorPool, String> {
+        reflected(set).map_err(|why| format!("the upstream's descriptors: {why}"))
+    }
+
+    /// The same with what server reflection has given, after the policy's files.
+    pub(crate) fn with(&self, reflected: DescriptorPool) -> Self {
+        let mut all = self.clone();
+        all.pools.insert(all.own, reflected);
+        all.own += 1;
+        all
     }
 
     /// The services that are not built in, each once.

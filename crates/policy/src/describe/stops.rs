@@ -1,0 +1,36 @@
+//! What the log and `/plan` say about rules that disagree with the upstream's descriptors.
+
+use crate::sections::Policy;
+
+/// A line for each enforced rule that is stopped, or would be after a restart.
+pub(crate) fn notices(policy: &Policy) -> Vec<String> {
+    let line = |path: &str| Some(format!("{}: {}", &path[1..], notice(policy, path)?));
+    policy
+        .enforced_rules()
+        .filter_map(|(path, _)| line(path))
+        .collect()
+}
+
+/// The same for the rule at `path`, without its name.
+pub fn notice(policy: &Policy, path: &str) -> Option<String> {
+    let standing = policy.extensions().standings.get(path)?;
+    let text = match &standing.stop {
+        Some(stop) => format!("merging is stopped: {stop}"),
+        None if standing.renames.is_empty() => return None,
+        None => format!(
+            "the upstream has renamed {}. Use the new names in the rule, or it may stop merging when ferry restarts",
+            standing.renames.join(", ")
+        ),
+    };
+    Some(policy.redact(&text))
+}
+
+/// The errors of the rules that the upstream's descriptors refute, whatever their mode.
+pub(crate) fn errors(policy: &Policy) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (path, stop) in policy.stops() {
+        let errors = stop.errors.iter();
+        lines.extend(errors.map(|error| policy.redact(&format!("{}: {error}", &path[1..]))));
+    }
+    lines
+}

@@ -1,0 +1,279 @@
+//! Decides for each rule whether it may merge, given the upstream's descriptors.
+//!
+//! An error in a rule usually refuses the whole policy. But in a running proxy with reflection, the error
+//! may come from a new release of the service. The old plan would then give wrong answers, so that one
+//! rule stops merging, and the policy loads.
+
+use std::collections::BTreeMap;
+
+use prost_reflect::DescriptorPool;
+
+use super::{Checked, Descriptors, check, descriptors::Renames};
+use crate::{
+    sections::{Limited, MethodFile, Mode, Standing, Stop},
+    yaml::Found,
+};
+
+/// What a running proxy knows beside the policy's text.
+#[derive(Debug)]
+pub(crate) struct Running<'a> {
+    /// The descriptors without those from reflection.
+    pub(crate) files: &'a Descriptors,
+    /// Those of the upstream's newest release, which make the plans.
+    pub(crate) newest: DescriptorPool,
+    /// Those of other releases that still answer. A rule must fit them too.
+    pub(crate) others: Vec<DescriptorPool>,
+    /// The rules in force, by their paths.
+    pub(crate) standings: &'a BTreeMap<String, Standing>,
+    /// Whether the text is another than that in force.
+    pub(crate) is_edited: bool,
+}
+
+/// Checks rules, and collects what it finds beside their plans.
+#[derive(Debug, Default)]
+pub(crate) struct Judge<'a> {
+    pub(crate) running: Option<Running<'a>>,
+    pub(crate) standings: BTreeMap<String, Standing>,
+    /// The enforced rules for which no plan could be made. Their calls still wait for the limit.
+    pub(crate) limited: Vec<Limited>,
+}
+
+impl Judge<'_> {
+    pub(super) fn check(
+        &mut self,
+        file: MethodFile,
+        descriptors: &Descriptors,
+        embedded: bool,
+        found: &mut Found,
+    ) -> Option<Checked> {
+        let path = format!("/{}", file.selector.value);
+        let before = self
+            .running
+            .as_ref()
+            .and_then(|running| running.standings.get(&path));
+        let mut standing = Standing {
+            is_enforced: file.mode == Mode::Enforce,
+            written: file.form.reply.lacks.clone(),
+            ..before.cloned().unwrap_or_default()
+        };
+        let checked = if let Some(running) = &self.running {
+            let checked = Rule::new(&file, running, &standing).judge(&mut standing, found);
+            if checked.is_none()
+                && standing.is_enforced
+                && descriptors.may_be_unary(&path[1..]).is_ok()
+            {
+                self.limited.push(Limited {
+                    path: path.clone(),
+                    queue: file.bounds.queue,
+                    kind: file.kind,
+                });
+            }
+            checked
+        } else {
+            let checked = check(file, descriptors, embedded, found)?;
+            standing.stop = unaccepted(&checked, standing.written.as_deref());
+            Some(checked)
+        };
+        self.standings.insert(path, standing);
+        checked
+    }
+}
+
+/// The stop for the fields that callers would lose beside the `accepted` ones. `None` accepts all.
+fn unaccepted((method, _): &Checked, accepted: Option<&[String]>) -> Option<Stop> {
+    let accepted = accepted?;
+    let lacks = &method.plan.reply().lacks;
+    let fields = Vec::from_iter(
+        lacks
+            .iter()
+            .filter(|name| !accepted.contains(name))
+            .cloned(),
+    );
+    (!fields.is_empty()).then(|| Stop {
+        fields,
+        errors: Vec::new(),
+        lacks: lacks.clone(),
+    })
+}
+
+/// A rule that fits one release.
+struct Fit {
+    checked: Checked,
+    pool: DescriptorPool,
+    renames: Vec<String>,
+}
+
+/// One rule of a running proxy.
+struct Rule<'a> {
+    file: &'a MethodFile,
+    running: &'a Running<'a>,
+    /// The descriptors that it last fitted.
+    earlier: Option<DescriptorPool>,
+    /// `None` at the first load of a rule without `reply.lacks`.
+    accepted: Option<Vec<String>>,
+}
+
+impl<'a> Rule<'a> {
+    fn new(file: &'a MethodFile, running: &'a Running<'a>, standing: &Standing) -> Self {
+        let mut rule = Self {
+            file,
+            running,
+            earlier: standing.fitted.clone(),
+            accepted: standing.written.clone(),
+        };
+        if rule.accepted.is_none() && rule.earlier.is_some() {
+            // An edit may drop a field that the service already had. That is the owner's choice.
+            let by_edit = rule
+                .as_earlier()
+                .map(|(method, _)| method.plan.reply().lacks.clone());
+            rule.accepted = Some([standing.lacked.clone(), by_edit.unwrap_or_default()].concat());
+        }
+        rule
+    }
+
+    /// Brings its `standing` up to date. A stopped rule gets a plan for calls that leave singly, if there is one.
+    fn judge(&self, standing: &mut Standing, found: &mut Found) -> Option<Checked> {
+        let fit = match self.fit(&self.running.newest) {
+            Ok(fit) => fit,
+            Err(stop) if self.is_mistake(&stop, standing) => {
+                let descriptors = self.running.files.with(self.running.newest.clone());
+                return check(self.file.clone(), &descriptors, false, found);
+            }
+            Err(stop) => {
+                standing.stop = Some(stop);
+                return self.for_single_calls();
+            }
+        };
+        standing.stop = self
+            .running
+            .others
+            .iter()
+            .find_map(|pool| self.fit(pool).err());
+        standing
+            .lacked
+            .extend_from_slice(&fit.checked.0.plan.reply().lacks);
+        standing.lacked.sort_unstable();
+        standing.lacked.dedup();
+        standing.fitted = Some(fit.pool);
+        standing.renames = fit.renames;
+        Some(fit.checked)
+    }
+
+    /// Whether an edit has caused the `stop`, and not the service.
+    fn is_mistake(&self, stop: &Stop, before: &Standing) -> bool {
+        self.running.is_edited
+            && stop.is_refuted()
+            && before.stop.as_ref() != Some(stop)
+            && self.as_earlier().is_none()
+    }
+
+    fn fit(&self, pool: &DescriptorPool) -> Result<Fit, Stop> {
+        let stop = match self.fit_exactly(pool) {
+            Ok(fit) => return Ok(fit),
+            Err(stop) => stop,
+        };
+        let Some(earlier) = &self.earlier else {
+            return Err(stop);
+        };
+        let present = self.running.files.with(pool.clone());
+        if present.method(&self.file.selector.value).is_err() {
+            // Reflection is incomplete, or only batches still serve the callers. A stop would help in neither case.
+            return self.fit_exactly(earlier);
+        }
+        let renames = self.renames(&self.running.files.with(earlier.clone()), &present);
+        let Some(restored) = renames.undo(pool) else {
+            return Err(stop);
+        };
+        let fit = self.fit_exactly(&restored).map_err(|_| stop)?;
+        Ok(Fit {
+            renames: renames.describe(),
+            ..fit
+        })
+    }
+
+    fn fit_exactly(&self, pool: &DescriptorPool) -> Result<Fit, Stop> {
+        let checked = self.compile(self.file.clone(), pool)?;
+        if let Some(stop) = unaccepted(&checked, self.accepted.as_deref()) {
+            return Err(stop);
+        }
+        Ok(Fit {
+            checked,
+            pool: pool.clone(),
+            renames: Vec::new(),
+        })
+    }
+
+    fn compile(&self, file: MethodFile, pool: &DescriptorPool) -> Result<Checked, Stop> {
+        let mut found = Found::default();
+        let checked = check(
+            file,
+            &self.running.files.with(pool.clone()),
+            false,
+            &mut found,
+        );
+        found.finish("", checked).map_err(|all| {
+            // Without the rule's place in the list, which an edit of other rules may change.
+            let place = format!("{}.", self.file.path);
+            let errors = all
+                .faults
+                .iter()
+                .map(|fault| fault.what.replacen(&place, "", 1));
+            Stop {
+                fields: Vec::new(),
+                errors: errors.collect(),
+                lacks: Vec::new(),
+            }
+        })
+    }
+
+    fn as_earlier(&self) -> Option<Checked> {
+        self.compile(self.file.clone(), self.earlier.as_ref()?).ok()
+    }
+
+    /// The renames in the messages that the rule uses.
+    fn renames(&self, earlier: &Descriptors, present: &Descriptors) -> Renames {
+        let mut pairs = Vec::new();
+        let legacy = self.file.lift.as_ref().and_then(|lift| lift.from.as_ref());
+        for name in std::iter::once(&self.file.selector).chain(&self.file.form.call) {
+            let (Ok(old), Ok(new)) = (earlier.method(&name.value), present.method(&name.value))
+            else {
+                continue;
+            };
+            pairs.extend([(old.input(), new.input()), (old.output(), new.output())]);
+            let request = old.input();
+            let form = |descriptors: &Descriptors| {
+                descriptors
+                    .message(&legacy?.value, request.package_name())
+                    .ok()
+            };
+            pairs.extend(form(earlier).zip(form(present)));
+        }
+        Renames::find(pairs)
+    }
+
+    /// A plan that keeps as much as can be kept of the rule: the conversion of a legacy form, its checks,
+    /// its barrier and its retries.
+    fn for_single_calls(&self) -> Option<Checked> {
+        let mut file = self.file.clone();
+        file.form.audit = None;
+        if file.form.call.is_none() {
+            // All of the reply to a batch of one is its caller's.
+            file.form.reply.replicate = Some(file.selector.at);
+        }
+        let mut pools = std::iter::once(&self.running.newest).chain(&self.earlier);
+        if let Some(checked) = pools.find_map(|pool| self.compile(file.clone(), pool).ok()) {
+            return Some(checked);
+        }
+        let reply = &file.form.reply;
+        let has_errors_inside =
+            reply.status.is_some() || !reply.errors.is_empty() || !reply.require.is_empty();
+        if has_errors_inside && file.lift.is_some() && file.form.call.is_none() {
+            // A legacy caller would take such an error for a success, so its call is not converted.
+            return None;
+        }
+        file.form.reply.is_passed_whole = true;
+        file.sort = None;
+        file.form.call_id = None;
+        self.compile(file, &self.running.newest).ok()
+    }
+}

@@ -1,0 +1,96 @@
+//! Why a rule in force does not merge although its mode says so, and what a load remembers of each rule.
+
+use std::fmt;
+
+use prost_reflect::DescriptorPool;
+
+use super::{Mode, Policy};
+
+/// A rule and the upstream's descriptors disagree. Each load decides that anew.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stop {
+    /// The fields of the caller's reply that a batch cannot supply, and that are not accepted.
+    pub fields: Vec<String>,
+    /// The rule's errors under those descriptors, if they refute it.
+    pub errors: Vec<String>,
+    /// All fields that a batch cannot supply.
+    pub(crate) lacks: Vec<String>,
+}
+
+impl Stop {
+    /// Whether a reply of the batch method can no longer be turned into the caller's.
+    pub const fn is_refuted(&self) -> bool {
+        !self.errors.is_empty()
+    }
+}
+
+impl fmt::Display for Stop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_refuted() {
+            return write!(
+                f,
+                "the rule does not fit the upstream's descriptors ({}). Correct the rule, and test it \
+                 with `ferry verify`",
+                self.errors.join("; ")
+            );
+        }
+        write!(
+            f,
+            "a batch cannot supply {} of the caller's reply. If the batch's reply has the same value for \
+             all callers, map it with reply.fill. If no client needs it, write under reply: lacks: [{}]",
+            self.fields.join(", "),
+            self.lacks.join(", ")
+        )
+    }
+}
+
+/// How a rule relates to the upstream's descriptors.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    pub(crate) stop: Option<Stop>,
+    /// Whether the file has `mode: enforce`. A refuted rule may have no [`Method`](super::Method).
+    pub(crate) is_enforced: bool,
+    /// `reply.lacks`.
+    pub(crate) written: Option<Vec<String>>,
+    /// The fields that callers have gone without so far. Without `reply.lacks`, these are accepted.
+    pub(crate) lacked: Vec<String>,
+    /// The latest reflected descriptors that the rule fitted, with the names that it uses.
+    pub(crate) fitted: Option<DescriptorPool>,
+    /// The renames that had to be undone for that, in words.
+    pub(crate) renames: Vec<String>,
+}
+
+impl Policy {
+    /// Why the rule of the method at `path` may not merge, whatever its mode.
+    #[doc(hidden)]
+    pub fn stop(&self, path: &str) -> Option<&Stop> {
+        self.extensions().standings.get(path)?.stop.as_ref()
+    }
+
+    /// `reply.lacks` of the method at `path`, if that is written.
+    #[doc(hidden)]
+    pub fn accepted_fields(&self, path: &str) -> Option<&[String]> {
+        self.extensions().standings.get(path)?.written.as_deref()
+    }
+
+    /// The path of each enforced rule, with its stop if it has one.
+    #[doc(hidden)]
+    pub fn enforced_rules(&self) -> impl Iterator<Item = (&str, Option<&Stop>)> {
+        self.extensions()
+            .standings
+            .iter()
+            .filter_map(|(path, standing)| {
+                let method = self.methods.iter().find(|method| method.path == *path);
+                let is_enforced =
+                    method.map_or(standing.is_enforced, |method| method.mode == Mode::Enforce);
+                is_enforced.then_some((&**path, standing.stop.as_ref()))
+            })
+    }
+
+    /// The stops of all rules, by their paths.
+    pub(crate) fn stops(&self) -> impl Iterator<Item = (&str, &Stop)> {
+        let all = self.extensions().standings.iter();
+        all.filter_map(|(path, standing)| Some((&**path, standing.stop.as_ref()?)))
+    }
+}

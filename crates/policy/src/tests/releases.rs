@@ -1,0 +1,228 @@
+//! A running policy whose upstream gets new releases.
+
+use std::{fs, sync::Arc};
+
+use prometheus::{IntCounterVec, IntGauge, Opts};
+use prost::Message as _;
+
+use crate::{AddressOverrides, ReloadCause, ReloadablePolicy, Source, states, summary, warnings};
+
+const PROTO: &str = "syntax = 'proto3'; package t;
+    message Key { string id = 1; }
+    message Keys { repeated Key keys = 1; }
+    message Row { string id = 1; string text = 2; string host = 3; }
+    message Part { string id = 1; string text = 2; }
+    message Parts { repeated Part parts = 1; }
+    message OldSave { string name = 2; }
+    message Saved { }
+    service S {
+      rpc Get(Key) returns (Row);
+      rpc GetAll(Keys) returns (Parts);
+      rpc Save(Keys) returns (Saved);
+    }";
+const POLICY: &str = "version: 2
+upstream: 127.0.0.1:1
+descriptors: reflection
+methods:
+  - {selector: t.S/Get, call: t.S/GetAll, batched_field: keys, read: true,
+     reply: {subresponse_field: parts, match: {key: {id: id}}}}
+  - {selector: t.S/Save, batched_field: keys, lift: {from: OldSave, fields: {name: id}}}
+";
+const GET: &str = "/t.S/Get";
+const SAVE: &str = "/t.S/Save";
+
+type Edit = [&'static str; 2];
+const OWN_ZONE: Edit = ["message Row {", "message Row { string zone = 9;"];
+const BATCH_ZONE: Edit = ["message Parts {", "message Parts { string zone = 9;"];
+const LEASES: Edit = [
+    "message Saved {",
+    "message Saved { repeated string leases = 9;",
+];
+const RENAME: Edit = ["Part parts", "Part results"];
+const NO_BATCH_METHOD: Edit = ["rpc GetAll", "rpc Other"];
+const ACCEPT_HOST: Edit = ["reply: {", "reply: {lacks: [host], "];
+
+fn edited(text: &str, edits: &[Edit]) -> String {
+    edits.iter().fold(text.to_owned(), |text, [from, to]| {
+        assert!(text.contains(from), "{from}");
+        text.replace(from, to)
+    })
+}
+
+fn descriptor_set(edits: &[Edit]) -> Arc<[u8]> {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("t.proto"), edited(PROTO, edits)).unwrap();
+    let set = protox::compile(["t.proto"], [folder.path()]).unwrap();
+    set.encode_to_vec().into()
+}
+
+struct Proxy {
+    live: ReloadablePolicy,
+    file: tempfile::NamedTempFile,
+}
+
+impl Proxy {
+    async fn start(policy: &[Edit], service: &[Edit]) -> Self {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, edited(POLICY, policy)).unwrap();
+        let source = Source::new(file.path().into(), AddressOverrides::default());
+        let metrics = (
+            IntCounterVec::new(Opts::new("reloads", "reloads"), &["result"]).unwrap(),
+            IntGauge::new("refused", "refused").unwrap(),
+        );
+        let live = ReloadablePolicy::new(
+            source.read().unwrap(),
+            Some(source),
+            Box::new(|_| Ok(())),
+            metrics,
+        );
+        let proxy = Self { live, file };
+        proxy.reads(service).await;
+        proxy
+    }
+
+    async fn reads(&self, service: &[Edit]) {
+        self.live.reflect(descriptor_set(service), 1).await;
+    }
+
+    async fn accepts(&self, policy: &[Edit]) -> bool {
+        fs::write(&self.file, edited(POLICY, policy)).unwrap();
+        self.live.reload(ReloadCause::Signal).await.accepted
+    }
+
+    fn stopped(&self) -> Vec<String> {
+        let policy = self.live.policy();
+        assert!(policy.reflection().pending.is_empty());
+        policy.stops().map(|(path, _)| path.to_owned()).collect()
+    }
+
+    fn says(&self, text: &str) -> bool {
+        states(&self.live.policy(), false).concat().contains(text)
+    }
+}
+
+#[tokio::test]
+async fn only_the_refuted_rule_stops_and_it_still_lifts() {
+    let running = Proxy::start(&[], &[]).await;
+    running.reads(&[LEASES]).await;
+    for proxy in [running, Proxy::start(&[], &[LEASES]).await] {
+        assert!(proxy.accepts(&[]).await);
+        assert_eq!(proxy.stopped(), [SAVE]);
+        assert!(proxy.says("t.Saved.leases is a list"));
+        assert!(proxy.live.policy().methods[1].plan.lift().is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_rule_without_a_plan_keeps_its_limit() {
+    let proxy = Proxy::start(&[], &[NO_BATCH_METHOD]).await;
+    assert_eq!(proxy.stopped(), [GET]);
+    assert!(
+        proxy
+            .live
+            .policy()
+            .resolve()
+            .routes
+            .get(GET)
+            .admit
+            .is_some()
+    );
+}
+
+#[tokio::test]
+async fn a_new_reply_field_stops_a_rule_until_it_is_filled_or_accepted() {
+    for cure in [
+        "reply: {fill: {zone: zone}, ",
+        "reply: {lacks: [host, zone], ",
+    ] {
+        let proxy = Proxy::start(&[], &[]).await;
+        assert!(proxy.stopped().is_empty());
+        proxy.reads(&[OWN_ZONE, BATCH_ZONE]).await;
+        assert!(
+            proxy
+                .accepts(&[["read: true", "read: true, priority: 1"]])
+                .await
+        );
+        assert_eq!(proxy.live.policy().stop(GET).unwrap().fields, ["zone"]);
+        assert!(proxy.says("lacks: [host, zone]"));
+        assert!(proxy.accepts(&[["reply: {", cure]]).await);
+        assert!(proxy.stopped().is_empty(), "{cure}");
+    }
+}
+
+#[tokio::test]
+async fn the_accepted_fields_outlive_a_restart() {
+    assert!(Proxy::start(&[ACCEPT_HOST], &[]).await.stopped().is_empty());
+    assert_eq!(
+        Proxy::start(&[ACCEPT_HOST], &[OWN_ZONE]).await.stopped(),
+        [GET]
+    );
+}
+
+#[tokio::test]
+async fn a_rename_stops_no_running_rule_and_hides_no_other_change() {
+    for rename in [
+        RENAME,
+        ["string id", "string uid"],
+        ["string host", "string node"],
+        ["string name", "string key"],
+    ] {
+        let proxy = Proxy::start(&[ACCEPT_HOST], &[]).await;
+        proxy.reads(&[rename]).await;
+        assert!(proxy.accepts(&[]).await);
+        assert!(proxy.stopped().is_empty(), "{rename:?}");
+        assert!(proxy.says("has renamed"), "{rename:?}");
+        proxy.reads(&[rename, OWN_ZONE]).await;
+        assert_eq!(proxy.stopped(), [GET], "{rename:?}");
+    }
+    assert_eq!(Proxy::start(&[], &[RENAME]).await.stopped(), [GET]);
+}
+
+#[tokio::test]
+async fn an_old_replica_ends_no_stop_but_a_rollback_does() {
+    for first in [&[][..], &[LEASES]] {
+        let proxy = Proxy::start(&[], first).await;
+        for _ in 0..2 {
+            proxy.reads(&[LEASES]).await;
+            for _ in 0..11 {
+                proxy.reads(&[]).await;
+                assert_eq!(proxy.stopped(), [SAVE]);
+            }
+        }
+        proxy.reads(&[]).await;
+        assert!(proxy.stopped().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_mistake_in_the_file_neither_stops_a_rule_nor_keeps_one_merging() {
+    let proxy = Proxy::start(&[], &[]).await;
+    assert!(!proxy.accepts(&[["field: parts", "field: prats"]]).await);
+    assert!(proxy.stopped().is_empty());
+    proxy.reads(&[LEASES]).await;
+    assert_eq!(proxy.stopped(), [SAVE]);
+    assert!(proxy.live.refusal()[0].contains("prats"));
+    assert!(proxy.accepts(&[ACCEPT_HOST]).await);
+    assert_eq!(proxy.stopped(), [SAVE]);
+}
+
+#[tokio::test]
+async fn incomplete_or_broken_descriptors_stop_nothing() {
+    let proxy = Proxy::start(&[], &[]).await;
+    proxy.reads(&[["service S", "service Health"]]).await;
+    assert!(proxy.stopped().is_empty());
+    proxy.live.reflect(Arc::from(&b"broken"[..]), 1).await;
+    assert!(proxy.stopped().is_empty());
+    assert_eq!(proxy.live.policy().methods.len(), 2);
+}
+
+#[test]
+fn check_names_lost_fields_and_warns_only_of_a_stop() {
+    let source = Source::new("policy.yaml".into(), AddressOverrides::default());
+    let source = source.with_reflected(Some(descriptor_set(&[OWN_ZONE])));
+    let policy = source.load(POLICY).unwrap();
+    assert!(summary(&policy).contains("do not get host, zone"));
+    assert!(!warnings(&policy).concat().contains("zone"));
+    let policy = source.load(&edited(POLICY, &[ACCEPT_HOST])).unwrap();
+    assert!(warnings(&policy).concat().contains("cannot supply zone"));
+}
