@@ -204,7 +204,7 @@ impl RemoteClient {
     }
 
     /// What chooses the endpoint of a call that is sent now.
-    fn latest(&self) -> &Arc<EndpointPicker> {
+    pub(super) fn latest(&self) -> &Arc<EndpointPicker> {
         let all = std::iter::successors(Some(self), |it| it.successor.get());
         &all.last().unwrap_or(self).picker
     }
@@ -417,7 +417,7 @@ impl RemoteClient {
         let mut closed = 0;
         loop {
             let asked = head.extensions.get::<Origin>().and_then(Origin::ready);
-            let is_trial = asked.is_some();
+            let is_asked_for = asked.is_some();
             let ready = asked.or_else(|| self.latest().ready(head.uri.path()));
             let mut waits = ready.is_none();
             let (picked, mut connection) = match ready {
@@ -453,8 +453,8 @@ impl RemoteClient {
                 endpoint = &*pool.target.name,
                 address = pool.target.socket_address().map(tracing::field::display),
                 method = head.uri.path(),
-                reason = if is_trial {
-                    "it refused the batch method"
+                reason = if is_asked_for {
+                    "a trial or reflection needs this replica"
                 } else {
                     self.latest().reason()
                 },

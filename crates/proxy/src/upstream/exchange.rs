@@ -16,7 +16,7 @@ use tonic::{
     metadata::MetadataMap,
 };
 
-use super::RemoteClient;
+use super::{RemoteClient, origin::Origin};
 use crate::call::{Asked, Cause, codes::code_in};
 
 /// The most bytes that all replies of one call may have.
@@ -39,6 +39,19 @@ impl RemoteClient {
     #[doc(hidden)]
     pub async fn exchange(
         &self,
+        path: &str,
+        headers: HeaderMap,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Replies, Status> {
+        self.exchange_with(None, path, headers, request, timeout)
+            .await
+    }
+
+    /// The same on the connection of `origin`, while that takes calls.
+    pub(super) async fn exchange_with(
+        &self,
+        origin: Option<&Origin>,
         path: &str,
         headers: HeaderMap,
         request: Bytes,
@@ -78,6 +91,9 @@ impl RemoteClient {
         );
         let mut request = Request::from_parts(metadata, Extensions::new(), requests);
         request.set_timeout(timeout);
+        if let Some(origin) = origin {
+            request.extensions_mut().insert(origin.clone());
+        }
         let call = async {
             let (metadata, mut stream, _) = grpc.streaming(request, path, Raw).await?.into_parts();
             let (mut replies, mut bytes) = (Replies::default(), 0);

@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use ferry_layers::lock::lock;
 use http::HeaderMap;
 use prost::Message as _;
+use tokio::time::Instant;
 use tonic::Code;
 use tonic_reflection::pb::v1::{
     ServerReflectionRequest, ServerReflectionResponse,
@@ -16,7 +18,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_response::MessageResponse as Answer,
 };
 
-use super::RemoteClient;
+use super::{RemoteClient, origin::Origin};
 
 /// The fields of a `FileDescriptorProto` that lead to further files. Decoded, the others can take a
 /// hundred times their size.
@@ -72,6 +74,45 @@ impl RemoteClient {
     /// The same.
     #[doc(hidden)]
     pub async fn reflect_services(
+        &self,
+        headers: &HeaderMap,
+    ) -> Result<(Arc<[u8]>, Vec<String>), ReflectionError> {
+        // All questions go to one replica, and the connections take turns: each may lead to another release.
+        let connections = self.latest().connections().into_iter();
+        let next = connections.min_by_key(|(_, connection)| *lock(&connection.reflected));
+        let origin = next.map(|(picked, connection)| {
+            *lock(&connection.reflected) = Some(Instant::now());
+            Origin {
+                picked,
+                connection: Arc::downgrade(&connection),
+            }
+        });
+        let replica = Replica {
+            client: self,
+            origin,
+        };
+        replica.reflect(headers).await
+    }
+
+    /// For each open connection, whether it has been asked for descriptors.
+    #[doc(hidden)]
+    pub fn reflected_connections(&self) -> Vec<bool> {
+        let connections = self.latest().connections().into_iter();
+        connections
+            .map(|(_, connection)| lock(&connection.reflected).is_some())
+            .collect()
+    }
+}
+
+/// The server that is asked.
+struct Replica<'a> {
+    client: &'a RemoteClient,
+    /// `None` while there is no connection yet.
+    origin: Option<Origin>,
+}
+
+impl Replica<'_> {
+    async fn reflect(
         &self,
         headers: &HeaderMap,
     ) -> Result<(Arc<[u8]>, Vec<String>), ReflectionError> {
@@ -163,7 +204,8 @@ impl RemoteClient {
             host: String::new(),
             message_request: Some(question),
         };
-        let replies = self.exchange(
+        let replies = self.client.exchange_with(
+            self.origin.as_ref(),
             path,
             headers.clone(),
             request.encode_to_vec().into(),

@@ -60,6 +60,8 @@ pub(crate) struct Connection {
     pub(crate) state: Arc<ConnectionState>,
     /// The paths of the batch methods that have succeeded on it.
     pub(crate) served: Mutex<Vec<String>>,
+    /// When the replica behind it was last asked for its descriptors.
+    pub(crate) reflected: Mutex<Option<Instant>>,
     /// Whether it has carried a call since this was last checked.
     used: AtomicBool,
     /// How many of ferry's own calls are open on it.
@@ -230,6 +232,7 @@ impl Connection {
             calls,
             state,
             served: Mutex::default(),
+            reflected: Mutex::default(),
             used: AtomicBool::new(true),
             own_calls: AtomicUsize::new(0),
             made: Instant::now(),

@@ -182,6 +182,15 @@ impl ConnectionPool {
         }
     }
 
+    /// The connections that take calls.
+    pub(super) fn open_connections(&self) -> Vec<Arc<Connection>> {
+        let all = self.connections.load();
+        all.iter()
+            .filter(|connection| !connection.is_closed())
+            .cloned()
+            .collect()
+    }
+
     /// Whether it has a connection that takes calls. `health` may lag behind: the task that
     /// maintains it may be busy with another connection that does not come about.
     pub(super) fn is_open(&self) -> bool {

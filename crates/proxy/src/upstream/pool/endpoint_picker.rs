@@ -279,6 +279,18 @@ impl EndpointPicker {
         Some(self.chosen(at, ready))
     }
 
+    /// The open connections to all addresses.
+    pub(crate) fn connections(self: &Arc<Self>) -> Vec<(PickedEndpoint, Arc<Connection>)> {
+        let mut all = Vec::new();
+        for (at, set) in self.address_sets.iter().enumerate() {
+            for pool in set.all_pools() {
+                let open = pool.open_connections().into_iter();
+                all.extend(open.map(|connection| self.chosen(at, (Arc::clone(&pool), connection))));
+            }
+        }
+        all
+    }
+
     fn chosen(
         self: &Arc<Self>,
         at: usize,
