@@ -189,12 +189,18 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
         let knowledge = counts.knowledge.as_ref();
         let held = knowledge.and_then(|it| it.why_not_merging(may_see_data));
         let may_merge = held.is_none() || knowledge.is_some_and(|it| it.may_merge());
+        let stop = policy
+            .stop(&method.path)
+            .and_then(|_| policy::notice(&policy, &method.path));
         MethodPlan {
             method: method.path[1..].to_owned(),
             mode: method.mode.name(),
             plan: policy::plan(&policy, method),
-            merging: may_merge && method.mode == Mode::Enforce && counts.not_merging.is_none(),
-            why_not_merging: held.or(why_not_merging),
+            merging: stop.is_none()
+                && may_merge
+                && method.mode == Mode::Enforce
+                && counts.not_merging.is_none(),
+            why_not_merging: stop.or(held).or(why_not_merging),
             last_batch: counts.last_batch.map(super::last_batch::describe),
             audits: knowledge.and_then(|it| it.audits()),
             counts,

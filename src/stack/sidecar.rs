@@ -103,6 +103,14 @@ impl Sidecar {
                 .upgrade()
                 .is_some_and(|live| !live.policy().reflection().pending.is_empty())
         })?;
+        let asked = Arc::downgrade(&live);
+        metrics.stopped_rules(move || {
+            let policy = asked.upgrade().map(|live| live.policy());
+            let rules = policy.iter().flat_map(|policy| policy.enforced_rules());
+            rules
+                .map(|(path, stop)| (path.to_owned(), stop.is_some()))
+                .collect()
+        })?;
         let watched = Arc::clone(&live);
         Ok(Self {
             assembly,

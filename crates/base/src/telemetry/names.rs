@@ -35,7 +35,7 @@ names! {
         "Entries whose callers got an error because the upstream's reply fit no rule.";
     MERGING_SUSPENDED = "ferry_merging_suspended_calls_total",
         "Calls that were not merged because their breaker was open, by cause: doubt, guess, \
-         failures, conflict, cost, audit or model.";
+         failures, conflict, cost, audit, model or descriptors.";
     AUDITS = "ferry_audits_total",
         "Batched answers that were compared with single ones, by result: same, different or \
          inconclusive.";
@@ -117,9 +117,11 @@ names! {
     POLICY_RELOADS = "ferry_policy_reloads_total",
         "Reloads of the policy, by whether it took effect.";
     POLICY_REFUSED = "ferry_policy_refused",
-        "1 while the policy file is not in force, because it is invalid or needs a restart.";
+        "1 while the policy file or one of its rules is not in force, because it is invalid or needs a restart.";
     REFLECTION_PENDING = "ferry_reflection_pending",
         "1 while all calls are forwarded because the upstream's descriptors have not been read.";
+    RULE_STOPPED = "ferry_rule_stopped",
+        "1 while an enforced rule does not merge, because it disagrees with the upstream's descriptors.";
     MEMORY_LIMIT = "ferry_memory_limit_bytes", "The memory budget; 0 if there is none.";
     MEMORY_USED = "ferry_memory_used_bytes", "Resident memory that counts against the budget.";
     MEMORY_SHED = "ferry_memory_shed_calls_total", "Calls refused because the memory budget was spent.";

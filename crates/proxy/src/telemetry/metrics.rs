@@ -268,6 +268,15 @@ impl Metrics {
         })
     }
 
+    /// Shows for the path of each enforced rule whether it is stopped.
+    #[doc(hidden)]
+    pub fn stopped_rules(
+        &self,
+        rules: impl Fn() -> Vec<(String, bool)> + Send + 'static,
+    ) -> prometheus::Result<()> {
+        on_scrape::flags(&self.registry, names::RULE_STOPPED, rules)
+    }
+
     pub(super) fn once_used(&self, histogram: Histogram) -> prometheus::Result<Histogram> {
         self.registry
             .register(Box::new(OnceUsed(histogram.clone())))?;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use ferry_base::telemetry::{names, opts};
 use ferry_layers::lock::lock;
 use prometheus::{
-    IntCounter, IntGauge, Registry,
+    IntCounter, IntGauge, IntGaugeVec, Registry,
     core::{Collector, Desc},
     proto::MetricFamily,
 };
@@ -37,7 +37,9 @@ impl<M: Collector, F: Fn(&M) + Send> Collector for Refreshed<M, F> {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        lock(&self.1)(&self.0);
+        // Held to the end, so that another scrape does not refresh it meanwhile.
+        let refresh = lock(&self.1);
+        refresh(&self.0);
         self.0.collect()
     }
 }
@@ -53,6 +55,22 @@ pub(super) fn gauge(
         IntGauge::with_opts(opts(name))?,
         Mutex::new(refresh),
     )))
+}
+
+/// Registers a gauge with a series for each method that is `read` at a scrape.
+pub(super) fn flags(
+    registry: &Registry,
+    name: &'static str,
+    read: impl Fn() -> Vec<(String, bool)> + Send + 'static,
+) -> prometheus::Result<()> {
+    let refresh = move |gauges: &IntGaugeVec| {
+        gauges.reset();
+        for (method, is_set) in read() {
+            gauges.with_label_values(&[method]).set(is_set.into());
+        }
+    };
+    let gauges = IntGaugeVec::new(opts(name), &["method"])?;
+    registry.register(Box::new(Refreshed(gauges, Mutex::new(refresh))))
 }
 
 /// Registers the metrics of the memory budget.
