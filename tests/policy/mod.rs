@@ -4,6 +4,7 @@ mod desk;
 mod first_policy;
 mod plain;
 mod record;
+mod release;
 mod reload;
 mod schema;
 mod verify;

@@ -1,0 +1,143 @@
+//! A rolling release behind one address, whose replies gain a lease for each entry.
+
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+};
+
+use ferry::wire::frame::framed;
+use futures_util::future::join_all;
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message as _;
+use tokio::net::TcpListener;
+use tonic::{Status, body::Body};
+use tower::ServiceExt as _;
+
+use crate::support::{
+    admin,
+    client::{Line, grpc, messages},
+    policies,
+    process::Sidecar,
+    until, upstream,
+};
+
+const CALLS: u8 = 4;
+
+#[derive(Default)]
+struct Replicas {
+    /// Whether every other new connection reaches the new release.
+    is_rolling: AtomicBool,
+    requests: AtomicUsize,
+}
+
+fn descriptor_set(is_new: bool) -> Vec<u8> {
+    let leases = if is_new {
+        "repeated Key leases = 1;"
+    } else {
+        ""
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let proto = format!(
+        "syntax = 'proto3'; package t; message Key {{ string id = 1; }} \
+         message Keys {{ repeated Key keys = 1; }} message Old {{ string id = 2; }} \
+         message Saved {{ {leases} }} service S {{ rpc Save(Keys) returns (Saved); }}"
+    );
+    std::fs::write(folder.path().join("t.proto"), proto).unwrap();
+    protox::compile(["t.proto"], [folder.path()])
+        .unwrap()
+        .encode_to_vec()
+}
+
+impl Replicas {
+    async fn serve(self: Arc<Self>) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            let mut is_new = false;
+            while let Ok((socket, _)) = listener.accept().await {
+                is_new = self.is_rolling.load(SeqCst) && !is_new;
+                let replicas = Arc::clone(&self);
+                let service =
+                    service_fn(move |request| Arc::clone(&replicas).answer(is_new, request));
+                let server = http2::Builder::new(TokioExecutor::new());
+                tokio::spawn(server.serve_connection(TokioIo::new(socket), service));
+            }
+        });
+        address
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        is_new: bool,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Infallible> {
+        if request.uri().path() != "/t.S/Save" {
+            let set = descriptor_set(is_new);
+            let reflection = tonic_reflection::server::Builder::configure();
+            let reflection = reflection
+                .register_encoded_file_descriptor_set(&set)
+                .build_v1()
+                .unwrap();
+            return reflection.oneshot(request).await;
+        }
+        self.requests.fetch_add(1, SeqCst);
+        let keys = messages(request.collect().await.unwrap().to_bytes()).remove(0);
+        let leases = if is_new { &keys[..] } else { &[] };
+        Ok(upstream::reply(Some(leases), &Status::ok("")).map(Body::new))
+    }
+}
+
+/// Sends legacy calls together. Returns how many got a lease, which must be their own.
+async fn wave(line: &Line) -> usize {
+    let calls = (b'a'..b'a' + CALLS).map(async |id| {
+        let call = line.send(grpc("/t.S/Save"), framed(&[18, 1, id])).await;
+        let reply = messages(call.answer().await.unwrap().body).remove(0);
+        assert!(
+            reply.is_empty() || reply[..] == [10, 3, 10, 1, id],
+            "{reply:?}"
+        );
+        usize::from(!reply.is_empty())
+    });
+    join_all(calls).await.into_iter().sum()
+}
+
+#[tokio::test]
+async fn a_rule_stays_stopped_while_old_and_new_replicas_answer() {
+    let replicas = Arc::new(Replicas::default());
+    let address = Arc::clone(&replicas).serve().await;
+    let ferry = Sidecar::with_policy(&policies::newest(&format!(
+        "upstream: {{endpoints: [http://{address}], connections: {{max_age: 1s}}}}\n\
+         descriptors: reflection\n\
+         methods: [{{selector: t.S/Save, batched_field: keys, lift: {{from: Old, fields: {{id: id}}}}, \
+         window: {{max_entries: {CALLS}, linger: 10s}}}}]"
+    )))
+    .await;
+    ferry.until_said("t.S/Save: batching").await;
+    let line = Line::open(ferry.address).await;
+    wave(&line).await;
+    assert_eq!(replicas.requests.swap(0, SeqCst), 1);
+
+    replicas.is_rolling.store(true, SeqCst);
+    ferry.until_said("t.Saved.leases is a list").await;
+    let is_stopped = async || admin::metric(ferry.admin, "ferry_rule_stopped", "").await == 1.0;
+    until("the stop is in force", is_stopped).await;
+    for leases in [CALLS, 0, CALLS] {
+        until("the other release answers", async || {
+            let got = wave(&line).await;
+            assert_eq!(replicas.requests.swap(0, SeqCst), usize::from(CALLS));
+            got == usize::from(leases)
+        })
+        .await;
+    }
+    let (_, plan) = admin::fetch(ferry.admin, "/plan?format=text")
+        .await
+        .unwrap();
+    assert!(plan.contains("no: merging is stopped"), "{plan}");
+}
