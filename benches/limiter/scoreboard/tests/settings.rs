@@ -39,6 +39,23 @@ fn a_linger_bounds_the_requests_whatever_entries_cost() {
 }
 
 #[test]
+fn a_lingers_costly_entries_are_not_taken_for_a_queue() {
+    let yaml = "{linger_ms: 500, seconds: 50, \
+                loads: [{rate: 10, fixed_ms: 100, entry_ms: 150, deadline_s: 20, untold: true}]}";
+    let path = Path::Sidecars {
+        limiter: &|| anchors::limiter("little"),
+        max_wait: None,
+    };
+    for seed in 0..12 {
+        let seen = seen_by_load(&serde_yaml::from_str(yaml).unwrap(), path, seed)[0];
+        assert!(
+            seen.failed == 0.0 && seen.p50_ms < 2_000.0,
+            "{seed}: {seen}"
+        );
+    }
+}
+
+#[test]
 fn a_full_batch_or_a_near_deadline_ends_the_linger() {
     for (load, most_ms) in [
         ("burst: 10, deadline_s: 60", 20.0),

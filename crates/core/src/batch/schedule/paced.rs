@@ -18,6 +18,8 @@ use crate::{
 
 /// A timer fires up to this late, so a linger also gathers the calls that arrive this long after its end.
 const TIMER_SLACK: Duration = Duration::from_millis(2);
+/// A linger that gathers this number of entries seldom sends a single call. Two may meet by chance.
+const MERGED_BY_LINGER: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Paced(pub(super) Pacing);
@@ -118,8 +120,16 @@ impl Paced {
         want: Want,
         closed_by: ClosedBy,
     ) {
+        let mut scout_from = self.0.scout_from;
         if window.closes() == Close::Fixed && !want.is_scout {
-            keep_linger_together(window, constraints);
+            let gathered =
+                window.entries_within(window.settings.linger.saturating_add(TIMER_SLACK));
+            keep_linger_together(window, gathered, constraints);
+            // The rule has seen no single calls, so the queue for which it holds this batch may be the work
+            // on entries. Each hold would then make the next batch slower, so a scout is worth its risk.
+            if self.0.lacks_scout && gathered >= MERGED_BY_LINGER {
+                scout_from = Some(gathered);
+            }
         }
         if closed_by == ClosedBy::Deadline
             && self.0.is_probing
@@ -131,7 +141,7 @@ impl Paced {
         constraints.scouting = if want.is_scout {
             Scouting::Scout
         } else {
-            self.0.scout_from.map_or(Scouting::None, Scouting::From)
+            scout_from.map_or(Scouting::None, Scouting::From)
         };
     }
 
@@ -149,8 +159,7 @@ impl Paced {
 
 /// The calls of one linger share a batch whatever their entries cost, since the policy may be meant to
 /// save requests. The rule decides only about the calls that arrived while the limit held those.
-fn keep_linger_together<T>(window: &Window<T>, constraints: &mut Constraints) {
-    let gathered = window.entries_within(window.settings.linger.saturating_add(TIMER_SLACK));
+fn keep_linger_together<T>(window: &Window<T>, gathered: u32, constraints: &mut Constraints) {
     if u64::from(gathered) >= window.count() || gathered >= window.settings.max_entries.get() {
         constraints.rule = None;
     } else if let Some(size) = &mut constraints.rule {
