@@ -165,7 +165,7 @@ async fn the_plan_begins_with_a_rule_that_reflection_has_refused() {
     );
     let sidecar = Sidecar::with_policy(&policies::newest(&policy)).await;
     sidecar
-        .until_said("since the policy's rules were refused")
+        .until_said("the rule does not fit the upstream's descriptors")
         .await;
     let (_, plan) = admin::fetch(sidecar.admin, "/plan?format=text")
         .await
