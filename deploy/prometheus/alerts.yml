@@ -180,12 +180,20 @@ groups:
           cure: "docs/reference/alerts.md#ferryreloadrefused"
       # A model that cannot merge is normal, and needs no action.
       - alert: FerryMergingSuspended
-        expr: sum by (method, cause) (rate(ferry_merging_suspended_calls_total{cause!="model"}[5m])) > 0
+        expr: sum by (method, cause) (rate(ferry_merging_suspended_calls_total{cause!~"model|descriptors"}[5m])) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "merging of {{ $labels.method }} is suspended ({{ $labels.cause }})"
           cure: "docs/reference/alerts.md#ferrymergingsuspended"
+      # The upstream may carry its load only in batches, so this does not wait for long.
+      - alert: FerryRuleStopped
+        expr: max by (method) (ferry_rule_stopped) == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.method }} no longer merges, because its rule and the service disagree"
+          cure: "docs/reference/alerts.md#ferryrulestopped"
       # The limit is 0 without a budget.
       - alert: FerryMemoryHigh
         expr: ferry_memory_used_bytes / (ferry_memory_limit_bytes > 0) > 0.6

@@ -424,6 +424,26 @@ tests:
             exp_annotations:
               summary: "ferry on a uses 61% of its memory budget"
               cure: "docs/reference/alerts.md#ferrymemoryhigh"
+  - name: a stopped rule alerts once for a fleet
+    interval: 1m
+    input_series:
+      - series: 'ferry_rule_stopped{instance="a", method="/t.S/Save"}'
+        values: '0 0 1x4'
+      - series: 'ferry_rule_stopped{instance="b", method="/t.S/Save"}'
+        values: '0 0 1x4'
+      - series: 'ferry_rule_stopped{instance="a", method="/t.S/Get"}'
+        values: '0x6'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: FerryRuleStopped
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: FerryRuleStopped
+        exp_alerts:
+          - exp_labels: {severity: ticket, method: /t.S/Save}
+            exp_annotations:
+              summary: "/t.S/Save no longer merges, because its rule and the service disagree"
+              cure: "docs/reference/alerts.md#ferryrulestopped"
   - name: reflection alerts when it stays pending
     interval: 1m
     input_series:
