@@ -351,8 +351,8 @@ impl ReloadablePolicy {
         if !new.reflection().pending.is_empty() {
             *lock(&self.releases) = Releases::default();
         }
-        log_stops(&old, &new);
         self.in_force.store(Arc::new(new));
+        log_stops(&old, &self.policy());
         Ok(())
     }
 
