@@ -47,15 +47,23 @@ impl Reloading {
         &'a self,
         yaml: &str,
         files: &'a Descriptors,
-        newest: DescriptorPool,
+        last_seen: DescriptorPool,
     ) -> Running<'a> {
-        let others = self.other_sets.iter();
+        let decoded = self
+            .other_sets
+            .iter()
+            .filter_map(|set| Descriptors::decode_reflected(set).ok());
+        let mut others = Vec::from_iter(decoded.chain([last_seen]));
+        // After a start in a rollout, the old release may have appeared last. Its plan would drop the new fields.
+        others.sort_by_cached_key(|pool| {
+            pool.all_messages()
+                .map(|message| message.fields().len())
+                .sum::<usize>()
+        });
         Running {
             files,
-            newest,
-            others: others
-                .filter_map(|set| Descriptors::decode_reflected(set).ok())
-                .collect(),
+            newest: others.pop().expect("one was just added"),
+            others,
             standings: &self.in_force.extensions().standings,
             is_edited: *self.in_force.text != *yaml,
         }

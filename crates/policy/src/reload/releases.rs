@@ -42,7 +42,8 @@ impl Releases {
                 release.counts = true;
             } else {
                 release.missed += 1;
-                release.counts &= !is_new || has_stops;
+                // Descriptors grow with each release, so a smaller set may be an old replica's.
+                release.counts &= !is_new || has_stops || release.set.len() > set.len();
             }
         }
         self.0
@@ -59,7 +60,7 @@ impl Releases {
         }
     }
 
-    /// The descriptor sets that rules must fit, the newest last.
+    /// The descriptor sets that rules must fit, in the order in which they appeared.
     pub(super) fn counting(&self) -> Vec<Arc<[u8]>> {
         let counting = self.0.iter().filter(|release| release.counts);
         counting.map(|release| Arc::clone(&release.set)).collect()

@@ -226,3 +226,17 @@ fn check_names_lost_fields_and_warns_only_of_a_stop() {
     let policy = source.load(&edited(POLICY, &[ACCEPT_HOST])).unwrap();
     assert!(warnings(&policy).concat().contains("cannot supply zone"));
 }
+
+#[tokio::test]
+async fn the_new_release_makes_the_plan_although_the_old_one_appeared_last() {
+    let new = [
+        OWN_ZONE,
+        ["message Part {", "message Part { string zone = 9;"],
+    ];
+    let proxy = Proxy::start(&[], &new).await;
+    let plan = Arc::clone(&proxy.live.policy().methods[0].plan);
+    for release in [&[][..], &new, &[]] {
+        proxy.reads(release).await;
+        assert!(proxy.live.policy().methods[0].plan.is_like(&plan));
+    }
+}
