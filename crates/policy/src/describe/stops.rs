@@ -18,7 +18,8 @@ pub fn notice(policy: &Policy, path: &str) -> Option<String> {
         Some(stop) => format!("merging is stopped: {stop}"),
         None if standing.renames.is_empty() => return None,
         None => format!(
-            "the upstream has renamed {}. Use the new names in the rule, or it may stop merging when ferry restarts",
+            "the upstream has renamed {}. The rule uses the old names until ferry restarts, and may then stop merging \
+             or drop a field. Update it, and see `ferry check`. A part and the caller's reply must use the same names",
             standing.renames.join(", ")
         ),
     };

@@ -109,6 +109,7 @@ struct Rule<'a> {
     running: &'a Running<'a>,
     /// The descriptors that it last fitted.
     earlier: Option<DescriptorPool>,
+    with_legacy_form: Option<DescriptorPool>,
     /// `None` at the first load of a rule without `reply.lacks`.
     accepted: Option<Vec<String>>,
 }
@@ -119,6 +120,7 @@ impl<'a> Rule<'a> {
             file,
             running,
             earlier: standing.fitted.clone(),
+            with_legacy_form: standing.with_legacy_form.clone(),
             accepted: standing.written.clone(),
         };
         if rule.accepted.is_none() && rule.earlier.is_some() {
@@ -132,7 +134,7 @@ impl<'a> Rule<'a> {
     }
 
     /// Brings its `standing` up to date. A stopped rule gets a plan for calls that leave singly, if there is one.
-    fn judge(&self, standing: &mut Standing, found: &mut Found) -> Option<Checked> {
+    fn judge(mut self, standing: &mut Standing, found: &mut Found) -> Option<Checked> {
         let fit = match self.fit(&self.running.newest) {
             Ok(fit) => fit,
             Err(stop) if self.is_mistake(&stop, standing) => {
@@ -144,11 +146,23 @@ impl<'a> Rule<'a> {
                 return self.for_single_calls();
             }
         };
+        // The rule may have just got the newest names.
+        self.earlier = Some(fit.pool.clone());
         standing.stop = self
             .running
             .others
             .iter()
             .find_map(|pool| self.fit(pool).err());
+        if self
+            .file
+            .lift
+            .as_ref()
+            .is_some_and(|lift| lift.from.is_some())
+        {
+            standing
+                .with_legacy_form
+                .get_or_insert_with(|| fit.pool.clone());
+        }
         standing
             .lacked
             .extend_from_slice(&fit.checked.0.plan.reply().lacks);
@@ -204,13 +218,12 @@ impl<'a> Rule<'a> {
     }
 
     fn compile(&self, file: MethodFile, pool: &DescriptorPool) -> Result<Checked, Stop> {
+        let mut descriptors = self.running.files.with(pool.clone());
+        if let Some(first) = &self.with_legacy_form {
+            descriptors = descriptors.with(first.clone());
+        }
         let mut found = Found::default();
-        let checked = check(
-            file,
-            &self.running.files.with(pool.clone()),
-            false,
-            &mut found,
-        );
+        let checked = check(file, &descriptors, false, &mut found);
         found.finish("", checked).map_err(|all| {
             // Without the rule's place in the list, which an edit of other rules may change.
             let place = format!("{}.", self.file.path);

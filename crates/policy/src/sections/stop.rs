@@ -57,6 +57,8 @@ pub(crate) struct Standing {
     pub(crate) lacked: Vec<String>,
     /// The latest reflected descriptors that the rule fitted, with the names that it uses.
     pub(crate) fitted: Option<DescriptorPool>,
+    /// The first such descriptors, if it has `lift.from`. Legacy clients outlive that message in the service.
+    pub(crate) with_legacy_form: Option<DescriptorPool>,
     /// The renames that had to be undone for that, in words.
     pub(crate) renames: Vec<String>,
 }

@@ -240,3 +240,12 @@ async fn the_new_release_makes_the_plan_although_the_old_one_appeared_last() {
         assert!(proxy.live.policy().methods[0].plan.is_like(&plan));
     }
 }
+
+#[tokio::test]
+async fn a_rule_may_take_the_new_names_during_a_rollout() {
+    let proxy = Proxy::start(&[], &[]).await;
+    proxy.reads(&[RENAME, ["OldSave", "LegacySave"]]).await;
+    proxy.reads(&[]).await;
+    assert!(proxy.accepts(&[["field: parts", "field: results"]]).await);
+    assert!(proxy.stopped().is_empty());
+}
