@@ -142,6 +142,14 @@ impl<'a> Rule<'a> {
                 return check(self.file.clone(), &descriptors, false, found);
             }
             Err(stop) => {
+                if let Some(name) = self.misspelt_field(&stop, standing) {
+                    let what = format!(
+                        "{}.reply.lacks: {name}: callers lose no such field; they lose {}",
+                        self.file.path,
+                        stop.lacks.join(", ")
+                    );
+                    return found.add(self.file.selector.at, what);
+                }
                 standing.stop = Some(stop);
                 return self.for_single_calls();
             }
@@ -179,6 +187,15 @@ impl<'a> Rule<'a> {
             && stop.is_refuted()
             && before.stop.as_ref() != Some(stop)
             && self.as_earlier().is_none()
+    }
+
+    /// A name under `reply.lacks` by which an edit would stop a rule that merges.
+    fn misspelt_field(&self, stop: &Stop, before: &Standing) -> Option<&String> {
+        if !self.running.is_edited || stop.is_refuted() || before.stop.is_some() {
+            return None;
+        }
+        let mut written = self.file.form.reply.lacks.iter().flatten();
+        written.find(|name| !stop.lacks.contains(name))
     }
 
     fn fit(&self, pool: &DescriptorPool) -> Result<Fit, Stop> {

@@ -197,6 +197,11 @@ async fn an_old_replica_ends_no_stop_but_a_rollback_does() {
 #[tokio::test]
 async fn a_mistake_in_the_file_neither_stops_a_rule_nor_keeps_one_merging() {
     let proxy = Proxy::start(&[], &[]).await;
+    assert!(
+        !proxy
+            .accepts(&[["reply: {", "reply: {lacks: [hots], "]])
+            .await
+    );
     assert!(!proxy.accepts(&[["field: parts", "field: prats"]]).await);
     assert!(proxy.stopped().is_empty());
     proxy.reads(&[LEASES]).await;
