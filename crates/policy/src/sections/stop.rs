@@ -37,8 +37,8 @@ impl fmt::Display for Stop {
         }
         write!(
             f,
-            "a batch cannot supply {} of the caller's reply. If the batch's reply has the same value for \
-             all callers, map it with reply.fill. If no client needs it, write under reply: lacks: [{}]",
+            "a batch cannot supply {} of the caller's reply. Add it to the batch method's reply, or map it \
+             with reply.fill if that has it beside its parts. If no client needs it, write under reply: lacks: [{}]",
             self.fields.join(", "),
             self.lacks.join(", ")
         )

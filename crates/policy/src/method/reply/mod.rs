@@ -240,8 +240,19 @@ fn unsplit(path: &str, method: &MethodDescriptor, target: &MethodDescriptor) -> 
         true => "name the field of its parts with subresponse_field",
         false => "it has no part for each entry, so these calls cannot share a batch",
     };
+    let differing = target
+        .output()
+        .fields()
+        .find(|field| Fit::number(field, &method.output()) != Some(field.number()))
+        .map_or_else(String::new, |field| {
+            format!(
+                "; to be copied, the callers' reply would need {} as field {}",
+                field.name(),
+                field.number()
+            )
+        });
     format!(
-        "{path}.reply: {} answers {}, and callers of {} get {}: {remedy}",
+        "{path}.reply: {} answers {}, and callers of {} get {}: {remedy}{differing}",
         target.name(),
         target.output().full_name(),
         method.name(),
