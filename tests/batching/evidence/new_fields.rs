@@ -93,7 +93,7 @@ async fn a_write_gets_no_value_of_another_caller() {
     let cases: [(_, _, Reply, _, _); 5] = [
         ("Take", TAKE, leases, 3, json!({"header": {}})),
         ("TakeAll", COPY, leases, 3, json!({"header": {}})),
-        ("TakeAll", COPY, numbers, 4, json!({"header": {}})),
+        ("Take", TAKE, numbers, 4, json!({"header": {}})),
         ("List", LIST, page, 3, json!({"parts": [{}]})),
         (
             "Nested",
