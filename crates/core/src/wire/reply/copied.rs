@@ -6,14 +6,7 @@
 use bytes::Bytes;
 
 use super::doubt::Doubt;
-use crate::wire::{
-    encoding::{WireType, records, unpack},
-    plan::Plan,
-    request::Piece,
-};
-
-/// The encoded length of the largest 64-bit integer.
-const MAX_VARINT_BYTES: usize = 10;
+use crate::wire::{encoding::records, plan::Plan, request::Piece};
 
 impl Plan {
     /// The `reply` to `pieces` without such fields, and the doubt that they raise. `None` if it has none.
@@ -39,12 +32,9 @@ impl Plan {
             unknown.sort_unstable_by_key(|field| field.number);
             let mut numbers = Vec::new();
             for run in unknown.chunk_by(|one, next| one.number == next.number) {
-                let first = &run[0];
-                if is_retyped
-                    || run.len() > 1
-                    || first.wire == WireType::Len && is_packed_for(first.payload(&message), pieces)
-                {
-                    numbers.push(first.number);
+                // A packed list is one record, and cannot be told from opaque bytes.
+                if is_retyped || run.len() > 1 {
+                    numbers.push(run[0].number);
                 }
             }
             let doubt = match numbers.first() {
@@ -63,22 +53,4 @@ impl Plan {
         }
         cleaned
     }
-}
-
-/// Whether `payload` looks like a packed list with one integer for each entry of `pieces`.
-///
-/// Such a list is a single record, like a string or a message, so it counts only if it can be neither.
-/// See <https://protobuf.dev/programming-guides/encoding/#packed>.
-fn is_packed_for(payload: &[u8], pieces: &[&Piece]) -> bool {
-    let is_printable = |letter: char| !letter.is_control() || letter.is_ascii_whitespace();
-    if records(payload).all(|record| record.is_ok())
-        || str::from_utf8(payload).is_ok_and(|text| text.chars().all(is_printable))
-    {
-        return false;
-    }
-    let entries: usize = pieces.iter().map(|piece| piece.entries() as usize).sum();
-    let mut integers = Vec::new();
-    payload.len() <= entries * MAX_VARINT_BYTES
-        && unpack(payload, &mut integers).is_ok()
-        && integers.len() == entries
 }
