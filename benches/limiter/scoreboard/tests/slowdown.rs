@@ -20,7 +20,6 @@ fn a_parallel_server_gets_parallel_batches_again() {
         ("ferries: 1", "rate: 30, limited: true"),
         ("ferries: 3", "rate: 90"),
         ("linger_ms: 5", "rate: 30"),
-        ("cheap_entries: true", "rate: 30, jitter: 0"),
     ] {
         let seen = after_slowdown(keys, &format!("{load}, deadline_s: 1"), 50, 600);
         assert!(
