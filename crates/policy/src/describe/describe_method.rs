@@ -93,6 +93,28 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
                     or reply.errors";
         text.push(("unread", format!("{}: {what}", unread.join(", "))));
     }
+    let known = &method.plan.rules().known;
+    if !known.copied.is_empty() {
+        let withheld = if known.is_copy_retyped {
+            "fields"
+        } else {
+            "lists"
+        };
+        text.push((
+            "withheld",
+            format!("{withheld} of the reply that the descriptors lack"),
+        ));
+    }
+    if let Some(accepted) = policy.accepted_fields(&method.path) {
+        let other = match accepted {
+            [] => String::new(),
+            fields => format!(" other than {}", fields.join(", ")),
+        };
+        text.push((
+            "stops if",
+            format!("callers would lose a field of their reply{other}"),
+        ));
+    }
     required_of_reply(text, &method.plan);
     text.push(("on error", on_error(&method.on_error, &method.plan)));
     if method.may_repeat() && !method.plan.rules().read {
