@@ -195,8 +195,9 @@ async fn an_unknown_service_is_batched_by_a_policy_of_ten_lines() {
         policy.lines().count() <= 10,
         "ten lines are promised:\n{policy}"
     );
-    // The shop shows no queue, so nothing else makes its calls merge.
-    let lingers = "    window: {close: fixed, linger: 50ms}\n    batched_field:";
+    // The shop shows no queue, so nothing else makes its calls merge. The batch closes by its size,
+    // since a call that a busy machine leaves alone in its linger would go to `Place`.
+    let lingers = "    window: {max_entries: 200, linger: 10s}\n    batched_field:";
     let policy = policy.replace("    batched_field:", lingers);
     let (shop, sidecar, _home) = opened(&proto, &policy).await;
     let line = Line::open(sidecar.address).await;
