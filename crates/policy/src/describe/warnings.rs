@@ -12,7 +12,7 @@ pub fn warnings(policy: &Policy) -> Vec<String> {
         let own = method.plan.rules().warnings.iter();
         own.map(|warning| format!("{}: {warning}", &method.path[1..]))
     });
-    all.chain(services::warning(policy))
+    all.chain(services::warnings(policy))
         .chain(super::stops::notices(policy))
         .collect()
 }

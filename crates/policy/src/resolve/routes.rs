@@ -172,6 +172,9 @@ impl Routes {
             routes.edit(&method.path, |spec| {
                 spec.merge = merge;
                 spec.set_plan(&method.plan, method.max_message_bytes);
+                if merge != Merge::No {
+                    spec.check = Check::of_method(method).or(spec.check);
+                }
                 spec.is_ordered = is_ordered(policy, method);
                 let compression = resolved.upstream.compression;
                 spec.keeps_encoding = compression == Compression::Callers;

@@ -4,12 +4,16 @@
 mod etcd;
 pub mod kserve;
 mod robustmq;
+mod store;
 
 use ferry_base::command::{Expansion, Kind};
 use ferry_layers::wire::Plan;
 
-use self::robustmq::{METHODS, Values};
-use crate::sections::{Layout, Method, Mode, Policy, UpstreamSpec};
+use self::{
+    robustmq::{METHODS, Values},
+    store::Names,
+};
+use crate::sections::{Layout, Method, Mode, Policy, Upstream, UpstreamSpec};
 
 const MILVUS_UPSERT: &str = "/milvus.proto.milvus.MilvusService/Upsert";
 
@@ -27,6 +31,8 @@ enum Subject {
     Values(Values, Layout),
     /// The store must not refuse them, since that would fail a whole batch.
     Offsets,
+    /// The same, where the policy also leaves the length of their names unbounded.
+    Names(Names),
     /// A model keeps state between the calls of a sequence.
     Sequence,
 }
@@ -80,11 +86,19 @@ impl Check {
         })
     }
 
+    /// The check that replaces that of its plan, if `method` lets through names that the store refuses.
+    pub(crate) fn of_method(method: &Method) -> Option<Self> {
+        Some(Self {
+            subject: Subject::Names(Names::unbounded(method)?),
+            on_failure: OnFailure::KeepApart,
+        })
+    }
+
     /// The reason in metrics for a call that it keeps apart.
     pub const fn label(self) -> &'static str {
         match self.subject {
             Subject::Sequence => "sequence",
-            Subject::Values(..) | Subject::Offsets => "too_large",
+            Subject::Values(..) | Subject::Offsets | Subject::Names(_) => "too_large",
         }
     }
 
@@ -99,10 +113,16 @@ impl Check {
                 Err("it is part of a sequence".to_owned())
             }
             Subject::Sequence => Ok(()),
-            Subject::Offsets => match Expansion::of(Kind::SaveOffsetData, message).oversized {
-                Some(_) => Err("its offsets expand too much".to_owned()),
-                None => Ok(()),
-            },
+            Subject::Names(names) if names.are_too_long(message) => {
+                Err("it has a name that is too long".to_owned())
+            }
+            Subject::Names(names) if names.write() != Kind::SaveOffsetData => Ok(()),
+            Subject::Offsets | Subject::Names(_) => {
+                match Expansion::of(Kind::SaveOffsetData, message).oversized {
+                    Some(_) => Err("its offsets expand too much".to_owned()),
+                    None => Ok(()),
+                }
+            }
         }
     }
 
@@ -111,6 +131,7 @@ impl Check {
             Subject::Values(_, layout) => format!("what {} cannot decode", layout.versions()),
             Subject::Sequence => "a call of a sequence".to_owned(),
             Subject::Offsets => "what expands more than a hundredfold".to_owned(),
+            Subject::Names(_) => "what is too large for ferry's store".to_owned(),
         };
         let fate = match self.on_failure {
             OnFailure::Refuse => "refused",
@@ -122,7 +143,7 @@ impl Check {
 }
 
 /// What the service that `policy` is for makes of it, if that may surprise.
-pub(crate) fn warning(policy: &Policy) -> Option<String> {
+pub(crate) fn warnings(policy: &Policy) -> Vec<String> {
     let upserts = |it: &Method| it.mode != Mode::Off && it.path == MILVUS_UPSERT;
     let why = "Milvus stores both rows if one batch has a primary key twice; remove this method \
                unless concurrent upserts never share a key";
@@ -131,7 +152,16 @@ pub(crate) fn warning(policy: &Policy) -> Option<String> {
         .iter()
         .any(upserts)
         .then(|| format!("{}: {why}", &MILVUS_UPSERT[1..]));
-    etcd::user(policy).or(milvus)
+    let mut warnings = Vec::from_iter(etcd::user(policy).or(milvus));
+    // The embedded store checks each call before it joins a batch.
+    if matches!(policy.upstream, Upstream::Remote { .. }) {
+        let methods = policy
+            .methods
+            .iter()
+            .filter(|method| method.mode != Mode::Off);
+        warnings.extend(methods.filter_map(store::shared_error));
+    }
+    warnings
 }
 
 /// The method that writes to two Raft groups in turn, if `policy` is for RobustMQ.

@@ -125,8 +125,8 @@ pub(crate) fn inspect(
     let (reason, form, entries, key) = match plan.scan_with(&message, replies) {
         Err(error) => return Inspected::only(Finding::Unreadable, Some(status::of_scan(&error))),
         Ok(Scan::Alone(reason, form)) => (Reason::Message(plan.label(reason)), form, 1, None),
-        Ok(Scan::Merge(_)) if let Some(check) = route.check.filter(parts) => {
-            return apart(Reason::Message(check.label()));
+        Ok(Scan::Merge(piece)) if let Some(check) = route.check.filter(parts) => {
+            (Reason::Message(check.label()), piece.form(), 1, None)
         }
         Ok(Scan::Merge(piece)) => match caller::caller(rules, head) {
             Err(AloneKey(key)) => (Reason::Metadata, piece.form(), piece.entries(), Some(key)),

@@ -1,0 +1,100 @@
+//! What ferry's own store rejects in an entry. A node fails the whole request for one such entry.
+
+use ferry_base::command::{Kind, NAME_MAX};
+use ferry_layers::wire::{Plan, Require, WireType, records};
+
+use crate::sections::Method;
+
+/// The write of the store that `method` batches, if it is one.
+fn write_of(method: &Method) -> Option<Kind> {
+    let write = Kind::of_selector(method.target.strip_prefix('/')?)?;
+    let is_its_list = method.plan.batched_field() == write.batched_field();
+    (method.path == method.target && is_its_list).then_some(write)
+}
+
+/// The numbers of an entry's fields that must not be empty.
+const fn required(write: Kind) -> &'static [u32] {
+    match write {
+        Kind::CreateSession => &[1, 2],
+        Kind::SetSubscribe => &[1, 2, 3],
+        _ => write.names(),
+    }
+}
+
+/// A warning, if `method` lets an entry with an empty field fail its whole batch at a remote node.
+pub(super) fn shared_error(method: &Method) -> Option<String> {
+    let required = required(write_of(method)?);
+    let fields = method.plan.entry_fields();
+    let fields = Vec::from_iter(fields.filter(|field| required.contains(&field.number)));
+    let is_checked = fields.iter().all(|field| field.require == Require::Filled);
+    let bisects = method
+        .on_error
+        .bisect
+        .contains(&tonic::Code::InvalidArgument);
+    if is_checked || bisects {
+        return None;
+    }
+    let names = Vec::from_iter(fields.iter().map(|field| &*field.name));
+    Some(format!(
+        "{}: if one call has an empty {}, all calls of that batch fail; add: require: [{}]",
+        &method.path[1..],
+        names.join(" or "),
+        names.join(", ")
+    ))
+}
+
+/// Where a request has the names of its records, whose length the store bounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Names {
+    write: Kind,
+    /// Their field numbers in the single form. No write has more than two names.
+    lifted: [Option<u32>; 2],
+}
+
+impl Names {
+    /// `None` unless `method` is a write of the store whose policy leaves a name unbounded.
+    pub(super) fn unbounded(method: &Method) -> Option<Self> {
+        let write = write_of(method)?;
+        let plan: &Plan = &method.plan;
+        let is_bounded = plan
+            .entry_fields()
+            .filter(|field| is_name(write, field.number))
+            .all(|field| field.max_len.is_some_and(|bound| bound <= NAME_MAX));
+        let lifted = plan.lift().into_iter().flat_map(|lift| &lift.fields);
+        let mut lifted = lifted
+            .filter(|field| is_name(write, field.to))
+            .map(|field| field.from);
+        (!is_bounded).then(|| Self {
+            write,
+            lifted: [lifted.next(), lifted.next()],
+        })
+    }
+
+    pub(super) const fn write(self) -> Kind {
+        self.write
+    }
+
+    pub(super) fn are_too_long(self, request: &[u8]) -> bool {
+        request.len() > NAME_MAX
+            && long_fields(request).any(|(number, value)| {
+                if number == self.write.batched_field() {
+                    long_fields(value).any(|(number, _)| is_name(self.write, number))
+                } else {
+                    self.lifted.contains(&Some(number))
+                }
+            })
+    }
+}
+
+fn is_name(write: Kind, number: u32) -> bool {
+    write.names().contains(&number) || write.group_key().contains(&number)
+}
+
+/// The number and value of each field of `message` that is longer than a name may be.
+fn long_fields(message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    records(message)
+        .map_while(Result::ok)
+        .filter(|record| record.wire == WireType::Len)
+        .map(move |record| (record.number, record.payload(message)))
+        .filter(|(_, value)| value.len() > NAME_MAX)
+}
