@@ -21,6 +21,7 @@ use super::{
     breakers::BreakerMetrics,
     failure_log::FailureLog,
     last_event::LastEvent,
+    mostly_unbatched::MostlyUnbatched,
     observed::by_label,
     on_scrape::{self, OnceUsed},
     quota::QuotaErrors,
@@ -37,6 +38,7 @@ pub struct MethodMetrics {
     shed: IntCounterVec,
     alone: IntCounterVec,
     alone_key: LastEvent,
+    mostly_unbatched: MostlyUnbatched,
     cancelled: IntCounter,
     expired: IntCounter,
     ghosts: IntCounter,
@@ -138,6 +140,7 @@ impl Metrics {
             shed,
             alone: vec(names::ENTRIES_ALONE, "reason")?,
             alone_key: LastEvent::default(),
+            mostly_unbatched: MostlyUnbatched::new(),
             failures: FailureLog::of(path),
             quota: QuotaErrors::default(),
             cancelled: cancelled.with_label_values(&["left"]),
@@ -314,6 +317,18 @@ impl MethodMetrics {
     pub fn on_alone(&self, reason: &str, entries: u32) {
         let alone = self.alone.with_label_values(&[reason]);
         alone.inc_by(u64::from(entries));
+        self.mostly_unbatched.on_unbatched(&self.path, reason);
+        if reason == "partitions" {
+            let sent = self.batch_entries.get_sample_sum();
+            self.mostly_unbatched
+                .on_overflow(&self.path, alone.get(), sent);
+        }
+    }
+
+    /// Records that a call could share a batch.
+    #[inline]
+    pub(crate) fn on_mergeable(&self) {
+        self.mostly_unbatched.on_mergeable();
     }
 
     /// Records the metadata key that kept a call alone.

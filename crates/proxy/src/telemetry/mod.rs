@@ -9,6 +9,7 @@ mod failure_log;
 mod last_event;
 mod limits;
 mod metrics;
+mod mostly_unbatched;
 mod observed;
 mod on_scrape;
 mod pace;

@@ -289,6 +289,9 @@ impl<S: Submit> Dispatcher<S> {
             Merge::Batch(method) => Some((method, &self.methods[method])),
             Merge::No | Merge::Observe(_) => None,
         };
+        if let (Finding::Mergeable, Some((_, rules))) = (finding, method) {
+            rules.metrics.on_mergeable();
+        }
         let (mut decision, mut skipping) = (decide(&route.spec, finding, windows), None);
         if decision == Decision::Single(Some(Reason::Unmerged)) {
             skipping = method
