@@ -21,7 +21,7 @@ use ferry_policy::{AddressOverrides, Descriptors, Inferred, Policy, Source};
 
 use self::{
     output::Drafted,
-    presets::{PRESETS, Preset},
+    presets::{OWN_STORE, OWN_STORE_SYMBOL, PRESETS, Preset},
 };
 use super::{
     service::{self, Header, quoted},
@@ -63,7 +63,8 @@ pub(super) struct Init {
     /// unless files are named too: then it is only searched for their imports
     #[arg(long, value_name = "PATH", num_args = 1..)]
     descriptors: Vec<PathBuf>,
-    /// Write the shipped policy or the recipe for this service, without calling it
+    /// Write the shipped policy or the recipe for this service, without calling it. Only `cluster`
+    /// asks --upstream whether it is ferry's own store
     #[arg(long, value_name = "NAME", conflicts_with = "save_descriptors")]
     #[arg(value_parser = PossibleValuesParser::new(PRESETS.iter().map(|it| it.name)))]
     preset: Option<String>,
@@ -167,10 +168,10 @@ impl Init {
         if files.is_empty() {
             upstream += &self.reflection_headers();
         }
-        let named = PRESETS
-            .iter()
-            .find(|it| Some(it.name) == self.preset.as_deref());
-        if let Some(preset) = named.or_else(|| Preset::find(&described, is_served)) {
+        let named = self.preset.as_deref().and_then(Preset::named);
+        let own_store = self.own_store(&bare, &endpoint, served.as_deref()).await?;
+        let preset = named.or(own_store);
+        if let Some(preset) = preset.or_else(|| Preset::find(&described, is_served)) {
             let infer = |enforce, is_its: bool| {
                 let is_wanted = |name: &str| is_served(name) && preset.has(name) == is_its;
                 ferry_policy::infer_some(&described, enforce, is_wanted)
@@ -226,6 +227,32 @@ impl Init {
             report,
             preset: None,
         })
+    }
+
+    /// The preset for ferry's own store, if the upstream is that. Fails if it was asked for, and is not.
+    async fn own_store(
+        &self,
+        bare: &Policy,
+        endpoint: &str,
+        served: Option<&[String]>,
+    ) -> Result<Option<&'static Preset>> {
+        let preset = Preset::named(OWN_STORE).expect("it is shipped");
+        let is_named = self.upstream.is_some() && self.preset.as_deref() == Some(OWN_STORE);
+        if !is_named && !served.into_iter().flatten().any(|name| preset.has(name)) {
+            return Ok(None);
+        }
+        let headers = service::headers(&self.header);
+        let is_own = service::client(bare)?
+            .describes(OWN_STORE_SYMBOL, &headers)
+            .await;
+        if is_named && !is_own {
+            bail!(
+                "{endpoint} does not answer as ferry's own store, and the retries of the preset \
+                 {OWN_STORE} are safe only there. Check that the node is running; for RobustMQ, \
+                 use --preset robustmq"
+            );
+        }
+        Ok(is_own.then_some(preset))
     }
 
     /// The descriptors and the services of the upstream of the `bare` policy.

@@ -2,9 +2,12 @@
 
 use super::{
     Init,
-    presets::{PRESETS, Preset},
+    presets::{OWN_STORE, PRESETS, Preset},
 };
-use crate::cli::files::add_flag;
+use crate::cli::{
+    files::{add_flag, add_headers},
+    service,
+};
 
 /// Writes the descriptors of a generated Python module, and of all that it imports.
 const FROM_PYTHON: &str = "python3 -c 'import sys; __import__(sys.argv[1]); \
@@ -44,7 +47,7 @@ impl Init {
         let presets = Vec::from_iter(
             PRESETS
                 .iter()
-                .filter(|preset| !preset.is_recipe())
+                .filter(|preset| !preset.is_recipe() && preset.name != OWN_STORE)
                 .map(|preset| preset.name),
         );
         let last = presets.len() - 1;
@@ -86,6 +89,9 @@ impl Init {
             return None;
         }
         let mut line = format!("{} --preset {} --enforce", self.command(), preset.name);
+        if preset.name == OWN_STORE {
+            add_headers(&mut line, service::headers(&self.header).keys());
+        }
         if self.write {
             // Into a file of its own, since the user may have edited the one just written.
             add_flag(

@@ -9,6 +9,11 @@ const AUTHORITY_OFFER: &str =
 const AUTHORITY_COMMENT: &str =
     "# Ignoring :authority makes the upstream see its own name, as it does in a direct call.\n";
 
+/// The preset for ferry's own store. Its retries are safe only there, since only it knows write ids.
+pub(super) const OWN_STORE: &str = "cluster";
+/// A service that only the reflection of ferry's own store describes.
+pub(super) const OWN_STORE_SYMBOL: &str = "ferry.raft.v1.Raft";
+
 /// The section that sends the endpoint's name upstream.
 pub(super) fn own_authority() -> String {
     format!("{AUTHORITY_COMMENT}metadata: {{ignore: [\":authority\"]}}\n")
@@ -47,8 +52,9 @@ macro_rules! preset {
 
 /// The presets that tests/real runs in front of their own servers, and those servers. KServe's is missing, since
 /// each model differs.
-const TESTED_WITH: [(&str, &str); 4] = [
+const TESTED_WITH: [(&str, &str); 5] = [
     ("bazel-cache", "BuildGrid 0.4.4"),
+    (OWN_STORE, "ferry's own store"),
     ("etcd", "etcd 3.4.23"),
     ("etcd-more", "etcd 3.4.23"),
     ("milvus", "Milvus Lite 3.2.2 and Milvus 2.3.5"),
@@ -63,7 +69,7 @@ pub(in crate::cli) fn vouching() -> Vec<&'static str> {
 }
 
 /// Of two for one service, the first is the default.
-pub(super) static PRESETS: [Preset; 12] = [
+pub(super) static PRESETS: [Preset; 13] = [
     preset!("", "bazel-cache"),
     preset!("", "etcd"),
     preset!("", "etcd-more"),
@@ -71,6 +77,7 @@ pub(super) static PRESETS: [Preset; 12] = [
     preset!("", "milvus"),
     preset!("", "otlp"),
     preset!("", "robustmq"),
+    preset!("", "cluster"),
     preset!("recipes/", "openfga"),
     preset!("recipes/", "pubsub"),
     preset!("recipes/", "qdrant"),
@@ -79,7 +86,12 @@ pub(super) static PRESETS: [Preset; 12] = [
 ];
 
 impl Preset {
+    pub(super) fn named(name: &str) -> Option<&'static Self> {
+        PRESETS.iter().find(|preset| preset.name == name)
+    }
+
     /// The one for a server with these `descriptors`, which serves what `is_served`.
+    /// Descriptors alone never choose [`OWN_STORE`].
     pub(super) fn find(
         descriptors: &Descriptors,
         is_served: impl Fn(&str) -> bool,
@@ -95,6 +107,7 @@ impl Preset {
         });
         PRESETS
             .iter()
+            .filter(|preset| preset.name != OWN_STORE)
             .find(|it| services.iter().any(|service| it.has(service.full_name())))
     }
 
@@ -136,8 +149,17 @@ impl Preset {
         } else {
             "observe"
         };
-        let dropped = ["# yaml-language-server", "    mode:", "descriptors:"];
-        let text = with_own_authority(self.text);
+        let mut dropped = vec!["# yaml-language-server", "    mode:", "descriptors:"];
+        let mut text = with_own_authority(self.text);
+        if let Some(endpoint) = endpoint {
+            dropped.push("    - http://");
+            // The upstream may be another ferry.
+            if endpoint.trim_end_matches('"').ends_with(":1229") {
+                text = text
+                    .replace("address: 127.0.0.1:1229", "address: 127.0.0.1:1230")
+                    .replace("address: 127.0.0.1:9901", "address: 127.0.0.1:9902");
+            }
+        }
         let lines = text
             .lines()
             .filter(|line| !dropped.iter().any(|it| line.starts_with(it)));

@@ -26,6 +26,8 @@ use super::{RemoteClient, origin::Origin};
 struct FileHead {
     #[prost(string, tag = "1")]
     name: String,
+    #[prost(string, tag = "2")]
+    package: String,
     #[prost(string, repeated, tag = "3")]
     dependency: Vec<String>,
     #[prost(string, tag = "12")]
@@ -92,6 +94,22 @@ impl RemoteClient {
             origin,
         };
         replica.reflect(headers).await
+    }
+
+    /// Whether the upstream's reflection, in v1, has a file with this `symbol`, listed or not.
+    #[doc(hidden)]
+    pub async fn describes(&self, symbol: &str, headers: &HeaderMap) -> bool {
+        let replica = Replica {
+            client: self,
+            origin: None,
+        };
+        let question = Question::FileContainingSymbol(symbol.to_owned());
+        let files = replica.files(V1, headers, vec![question]).await;
+        // Some servers answer every question with all of their files.
+        let heads = files.iter().flatten();
+        let mut heads = heads.filter_map(|file| FileHead::decode(&file[..]).ok());
+        let package = symbol.rsplit_once('.').map_or("", |(package, _)| package);
+        heads.any(|head| head.package == package)
     }
 
     /// For each open connection, whether it has been asked for descriptors.
