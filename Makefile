@@ -165,7 +165,7 @@ doc:
 test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.done $(REAL)-buildgrid/.done $(REAL)-etcd/.done
 	$(call real-test,buildgrid) tests/real/test_buildgrid.py tests/real/test_verify_buildgrid.py & failed=0; \
 	  $(call real-test,etcd) tests/real/test_etcd*.py tests/real/test_equal_reads.py tests/real/test_helm.py \
-	    tests/real/test_verify_etcd.py tests/real/test_first_session.py || failed=1; \
+	    tests/real/test_verify_etcd.py tests/real/test_first_session.py tests/real/test_legacy_page.py || failed=1; \
 	  wait $$! && exit $$failed
 	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py tests/real/test_verify_java.py
 	$(call real-test,etcd) tests/real/test_mixed.py
