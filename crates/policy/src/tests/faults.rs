@@ -370,12 +370,12 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "mqtt.MqttService/",
         "mqtt.MqttServices/",
-        "line 15, column 15: methods[0].selector: meta.service.mqtt.MqttServices/CreateSession: no descriptor has the service meta.service.mqtt.MqttServices; did you mean meta.service.mqtt.MqttService?; list its .proto file under descriptors",
+        "line 15, column 15: methods[0].selector: meta.service.mqtt.MqttServices/CreateSession: no descriptor has the service meta.service.mqtt.MqttServices; did you mean meta.service.mqtt.MqttService?",
     ),
     (
         "MqttService/CreateSession",
         "MqttService/CreateSesion",
-        "line 15, column 15: methods[0].selector: meta.service.mqtt.MqttService/CreateSesion: meta.service.mqtt.MqttService has no method CreateSesion; did you mean CreateSession?; it has CreateSession, DeleteSession, ListSession, SetSubscribe, DeleteSubscribe, ListSubscribe",
+        "line 15, column 15: methods[0].selector: meta.service.mqtt.MqttService/CreateSesion: meta.service.mqtt.MqttService has no method CreateSesion; did you mean CreateSession?",
     ),
     (
         "selector: meta",
@@ -385,7 +385,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "batched_field: sessions",
         "batched_field: session",
-        "line 17, column 20: methods[0].batched_field: session: meta.service.mqtt.CreateSessionRequest has no such field; did you mean sessions?; it has sessions",
+        "line 17, column 20: methods[0].batched_field: session: meta.service.mqtt.CreateSessionRequest has no such field; did you mean sessions?",
     ),
     (
         "mqtt.MqttService/CreateSession",
@@ -395,7 +395,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "entry_key: [client_id]",
         "entry_key: [clientid]",
-        "line 21, column 17: methods[0].entry_key[0]: clientid: meta.service.mqtt.CreateSessionRaw has no such field; did you mean client_id?; it has client_id, session",
+        "line 21, column 17: methods[0].entry_key[0]: clientid: meta.service.mqtt.CreateSessionRaw has no such field; did you mean client_id?",
     ),
     (
         "require: [client_id, session]",
@@ -410,7 +410,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "{client_id: client_id, session: session}",
         "{client: client_id, session: session}",
-        "line 20, column 16: methods[0].lift.fields.client: meta.service.mqtt.OldCreateSession has no such field; did you mean client_id?; it has client_id, session",
+        "line 20, column 16: methods[0].lift.fields.client: meta.service.mqtt.OldCreateSession has no such field; did you mean client_id?",
     ),
     (
         "{client_id: client_id, session: session}",

@@ -14,8 +14,11 @@ pub(crate) fn field(message: &MessageDescriptor, name: &str) -> Result<FieldDesc
         let meant = nearest(name, names.iter().map(String::as_str));
         match names.is_empty() {
             true => format!("{} has no fields", message.full_name()),
+            false if !meant.is_empty() => {
+                format!("{} has no such field{meant}", message.full_name())
+            }
             false => format!(
-                "{} has no such field{meant}; it has {}",
+                "{} has no such field; it has {}",
                 message.full_name(),
                 names.join(", ")
             ),

@@ -171,12 +171,11 @@ impl Descriptors {
             .iter()
             .find(|candidate| candidate.full_name() == service)
         else {
-            let meant = meant_service(service, &all).map_or_else(String::new, |known| {
-                format!("; did you mean {}?", known.full_name())
-            });
-            return Err(format!(
-                "no descriptor has the service {service}{meant}; list its .proto file under descriptors"
-            ));
+            let meant = meant_service(service, &all).map_or_else(
+                || "list its .proto file under descriptors".into(),
+                |known| format!("did you mean {}?", known.full_name()),
+            );
+            return Err(format!("no descriptor has the service {service}; {meant}"));
         };
         owner
             .methods()
@@ -187,8 +186,11 @@ impl Descriptors {
                     .map(|method| method.name().to_owned())
                     .collect();
                 let meant = nearest(method, names.iter().map(String::as_str));
+                if !meant.is_empty() {
+                    return format!("{service} has no method {method}{meant}");
+                }
                 format!(
-                    "{service} has no method {method}{meant}; it has {}",
+                    "{service} has no method {method}; it has {}",
                     names.join(", ")
                 )
             })
@@ -224,7 +226,8 @@ impl Descriptors {
     }
 
     /// The message type `name`, given in full or as seen from `package`.
-    pub(super) fn message(&self, name: &str, package: &str) -> Result<MessageDescriptor, String> {
+    #[doc(hidden)]
+    pub fn message(&self, name: &str, package: &str) -> Result<MessageDescriptor, String> {
         let local = format!("{package}.{name}");
         let named = |name: &str| {
             let mut pools = self.pools.iter();
