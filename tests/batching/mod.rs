@@ -3,6 +3,7 @@
 #[cfg(feature = "store")]
 mod bad_input;
 mod barrier;
+mod both_forms;
 mod cancellation;
 mod cold_start;
 mod compression;

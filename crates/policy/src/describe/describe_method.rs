@@ -353,6 +353,7 @@ fn lifted(plan: &Plan, lift: &Lift) -> String {
     let fields = lift.fields.iter().map(|field| {
         let to = plan.entry_fields().find(|entry| entry.number == field.to);
         let to = match (made, to) {
+            _ if plan.rules().lifts_element => format!("{batched}[]"),
             (Some(Made::Value(_)), _) | (_, None) => format!("{batched}[]"),
             (_, Some(to)) => format!("{batched}[].{}", to.name),
         };
@@ -465,6 +466,9 @@ fn alone_if(plan: &Plan) -> String {
             rules.push("it sets two fields of one oneof outside its entries".into());
         }
         let batched = plan.batched_name();
+        if plan.rules().takes_both_forms && plan.rules().forwards_unreadable {
+            rules.push(format!("it has both {batched} and the single form"));
+        }
         let mut fields = plan.entry_fields();
         match plan.lift() {
             None => rules.push(format!("it has no {batched}")),

@@ -176,6 +176,11 @@ fn plan(
         return found.add(*at, what);
     }
     form.has_fields(file, found)?;
+    // The embedded groups take only the batch form, and shard a single form by its top-level fields.
+    let lifts_element = write.is_none() && form.lifts_element(file);
+    let takes_both_forms = write.is_none()
+        && form.wrap.is_none()
+        && file.lift.as_ref().is_some_and(|lift| lift.from.is_none());
     let is_own_key = form.is_own_key(file);
     let keys = entry_fields(
         entry,
@@ -204,7 +209,7 @@ fn plan(
             descriptors,
             found,
         )?;
-        match form.bare {
+        match form.bare || lifts_element {
             true => single.value(&form.batched, found),
             false => single.lifted(entry, needed, found),
         }
@@ -303,6 +308,8 @@ fn plan(
     alone_if.extend(condition.filter(|condition| !alone_if.contains(condition)));
     let (mut reply, mut rules) = reply?;
     rules.entry_numbers = Place::root(form.batched.kind()).number_wire();
+    rules.lifts_element = lifts_element;
+    rules.takes_both_forms = takes_both_forms;
     rules.sort_by = sort::fields(file, form, &rules, found)?;
     rules.entries_holder.clone_from(&form.holder);
     call_id::resolve(file, (method, form), (&mut reply, &mut rules), found)?;

@@ -175,9 +175,10 @@ pub(crate) static METHOD: Keys = Keys::new(&[
 
 static LIFT: Keys = Keys::new(&[
     key("from", Text)
-        .unset("required, unless call is set")
+        .unset("the method's request")
         .example("OldCreateSession")
-        .help("The message type of the single form; not needed with `call`."),
+        .help("The message type of the single form, if the upstream takes only the list. Leave it out with `call`, or if \
+             the request has both forms and the upstream answers them alike: unbatched calls then go unchanged."),
     key("fields", Pairs)
         .required("say where each field goes: {from: to}")
         .example("{key: key, value: value}")
@@ -312,7 +313,7 @@ pub(crate) struct MethodFile {
 #[derive(Clone, Debug)]
 pub(crate) struct LiftFile {
     pub(crate) at: Position,
-    /// Not needed beside `call`, where it is the method's own request.
+    /// `None` for the method's own request.
     pub(crate) from: Option<At<String>>,
     pub(crate) fields: Vec<(At<String>, At<String>)>,
 }

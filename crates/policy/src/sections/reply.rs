@@ -92,7 +92,7 @@ static MATCH: Keys = Keys::new(&[
         .example("{id: id}")
         .help(
             "The fields by which a part names its entry: the entry's path, then the part's. A dot \
-             is the entry or the part itself; the key of a map is `key`.",
+             is the entry or the part itself; the key of a map is `key`. Several pairs form one key.",
         ),
     key("index", Text)
         .example("index")

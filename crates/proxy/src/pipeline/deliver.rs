@@ -87,6 +87,7 @@ impl<'a> Sending<'a> {
         }
         let unchanged = match passage {
             Passage::Test | Passage::Trial => None,
+            _ if rules.takes_both_forms && call.piece.form() == Form::Fields => Some(&*method.path),
             Passage::Usual => rules.lone_path.as_deref(),
             // A newer upstream knows only the batch form.
             _ if call.piece.form() == Form::Single => None,

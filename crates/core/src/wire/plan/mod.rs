@@ -107,6 +107,8 @@ pub(super) enum Role {
         tag_len: usize,
         name: String,
     },
+    /// A field of the single form that is a whole entry of the request's list with this index.
+    Element(usize),
     /// Any other field that the request's type knows. It is part of the partition.
     Other(usize),
 }
@@ -169,6 +171,7 @@ impl Plan {
                 levels.first().map(|level| level.inner),
                 &messages[entry],
                 shape.lift.as_ref(),
+                rules.lifts_element,
             )?,
         };
         let share = shape.wrap.iter().flat_map(|wrap| &wrap.share);
@@ -324,6 +327,7 @@ fn top_level(
     batched: Option<u32>,
     entry: &MessageType,
     lift: Option<&Lift>,
+    lifts_element: bool,
 ) -> Result<Table<Role>, PlanError> {
     let mut rows: Vec<_> = request
         .fields
@@ -348,6 +352,10 @@ fn top_level(
                 request: request.name.clone(),
                 number: lifted.from,
             });
+        }
+        if lifts_element {
+            rows.push((lifted.from, Role::Element(request.field(lifted.to)?)));
+            continue;
         }
         let role = Role::Lifted {
             to: entry.field(lifted.to)?,

@@ -34,6 +34,10 @@ pub struct Rules {
     pub entry_numbers: Option<WireType>,
     /// See `entry_numbers`.
     pub part_numbers: Option<WireType>,
+    /// The single form of the same method has its whole entry in one field.
+    pub lifts_element: bool,
+    /// The upstream answers the single form as it does a list of one, so only merged calls are lifted.
+    pub takes_both_forms: bool,
     /// A field that only names a call.
     pub call_id: Option<CallId>,
     /// The same, if it lies in another message or in a oneof.

@@ -272,7 +272,7 @@ impl Plan {
             }
             let start = out.len();
             let written = match piece.form() {
-                Form::Whole | Form::Fields | Form::Value => {
+                Form::Whole | Form::Fields | Form::Value if self.wrap.is_some() => {
                     self.unwrapped(shape, &opened, first, missing, &mut unknown, &mut out)?
                 }
                 form => self.alike(&opened, form, own, missing, &mut out)?,

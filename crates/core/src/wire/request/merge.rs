@@ -16,7 +16,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::piece::{Form, Piece};
 use crate::wire::{
-    encoding::{Record, WireType, put_len, put_record, put_tag, read, records, tag, varint_len},
+    encoding::{
+        Kind, Record, WireType, put_len, put_record, put_tag, read, records, tag, varint_len,
+    },
     plan::{Plan, Role, Takes},
 };
 
@@ -130,6 +132,9 @@ impl Plan {
                     rest.put_slice(&piece.message)
                 }
                 Form::Batch => self.merge_scattered(&piece.message, &mut rest),
+                Form::Single | Form::Fields if self.rules.lifts_element => {
+                    self.merge_element(&piece.message, &mut rest);
+                }
                 Form::Single | Form::Fields => self.merge_single(piece, &mut rest),
                 Form::Value => self.merge_value(&piece.message, &mut rest),
                 Form::Nested => self.merge_nested(0, &piece.message, &mut rest),
@@ -157,13 +162,20 @@ impl Plan {
                         put_len(&mut entry, (*number as usize) << 3 | END_GROUP);
                     }
                 }
+                Some(Role::Element(list)) => {
+                    // A decoder joins the parts of a message, and takes the last of other values.
+                    let list = &self.messages[self.request].fields[*list].field;
+                    if !matches!(list.kind, Kind::Message(_)) {
+                        entry.clear();
+                    }
+                    entry.extend_from_slice(record.payload(message));
+                }
                 _ => rest.extend_from_slice(&message[record.start..record.end]),
             }
         }
         let mut lifted = BytesMut::with_capacity(message.len() + HEAD);
-        put_tag(&mut lifted, self.batched, WireType::Len);
-        put_len(&mut lifted, entry.len());
-        lifted.extend_from_slice(&entry);
+        let wire = self.rules.entry_numbers.unwrap_or(WireType::Len);
+        put_record(&mut lifted, self.batched, wire, &entry);
         lifted.extend_from_slice(&rest);
         lifted.freeze()
     }
@@ -271,6 +283,16 @@ impl Plan {
     fn merge_value(&self, message: &[u8], rest: &mut &mut [u8]) {
         if let Some(value) = self.lone_value(message) {
             put_record(rest, self.batched, value.wire, value.payload(message));
+        }
+    }
+
+    /// Writes the field of a single form that is a whole entry.
+    #[inline(never)]
+    fn merge_element(&self, message: &[u8], rest: &mut &mut [u8]) {
+        for record in records(message).flatten() {
+            if let Some(Role::Element(_)) = self.top.at(record.number) {
+                put_record(rest, self.batched, record.wire, record.payload(message));
+            }
         }
     }
 

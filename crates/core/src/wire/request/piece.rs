@@ -35,7 +35,7 @@ pub enum Reason {
     /// may consist of.
     ManyFields,
     /// It has two members of one oneof outside its entries. The later one counts, and a
-    /// partition does not say which that is.
+    /// partition does not say which that is. Or it has both the single form and the list.
     Oneof,
     /// A condition of the policy holds.
     Condition,
@@ -72,7 +72,7 @@ pub enum Form {
     Single,
     /// One entry, which is the message as a whole.
     Whole,
-    /// One entry of another method, made of some of the message's fields.
+    /// One entry, made of some of the message's fields. Unlike `Single`, it is lifted only in a batch.
     Fields,
     /// One entry of another method, which is the value of one of the message's fields.
     Value,

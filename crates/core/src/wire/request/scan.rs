@@ -68,6 +68,8 @@ impl Tally {
 #[derive(Default)]
 struct Lifted {
     any: bool,
+    /// How many of the entries came in a field of the single form.
+    elements: u32,
     held: u64,
 }
 
@@ -122,6 +124,9 @@ impl Plan {
         if let Takes::Fields | Takes::WholeAndShared = self.takes {
             form = self.for_another(form, buf, &mut tally);
         }
+        if form == Form::Single && self.rules.takes_both_forms {
+            form = Form::Fields;
+        }
         if self.keys == KeyUse::Distinct && tally.keys.repeat() {
             tally.alone(Reason::DuplicateKey);
         }
@@ -131,7 +136,7 @@ impl Plan {
         let (entries, merged_len) = match form {
             Form::Batch | Form::Nested => (tally.entries, tally.batched_len),
             // A number has no length.
-            Form::Value if self.rules.entry_numbers.is_some() => {
+            Form::Single | Form::Fields | Form::Value if self.rules.entry_numbers.is_some() => {
                 (1, self.entry_len(tally.lifted_len) - 1)
             }
             Form::Single | Form::Fields | Form::Value => (1, self.entry_len(tally.lifted_len)),
@@ -178,7 +183,7 @@ impl Plan {
         if request.lacks_expected(tally.held) {
             tally.alone(Reason::Condition);
         }
-        if form == Form::Single {
+        if form == Form::Single && !self.rules.lifts_element {
             self.end_entry(buf, tally);
         }
         Ok(form)
@@ -217,6 +222,10 @@ impl Plan {
                 tally.lifted.any = true;
                 tally.lifted.held = hold(tally.lifted.held, known, read, buf);
                 tally.lifted_len += tag_len + (read.end - read.value);
+            }
+            Some(Role::Element(index)) => {
+                let list = &self.messages[self.request].fields[*index];
+                self.element(list, buf, read, tally)?;
             }
             Some(Role::Other(index)) => {
                 let known = &self.messages[self.request].fields[*index];
@@ -403,7 +412,8 @@ impl Plan {
     fn form(&self, tally: &mut Tally) -> Result<Form, Refusal> {
         if tally.entries > 0 {
             return match tally.lifted.any {
-                true => Err(self.both_forms()),
+                true if tally.entries == tally.lifted.elements => Ok(Form::Single),
+                true => self.both_forms(tally),
                 false => Ok(Form::Batch),
             };
         }

@@ -137,7 +137,7 @@ impl Splitting<'_> {
                         the reply with its own sub-responses; leave it out";
             none_of(&["unwrap", "wrap", "fill"], (path, file), what, found)?;
             let remedy = "write replicate: true beside subresponse_field if that is right; else \
-                          its calls cannot share a batch";
+                          ferry cannot split this reply";
             let beside = rules
                 .status_lists
                 .iter()
@@ -169,11 +169,9 @@ impl Splitting<'_> {
             if has_statuses && file.matching.is_none() && !parts.is_map() {
                 rules.missing.get_or_insert(Missing::Unmatched);
             }
-            // A caller of the single form does not look for a status in the parts.
-            for field in fields
-                .iter()
-                .filter(|_| self.whole.lift.is_some() && !has_status)
-            {
+            // The caller of an older message does not look for a status in the parts.
+            let is_older = self.whole.lift.iter().any(|lift| lift.from.is_some());
+            for field in fields.iter().filter(|_| is_older && !has_status) {
                 statuses::guess_in_part(parts, field, rules);
             }
             if rules.statuses.is_empty() {

@@ -31,6 +31,16 @@ impl Form {
             .cloned()
     }
 
+    /// Whether the single form of the same method has its whole entry in one field.
+    pub(crate) fn lifts_element(&self, file: &MethodFile) -> bool {
+        let (Some(lift), None) = (&file.lift, &self.wrap) else {
+            return false;
+        };
+        let list = self.batched.name();
+        let names_list = lift.fields.iter().any(|(_, to)| to.value == list);
+        self.bare || names_list && self.entry.get_field_by_name(list).is_none()
+    }
+
     /// Whether entries are strings or numbers, and `entry_key: [.]` makes each its own key.
     pub(crate) fn is_own_key(&self, file: &MethodFile) -> bool {
         let is_value = self.bare && self.whole().is_none();
@@ -44,10 +54,9 @@ impl Form {
         let of = kind(&self.batched);
         let of = of.trim_start_matches("repeated ");
         if let (Some(lift), None) = (&file.lift, &self.wrap)
-            && (self.bare || !self.around.is_empty())
+            && !self.around.is_empty()
         {
-            let what =
-                format!("is for a list of messages in the request itself, and not for {list}");
+            let what = format!("is for a list in the request itself, and not for {list}");
             return found.add(lift.at, format!("{}.lift: {what}", file.path));
         }
         let sizes = file.form.max_field_bytes.first();

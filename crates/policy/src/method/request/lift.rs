@@ -13,7 +13,7 @@ use super::share::may_lack;
 use crate::{
     method::descriptors::{
         Descriptors,
-        fields::{alike, field, kind, other_default, unlike},
+        fields::{alike, field, is_choice, kind, other_default, unlike},
         same,
     },
     sections::LiftFile,
@@ -51,7 +51,8 @@ impl<'a> Single<'a> {
             stays,
         };
         let Some(from) = &file.from else {
-            if calls_another {
+            let mut fields = file.fields.iter();
+            if calls_another || fields.any(|(from, _)| field(request, &from.value).is_ok()) {
                 return Some(single(request.clone()));
             }
             let what = "is missing; name the message of the single form";
@@ -92,6 +93,10 @@ impl<'a> Single<'a> {
         if kind(&one) != of {
             let what = format!("is {}, an entry of {list} is {of}", kind(&one));
             return found.add(from.at, format!("{path}: {what}; both must be the same"));
+        }
+        if is_choice(&one) && !self.calls_another {
+            let what = "is in a oneof, whose other members could replace it; leave lift out";
+            return found.add(from.at, format!("{path}: {what}"));
         }
         let lifted = LiftedField {
             from: one.number(),

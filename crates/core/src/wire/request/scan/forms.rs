@@ -186,7 +186,7 @@ impl Plan {
         }
     }
 
-    /// Checks one record of a list that lies in another message.
+    /// Checks one record of a list of entries, which lies at this `depth`.
     fn one_of_list(
         &self,
         known: &KnownField,
@@ -269,15 +269,47 @@ impl Plan {
         others.any(|other| other != known.field.number && choice(other) == known.field.choice)
     }
 
+    /// Checks a field of the single form that is a whole entry of `list`.
+    #[inline(never)]
+    pub(super) fn element(
+        &self,
+        list: &KnownField,
+        buf: &[u8],
+        read: &Record,
+        tally: &mut Tally,
+    ) -> Result<(), Refusal> {
+        // Unlike its list, it cannot be packed.
+        let wire = self.rules.entry_numbers.unwrap_or(WireType::Len);
+        if read.wire != wire {
+            return Err(wire_type(self.single_name(&list.field), read.wire, wire));
+        }
+        if tally.lifted.any {
+            tally.alone(Reason::ManyFields);
+        }
+        // A server may take an empty value for no entry at all.
+        if read.is_default(buf) {
+            tally.alone(Reason::Empty);
+        }
+        tally.lifted.any = true;
+        tally.lifted.elements += 1;
+        tally.lifted_len = read.end - read.payload;
+        self.one_of_list(list, buf, read, 1, tally)
+    }
+
+    /// Only the upstream knows what a call with both forms means. It must not bypass the policy's checks.
     #[cold]
-    pub(super) fn both_forms(&self) -> Refusal {
-        Box::new(ScanError::BothForms {
+    pub(super) fn both_forms(&self, tally: &mut Tally) -> Result<Form, Refusal> {
+        if self.rules.takes_both_forms && self.rules.forwards_unreadable {
+            tally.alone = Some(Reason::Oneof);
+            return Ok(Form::Batch);
+        }
+        Err(Box::new(ScanError::BothForms {
             message: self.messages[self.request].name.clone(),
             batched: self.batched_name.clone(),
             single: self
                 .lift()
                 .map_or_else(String::new, |lift| lift.from.clone()),
-        })
+        }))
     }
 
     /// The single form's name for `field`, or the entry's if the single form has no such
