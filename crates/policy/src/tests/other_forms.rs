@@ -154,7 +154,8 @@ fn what_cannot_share_a_batch_is_refused_with_what_can_be_done() {
         ("Put", put("lift: {fields: {key: key}}, share: {region: regio}"), "share.region: regio: shop.PutAllRequest has no such field; did you mean region?"),
         ("Check", check("share: {token: token}"), "shop.CheckRequest.token is in a oneof"),
         ("Publish", "batched_field: messages, reply: replicate, share: {topic: topic}".into(), "share.topic: is shared in any case"),
-        ("Publish", format!("batched_field: messages, reply: replicate, {lift}"), "lift: is for a list of messages in the request itself, and not for messages"),
+        ("Publish", format!("batched_field: messages, reply: replicate, {lift}"), "lift.from: is missing; name the message of the single form"),
+        ("Write", format!("{}, {lift}", write("writes.tuples")), "lift: is for a list in the request itself, and not for writes.tuples"),
         ("Publish", "batched_field: messages, reply: replicate, require: [id]".into(), "require: id: an entry of messages is string and has no fields; leave it out"),
         ("Publish", "batched_field: topic, reply: replicate".into(), "batched_field: topic: must be a repeated field"),
         ("Delete", "call: shop.Orders/DeleteAll, batched_field: keys, lift: {fields: {key: keys, value: keys}}".into(), "lift.fields: must be one field, since an entry of keys is bytes"),
@@ -164,8 +165,8 @@ fn what_cannot_share_a_batch_is_refused_with_what_can_be_done() {
         ("Write", write("writes.tuple"), "writes.tuple: shop.Writes has no such field; did you mean tuples?"),
         ("Write", "call: shop.Orders/Write, batched_field: many".into(), "call: shop.Orders/Write: is the method that clients call; leave call out"),
         ("Check", check("reply: {subresponse_field: pairs}"), "a part is shop.Checked, and callers of Check get shop.CheckResponse: name the field that holds it with unwrap"),
-        ("Check", check("reply: {subresponse_field: pairs, unwrap: request}"), "CheckResponse has no such field as shop.Check.resource, so these calls cannot share a batch"),
-        ("Ping", "call: shop.Orders/PingAll, batched_field: pairs, lift: {fields: {key: key}}".into(), "callers of Ping get shop.Empty: it has no part for each entry, so these calls cannot share a batch"),
+        ("Check", check("reply: {subresponse_field: pairs, unwrap: request}"), "CheckResponse has no such field as shop.Check.resource; if parts repeat fields of their entries, name those under reply.match"),
+        ("Ping", "call: shop.Orders/PingAll, batched_field: pairs, lift: {fields: {key: key}}".into(), "callers of Ping get shop.Empty: it has no part for each entry; to be copied"),
     ];
     for (method, keys, words) in cases {
         let faults = shop(method, &keys).expect_err(words);

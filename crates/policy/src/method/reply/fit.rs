@@ -69,7 +69,9 @@ impl Fit {
         let mut fields = part.fields().filter(|field| !field.is_list());
         match fields.any(|field| holds(field.kind())) {
             true => "name the field that holds it with unwrap".into(),
-            false => format!("{why}, so these calls cannot share a batch"),
+            false => format!(
+                "{why}; if parts repeat fields of their entries, name those under reply.match"
+            ),
         }
     }
 }

@@ -220,7 +220,7 @@ fn warn(file: &MethodFile, reply: &MessageDescriptor, rules: &mut Rules) {
         || !(file.on_error.bisect.is_empty() && rules.bisect_codes.is_empty())
         || rules.errors.iter().any(|error| error.bisect.is_some());
     // Callers of a list get their parts' own errors, and OTLP reports rejected items inside an OK reply.
-    // The writes of ferry's store are validated before they join a batch.
+    // The writes of ferry's store have a warning of their own, in `services`.
     let list_isolates = !rules.part_errors.is_empty()
         || reply.get_field_by_name("partial_success").is_some()
         || Write::of_selector(&file.selector.value).is_some();
@@ -238,7 +238,7 @@ fn warn(file: &MethodFile, reply: &MessageDescriptor, rules: &mut Rules) {
 fn unsplit(path: &str, method: &MethodDescriptor, target: &MethodDescriptor) -> String {
     let remedy = match target.output().fields().any(|field| field.is_list()) {
         true => "name the field of its parts with subresponse_field",
-        false => "it has no part for each entry, so these calls cannot share a batch",
+        false => "it has no part for each entry",
     };
     let differing = target
         .output()
