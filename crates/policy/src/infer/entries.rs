@@ -8,6 +8,7 @@ use super::{
         by_name, can_hold_entries, fits, has_no_side_effects, holds_keys, is_call_id, name, names,
         selector, singles, wrapped_list,
     },
+    legacy::Legacy,
 };
 use crate::vocabulary::{Likeness, Name, loader::is_key_name};
 
@@ -187,8 +188,14 @@ impl Entries {
     }
 
     /// The list that callers of `method` send themselves; `Ok(None)` if there is none.
-    pub(super) fn for_list(method: &MethodDescriptor) -> Result<Option<Self>, String> {
+    /// A `legacy` form suggests that each of its items was once a call.
+    pub(super) fn for_list(
+        method: &MethodDescriptor,
+        legacy: Option<&Legacy>,
+    ) -> Result<Option<Self>, String> {
         let (request, own) = (method.input(), Name::of(method.name()));
+        let stays =
+            |field: &FieldDescriptor| legacy.is_none_or(|legacy| !legacy.fields.contains(field));
         let is_named = |list: &FieldDescriptor| {
             let element = list.kind().as_message().map(|it| Name::of(it.name()));
             own.has_plural_of(&name(list)) || element.is_some_and(|it| own.has_plural_of(&it))
@@ -198,7 +205,7 @@ impl Entries {
             let is_all = own.has_batch_word()
                 && list.kind().as_message().is_some()
                 && request.fields().filter(FieldDescriptor::is_list).count() == 1;
-            list.is_list() && (is_named(list) || is_all || !qualifies)
+            list.is_list() && stays(list) && (is_named(list) || is_all || !qualifies)
         };
         let (mut lists, mut numbers): (Vec<_>, Vec<_>) =
             (request.fields().filter(is_subject)).partition(can_hold_entries);
@@ -232,29 +239,48 @@ impl Entries {
                 return Err(format!("it takes several lists: {lists}"));
             }
         };
+        if legacy.is_some_and(|legacy| legacy.list != *list) {
+            return Ok(None);
+        }
         // Calls that leave an optional one out can still merge.
-        let of_the_whole = request.fields().filter(|it| name(it).is_of_whole_request());
+        let others = request
+            .fields()
+            .filter(|field| field != list && stays(field));
+        let of_the_whole = others.filter(|field| name(field).is_of_whole_request());
         let (options, always): (Vec<_>, Vec<_>) =
             of_the_whole.partition(FieldDescriptor::supports_presence);
-        let of_the_whole = always.first();
-        if own.takes_list_as_whole() || own.may_replace_list() || of_the_whole.is_some() {
-            let clue = of_the_whole.map_or("name".into(), |it| format!("field {}", it.name()));
-            return Err(format!("by its {clue}, {} is one whole", list.name()));
+        if let Some(field) = always.first() {
+            let (field, list) = (field.name(), list.name());
+            return Err(format!(
+                "its field {field} seems to apply to all {list} together"
+            ));
+        }
+        let is_whole = if legacy.is_some() && !own.only_reads() {
+            own.may_replace_list() && !own.sets_one()
+        } else {
+            own.may_replace_list() || own.takes_list_as_whole()
+        };
+        if is_whole {
+            return Err(format!(
+                "its name suggests that it treats {} as one whole",
+                list.name()
+            ));
         }
         let path = format!("{around}{}", list.name());
         let mut entries = Self::of(list, Draft::default().key("batched_field", &path));
         entries.path = format!("{path}.");
         let is_record = list.kind().as_message().is_some() || name(list).lists_records();
         entries.is_evident = own.has_batch_word()
+            || legacy.is_some()
             || is_named(list)
             || own.is_one_word() && own.is_itemwise() && is_record;
         // Numbers may run parallel to the entries, and a call must not merge with its own retry.
         let unshared = numbers
             .into_iter()
             .chain(options)
-            .chain(request.fields().filter(is_call_id));
+            .chain(request.fields().filter(is_call_id).filter(stays));
         entries.conditions = unshared.map(|it| (it.name().into(), "present")).collect();
-        if !own.is_itemwise() || is_wrapped {
+        if !own.is_itemwise() || is_wrapped || name(list).is_of_whole_request() {
             let doubt = format!("the items of {path} must not affect each other's results");
             entries.draft = entries.draft.doubt(doubt);
         }

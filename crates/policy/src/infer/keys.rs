@@ -15,14 +15,14 @@ use crate::vocabulary::{
 #[derive(Clone, Debug)]
 pub(super) struct Match {
     pub(super) yaml: String,
-    /// The entry's field, if one field is the key.
-    pub(super) field: Option<String>,
+    /// The entry's fields that form the key.
+    pub(super) fields: Vec<String>,
     /// The part's field, if it holds the id of another kind of record, which many parts may share.
     pub(super) foreign_key: Option<String>,
 }
 
 /// A field, by its path from an entry or a part.
-type Located = (String, FieldDescriptor);
+pub(super) type Located = (String, FieldDescriptor);
 
 /// The single fields among `fields`, and then theirs.
 fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
@@ -35,7 +35,7 @@ fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
 }
 
 /// Those of them that lie in no alternative of a oneof. A message with another alternative would lack such a key.
-fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
+pub(super) fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
     let outer = Vec::from_iter(fields.iter().filter(|it| !is_alternative(it)).cloned());
     located(&outer).map(|mut level| {
         level.retain(|(_, field)| !is_alternative(field));
@@ -43,15 +43,16 @@ fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
     })
 }
 
-fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
+pub(super) fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
     let all: Vec<_> = pairs.iter().map(|(a, b)| format!("{a}: {b}")).collect();
     let inferred = if how == "key" { ", inferred: true" } else { "" };
     Match {
         yaml: format!("{{{how}: {{{}}}{inferred}}}", all.join(", ")),
-        field: match (how, pairs) {
-            ("key", [(field, _)]) if *field != "." => Some((*field).to_owned()),
-            _ => None,
-        },
+        fields: pairs
+            .iter()
+            .map(|(field, _)| (*field).to_owned())
+            .filter(|field| how == "key" && field != ".")
+            .collect(),
         foreign_key: None,
     }
 }
@@ -59,7 +60,7 @@ fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
 fn by_index(field: &str) -> Match {
     Match {
         yaml: format!("{{index: {field}}}"),
-        field: None,
+        fields: Vec::new(),
         foreign_key: None,
     }
 }

@@ -4,6 +4,7 @@
 //! what the loader refuses becomes the reason for leaving a method out.
 
 mod columns;
+mod composite;
 mod draft;
 mod effect;
 mod entries;
@@ -11,6 +12,7 @@ mod envelope;
 mod fields;
 mod hazards;
 mod keys;
+mod legacy;
 mod limits;
 mod reads;
 mod remarks;
@@ -27,6 +29,7 @@ use self::{
     draft::Draft,
     entries::Entries,
     fields::{is_call_id, selector, suggest_call_id},
+    legacy::Legacy,
     replies::Pairing,
 };
 pub use self::{
@@ -115,7 +118,7 @@ pub fn infer_some(
     services.retain(|it| wanted(it.full_name()) && !is_infrastructure(it.full_name()));
     for method in services.iter().flat_map(|service| service.methods()) {
         let selector = selector(&method);
-        let accepted = match best(&method, descriptors) {
+        let accepted = match best(&method, descriptors, enforce) {
             Ok(accepted) => accepted,
             Err(Skipped { why, withheld }) => {
                 inferred
@@ -153,7 +156,11 @@ fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<St
 }
 
 /// The best way to batch `method`: through a twin, or by joining its own lists.
-fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted, Skipped> {
+fn best(
+    method: &MethodDescriptor,
+    descriptors: &Descriptors,
+    enforce: bool,
+) -> Result<Accepted, Skipped> {
     if method.is_client_streaming() || method.is_server_streaming() {
         return Err(Skipped {
             why: STREAM.into(),
@@ -177,7 +184,7 @@ fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted
                 None => twins.push((likeness, batch, accepted)),
             },
             Ok(None) => {}
-            Err(why) => reasons.push(format!("{} does not fit: {why}", batch.name())),
+            Err(why) => reasons.push(format!("init cannot map it to {}: {why}", batch.name())),
         }
     }
     twins.sort_by_key(|(likeness, _, it)| {
@@ -205,11 +212,8 @@ fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted
     if let Some((draft, loaded)) = in_columns.or_else(in_envelope) {
         return Ok(reviewed(draft, &loaded, method, method));
     }
-    match Entries::for_list(method) {
-        Ok(Some(entries)) => match first_accepted(method, method, &entries, descriptors) {
-            Ok(accepted) => return Ok(accepted),
-            Err(why) => reasons.push(why),
-        },
+    match own_list(method, descriptors, enforce) {
+        Ok(Some(accepted)) => return Ok(accepted),
         Ok(None) => {}
         Err(why) => reasons.push(why),
     }
@@ -220,6 +224,53 @@ fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Accepted
         why: reasons.join("; "),
         withheld,
     })
+}
+
+/// How the lists of `method` are joined; `Ok(None)` if it has none. A guessed `lift` is never enforced.
+fn own_list(
+    method: &MethodDescriptor,
+    descriptors: &Descriptors,
+    enforce: bool,
+) -> Result<Option<Accepted>, String> {
+    let accepted = |legacy: Option<&Legacy>| {
+        let Some(mut entries) = Entries::for_list(method, legacy)? else {
+            return Ok(None);
+        };
+        if let Some(legacy) = legacy {
+            entries = legacy.add_to(entries);
+        }
+        first_accepted(method, method, &entries, descriptors).map(Some)
+    };
+    let mut plain = accepted(None);
+    let Some(legacy) = Legacy::of(method) else {
+        return plain;
+    };
+    let Ok(Some(mut lifted)) = accepted(Some(&legacy)) else {
+        return plain;
+    };
+    let is_sure = matches!(&plain, Ok(Some(plain)) if plain.draft.doubts.is_empty());
+    let guess = legacy.guess();
+    let why = if let Some(field) = legacy::own_answer(&method.output()) {
+        format!(
+            "{guess}, but a batch would not fill their reply's {}",
+            field.name()
+        )
+    } else if is_sure && enforce {
+        format!("{guess}; without --enforce, init drafts a lift for `ferry verify` to test")
+    } else {
+        if !is_sure {
+            lifted
+                .draft
+                .doubts
+                .push(format!("{guess} (`ferry verify` compares both forms)"));
+        }
+        return Ok(Some(lifted));
+    };
+    match &mut plain {
+        Ok(Some(plain)) => plain.notes.push(format!("Only lists merge: {why}.")),
+        _ => return Err(why),
+    }
+    plain
 }
 
 /// How `batch` takes the calls of `single`; `Ok(None)` if nothing suggests that it does.

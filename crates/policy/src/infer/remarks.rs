@@ -19,6 +19,8 @@ const HEAD: [&str; 5] = [
 ];
 pub(super) const BY_POSITION: &str =
     "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.";
+pub(super) const GUESSED_LIFT: &str =
+    "A guess. Enforce it only after `ferry verify` has compared both forms.";
 
 static DOUBT: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^Check before you enforce it: ([^.]|\.\S)+\.$"));
@@ -82,5 +84,6 @@ fn is_outdated(comment: &str, rule: &Method, has_passed: bool) -> bool {
     }
     let last_word = comment.rsplit(' ').next().unwrap_or_default();
     rules.has_call_id() && comment == super::fields::suggest_call_id(last_word)
-        || has_passed && (comment == BY_POSITION || DOUBT.is_match(comment))
+        || has_passed
+            && (comment == BY_POSITION || comment == GUESSED_LIFT || DOUBT.is_match(comment))
 }

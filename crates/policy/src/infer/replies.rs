@@ -4,6 +4,7 @@
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
+    composite,
     draft::Draft,
     entries::Entries,
     fields::{
@@ -33,7 +34,7 @@ pub(super) struct Pairing<'a> {
 }
 
 impl Pairing<'_> {
-    fn is_twin(&self) -> bool {
+    pub(super) fn is_twin(&self) -> bool {
         self.single != self.batch
     }
 
@@ -53,6 +54,8 @@ impl Pairing<'_> {
             let matches = self.matches(parts);
             let may_have_several =
                 !self.is_twin() && matches.iter().any(|it| it.foreign_key.is_some());
+            let (first, last) = self.by_composite_key(parts, matches.first());
+            drafts.extend(first);
             let matches = matches.into_iter().map(Some);
             // A list of failures has no element for most entries.
             let is_complete = !Name::of(&parts.field).is_failure() && parts.key.is_none();
@@ -64,6 +67,7 @@ impl Pairing<'_> {
             if !self.entries.is_evident && is_complete && all.len() == 1 {
                 drafts.extend(self.list_for_list(parts));
             }
+            drafts.extend(last);
         }
         if all.is_empty() {
             let wrapped = wrapped_list(self.batch.output()).filter(|_| !self.is_twin());
@@ -89,6 +93,25 @@ impl Pairing<'_> {
         }
         drafts.extend(self.without_switched_lists(&all));
         drafts
+    }
+
+    /// The drafts that match `parts` by the fields which they share with entries: those to try first, and last.
+    fn by_composite_key(&self, parts: &Parts, named: Option<&Match>) -> (Vec<Draft>, Vec<Draft>) {
+        let (Some(key), None) = (composite::find(self, &parts.kind, named), &parts.key) else {
+            return Default::default();
+        };
+        let mut drafts = self.split(parts, Some(&key.matched));
+        if !self.entries.is_evident {
+            drafts = drafts
+                .into_iter()
+                .map(|draft| draft.doubt(NOT_EVIDENT))
+                .collect();
+        }
+        if key.is_preferred {
+            (drafts, Vec::new())
+        } else {
+            (Vec::new(), drafts)
+        }
     }
 
     /// The drafts for a keyed list beside others that flags switch on. Calls that set such a flag stay
@@ -229,8 +252,8 @@ impl Pairing<'_> {
         };
         // The service may choose a key that a write leaves empty.
         let key = matched
-            .and_then(|it| it.field.as_ref())
-            .filter(|_| !is_read);
+            .filter(|matched| !is_read && matched.fields.len() == 1)
+            .map(|matched| &matched.fields[0]);
         let empty = key.map(|key| (format!("{}{key}", self.entries.path), "empty"));
         let guarded = [&conditions[..], empty.as_slice()].concat();
         let plain = empty

@@ -181,6 +181,9 @@ fn selectors(request: &MessageDescriptor, list: &str, plan: &Plan) -> Vec<String
     let is_scope =
         |field: &FieldDescriptor| is_scope(field) && !name(field).shares_word_with(&listed);
     let mut fields = beside(request, list);
+    if let Some(lift) = plan.lift().filter(|lift| lift.from == request.full_name()) {
+        fields.retain(|(path, _)| lift.fields.iter().all(|lifted| lifted.name != *path));
+    }
     fields.retain(|(path, field)| !keeps_apart(path) && !is_scope(field) && !is_projection(field));
     fields.into_iter().map(|(path, _)| path).collect()
 }

@@ -5,6 +5,7 @@ use ferry_layers::wire::rules::{Matching, Rules};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
+    composite::read_key,
     draft::Draft,
     entries::Entries,
     fields::{is_call_id, name, singles},
@@ -28,7 +29,7 @@ pub(super) fn keyed(
     if rules.read || own.only_gets() {
         return None;
     }
-    let deletes = own.verb() == Some(Verb::Delete);
+    let deletes = own.verb() == Some(Verb::Delete) || rules.takes_both_forms && own.destroys();
     // The order in which tasks or messages are deleted does not matter.
     if !deletes && names.any(Name::is_sequence) {
         return None;
@@ -37,7 +38,13 @@ pub(super) fn keyed(
     let is_matched = matches!(rules.matching, Matching::Key(_)) && rules.generated_id.is_none();
     if !is_matched {
         let key = row_key(&entries.fields, &own).or_else(|| inner_key(&entries.fields, &own));
-        let key = key.or_else(|| first_value(entries).filter(|_| deletes))?;
+        let mut key = key.or_else(|| first_value(entries).filter(|_| deletes))?;
+        // Another record's id may follow the key, as a value that writes change.
+        let is_scope = |field: &str| Name::of(field).is_scope_of_key();
+        let first = key.iter().find(|field| !is_scope(field));
+        if let Some(read_by) = first.and_then(|first| read_key(single, first)) {
+            key.retain(|field| is_scope(field) || read_by.contains(field));
+        }
         draft = draft.key("entry_key", format!("[{}]", key.join(", ")));
     }
     // Parts that are matched by key keep equal keys apart already.

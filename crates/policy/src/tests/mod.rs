@@ -2,6 +2,7 @@
 
 mod batches;
 mod clues;
+mod composite_keys;
 mod conditions;
 mod editions;
 mod envelopes;
@@ -11,6 +12,7 @@ mod guessed_errors;
 mod hostile;
 mod inferred;
 mod inherited;
+mod legacy;
 mod loads;
 mod numbers;
 mod other_forms;

@@ -1,0 +1,185 @@
+//! Finds the legacy form of a request: the fields of one entry, beside the list that has replaced them.
+
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::{
+    entries::Entries,
+    fields::{by_name, fits, is_alternative, is_call_id, is_required, is_single, name, names},
+    remarks,
+};
+use crate::vocabulary::{Likeness, Name};
+
+/// The fields of a request that seem to make one entry of its list.
+pub(super) struct Legacy {
+    pub(super) list: FieldDescriptor,
+    pub(super) fields: Vec<FieldDescriptor>,
+    /// Whether its one field is the whole entry.
+    is_whole: bool,
+    /// Other fields that an entry has too. They apply to the whole list.
+    scopes: Vec<FieldDescriptor>,
+}
+
+impl Legacy {
+    /// The legacy form of `method`, if it has exactly one.
+    pub(super) fn of(method: &MethodDescriptor) -> Option<Self> {
+        let request = method.input();
+        let lists = request.fields().filter(FieldDescriptor::is_list);
+        let mut forms = lists.filter_map(|list| Self::whole(&list).or_else(|| Self::spread(&list)));
+        let form = forms.next()?;
+        forms.next().is_none().then_some(form)
+    }
+
+    /// `client_id` beside `client_ids`, or `session` beside a list of `Session`.
+    fn whole(list: &FieldDescriptor) -> Option<Self> {
+        let request = list.parent_message();
+        let field = request
+            .fields()
+            .find(|field| is_singular_of(field, list) && may_be_left_out(field))?;
+        let qualifies = name(list).is_qualifier() || list.kind().as_enum().is_some();
+        (!qualifies).then(|| Self {
+            list: list.clone(),
+            fields: vec![field],
+            is_whole: true,
+            scopes: Vec::new(),
+        })
+    }
+
+    /// The fields of an element of `list`, at the top level of the request.
+    fn spread(list: &FieldDescriptor) -> Option<Self> {
+        let element = list.kind().as_message()?.clone();
+        let mut namesakes = Vec::new();
+        for field in list.parent_message().fields().filter(|field| field != list) {
+            if let Some(own) = element.get_field_by_name(field.name()) {
+                if !fits(&field, &own) || is_alternative(&field) {
+                    return None;
+                }
+                namesakes.push(field);
+            }
+        }
+        // A deprecated default has moved into the entries too, but it does not lead them.
+        let first = element
+            .fields()
+            .find(|field| !name(field).is_scope_of_key() && !is_call_id(field))?;
+        let is_declared = namesakes
+            .iter()
+            .any(|field| is_deprecated(field) && field.name() == first.name());
+        if !is_declared && !make_entry(&namesakes, &element) {
+            return None;
+        }
+        let (fields, scopes): (Vec<_>, Vec<_>) = namesakes.into_iter().partition(|field| {
+            let stays = is_declared && !is_deprecated(field) && name(field).is_scope_of_list();
+            may_be_left_out(field) && !stays
+        });
+        (!fields.is_empty()).then(|| Self {
+            list: list.clone(),
+            fields,
+            is_whole: false,
+            scopes,
+        })
+    }
+
+    /// The value of `lift`.
+    fn lift(&self) -> String {
+        if self.is_whole {
+            format!(
+                "{{fields: {{{}: {}}}}}",
+                names(&self.fields),
+                self.list.name()
+            )
+        } else {
+            format!("{{fields: {}}}", by_name(&self.fields))
+        }
+    }
+
+    /// What is guessed.
+    pub(super) fn guess(&self) -> String {
+        format!(
+            "old clients may send one entry of {} as {}",
+            self.list.name(),
+            names(&self.fields)
+        )
+    }
+
+    /// Adds the `lift` to `entries`, and keeps those calls unbatched whose meaning it could change.
+    pub(super) fn add_to(&self, mut entries: Entries) -> Entries {
+        entries.draft = entries
+            .draft
+            .comment(remarks::GUESSED_LIFT)
+            .key("lift", self.lift());
+        if !self.scopes.is_empty() {
+            let scopes = format!("[{}]", names(&self.scopes));
+            entries.draft = entries.draft.key("discriminator_fields", scopes);
+        }
+        let element = self.list.kind();
+        for field in self.list.parent_message().fields() {
+            let own = element
+                .as_message()
+                .and_then(|element| element.get_field_by_name(field.name()));
+            let condition = if !self.fields.contains(&field) {
+                // The server may ignore it beside a list.
+                let is_left_over = field != self.list && is_deprecated(&field);
+                is_left_over.then(|| (field.name().to_owned(), "present"))
+            } else {
+                // Only one of the two forms can tell zero from absent.
+                let differs =
+                    own.is_some_and(|own| own.supports_presence() != field.supports_presence());
+                (differs && !self.is_whole)
+                    .then(|| (format!("{}{}", entries.path, field.name()), "empty"))
+            };
+            if let Some(condition) = condition
+                && !entries.conditions.contains(&condition)
+            {
+                entries.conditions.push(condition);
+            }
+        }
+        entries
+    }
+}
+
+/// A field of `reply` that seems to answer only the legacy form. A batch would leave it empty.
+pub(super) fn own_answer(reply: &MessageDescriptor) -> Option<FieldDescriptor> {
+    let lists = Vec::from_iter(reply.fields().filter(FieldDescriptor::is_list));
+    let repeats = |field: &FieldDescriptor, list: &FieldDescriptor| {
+        let part = list.kind();
+        let is_in_part = part
+            .as_message()
+            .is_some_and(|part| part.get_field_by_name(field.name()).is_some());
+        field != list && (is_in_part || is_singular_of(field, list))
+    };
+    reply
+        .fields()
+        .find(|field| is_deprecated(field) || lists.iter().any(|list| repeats(field, list)))
+}
+
+fn is_singular_of(field: &FieldDescriptor, list: &FieldDescriptor) -> bool {
+    let is_record = field.kind().as_message().is_some_and(|record| {
+        is_deprecated(field) || Name::of(record.name()).ends_in(&name(field))
+    });
+    is_single(field)
+        && field.kind() == list.kind()
+        && (is_record || name(field).likeness(&name(list)) == Likeness::Same)
+}
+
+/// Whether `fields` are all that an `element` has, or had before it grew. Scopes and defaults leave out
+/// its key or its payload.
+fn make_entry(fields: &[FieldDescriptor], element: &MessageDescriptor) -> bool {
+    let all = Vec::from_iter(element.fields());
+    let (old, new) = all.split_at(fields.len());
+    let is_payload = |field: &FieldDescriptor| matches!(field.kind(), Kind::Bytes);
+    new.is_empty()
+        || old.len() > new.len()
+            && old
+                .iter()
+                .all(|own| fields.iter().any(|field| field.name() == own.name()))
+            && !old.iter().all(|field| name(field).is_scope_of_list())
+            && (old.iter().any(is_payload) || !new.iter().any(is_payload))
+}
+
+fn may_be_left_out(field: &FieldDescriptor) -> bool {
+    !field.is_required() && !is_required(field.parent_message(), field.name())
+}
+
+fn is_deprecated(field: &FieldDescriptor) -> bool {
+    let options = field.field_descriptor_proto().options.as_ref();
+    options.is_some_and(|options| options.deprecated())
+}

@@ -1,0 +1,204 @@
+//! Requests that have both a list and the fields of one entry: what `init` drafts, and how they merge.
+
+use bytes::{Bytes, BytesMut};
+use ferry_layers::wire::{Form, Parts, Piece, Plan, Reason, Scan};
+
+use super::{inferred::inferred, value_keys::policy_of};
+
+const SEAT: &str = "message Seat { string seat_id = 1; int32 row = 2; string guest = 3; }";
+const SPREAD: &str =
+    "string seat_id = 1; int32 row = 2; string guest = 3; repeated Seat seats = 9;";
+
+/// The rule for a method with these fields in its request and its reply; empty if it has none.
+fn drafted(method: &str, request: &str, reply: &str, enforce: bool) -> String {
+    let types = format!("{SEAT} message In {{ {request} }} message Out {{ {reply} }}");
+    inferred(&format!("rpc {method}(In) returns (Out);"), &types, enforce)
+        .methods
+        .concat()
+}
+
+#[test]
+fn a_legacy_form_is_lifted_and_observed() {
+    for (method, request, keys) in [
+        (
+            "SaveSeat",
+            SPREAD,
+            "lift: {fields: {seat_id: seat_id, row: row, guest: guest}}",
+        ),
+        (
+            "SaveSeat",
+            "string seat_id = 1; int32 row = 2; repeated Seat seats = 9;",
+            "{seat_id: seat_id, row: row}",
+        ),
+        (
+            "HoldSeat",
+            "Seat seat = 1; repeated Seat items = 2;",
+            "{seat: items}",
+        ),
+        (
+            "FreeSeat",
+            "string seat_id = 1; repeated string seat_ids = 2;",
+            "{seat_id: seat_ids}",
+        ),
+        (
+            "DeleteSeat",
+            "int64 id = 1; repeated int64 id_list = 2;",
+            "{id: id_list}",
+        ),
+        (
+            "CommitMark",
+            "message Mark { string log = 1; int64 offset = 2; } string log = 1; int64 offset = 2; repeated Mark offsets = 3;",
+            "{log: log, offset: offset}",
+        ),
+        (
+            "SaveSeat",
+            &format!("{SPREAD} bool aisle = 4 [deprecated = true];"),
+            "{field: aisle, is: present}",
+        ),
+        (
+            "SaveSeat",
+            &SPREAD.replace("int32", "optional int32"),
+            "{field: seats.row, is: empty}",
+        ),
+        (
+            "SaveRow",
+            "message Row { string tenant = 1; string key = 2; } string tenant = 1; string key = 2 [deprecated = true]; repeated Row rows = 3;",
+            "{key: key}}\n    discriminator_fields: [tenant]",
+        ),
+    ] {
+        let rule = drafted(method, request, "", true);
+        assert!(
+            rule.contains(keys) && rule.contains("mode: observe"),
+            "{request}\n{rule}"
+        );
+    }
+}
+
+#[test]
+fn scopes_and_defaults_are_not_lifted() {
+    for request in [
+        "string seat_id = 1; repeated Seat seats = 9;",
+        "int32 row = 1; string guest = 2; repeated Seat seats = 9;",
+        "int32 row = 1 [deprecated = true]; repeated Seat seats = 9;",
+        "Seat default_seat = 1; repeated Seat seats = 9;",
+        "string id = 1; repeated string seat_ids = 9;",
+    ] {
+        let rule = drafted("SaveSeats", request, "", false);
+        assert!(
+            rule.contains("batched_field") && !rule.contains("lift:"),
+            "{request}\n{rule}"
+        );
+    }
+}
+
+#[test]
+fn a_form_with_its_own_reply_is_not_lifted() {
+    for reply in ["Seat seat = 1;", "int32 row = 1;"] {
+        let rule = drafted(
+            "SaveSeats",
+            SPREAD,
+            &format!("{reply} repeated Seat seats = 2;"),
+            false,
+        );
+        assert!(
+            rule.contains("Only lists merge") && !rule.contains("lift:"),
+            "{rule}"
+        );
+    }
+}
+
+#[test]
+fn a_guessed_lift_demotes_no_list() {
+    let request = "string id = 1; repeated Id rows = 2;";
+    let rule = drafted("SaveRows", request, "", true);
+    assert!(
+        rule.contains("mode: enforce") && !rule.contains("lift:"),
+        "{rule}"
+    );
+    assert!(drafted("SaveRows", request, "", false).contains("lift:"));
+}
+
+/// A plan that lifts field 1 to the list in field 2, both of this `kind`.
+fn plan(kind: &str, from: &str) -> std::sync::Arc<Plan> {
+    let own = if from.is_empty() {
+        format!("{kind} id = 1;")
+    } else {
+        String::new()
+    };
+    let proto = format!(
+        "syntax = 'proto3'; package s; service S {{ rpc Free(In) returns (Out); }}
+         message Id {{ string id = 1; }} message Old {{ {kind} id = 1; string hall = 3; }}
+         message In {{ {own} repeated {kind} ids = 2; string hall = 3; }}
+         message Part {{ string error = 1; }} message Out {{ repeated Part parts = 1; }}"
+    );
+    let key = if kind == "Id" { "id" } else { "." };
+    let rule = format!(
+        "selector: s.S/Free, batched_field: ids, lift: {{{from} fields: {{id: ids}}}}, entry_key: [{key}], \
+         on_duplicate_key: next_batch, reply: {{subresponse_field: parts}}"
+    );
+    policy_of(&proto, &[&rule]).unwrap().methods.remove(0).plan
+}
+
+fn piece(plan: &Plan, message: &'static str) -> Piece {
+    match plan.scan(&Bytes::from(message)).unwrap() {
+        Scan::Merge(piece) => piece,
+        Scan::Alone(reason, _) => panic!("{message:?}: {reason:?}"),
+    }
+}
+
+#[test]
+fn a_whole_entry_merges_with_lists() {
+    for (kind, old, list, merged) in [
+        (
+            "string",
+            "\x0a\x01a\x1a\x01h",
+            "\x12\x01a\x1a\x01h",
+            "\x1a\x01h\x12\x01a\x12\x01a",
+        ),
+        ("int64", "\x08\x07", "\x10\x07", "\x10\x07\x10\x07"),
+        ("fixed32", "\x0d1234", "\x151234", "\x151234\x151234"),
+        (
+            "Id",
+            "\x0a\x03\x0a\x01a",
+            "\x12\x03\x0a\x01a",
+            "\x12\x03\x0a\x01a\x12\x03\x0a\x01a",
+        ),
+    ] {
+        for from in ["", "from: Old,"] {
+            let plan = plan(kind, from);
+            assert_eq!(plan.lifted(old.as_bytes()), list);
+            let (old, list) = (piece(&plan, old), piece(&plan, list));
+            assert_eq!(old.key_hashes(), list.key_hashes());
+            let mut out = BytesMut::new();
+            plan.merge([&old, &list], &mut out);
+            assert_eq!(out, merged, "{kind}");
+        }
+    }
+}
+
+#[test]
+fn an_ambiguous_call_is_neither_merged_nor_lifted() {
+    let plan = plan("int64", "");
+    for (message, expected) in [
+        ("\x08\x01\x10\x02", Reason::Oneof),
+        ("\x08\x01\x08\x02", Reason::ManyFields),
+        ("\x08\x00", Reason::Empty),
+        ("", Reason::Empty),
+    ] {
+        let scan = plan.scan(&Bytes::from(message)).unwrap();
+        assert!(
+            matches!(scan, Scan::Alone(reason, form) if reason == expected && form != Form::Single),
+            "{scan:?}"
+        );
+    }
+    assert!(plan.scan(&Bytes::from("\x0a\x02\x01\x02")).is_err());
+}
+
+#[test]
+fn both_forms_get_their_errors_in_the_reply() {
+    let plan = plan("string", "");
+    let pieces = [piece(&plan, "\x0a\x01a"), piece(&plan, "\x12\x01b")];
+    let parts = ["\x0a\x03\x0a\x01x", "\x0a\x03\x0a\x01y"];
+    let split = plan.split(&parts.concat().into(), &pieces).unwrap();
+    assert_eq!(split, Parts::Each(parts.map(|part| Ok(part.into())).into()));
+}
