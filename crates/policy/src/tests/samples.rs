@@ -260,3 +260,68 @@ fn a_key_that_is_a_uuid_gets_one() {
         );
     }
 }
+
+#[test]
+fn a_read_has_the_whole_key_and_scope_of_its_write() {
+    let methods = "rpc PutItem(One) returns (Done); rpc BatchPutItems(Many) returns (Done);
+        rpc GetItem(Place) returns (Item);";
+    for key in ["key", "device_id", "slug"] {
+        let types = format!(
+            "message Item {{ string {key} = 1; string text = 2; }}
+             message One {{ string realm = 1; Item item = 2; }}
+             message Many {{ string realm = 1; repeated Item items = 2; }}
+             message Place {{ string realm = 1; string {key} = 2; }}"
+        );
+        let drafts = Drafts::new(&[methods], &types);
+        let write = drafts.of("PutItem")[0];
+        assert!(write["todo"].is_null(), "{write}");
+        assert_eq!(
+            write["request"],
+            json!({"realm": "{{run}}", "item": {key: "{{run}}-a", "text": "sample {{run}}-a"}})
+        );
+        assert_eq!(
+            drafts.of("GetItem")[0]["request"],
+            json!({"realm": "{{run}}", key: "{{run}}-a"})
+        );
+    }
+}
+
+#[test]
+fn drafts_for_a_lift_have_only_the_legacy_form() {
+    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../policies/cluster.yaml");
+    let policy = Policy::load(&std::fs::read_to_string(&file).unwrap(), &file).unwrap();
+    let text = draft_samples(&policy, &Descriptors::of(&[], None).unwrap());
+    let drafts = Drafts(
+        text.lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect(),
+    );
+    drafts.assert_finished();
+    for rule in &policy.methods {
+        let list = rule.plan.batched_name();
+        for line in drafts.of(&rule.path[1..]) {
+            let has_list = !line["request"][list].is_null() || !line["optional"][list].is_null();
+            assert_eq!(has_list, rule.plan.lift().is_none(), "{line}");
+            for lifted in rule.plan.lift().iter().flat_map(|lift| &lift.fields) {
+                assert!(line["request"][&lifted.name].is_string(), "{line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_guessed_lift_alone_holds_back_no_draft() {
+    let methods = ["rpc SaveItem(Save) returns (Done); rpc GetItem(Id) returns (Item);"];
+    let types = |more| {
+        format!(
+            "{ITEM} message Save {{ string id = 1; string title = 2; repeated Item items = 3; {more} }}"
+        )
+    };
+    let drafts = Drafts::new(&methods, &types(""));
+    drafts.assert_finished();
+    assert_eq!(
+        drafts.of("SaveItem")[0]["request"],
+        json!({"id": "{{run}}-a", "title": "sample {{run}}-a"})
+    );
+    Drafts::new(&methods, &types("uint64 term = 4;")).assert_todo("SaveItem", "term");
+}

@@ -3,15 +3,18 @@
 //! A drafted write names only records that an earlier sample has created, or keys that are new in
 //! each run. Any other is left for the user to fill in.
 
+mod address;
 mod optional;
 mod record;
+mod recorded;
 mod request;
 mod todo;
 
-use prost_reflect::MethodDescriptor;
+use prost_reflect::{FieldDescriptor, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 
 use self::{
+    address::{Address, Slot},
     record::Record,
     request::{Filled, Purpose, Request},
     todo::Todo,
@@ -44,6 +47,7 @@ pub fn draft_samples_with(
     let described = |rule| Some((described(rule, descriptors)?, rule));
     let mut drafter = Drafter {
         listed: policy.methods.iter().filter_map(described).collect(),
+        descriptors,
         doubtful: &inferred.doubtful,
         records: Vec::new(),
         lines: Vec::new(),
@@ -73,6 +77,19 @@ fn described(rule: &Method, descriptors: &Descriptors) -> Option<MethodDescripto
     descriptors.method(&rule.path[1..]).ok()
 }
 
+/// The single form that `rule` lifts on its own path.
+fn legacy_form(rule: &Method, descriptors: &Descriptors) -> Option<MessageDescriptor> {
+    let lift = rule.plan.lift().filter(|_| rule.path == rule.target)?;
+    descriptors.message(&lift.from, "").ok()
+}
+
+/// A guessed lift is no reason to hold back the samples that test it.
+fn only_doubts_lift(doubts: &str) -> bool {
+    doubts
+        .split("; ")
+        .all(|doubt| doubt.ends_with("compares both forms)"))
+}
+
 /// The order of the samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
@@ -94,6 +111,7 @@ struct Line {
 
 struct Drafter<'a> {
     listed: Vec<(MethodDescriptor, &'a Method)>,
+    descriptors: &'a Descriptors,
     /// Selectors, each with the doubts about its method.
     doubtful: &'a [(String, String)],
     records: Vec<Record>,
@@ -104,6 +122,15 @@ impl<'a> Drafter<'a> {
     fn rule(&self, method: &MethodDescriptor) -> Option<&'a Method> {
         let listed = self.listed.iter().find(|(own, _)| own == method);
         listed.map(|(_, rule)| *rule)
+    }
+
+    fn legacy_form(&self, method: &MethodDescriptor) -> Option<MessageDescriptor> {
+        legacy_form(self.rule(method)?, self.descriptors)
+    }
+
+    /// The message that the samples of `method` have. `verify` derives the list form from the legacy one.
+    fn form(&self, method: &MethodDescriptor) -> MessageDescriptor {
+        self.legacy_form(method).unwrap_or_else(|| method.input())
     }
 
     fn stage(&self, method: &MethodDescriptor) -> Stage {
@@ -190,8 +217,9 @@ impl<'a> Drafter<'a> {
         if stage != Stage::Read {
             let own = selector(method);
             let doubted = self.doubtful.iter().find(|(doubted, _)| *doubted == own);
+            let doubted = doubted.filter(|(_, doubts)| !only_doubts_lift(doubts));
             todos.extend(doubted.map(|(_, doubts)| Todo::Doubted(doubts.clone())));
-            todos.extend(todo::choices(&method.input(), &filled.request));
+            todos.extend(todo::choices(&self.form(method), &filled.request));
         }
         Line {
             stage,
@@ -212,9 +240,20 @@ impl<'a> Drafter<'a> {
         label: &str,
         record: Option<usize>,
     ) -> Filled {
+        let rule = self.rule(method);
+        let form = self.form(method);
+        let list_form = self
+            .legacy_form(method)
+            .and_then(|legacy| legacy.get_field_by_name(rule?.plan.batched_name()));
+        let skips = |_: &str, field: &FieldDescriptor| {
+            purpose != Purpose::Create || Some(field) == list_form.as_ref()
+        };
         let request = Request {
             method,
-            rule: self.rule(method),
+            rule,
+            address: Address::of(method, rule, Slot::all(&form, &skips)),
+            form,
+            list_form,
             purpose,
             label,
             record: record.map(|place| &self.records[place]),
@@ -299,7 +338,12 @@ impl<'a> Drafter<'a> {
                 .iter()
                 .filter(|field| read_by.iter().any(|name| name == field.name())),
         );
-        let is_key_unset = !keys.is_empty() && !keys.iter().any(|field| request::is_key(field));
+        let is_set = |field: &&FieldDescriptor| {
+            let mut values = line.filled.values.iter();
+            request::is_key(field)
+                || values.any(|written| written.is_own && written.field.name() == field.name())
+        };
+        let is_key_unset = !keys.is_empty() && !keys.iter().any(is_set);
         if !only_adds && (!line.filled.names_record || is_key_unset) {
             line.todos.push(Todo::NoKey);
         }
@@ -394,8 +438,16 @@ fn relatives(method: &MethodDescriptor, kind: &Name) -> Vec<MethodDescriptor> {
 }
 
 fn creator(method: &MethodDescriptor, kind: &Name) -> Option<MethodDescriptor> {
-    let mut all = relatives(method, kind).into_iter();
-    all.find(|other| matches!(Effect::of(other), Effect::Create | Effect::Store))
+    let mut all = relatives(method, kind);
+    // A plain `Set` and its `Get` are about other records than the methods that name theirs.
+    let is_plain = |other: &MethodDescriptor| noun(other).is_empty();
+    let is_plain_set =
+        |other: &MethodDescriptor| is_plain(other) && Name::of(other.name()).sets_one();
+    if kind.is_empty() && all.iter().chain([method]).any(is_plain_set) {
+        all.retain(is_plain);
+    }
+    all.into_iter()
+        .find(|other| matches!(Effect::of(other), Effect::Create | Effect::Store))
 }
 
 /// The method that sets one record of the kind that `method` is about, and so may create it.

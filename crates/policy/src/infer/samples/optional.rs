@@ -32,7 +32,8 @@ pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
         apart.extend(plan.shared_names());
         apart.extend(plan.alone_if().iter().map(|(path, _)| path.clone()));
     }
-    let input = request.method.input();
+    apart.extend(request.list_form.iter().map(|list| list.name().to_owned()));
+    let input = &request.form;
     // `verify` extends the mask, and calls whose shared masks or columns differ do not merge.
     let shares_mask = input.fields().any(|field| {
         is_mask(&field)
@@ -50,7 +51,7 @@ pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
         around: Vec::new(),
         uses: Vec::new(),
     };
-    filled.optional = extras.message(&input, "", &filled.request);
+    filled.optional = extras.message(input, "", &filled.request);
     filled.uses.extend(extras.uses);
 }
 
@@ -136,6 +137,12 @@ impl Extras<'_> {
         );
         let selects = words.is_scope_of_sample()
             || self.read_by.iter().any(|own| own == field.name())
+            || self
+                .request
+                .address
+                .read_by
+                .iter()
+                .any(|slot| slot.field == *field)
             || !stores && words.may_bound_range();
         !selects && !is_output_only(field) && !self.request.is_control(field) && !words.may_steer()
     }

@@ -4,7 +4,10 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
 
 use crate::{
-    infer::{effect::noun, fields::name},
+    infer::{
+        effect::noun,
+        fields::{name, two_levels},
+    },
     vocabulary::Name,
 };
 
@@ -35,8 +38,7 @@ impl Record {
     ///
     /// A key comes from the reply where that has it, since the server may choose another than it was given.
     pub(super) fn value_for(&self, field: &FieldDescriptor) -> Option<Written> {
-        let mut values = self.values.iter();
-        let written = values.find(|it| self.is_same(field, &it.field));
+        let written = self.written(field);
         if let Some(scope) = written.filter(|it| !it.is_own) {
             return Some(scope.clone());
         }
@@ -53,20 +55,33 @@ impl Record {
         reference.or_else(|| written.cloned())
     }
 
-    /// Whether both hold the same key: the `task_ids` of a request hold the `id` of a task.
-    fn is_same(&self, one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
-        let kind = noun(&self.creator);
-        let spellings = |field: &FieldDescriptor| {
-            let own = name(field);
-            let owner = Name::of(field.parent_message().name());
-            [own.of_owner(&kind), own.of_owner(&owner), own]
-        };
-        let [.., plain] = spellings(one);
-        let [.., other_plain] = spellings(other);
-        let is_named_alike = spellings(one).iter().any(|it| it.is_like(&other_plain))
-            || spellings(other).iter().any(|it| it.is_like(&plain));
-        is_named_alike && one.kind() == other.kind()
+    /// What its sample has in the counterpart of `field`.
+    pub(super) fn written(&self, field: &FieldDescriptor) -> Option<&Written> {
+        let mut values = self.values.iter();
+        values.find(|written| self.is_same(field, &written.field))
     }
+
+    /// Whether its sample could have set the counterpart of `field`.
+    pub(super) fn takes(&self, field: &FieldDescriptor) -> bool {
+        let fields = two_levels(&Kind::Message(self.creator.input()));
+        fields.iter().any(|own| self.is_same(field, own))
+    }
+
+    fn is_same(&self, one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
+        is_same_field(&noun(&self.creator), one, other)
+    }
+}
+
+/// Whether both hold the same value of a `kind` of record: the `task_ids` of a request hold the `id` of a task.
+pub(super) fn is_same_field(kind: &Name, one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
+    let spellings = |field: &FieldDescriptor| {
+        let own = name(field);
+        let owner = Name::of(field.parent_message().name());
+        [own.of_owner(kind), own.of_owner(&owner), own]
+    };
+    let is_spelling_of =
+        |field, plain| spellings(field).iter().any(|own| own.is_like(&name(plain)));
+    one.kind() == other.kind() && (is_spelling_of(one, other) || is_spelling_of(other, one))
 }
 
 /// The scalar fields within `message` by their paths, the nearest first. A list stands for its first element.

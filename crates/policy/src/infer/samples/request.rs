@@ -3,13 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use ferry_layers::wire::FieldState;
+use ferry_layers::wire::{FieldState, Require};
 use prost_reflect::{
     Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Syntax,
 };
 use serde_json::{Map, Value, json};
 
-use super::record::{Record, Written};
+use super::{
+    address::Address,
+    record::{Record, Written},
+};
 use crate::{
     infer::{
         effect::noun,
@@ -36,6 +39,12 @@ pub(super) enum Purpose {
 pub(super) struct Request<'a> {
     pub(super) method: &'a MethodDescriptor,
     pub(super) rule: Option<&'a Method>,
+    /// The method's request, or its legacy form.
+    pub(super) form: MessageDescriptor,
+    /// The field of `form` that only the list form has.
+    pub(super) list_form: Option<FieldDescriptor>,
+    /// That of the record that it creates. It is empty for other purposes.
+    pub(super) address: Address<'a>,
     pub(super) purpose: Purpose,
     /// It makes this sample's values differ from those of others.
     pub(super) label: &'a str,
@@ -111,7 +120,7 @@ pub(super) fn text_for(field: &FieldDescriptor, text: &str) -> Value {
 impl Request<'_> {
     pub(super) fn fill(&self) -> Filled {
         let mut filled = Filled::default();
-        let request = self.message(&self.method.input(), "", DEPTH, &mut filled);
+        let request = self.message(&self.form, "", DEPTH, &mut filled);
         filled.lacks_key &= !filled.names_record;
         filled.request = Value::Object(request);
         // A request without a placeholder has nothing of its record.
@@ -158,8 +167,12 @@ impl Request<'_> {
                     is_needed.then_some(Value::Object(inner))
                 }
                 Kind::Message(_) => None,
-                _ if is_key(field) || is_scope(field) => self.key(field, &fields, filled),
-                _ if must_be_set(field) || field.is_list() => self.content(field, filled),
+                _ if is_key(field) || is_scope(field) || self.locates(field) => {
+                    self.key(field, &fields, filled)
+                }
+                _ if must_be_set(field) || field.is_list() || self.rule_requires(field) => {
+                    self.content(field, filled)
+                }
                 _ => {
                     others.push(field);
                     None
@@ -177,7 +190,10 @@ impl Request<'_> {
         others.retain(|field| !matches!(field.kind(), Kind::Bool | Kind::Enum(_)));
         // A role of 1 is as much a guess as the first value of an enum.
         others.retain(|field| !is_integer(field) || !name(field).mentions_permission());
-        others.sort_by_key(|field| !matches!(field.kind(), Kind::String | Kind::Bytes));
+        others.sort_by_key(|field| {
+            let is_text = matches!(field.kind(), Kind::String | Kind::Bytes);
+            (self.is_shared(field), self.address.has(field), !is_text)
+        });
         if let Some(field) = others.first()
             && needs_content
             && filled.content.is_none()
@@ -194,14 +210,77 @@ impl Request<'_> {
     }
 
     fn may_set(&self, field: &FieldDescriptor, path: &str) -> bool {
-        if must_be_set(field) {
+        if Some(field) == self.list_form.as_ref() {
+            return false;
+        }
+        if must_be_set(field) || self.rule_requires(field) {
             return !field.is_map();
         }
         let path = format!("{path}{}", field.name());
         let mut conditions = self.rule.iter().flat_map(|rule| rule.plan.alone_if());
         let keeps_apart = conditions.any(|(own, is)| *own == path && *is == FieldState::Present);
-        let is_optional = is_optional(field) && (self.purpose == Purpose::Create || !is_key(field));
+        // The fields of a legacy form are optional only because the list can take their place.
+        let is_optional = is_optional(field)
+            && (self.purpose == Purpose::Create || !is_key(field) && !self.locates(field))
+            && self.lifted_to(field).is_none();
         !keeps_apart && !self.is_control(field) && !is_optional && !field.is_map()
+    }
+
+    /// The number in an entry of this `field` of a legacy form.
+    fn lifted_to(&self, field: &FieldDescriptor) -> Option<u32> {
+        let rule = self.rule?;
+        if rule.path != rule.target || *field.parent_message() != self.form {
+            return None;
+        }
+        let mut fields = rule.plan.lift()?.fields.iter();
+        Some(fields.find(|lifted| lifted.from == field.number())?.to)
+    }
+
+    /// Whether this `field` of a legacy form is under `require`.
+    fn rule_requires(&self, field: &FieldDescriptor) -> bool {
+        if self
+            .rule
+            .is_some_and(|rule| rule.plan.rules().lifts_element)
+        {
+            return false;
+        }
+        let number = self.lifted_to(field);
+        let mut fields = self.rule.iter().flat_map(|rule| rule.plan.entry_fields());
+        fields.any(|own| Some(own.number) == number && own.require == Require::Filled)
+    }
+
+    fn is_shared(&self, field: &FieldDescriptor) -> bool {
+        let mut shared = self.rule.iter().flat_map(|rule| rule.plan.shared_names());
+        shared.any(|path| path == field.name())
+    }
+
+    /// Whether `field` gets a part of the record's key or scope, whatever its name.
+    fn locates(&self, field: &FieldDescriptor) -> bool {
+        if let Some(record) = self.record {
+            return record.written(field).is_some();
+        }
+        // A shared text after the key is more likely an option, such as a locale.
+        let parts = self.address.parts();
+        let mut scopes = parts.take_while(|slot| self.address.is_shared(slot));
+        !self.address.is_partial && scopes.any(|slot| slot.field == *field && slot.is_text())
+            || self.is_implied_key(field)
+    }
+
+    /// Whether `field` serves as the record's key although it is not named so: the `client_id` of a session.
+    fn is_implied_key(&self, field: &FieldDescriptor) -> bool {
+        if let Some(record) = self.record {
+            return record.written(field).is_some_and(|written| written.is_own)
+                && !self.is_shared(field);
+        }
+        let mut own = self.address.own();
+        if self.address.is_partial || own.iter().any(|slot| self.is_named_key(&slot.field)) {
+            return false;
+        }
+        own.retain(|slot| {
+            slot.is_text() && !is_scope(&slot.field) && self.referred(&slot.field).is_none()
+        });
+        let best = own.into_iter().max_by_key(|slot| is_key(&slot.field));
+        best.is_some_and(|slot| slot.field == *field)
     }
 
     /// Whether `field` steers the call, or points outside its record.
@@ -234,18 +313,18 @@ impl Request<'_> {
 
     /// Whether `field` is the key of this method's kind of record, and not of an owner.
     pub(super) fn is_own_key(&self, field: &FieldDescriptor) -> bool {
+        self.is_named_key(field) || self.is_implied_key(field)
+    }
+
+    fn is_named_key(&self, field: &FieldDescriptor) -> bool {
         let rest = name(field).keyed_record();
         let owner = Name::of(field.parent_message().name());
-        let is_shared = self.rule.is_some_and(|rule| {
-            let mut shared = rule.plan.shared_names();
-            shared.any(|path| path == field.name())
-        });
         let is_own = rest.is_empty()
             || rest.is_like(&noun(self.method))
             || owner.ends_in(&rest)
             || is_call_id(field)
             || name(field).ends_in_one_of(&["name"]) && !is_scope(field);
-        is_key(field) && is_own && !is_shared
+        is_key(field) && is_own && !self.is_shared(field)
     }
 
     fn key(
@@ -268,6 +347,13 @@ impl Request<'_> {
                 filled.lacks_key = true;
                 // The user has to fill it in. No record has this key.
                 return self.record.is_none().then(|| self.own_value(field));
+            }
+            // The record lies in the default scope.
+            None if self.purpose == Purpose::Read
+                && !must_be_set(field)
+                && self.record.is_some_and(|record| record.takes(field)) =>
+            {
+                return None;
             }
             None => self.scope(field)?,
         };
@@ -307,6 +393,7 @@ impl Request<'_> {
     fn own_value(&self, field: &FieldDescriptor) -> Value {
         let place = self.records.len();
         match field.kind() {
+            Kind::String if !is_key(field) && name(field).is_email() => json!(self.email()),
             Kind::String | Kind::Bytes => text_for(field, &["{{run}}-", self.label].concat()),
             Kind::Int64 | Kind::Uint64 | Kind::Sint64 | Kind::Fixed64 | Kind::Sfixed64 => {
                 json!(["{{number}}", &format!("{place:05}")].concat())
@@ -376,7 +463,15 @@ impl Request<'_> {
             }
             _ => json!(number),
         };
-        filled.content.get_or_insert(field.json_name().to_owned());
+        if self.address.has(field) {
+            filled.values.push(Written {
+                field: field.clone(),
+                value: value.clone(),
+                is_own: false,
+            });
+        } else {
+            filled.content.get_or_insert(field.json_name().to_owned());
+        }
         Some(value)
     }
 }

@@ -1,0 +1,202 @@
+//! The address of a written record: the fields of the write that make its key and its scope.
+//!
+//! They follow from the rule, and from the fields that the service's read takes. Their names need not say so.
+
+use ferry_layers::wire::rules::Matching;
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::{
+    readers,
+    record::is_same_field,
+    request::{DEPTH, is_key},
+};
+use crate::{
+    infer::{
+        effect::noun,
+        fields::{is_call_id, name},
+    },
+    sections::Method,
+    vocabulary::{Name, Verb},
+};
+
+/// A scalar field of a request.
+#[derive(Clone, PartialEq)]
+pub(super) struct Slot {
+    /// Its JSON pointer. A list stands for its first element.
+    pub(super) pointer: String,
+    pub(super) field: FieldDescriptor,
+}
+
+impl Slot {
+    /// Those of `message`, in the order of their numbers, without the fields whose pointers it `skips`.
+    pub(super) fn all(
+        message: &MessageDescriptor,
+        skips: &dyn Fn(&str, &FieldDescriptor) -> bool,
+    ) -> Vec<Self> {
+        Self::below(message, "", DEPTH, skips)
+    }
+
+    fn below(
+        message: &MessageDescriptor,
+        prefix: &str,
+        depth: usize,
+        skips: &dyn Fn(&str, &FieldDescriptor) -> bool,
+    ) -> Vec<Self> {
+        let mut found = Vec::new();
+        for field in message.fields().filter(|field| !field.is_map()) {
+            let element = if field.is_list() { "/0" } else { "" };
+            let pointer = format!("{prefix}/{}{element}", field.name());
+            if skips(&pointer, &field) {
+                continue;
+            }
+            match field.kind() {
+                Kind::Message(inner) if depth > 1 && inner.package_name() != "google.protobuf" => {
+                    found.extend(Self::below(&inner, &pointer, depth - 1, skips));
+                }
+                Kind::Message(_) => {}
+                _ => found.push(Self { pointer, field }),
+            }
+        }
+        found
+    }
+
+    pub(super) fn path(&self) -> String {
+        self.pointer[1..].replace("/0", "").replace('/', ".")
+    }
+
+    fn depth(&self) -> usize {
+        self.path().matches('.').count()
+    }
+
+    pub(super) fn is_text(&self) -> bool {
+        matches!(self.field.kind(), Kind::String | Kind::Bytes)
+    }
+}
+
+pub(super) struct Address<'a> {
+    rule: Option<&'a Method>,
+    kind: Name,
+    /// All fields of the write.
+    slots: Vec<Slot>,
+    /// Those that the rule has as the key of an entry.
+    pub(super) keys: Vec<Slot>,
+    /// Those that the read of its record takes.
+    pub(super) read_by: Vec<Slot>,
+    /// Whether that read also takes a key that the write lacks, as when the server assigns it.
+    pub(super) is_partial: bool,
+}
+
+impl<'a> Address<'a> {
+    pub(super) fn of(write: &MethodDescriptor, rule: Option<&'a Method>, slots: Vec<Slot>) -> Self {
+        let keys = rule.map(key_paths).unwrap_or_default();
+        let keys = keys.iter().filter_map(|key| {
+            let tail = format!(".{key}");
+            let named = slots
+                .iter()
+                .filter(|slot| format!(".{}", slot.path()).ends_with(&tail));
+            named.min_by_key(|slot| slot.depth()).cloned()
+        });
+        let mut address = Self {
+            rule,
+            kind: noun(write),
+            keys: keys.collect(),
+            slots,
+            read_by: Vec::new(),
+            is_partial: false,
+        };
+        // The fields under `reply.match` are a map, whose order means nothing.
+        if rule.is_some_and(|rule| rule.plan.entry_key().is_empty()) {
+            address.keys = address.parts().cloned().collect();
+        }
+        // A read that takes the record's own type ignores most of it.
+        let get = readers(write).into_iter().next().filter(|reader| {
+            Name::of(reader.name()).has_verb(Verb::Get)
+                && ![reader.output(), write.input()].contains(&reader.input())
+        });
+        for taken in get
+            .iter()
+            .flat_map(|get| Slot::all(&get.input(), &|_, _| false))
+        {
+            match address.source(&taken.field).cloned() {
+                Some(slot) => address.read_by.push(slot),
+                None => address.is_partial |= is_key(&taken.field) && !is_call_id(&taken.field),
+            }
+        }
+        address
+    }
+
+    /// The field of the write whose value belongs into this `field` of a read.
+    pub(super) fn source(&self, field: &FieldDescriptor) -> Option<&Slot> {
+        let steers = field.kind() == Kind::Bool
+            || is_call_id(field)
+            || !is_key(field) && (name(field).is_control() || name(field).is_projection());
+        let slots = if steers { &self.keys } else { &self.slots };
+        slots
+            .iter()
+            .filter(|slot| is_same_field(&self.kind, field, &slot.field))
+            .min_by_key(|slot| slot.depth())
+    }
+
+    /// Its fields, in the order of the request.
+    pub(super) fn parts(&self) -> impl Iterator<Item = &Slot> {
+        let slots = self.slots.iter();
+        slots.filter(|slot| self.keys.contains(slot) || self.read_by.contains(slot))
+    }
+
+    pub(super) fn has(&self, field: &FieldDescriptor) -> bool {
+        self.parts().any(|slot| slot.field == *field)
+    }
+
+    /// Whether the calls of a batch must agree in `slot`.
+    pub(super) fn is_shared(&self, slot: &Slot) -> bool {
+        let path = slot.path();
+        self.rule.is_some_and(|rule| {
+            let mut shared = rule.plan.shared_names();
+            let mut discriminators = rule.plan.discriminators().iter();
+            shared.any(|own| format!("{path}.").starts_with(&format!("{own}.")))
+                || discriminators.any(|own| format!(".{path}").ends_with(&format!(".{own}")))
+        })
+    }
+
+    /// The fields by which the records of one batch differ. An entry's key may have more than the read takes.
+    pub(super) fn own(&self) -> Vec<&Slot> {
+        let is_own = |slot: &&Slot| !self.is_shared(slot);
+        let mut own = Vec::from_iter(self.keys.iter().filter(is_own));
+        if self.is_partial {
+            return own;
+        }
+        if own.is_empty() {
+            return self.parts().filter(is_own).collect();
+        }
+        let is_read = |slot: &&Slot| self.read_by.contains(slot);
+        if own
+            .iter()
+            .any(|slot| is_read(slot) && !name(&slot.field).is_scope_of_sample())
+        {
+            own.retain(is_read);
+        }
+        own
+    }
+}
+
+/// The paths of an entry's key, also by the names that they have before a lift.
+fn key_paths(rule: &Method) -> Vec<String> {
+    let mut keys = rule.plan.entry_key().to_vec();
+    if let Matching::Key(pairs) = &rule.plan.rules().matching {
+        // The entry's key comes last, since the last field is preferred.
+        let matched = pairs.iter().map(|pair| pair.entry.name.clone());
+        keys.splice(
+            ..0,
+            matched.filter(|name| !rule.plan.entry_key().contains(name)),
+        );
+    }
+    let unlifted = |key: &String| {
+        let entry = rule.plan.entry_fields().find(|field| field.name == *key)?;
+        let mut fields = rule.plan.lift()?.fields.iter();
+        let lifted = fields.find(|lifted| lifted.to == entry.number)?;
+        (lifted.name != *key).then(|| lifted.name.clone())
+    };
+    keys.into_iter()
+        .flat_map(|key| unlifted(&key).into_iter().chain([key]))
+        .collect()
+}

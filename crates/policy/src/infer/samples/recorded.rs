@@ -1,0 +1,203 @@
+//! What `ferry record` derives from a recorded write: where a new key goes, and the read of its record.
+
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+use serde_json::{Map, Value};
+
+use super::{
+    address::{Address, Slot},
+    legacy_form, readers, relatives,
+    request::{DEPTH, insert, is_key},
+};
+use crate::{
+    infer::{effect::Effect, fields::name},
+    method::Descriptors,
+    sections::Method,
+    vocabulary::Name,
+};
+
+impl Descriptors {
+    /// The message that legacy clients send to the method of `rule`, if that lifts one on its own path.
+    pub fn legacy_request(&self, rule: &Method) -> Option<MessageDescriptor> {
+        legacy_form(rule, self)
+    }
+
+    /// The field in which a new value makes this `request` write a new record: its dotted path, and whether
+    /// the calls of a batch must share it.
+    pub fn field_to_renew(
+        &self,
+        write: &MethodDescriptor,
+        rule: Option<&Method>,
+        request: &Value,
+    ) -> Option<(String, bool)> {
+        let address = self.address(write, rule, request);
+        let may_create = match Effect::of(write) {
+            // With a new key, these would find no record.
+            Effect::Update | Effect::Delete => false,
+            Effect::Create | Effect::Store => true,
+            _ => !address.keys.is_empty() || !address.read_by.is_empty(),
+        };
+        if !may_create || rule.is_none() {
+            return None;
+        }
+        let is_set = |slot: &Slot| request.pointer(&slot.pointer).is_some();
+        let mut own = address.own();
+        own.retain(|slot| !matches!(slot.field.kind(), Kind::Enum(_) | Kind::Bool));
+        // The last field of a composite key is enough, and the others may be scopes.
+        let last = own.into_iter().max_by_key(|slot| !is_scope(slot))?;
+        if is_scope(last) && !address.keys.contains(last) {
+            return None;
+        }
+        let slot = instead_of_ordinal(&address, last, is_set).unwrap_or(last);
+        Some((slot.path(), address.is_shared(slot)))
+    }
+
+    /// The reads that may show what this `request` stores, the most likely first. Each has all of the record's
+    /// key and scope that it takes. A `drafted` one comes first, and keeps its placeholders.
+    pub fn read_backs(
+        &self,
+        write: &MethodDescriptor,
+        rule: Option<&Method>,
+        request: &Value,
+        drafted: Option<(MethodDescriptor, Value)>,
+    ) -> Vec<(MethodDescriptor, Value)> {
+        let address = self.address(write, rule, request);
+        // A read under another noun is the last resort. `verify` notices if it does not show the write.
+        let mut others = relatives(write, &Name::of(""));
+        others.retain(|other| Effect::of(other) == Effect::Read);
+        let derived = readers(write).into_iter().chain(others);
+        let derived = derived.map(|reader| (reader, Value::Object(Map::new())));
+        let mut reads = Vec::from_iter(drafted.into_iter().chain(derived));
+        for (reader, read) in &mut reads {
+            let mut completion = Completion {
+                address: &address,
+                written: request,
+                // A read that echoes such values would seem to show a write that was lost.
+                keys_only: [reader.output(), write.input()].contains(&reader.input()),
+                used: Vec::new(),
+            };
+            completion.message(&reader.input(), read, DEPTH);
+        }
+        reads
+    }
+
+    /// The address in the form that `request` has.
+    fn address<'a>(
+        &self,
+        write: &MethodDescriptor,
+        rule: Option<&'a Method>,
+        request: &Value,
+    ) -> Address<'a> {
+        let has_list = rule.is_some_and(|rule| request.get(rule.plan.batched_name()).is_some());
+        let legacy = rule.and_then(|rule| legacy_form(rule, self));
+        let form = legacy
+            .filter(|_| !has_list)
+            .unwrap_or_else(|| write.input());
+        // An unset scalar counts, as partition 0 does, unless it lies beside the entries.
+        let skips = |pointer: &str, field: &FieldDescriptor| {
+            let is_beside = has_list && *field.parent_message() == form;
+            request.pointer(pointer).is_none()
+                && (is_beside || field.is_list() || field.kind().as_message().is_some())
+        };
+        Address::of(write, rule, Slot::all(&form, &skips))
+    }
+}
+
+fn is_scope(slot: &Slot) -> bool {
+    name(&slot.field).is_scope_of_sample()
+}
+
+/// A small number at the end of an address counts within the field before it, as a partition does within its
+/// topic. A server may refuse a new value for either, so another text of the address is better.
+fn instead_of_ordinal<'a>(
+    address: &'a Address<'_>,
+    last: &Slot,
+    is_set: impl Fn(&Slot) -> bool,
+) -> Option<&'a Slot> {
+    if !matches!(
+        last.field.kind(),
+        Kind::Int32 | Kind::Uint32 | Kind::Sint32 | Kind::Fixed32 | Kind::Sfixed32
+    ) {
+        return None;
+    }
+    let parent = address.parts().take_while(|slot| *slot != last).last()?;
+    if is_key(&last.field) && address.is_shared(parent) {
+        return None;
+    }
+    let texts = address
+        .parts()
+        .filter(|slot| slot.is_text() && is_set(slot) && !is_scope(slot));
+    texts
+        .filter(|slot| *slot != parent || !address.is_shared(slot))
+        .max_by_key(|slot| (*slot != parent, !address.is_shared(slot)))
+}
+
+/// Copies the address of a write into a read.
+struct Completion<'a> {
+    address: &'a Address<'a>,
+    written: &'a Value,
+    keys_only: bool,
+    /// Each is copied once, so a read with both `id` and `ids` gets one form.
+    used: Vec<&'a Slot>,
+}
+
+impl Completion<'_> {
+    fn message(&mut self, message: &MessageDescriptor, read: &mut Value, depth: usize) {
+        let Some(set) = read.as_object_mut() else {
+            return;
+        };
+        let mut fields = Vec::from_iter(message.fields().filter(|field| !field.is_map()));
+        for field in &fields {
+            if let Some(value) = set.remove(field.json_name()) {
+                set.insert(field.name().into(), value);
+            }
+        }
+        fields.sort_by_key(|field| !set.contains_key(field.name()));
+        for field in fields {
+            let drafted = set.remove(field.name());
+            let drafted = match drafted {
+                Some(Value::Array(all)) if field.is_list() => {
+                    if all.len() > 1 {
+                        set.insert(field.name().into(), all.into());
+                        continue;
+                    }
+                    all.into_iter().next()
+                }
+                one => one,
+            };
+            if let Some(value) = self.value(&field, drafted, depth) {
+                insert(set, &field, value);
+            }
+        }
+    }
+
+    fn value(
+        &mut self,
+        field: &FieldDescriptor,
+        drafted: Option<Value>,
+        depth: usize,
+    ) -> Option<Value> {
+        if let Kind::Message(inner) = field.kind() {
+            if depth == 1 || inner.package_name() == "google.protobuf" {
+                return drafted;
+            }
+            let empty = Value::Object(Map::new());
+            let mut value = drafted.clone().unwrap_or_else(|| empty.clone());
+            self.message(&inner, &mut value, depth - 1);
+            return (drafted.is_some() || value != empty).then_some(value);
+        }
+        let source = self.address.source(field).filter(|slot| {
+            let is_address = is_key(field)
+                || is_scope(slot)
+                || self.address.has(&slot.field)
+                || self.address.is_shared(slot);
+            !self.used.contains(slot) && (is_address || !self.keys_only)
+        });
+        let Some(source) = source else {
+            return drafted;
+        };
+        self.used.push(source);
+        drafted
+            .filter(|value| value.as_str().is_some_and(|text| text.contains("{{")))
+            .or_else(|| self.written.pointer(&source.pointer).cloned())
+    }
+}
