@@ -1,6 +1,6 @@
 //! `ferry record`: forwards the calls of real clients, and saves a few of them as samples.
 
-use std::{net::SocketAddr, pin::pin, process::ExitCode, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::Path, pin::pin, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::Result;
 use ferry_policy::AddressOverrides;
@@ -51,7 +51,7 @@ impl Record {
         service::client(&policy)?;
         let mut recorder =
             Recorder::open(self.files.samples(), &policy, &descriptors, &self.method)?;
-        let (tap, mut exchanges) = Tap::new(recorder.paths());
+        let (tap, mut exchanges) = Tap::new(recorder.paths(), recorder.lifts());
         let mut signals = Signals::listen()?;
         open_files::raise_limit(open_files::per_connection(&policy), &policy.guards);
         let stack = Stack::tapped(&policy, Arc::clone(&tap)).await?;
@@ -99,7 +99,15 @@ impl Record {
             .summary(&tap.counts())
             .into_iter()
             .try_for_each(print_line)?;
-        print_line(format_args!("Next: {}", self.next_command(&recorder)))?;
+        let folder = self.files.policy().parent().unwrap_or(Path::new(""));
+        let rules = recorder.rules_to_complete(folder);
+        let next = if rules.is_empty() {
+            self.next_command(&recorder)
+        } else {
+            self.files.command("record")
+        };
+        rules.into_iter().try_for_each(print_line)?;
+        print_line(format_args!("Next: {next}"))?;
         Ok(code)
     }
 

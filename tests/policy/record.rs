@@ -1,5 +1,7 @@
 //! `ferry record`, and what `ferry verify` makes of its samples.
 
+mod forms;
+
 use std::{fs, net::SocketAddr, os::unix::fs::PermissionsExt as _, process::Stdio};
 
 use ferry::wire::frame::framed;

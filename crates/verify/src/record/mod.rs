@@ -1,6 +1,7 @@
 //! `ferry record`: turns a few of the calls that pass through the proxy into samples.
 
 mod journal;
+mod other_form;
 mod selection;
 mod track;
 mod writes;
@@ -8,19 +9,22 @@ mod writes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    sync::Arc,
 };
 
 use anyhow::{Context as _, Result};
+use ferry_layers::wire::Plan;
 use ferry_policy::{
-    Descriptors, Effect, Policy,
+    Descriptors, Effect, Mode, Policy,
     vocabulary::{may_be_secret, may_hold_secret, only_routes},
 };
 use ferry_proxy::accept::request::tap::Exchange;
+use serde_json::Value;
 
 use self::{
     journal::Journal,
     track::Track,
-    writes::{Digits, make_replayable, read_back_line},
+    writes::{Digits, make_replayable, read_like},
 };
 use crate::{
     edit::draft::rule_of,
@@ -30,7 +34,7 @@ use crate::{
         oddity::leaves,
         selector_named,
         sharing::{Candidate, dotted},
-        template::{change_texts, literal},
+        template::{Needs, change_texts, literal},
     },
 };
 
@@ -54,7 +58,7 @@ pub struct Recorder<'a> {
     secrets: BTreeSet<String>,
     digits: BTreeMap<String, Digits>,
     /// The last state of each method that [`Self::news`] has returned.
-    reported: BTreeMap<String, usize>,
+    reported: BTreeMap<String, (usize, bool)>,
 }
 
 impl<'a> Recorder<'a> {
@@ -82,7 +86,12 @@ impl<'a> Recorder<'a> {
         let track = |path: &String| {
             Some((
                 path.clone(),
-                Track::new(&path[1..], descriptors.method(&path[1..]).ok()?, policy),
+                Track::new(
+                    &path[1..],
+                    descriptors.method(&path[1..]).ok()?,
+                    policy,
+                    descriptors,
+                ),
             ))
         };
         let only = (policy.methods.len() == 1).then(|| &policy.methods[0].path[1..]);
@@ -101,6 +110,26 @@ impl<'a> Recorder<'a> {
     /// The paths of the methods whose calls it wants.
     pub fn paths(&self) -> impl Iterator<Item = String> {
         self.tracks.keys().cloned()
+    }
+
+    /// The plans, by their paths, whose legacy form the upstream's request lacks. Such calls need lifting.
+    pub fn lifts(&self) -> impl Iterator<Item = (String, Arc<Plan>)> {
+        let tracks = self.tracks.values().filter(|track| track.legacy.is_some());
+        let rules = tracks.filter_map(|track| track.rule);
+        rules
+            .filter(|rule| rule.mode != Mode::Off)
+            .map(|rule| (rule.path.clone(), Arc::clone(&rule.plan)))
+    }
+
+    /// How to complete each rule whose clients send another form. The policy lies in this `folder`.
+    pub fn rules_to_complete(&self, folder: &Path) -> Vec<String> {
+        let forms = self
+            .tracks
+            .values()
+            .filter_map(|track| track.other_form.as_ref());
+        forms
+            .filter_map(|form| form.advice(self.policy, folder))
+            .collect()
     }
 
     /// Saves this call if it is useful.
@@ -126,10 +155,11 @@ impl<'a> Recorder<'a> {
     /// The sample for a `call` to `path`, and for a write the read of its record.
     fn lines(&mut self, path: &str, call: Candidate) -> Vec<Line> {
         let track = &self.tracks[path];
+        let form = track.form_of(&call.message);
         let mut line = Line {
             method: track.selector.clone(),
             recorded: true,
-            request: to_json(&call.message, &track.method.input()),
+            request: to_json(&call.message, &form),
             ..Line::default()
         };
         change_texts(&mut line.request, &mut |text| *text = literal(text));
@@ -160,15 +190,23 @@ impl<'a> Recorder<'a> {
             return vec![line];
         }
 
-        let number = self.journal.next_number;
+        let renew = self
+            .descriptors
+            .field_to_renew(&track.method, track.rule, &line.request);
         make_replayable(
             &mut line,
-            number,
-            track.rule,
-            &track.method.input(),
-            Effect::of(&track.method),
+            self.journal.next_number,
+            renew,
+            &form,
             self.digits.entry(path.to_owned()).or_default(),
         );
+        let read = self.read_back(track, &mut line);
+        [line].into_iter().chain(read).collect()
+    }
+
+    /// The read of the record of a `write`, which gets a name if the read needs its reply.
+    fn read_back(&self, track: &Track<'_>, write: &mut Line) -> Option<Line> {
+        let name = format!("r{}", self.journal.next_number);
         let drafts = self
             .journal
             .earlier
@@ -178,29 +216,49 @@ impl<'a> Recorder<'a> {
             let selector = selector_named(&draft.method, self.policy, self.descriptors).ok()?;
             Some((self.descriptors.method(&selector).ok()?, draft))
         }));
-        let read = drafts
+        let drafted = drafts
             .iter()
             .find(|(method, _)| *method == track.method)
             .and_then(|(_, draft)| {
                 let mut reads = drafts.iter().filter(|(method, _)| {
                     Effect::of(method) == Effect::Read && *method != track.method
                 });
-                reads.find_map(|(_, read)| {
-                    read_back_line(&mut line, &format!("r{number}"), draft, read)
+                reads.find_map(|(method, read)| {
+                    Some((method.clone(), read_like(write, &name, draft, read)?))
                 })
             });
-        [line].into_iter().chain(read).collect()
+        // With old keys, `verify` skips the read until the owner has put a placeholder into the write.
+        let has_old_keys = Needs::of(&write.request).is_empty();
+        let names_record = |request: &Value| {
+            !Needs::of(request).is_empty() || has_old_keys && !leaves(request).is_empty()
+        };
+        let (method, request) = self
+            .descriptors
+            .read_backs(&track.method, track.rule, &write.request, drafted)
+            .into_iter()
+            .find(|(_, request)| names_record(request))?;
+        if !Needs::of(&request).replies.is_empty() {
+            write.name = Some(name);
+        }
+        Some(Line {
+            method: format!("{}/{}", method.parent_service().full_name(), method.name()),
+            reads_back: true,
+            request,
+            metadata: write.metadata.clone(),
+            ..Line::default()
+        })
     }
 
     /// A line for each method whose state has changed. `counts` has the calls of all paths.
     pub fn news(&mut self, counts: &BTreeMap<String, u64>) -> Vec<String> {
         let mut news = Vec::new();
         for (path, track) in self.tracks.iter().filter(|(_, track)| track.was_called()) {
-            let state = if track.selection.is_enough() {
+            let saved = if track.selection.is_enough() {
                 usize::MAX
             } else {
                 track.selection.saved.len()
             };
+            let state = (saved, track.has_other_form());
             if self.reported.insert(path.clone(), state) != Some(state) {
                 news.push(track.to_string());
             }
@@ -217,7 +275,7 @@ impl<'a> Recorder<'a> {
             );
         }
         for (path, line) in self.busy(counts) {
-            if self.reported.insert(path, 0).is_none() {
+            if self.reported.insert(path, (0, false)).is_none() {
                 news.push(line);
             }
         }

@@ -6,17 +6,21 @@ use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
 };
 
+use bytes::Bytes;
 use ferry_policy::{
-    Effect, Method, Policy, ReplyErrors, Role, application_baggage, compare::in_json,
+    Descriptors, Effect, Method, Policy, ReplyErrors, Role, application_baggage, compare::in_json,
     vocabulary::is_request_id,
 };
-use ferry_proxy::accept::request::tap::Exchange;
+use ferry_proxy::accept::request::tap::{Exchange, has_single_form};
 use http::HeaderMap;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
 use tonic::Code;
 
-use super::selection::{ENOUGH, Heard, Selection};
+use super::{
+    other_form::OtherForm,
+    selection::{ENOUGH, Heard, Selection},
+};
 use crate::{
     edit::draft::rule_of,
     samples::{
@@ -33,6 +37,9 @@ pub(crate) struct Track<'a> {
     pub(crate) selector: String,
     pub(crate) method: MethodDescriptor,
     pub(crate) rule: Option<&'a Method>,
+    /// The message under `lift.from`, if it is not the method's request.
+    pub(crate) legacy: Option<MessageDescriptor>,
+    pub(crate) other_form: Option<OtherForm>,
     pub(crate) is_read: bool,
     pub(crate) selection: Selection<'a>,
     policy: &'a Policy,
@@ -42,7 +49,12 @@ pub(crate) struct Track<'a> {
 }
 
 impl<'a> Track<'a> {
-    pub(crate) fn new(selector: &str, method: MethodDescriptor, policy: &'a Policy) -> Self {
+    pub(crate) fn new(
+        selector: &str,
+        method: MethodDescriptor,
+        policy: &'a Policy,
+        descriptors: &Descriptors,
+    ) -> Self {
         let rule = rule_of(policy, selector);
         Self {
             selector: selector.to_owned(),
@@ -52,14 +64,36 @@ impl<'a> Track<'a> {
             errors: ReplyErrors::of(&method, rule),
             selection: Selection::new(rule),
             last_problem: None,
+            legacy: rule
+                .and_then(|rule| descriptors.legacy_request(rule))
+                .filter(|legacy| legacy.full_name() != method.input().full_name()),
+            other_form: rule.and_then(|rule| OtherForm::of(rule, &method)),
             method,
             rule,
             policy,
         }
     }
 
+    /// The type of a client's `message`.
+    pub(crate) fn form_of(&self, message: &Bytes) -> MessageDescriptor {
+        match (&self.legacy, self.rule) {
+            (Some(legacy), Some(rule)) if has_single_form(&rule.plan, message) => legacy.clone(),
+            _ => self.method.input(),
+        }
+    }
+
+    pub(crate) fn has_other_form(&self) -> bool {
+        self.other_form.as_ref().is_some_and(OtherForm::is_seen)
+    }
+
     /// Returns the calls to save now.
     pub(crate) fn offer(&mut self, exchange: &Exchange) -> Vec<Heard> {
+        // Refused calls count too: the server may no longer know their form.
+        if let Some(form) = &mut self.other_form
+            && let Some(message) = exchange.request()
+        {
+            form.hear(&message);
+        }
         if self.selection.is_full() {
             return Vec::new();
         }
@@ -83,7 +117,7 @@ impl<'a> Track<'a> {
         let message = exchange
             .request()
             .ok_or("was over 4 MiB, arrived too slowly, or had an unknown compression")?;
-        let kind = self.method.input();
+        let kind = self.form_of(&message);
         let mut request = to_json(&message, &kind);
         let mut fields = BTreeSet::new();
         add_fields("request", &mut request, &kind, &mut fields);
@@ -163,6 +197,9 @@ impl<'a> Track<'a> {
 impl fmt::Display for Track<'_> {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(to, "{}: ", self.selector)?;
+        if let Some(form) = self.other_form.as_ref().filter(|form| form.is_seen()) {
+            return write!(to, "{form}");
+        }
         let largest = self.selection.largest_batch();
         match (self.selection.saved.len(), &self.last_problem) {
             (0, None) => write!(to, "no calls"),

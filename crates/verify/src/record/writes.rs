@@ -1,8 +1,6 @@
 //! Makes a recorded write fit for replay: a todo, new keys, and a read of its record. Pure.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use ferry_layers::wire::rules::Matching;
-use ferry_policy::{Effect, Method};
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
 
@@ -11,7 +9,7 @@ use crate::samples::{
     message::field_named,
     oddity::leaves,
     sharing::dotted,
-    template::{NAMED_UUID, NUMBER, Needs, RUN},
+    template::{NAMED_UUID, NUMBER, Needs, RUN, is_word_char},
 };
 
 const WITH_NEW_KEYS: &str = "verify repeats this write thousands of times, with new keys. Check that this does no harm, and remove this note";
@@ -19,26 +17,25 @@ const WITH_OLD_KEYS: &str = "verify repeats this write thousands of times. Put {
 /// The lengths of the groups of a UUID.
 const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 
-/// Gives the write on the line of this `number` its todo, and placeholders for the keys that `rule` knows.
+/// Gives the write on the line of this `number` its todo, and placeholders in the field to `renew`: its path,
+/// and whether the calls of a batch share it.
 pub(crate) fn make_replayable(
     line: &mut Line,
     number: usize,
-    rule: Option<&Method>,
+    renew: Option<(String, bool)>,
     request: &MessageDescriptor,
-    effect: Effect,
     digits: &mut Digits,
 ) {
-    // With a new key, these would find no record.
-    let needs_record = matches!(effect, Effect::Update | Effect::Delete);
-    let mut pointers = Vec::new();
-    if let Some(key) = rule.and_then(key_of)
-        && !needs_record
-    {
-        pointers = pointers_to(key, &line.request);
-    }
+    let (pointers, is_shared) = renew
+        .map(|(path, is_shared)| (pointers_to(&path, &line.request), is_shared))
+        .unwrap_or_default();
     let fresh = |(place, pointer): (usize, &String)| {
         let old = line.request.pointer(pointer)?.as_str().unwrap_or_default();
-        fresh_key(old, &kind_at(request, pointer)?, number, place).or_else(|| digits.next_key())
+        let kind = kind_at(request, pointer)?;
+        if is_shared {
+            return fresh_scope(old, &kind);
+        }
+        fresh_key(old, &kind, number, place).or_else(|| digits.next_key())
     };
     let keys: Option<Vec<_>> = pointers.iter().enumerate().map(fresh).collect();
     let keys = keys.unwrap_or_default();
@@ -71,32 +68,27 @@ impl Digits {
     }
 }
 
-/// The last field of a composite key is enough, and the others may be scopes. One that the calls of a batch
-/// must share is a scope in any place.
-fn key_of(rule: &Method) -> Option<&String> {
-    let matched = match &rule.plan.rules().matching {
-        Matching::Key(pairs) => pairs.last().map(|pair| &pair.entry.name),
-        _ => None,
-    };
-    let is_own = |name: &&String| {
-        !rule.plan.discriminators().contains(name)
-            && rule.plan.shared_names().all(|shared| shared != **name)
-    };
-    rule.plan.entry_key().iter().rfind(is_own).or(matched)
-}
-
-/// Where `request` has the `key` of its entries. A field of that name in a deeper message is another one.
-fn pointers_to(key: &str, request: &Value) -> Vec<String> {
+/// Where `request` has the field at a dotted `path`, in all of its entries.
+fn pointers_to(path: &str, request: &Value) -> Vec<String> {
     let mut values = Vec::new();
     all_leaves(request, "", &mut values);
-    let paths = values.iter().map(|(pointer, _)| dotted(pointer));
-    let nearest = paths
-        .filter(|path| path == key || path.ends_with(&format!(".{key}")))
-        .min_by_key(|path| path.matches('.').count());
     let pointers = values.into_iter().map(|(pointer, _)| pointer);
-    pointers
-        .filter(|pointer| Some(dotted(pointer)) == nearest)
-        .collect()
+    pointers.filter(|pointer| dotted(pointer) == path).collect()
+}
+
+/// A placeholder that is the same for all calls with this `old` scope, so that they can still share a batch.
+fn fresh_scope(old: &str, kind: &Kind) -> Option<String> {
+    match kind {
+        Kind::String if is_uuid(old) && old.chars().all(is_word_char) => {
+            Some(format!("{NAMED_UUID}{old}}}}}"))
+        }
+        Kind::String => Some(format!("{old}-{RUN}")),
+        _ => None,
+    }
+}
+
+fn is_uuid(text: &str) -> bool {
+    text.split('-').map(str::len).eq(UUID_GROUPS)
 }
 
 fn kind_at(request: &MessageDescriptor, pointer: &str) -> Option<Kind> {
@@ -112,7 +104,7 @@ fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> Option<String
     Some(match kind {
         Kind::String => {
             let (parent, name) = old.split_at(old.rfind(['/', ':']).map_or(0, |end| end + 1));
-            if name.split('-').map(str::len).eq(UUID_GROUPS) {
+            if is_uuid(name) {
                 return Some(format!("{parent}{NAMED_UUID}r{line}-{place}}}}}"));
             }
             let host = if name.contains('@') {
@@ -144,14 +136,9 @@ fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> Option<String
     })
 }
 
-/// The read that is to the recorded `write` what `read` is to the `draft` of the same method. It may give
-/// `write` this `name`.
-pub(crate) fn read_back_line(
-    write: &mut Line,
-    name: &str,
-    draft: &Line,
-    read: &Line,
-) -> Option<Line> {
+/// The request that is to the recorded `write` what `read` is to the `draft` of the same method. It refers to
+/// the reply of `write` by this `name`.
+pub(crate) fn read_like(write: &Line, name: &str, draft: &Line, read: &Line) -> Option<Value> {
     let own_reply = draft.name.as_ref().map(|own| ["{{", own, "."].concat());
     let written = leaves(&draft.request);
     let mut request = read.request.clone();
@@ -159,7 +146,11 @@ pub(crate) fn read_back_line(
         .into_iter()
         .filter(|(_, value)| !Needs::of(value).is_empty())
     {
-        *request.pointer_mut(&pointer)? = match written.iter().find(|(_, own)| *own == value) {
+        // All scopes of a draft have one value, so the field's name decides between them.
+        let sources = written.iter().filter(|(_, own)| *own == value);
+        let source =
+            sources.min_by_key(|(own, _)| own.rsplit('/').next() != pointer.rsplit('/').next());
+        *request.pointer_mut(&pointer)? = match source {
             Some((source, _)) => write.request.pointer(source)?.clone(),
             None => [
                 "{{",
@@ -171,17 +162,7 @@ pub(crate) fn read_back_line(
             .into(),
         };
     }
-    let needs = Needs::of(&request);
-    if !needs.replies.is_empty() {
-        write.name = Some(name.to_owned());
-    }
-    (!needs.is_empty()).then(|| Line {
-        method: read.method.clone(),
-        reads_back: true,
-        request,
-        metadata: write.metadata.clone(),
-        ..Line::default()
-    })
+    (!Needs::of(&request).is_empty()).then_some(request)
 }
 
 /// The strings and numbers in `value`, by their JSON pointers.

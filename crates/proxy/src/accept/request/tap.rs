@@ -12,9 +12,12 @@ use std::{
 use bytes::Bytes;
 use ferry_layers::{
     lock::lock,
-    wire::frame::{self, HEADER, Unary},
+    wire::{
+        Form, Plan, Scan,
+        frame::{self, HEADER, Unary},
+    },
 };
-use http::{HeaderMap, Request, Response, Version};
+use http::{HeaderMap, Request, Response, Version, header::CONTENT_LENGTH};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -49,6 +52,7 @@ const MAX_PATH_BYTES: usize = 256;
 #[derive(Debug)]
 pub struct Tap {
     copies: HashMap<String, Arc<Semaphore>>,
+    lifts: HashMap<String, Arc<Plan>>,
     counts: Mutex<BTreeMap<String, u64>>,
     to: mpsc::UnboundedSender<Exchange>,
 }
@@ -95,10 +99,27 @@ fn message(body: &Bytes, encoding: Encoding, bound: usize) -> Option<Bytes> {
     }
 }
 
+/// Whether `message` is in the single form that `plan` lifts.
+pub fn has_single_form(plan: &Plan, message: &Bytes) -> bool {
+    match plan.scan(message) {
+        Ok(Scan::Merge(piece)) => piece.form() == Form::Single,
+        Ok(Scan::Alone(_, form)) => form == Form::Single,
+        Err(_) => false,
+    }
+}
+
+/// The list form of a `body` that has the single form.
+fn lifted(plan: &Plan, body: &Bytes, headers: &HeaderMap) -> Option<Bytes> {
+    let message = message(body, Encoding::of(headers), MAX_REQUEST_BYTES)?;
+    has_single_form(plan, &message).then(|| frame::framed(&plan.lifted(&message)))
+}
+
 impl Tap {
-    /// A tap for the methods with these `paths`, and the receiver of their calls.
+    /// A tap for the methods with these `paths`, and the receiver of their calls. A call in the single form
+    /// of one of the `lifts` is copied as it came, and forwarded as a list of one.
     pub fn new(
         paths: impl Iterator<Item = String>,
+        lifts: impl Iterator<Item = (String, Arc<Plan>)>,
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<Exchange>) {
         let (to, exchanges) = mpsc::unbounded_channel();
         let copies = paths
@@ -107,6 +128,7 @@ impl Tap {
         (
             Arc::new(Self {
                 copies,
+                lifts: lifts.collect(),
                 counts: Mutex::default(),
                 to,
             }),
@@ -134,18 +156,20 @@ impl Tap {
         dispatcher: Arc<Dispatcher<S>>,
         request: Request<IncomingBody>,
     ) -> Response<ResponseBody> {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         let mut copy = None;
+        let mut lift = None;
         if head.version == Version::HTTP_2 && inspect::of_head(&head).is_none() {
             self.count(head.uri.path());
+            lift = self.lifts.get(head.uri.path());
             copy = self
                 .copies
                 .get(head.uri.path())
                 .and_then(|copies| Arc::clone(copies).try_acquire_owned().ok());
         }
-        let Some(copy) = copy else {
+        if copy.is_none() && lift.is_none() {
             return dispatcher.answer(Request::from_parts(head, body)).await;
-        };
+        }
         let mut reader = BodyReader::new(
             body,
             HEADER + MAX_REQUEST_BYTES,
@@ -164,9 +188,15 @@ impl Tap {
             _ => None,
         };
         let (path, headers) = (head.uri.path().to_owned(), head.headers.clone());
-        let response = dispatcher
-            .answer(Request::from_parts(head, reader.into_body(request.clone())))
-            .await;
+        let list_form = lift.and_then(|plan| lifted(plan, request.as_ref()?, &headers));
+        if list_form.is_some() {
+            head.headers.remove(CONTENT_LENGTH);
+        }
+        let body = reader.into_body(list_form.or_else(|| request.clone()));
+        let response = dispatcher.answer(Request::from_parts(head, body)).await;
+        let Some(copy) = copy else {
+            return response;
+        };
         let exchange = Exchange {
             path,
             headers,

@@ -1,0 +1,113 @@
+//! Notices clients whose single form has left the descriptors, and says how to describe it. Pure.
+//!
+//! Such a call has unknown fields in place of the list. A client that is only newer has them beside the list.
+
+use std::{collections::BTreeSet, fmt, path::Path};
+
+use ferry_layers::wire::records;
+use ferry_policy::{Method, Policy};
+use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
+use serde_json::json;
+
+/// Clients choose the numbers, so a set keeps at most this many.
+const MAX_NUMBERS: usize = 32;
+/// The file that the advice asks for.
+const FILE: &str = "legacy.proto";
+
+pub(crate) struct OtherForm {
+    selector: String,
+    list: FieldDescriptor,
+    /// The numbers of the unknown fields in calls without entries.
+    instead: BTreeSet<u32>,
+    /// Those in calls with entries.
+    beside: BTreeSet<u32>,
+}
+
+impl OtherForm {
+    /// `None` if `rule` has a `lift`, or cannot get one on its own path.
+    pub(crate) fn of(rule: &Method, method: &MethodDescriptor) -> Option<Self> {
+        if rule.path != rule.target || rule.plan.lift().is_some() {
+            return None;
+        }
+        let list = method.input().get_field_by_name(rule.plan.batched_name());
+        Some(Self {
+            selector: rule.path[1..].to_owned(),
+            list: list.filter(FieldDescriptor::is_list)?,
+            instead: BTreeSet::new(),
+            beside: BTreeSet::new(),
+        })
+    }
+
+    pub(crate) fn hear(&mut self, message: &[u8]) {
+        let numbers = || records(message).flatten().map(|record| record.number);
+        let seen = if numbers().any(|number| number == self.list.number()) {
+            &mut self.beside
+        } else {
+            &mut self.instead
+        };
+        for number in numbers() {
+            if seen.len() < MAX_NUMBERS && self.list.parent_message().get_field(number).is_none() {
+                seen.insert(number);
+            }
+        }
+    }
+
+    pub(crate) fn is_seen(&self) -> bool {
+        !self.instead.is_subset(&self.beside)
+    }
+
+    /// The wire has no names, and a wrong guess would swap values. So the owner supplies the message, and the
+    /// loader checks the rule against it. The clients' whole file would replace the server's request.
+    pub(crate) fn advice(&self, policy: &Policy, folder: &Path) -> Option<String> {
+        if !self.is_seen() {
+            return None;
+        }
+        let request = self.list.parent_message();
+        let (selector, list, name) = (&self.selector, self.list.name(), request.name());
+        let fields = match self.list.kind() {
+            Kind::Message(entry) => {
+                let pairs = entry
+                    .fields()
+                    .map(|field| format!("{0}: {0}", field.name()));
+                Vec::from_iter(pairs).join(", ")
+            }
+            _ => format!("{}: {list}", list.strip_suffix('s').unwrap_or(list)),
+        };
+        let files = policy.descriptor_files().iter();
+        let files = files.map(|file| file.strip_prefix(folder).unwrap_or(file));
+        let files = files.filter(|file| *file != FILE);
+        let mut sources =
+            Vec::from_iter(files.map(|file| json!(file.to_string_lossy()).to_string()));
+        if policy.reflection().is_used {
+            sources.push("reflection".into());
+        }
+        sources.push(FILE.into());
+        let sources = sources.join(", ");
+        Some(format!(
+            "To batch the other form of {selector}:
+1. Copy the clients' .proto to {FILE}, beside the policy. Remove its services, and rename its request to Legacy{name}.
+2. Complete the policy with these keys. Under fields, the clients' names are on the left; leave out those that they lack.
+
+descriptors: [{sources}]
+methods:
+  - selector: {selector}
+    batched_field: {list}
+    lift:
+      from: Legacy{name}
+      fields: {{{fields}}}
+"
+        ))
+    }
+}
+
+impl fmt::Display for OtherForm {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let numbers = Vec::from_iter(self.instead.difference(&self.beside).map(u32::to_string));
+        write!(
+            to,
+            "clients send another form, which does not merge: in place of {}, it has fields that the descriptors lack (numbered {})",
+            self.list.name(),
+            numbers.join(", ")
+        )
+    }
+}
