@@ -84,7 +84,9 @@ impl Checklist<'_> {
             && found.open.is_empty()
         {
             let by = match &plan.rules().matching {
-                Matching::Key(pairs) if !pairs[0].part.name.is_empty() => &*pairs[0].part.name,
+                Matching::Key(pairs) if !pairs[0].part.name.is_empty() => {
+                    &Vec::from_iter(pairs.iter().map(|pair| &*pair.part.name)).join(" and ")[..]
+                }
                 Matching::Key(_) => "key",
                 Matching::Index(_) => "index",
                 Matching::Position(_) => "position",
@@ -98,6 +100,7 @@ impl Checklist<'_> {
                 }
             ));
         }
+        checks.extend(found.legacy.map(String::from));
         if found.isolates_errors {
             checks.push("an invalid call fails only its caller".into());
         }

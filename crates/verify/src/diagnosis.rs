@@ -23,6 +23,8 @@ pub(crate) struct Diagnosis {
     /// Whether no sample was sent, since each needs the reply to another.
     lacks_input: bool,
     pub(crate) separators: Vec<Separator>,
+    /// A warning about the recorded calls that can join no batch.
+    pub(crate) unmerged: Option<String>,
     /// Whether it is about recorded samples, and so about real clients.
     pub(crate) is_recorded: bool,
 }
@@ -60,19 +62,23 @@ impl Diagnosis {
             })
         };
         let calls = Vec::from_iter(own.iter().take(MAX_CANDIDATES).filter_map(candidate));
-        let separators = rule_of(policy, selector)
+        let sharing = rule_of(policy, selector)
             .zip(own.first())
-            .map(|(rule, first)| {
-                Sharing {
-                    rule,
-                    metadata: &policy.metadata,
-                    request: first.method.input(),
-                }
-                .separators(&calls)
+            .map(|(rule, first)| Sharing {
+                rule,
+                metadata: &policy.metadata,
+                request: first.method.input(),
             });
         Self {
             refusal: failures.and_then(|all| all.into_iter().next()),
-            separators: separators.unwrap_or_default(),
+            separators: sharing
+                .as_ref()
+                .map(|sharing| sharing.separators(&calls))
+                .unwrap_or_default(),
+            unmerged: match sharing {
+                Some(sharing) if is_recorded => unmerged(&sharing, &calls),
+                _ => None,
+            },
             is_recorded,
             lacks_input,
         }
@@ -88,4 +94,18 @@ impl Diagnosis {
         }
         why_apart(&self.separators)
     }
+}
+
+/// The policy's own conditions are worth a warning only if they hold for most `calls`.
+fn unmerged(sharing: &Sharing<'_>, calls: &[Candidate]) -> Option<String> {
+    let mut reasons = Vec::from_iter(calls.iter().filter_map(|call| sharing.scan(call).err()));
+    if reasons.len() * 2 <= calls.len() {
+        reasons.retain(|reason| !matches!(reason, Separator::Condition(..)));
+    }
+    let why = reasons.first()?;
+    Some(format!(
+        "{} of {} recorded calls would not merge: {why}",
+        reasons.len(),
+        calls.len()
+    ))
 }

@@ -13,6 +13,7 @@ mod edit;
 mod filling;
 mod host;
 mod lacks;
+mod lifts;
 mod limited;
 mod next_steps;
 mod options;

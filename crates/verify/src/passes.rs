@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use bytes::Bytes;
+use ferry_policy::Mode;
 use futures_util::future::try_join_all;
 
 use crate::{
     edit::draft::rule_of,
     report::Findings,
-    samples::{Group, Sample, Samples, run::Run},
+    samples::{Group, Sample, Samples, relations, run::Run, template::Needs},
     trials::{
         compare::Answer,
         proxy::Proxy,
@@ -181,6 +182,45 @@ impl Passes<'_> {
         Ok(Answer::of(result, &sample.method.output()))
     }
 
+    /// A draft that finds no record can put a whole batch of reads in doubt. That doubt is dropped if the
+    /// other `calls` cause none by themselves. The drafts' `answers` are still compared.
+    async fn excuse_drafts(
+        &self,
+        proxy: Option<&Proxy>,
+        calls: &[(&Sample, Bytes)],
+        answers: &mut [Answer],
+    ) -> Result<()> {
+        let recorded = calls
+            .iter()
+            .filter(|(sample, _)| sample.is_recorded && sample.is_declared_read);
+        if recorded.count() < 2 || !answers.iter().any(Answer::was_in_doubt) {
+            return Ok(());
+        }
+        let all = Vec::from_iter(self.samples.all());
+        let mut others = Vec::new();
+        for ((sample, message), answer) in calls.iter().zip(answers) {
+            if sample.is_recorded || !relations::setups(sample, &all, &Needs::default()).is_empty()
+            {
+                others.push((*sample, message, answer));
+            } else if answer.was_in_doubt() {
+                answer.explained.clear();
+            }
+        }
+        if others.len() == calls.len() {
+            return Ok(());
+        }
+        let sending = others
+            .iter()
+            .map(|(sample, message, _)| self.call(proxy, sample, Bytes::clone(message)));
+        let again = try_join_all(sending).await?;
+        for ((_, _, answer), again) in others.into_iter().zip(again) {
+            if answer.was_in_doubt() {
+                *answer = again;
+            }
+        }
+        Ok(())
+    }
+
     async fn send_once(&self, proxy: Option<&Proxy>, pass: &Pass<'_>) -> Result<Answers> {
         self.server.reset()?;
         let mut run = Run::fresh();
@@ -189,19 +229,24 @@ impl Passes<'_> {
             let selector = samples.first().map_or("", |sample| &sample.selector);
             // The other methods only create records or read them back, so they go as in a single pass.
             let proxy = proxy.filter(|proxy| rule_of(&proxy.policy, selector).is_some());
+            let rule = proxy.and_then(|proxy| rule_of(&proxy.policy, selector));
+            let is_lifted = rule.is_some_and(|rule| rule.mode == Mode::Enforce);
             for samples in samples.chunks(if proxy.is_some() { AT_ONCE } else { 1 }) {
                 let mut calls = Vec::new();
                 for sample in samples {
                     match sample.message(&mut run) {
+                        Ok(message) if is_lifted => {
+                            calls.push((*sample, sample.as_written(message)))
+                        }
                         Ok(message) => calls.push((*sample, message)),
                         Err(why) => _ = answers.insert(sample.line, Err(format!("{why:#}"))),
                     }
                 }
                 let sending = calls.iter();
                 let sending = sending.map(|(it, message)| self.call(proxy, it, message.clone()));
-                for ((sample, message), mut answer) in
-                    calls.iter().zip(try_join_all(sending).await?)
-                {
+                let mut got = try_join_all(sending).await?;
+                self.excuse_drafts(proxy, &calls, &mut got).await?;
+                for ((sample, message), mut answer) in calls.iter().zip(got) {
                     answer.request = message.clone();
                     keep_reply(sample, &answer, &mut run);
                     answers.insert(sample.line, Ok(answer));

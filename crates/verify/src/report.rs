@@ -67,6 +67,11 @@ pub(crate) struct Findings {
     /// Whether its trials have shown that an invalid call fails only itself.
     #[serde(skip)]
     pub(crate) isolates_errors: bool,
+    /// The check that its legacy form has passed.
+    #[serde(skip)]
+    pub(crate) legacy: Option<&'static str>,
+    #[serde(skip)]
+    pub(crate) has_wrong_lift: bool,
     /// What its samples lack.
     #[serde(skip)]
     pub(crate) diagnosis: Diagnosis,
@@ -121,7 +126,7 @@ impl Findings {
         self.count(single, batched);
         self.varies
             .extend(self.comparison.varying().map(String::from));
-        let differences = match batched.explained.contains("reason=doubt") {
+        let differences = match batched.was_in_doubt() {
             true => vec![Difference {
                 field: "reply".into(),
                 single: json!("its own part"),
@@ -171,6 +176,9 @@ impl Findings {
             && self.observed.clone().or(self.vacuous()).as_ref() != Some(&reason)
         {
             self.warnings.push(reason);
+        }
+        if self.diagnosis.reason().is_none() {
+            self.warnings.extend(self.diagnosis.unmerged.clone());
         }
     }
 
@@ -245,7 +253,9 @@ impl Findings {
     }
 
     pub(crate) fn differs(&self) -> bool {
-        self.differences.iter().any(|it| it.fails) || self.trials.iter().any(|it| it.is_wrong)
+        self.has_wrong_lift
+            || self.differences.iter().any(|it| it.fails)
+            || self.trials.iter().any(|it| it.is_wrong)
     }
 
     pub(crate) fn has_failed_trial(&self) -> bool {

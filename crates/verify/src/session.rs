@@ -60,6 +60,8 @@ pub(crate) struct Tried<'a> {
     keys: Keys,
     is_atomic: Option<bool>,
     pub(crate) is_preset: bool,
+    /// The trials of other samples, which showed less.
+    superseded: Option<Box<Self>>,
 }
 
 impl Tried<'_> {
@@ -74,6 +76,29 @@ impl Tried<'_> {
         Ok(())
     }
 
+    pub(crate) async fn clean_up(&self) -> Result<()> {
+        if let Some(other) = &self.superseded {
+            other.lab.clean_up().await?;
+        }
+        self.lab.clean_up().await
+    }
+
+    /// Whether drafts made some of its valid calls, and its recordings alone might show more.
+    fn is_held_back(&self, conclusion: &Conclusion) -> bool {
+        let lab = &self.lab;
+        let is_usable =
+            |sample: &&Sample| sample.is_recorded && (lab.is_read() || !sample.needs.is_empty());
+        // A draft finds no record unless another sample writes one. Of read-backs in one scope, only the first does.
+        let first = &lab.templates[0];
+        let reads_little = lab.is_read() && (first.setups.is_empty() || !first.is_fresh);
+        lab.samples.iter().any(is_usable)
+            && lab.templates[..lab.valid]
+                .iter()
+                .any(|template| !template.sample.is_recorded)
+            && conclusion.obstacles.is_empty()
+            && (conclusion.is_inconclusive || reads_little)
+    }
+
     pub(crate) fn case(&self) -> Case<'_> {
         Case {
             baseline: &self.lab,
@@ -81,6 +106,10 @@ impl Tried<'_> {
             keys: &self.keys,
             is_atomic: self.is_atomic,
             is_preset: self.is_preset,
+            superseded: self
+                .superseded
+                .as_ref()
+                .map(|other| (&*other.lab, &other.evidence)),
         }
     }
 }
@@ -249,7 +278,7 @@ impl<'a> Session<'a> {
             profiles::declare_group_commit(self, &mut outcome);
         }
         for case in cases {
-            if let Err(error) = case.lab.clean_up().await {
+            if let Err(error) = case.clean_up().await {
                 self.host().say(format_args!(
                     "warning: cannot delete the records of the trials: {error:#}"
                 ));
@@ -367,7 +396,7 @@ impl<'a> Session<'a> {
     }
 
     /// What may differ in the answers of a method.
-    fn allowed(&self, rule: &Method) -> Allowed {
+    pub(crate) fn allowed(&self, rule: &Method) -> Allowed {
         let mut audit = rule
             .plan
             .rules()
@@ -388,11 +417,48 @@ impl<'a> Session<'a> {
         selector: &str,
         draft: &Draft<'a>,
     ) -> Result<Option<(Tried<'a>, Conclusion)>> {
+        let Some((mut tried, mut conclusion)) =
+            Box::pin(self.try_samples(selector, draft, |_| true)).await?
+        else {
+            return Ok(None);
+        };
+        if tried.is_held_back(&conclusion) {
+            if !tried.lab.is_read() {
+                self.announce(max_records(self.flags, self.samples, &self.original.policy));
+            }
+            if let Some((mut recorded, own)) =
+                Box::pin(self.try_samples(selector, draft, |sample| sample.is_recorded)).await?
+            {
+                if own.is_inconclusive && own.obstacles.is_empty() {
+                    tried.superseded = Some(Box::new(recorded));
+                } else {
+                    recorded.evidence.cap = recorded.evidence.cap.or(tried.evidence.cap.take());
+                    recorded.superseded = Some(Box::new(tried));
+                    tried = recorded;
+                }
+                conclusion = tried.case().conclude(draft, None);
+            }
+        }
+        if conclusion.needs_promise && self.flags.write {
+            tried.is_atomic = self.promises.ask(self.host(), draft.rule(selector));
+            conclusion = tried.case().conclude(draft, None);
+        }
+        Ok(Some((tried, conclusion)))
+    }
+
+    /// The same with only those of its samples that are `wanted`.
+    async fn try_samples(
+        &self,
+        selector: &str,
+        draft: &Draft<'a>,
+        wanted: fn(&Sample) -> bool,
+    ) -> Result<Option<(Tried<'a>, Conclusion)>> {
         let rule = draft.rule(selector);
         if !rule.plan.rules().read {
             self.server.reset()?;
         }
-        let Some(lab) = Lab::open(self.server, self.samples, rule, self.allowed(rule)).await?
+        let Some(lab) =
+            Lab::open_with(self.server, self.samples, rule, self.allowed(rule), wanted).await?
         else {
             return Ok(None);
         };
@@ -417,7 +483,8 @@ impl<'a> Session<'a> {
                 .follow(&lab, &Vec::from_iter([rule].into_iter().chain(others)))
                 .await?;
         }
-        let mut tried = Tried {
+        let tried = Tried {
+            superseded: None,
             lab,
             evidence,
             keys,
@@ -428,11 +495,7 @@ impl<'a> Session<'a> {
                 .iter()
                 .any(|preset| draft.file.has_rule_of(preset, selector)),
         };
-        let mut conclusion = tried.case().conclude(draft, matches);
-        if conclusion.needs_promise && self.flags.write {
-            tried.is_atomic = self.promises.ask(self.host(), rule);
-            conclusion = tried.case().conclude(draft, None);
-        }
+        let conclusion = tried.case().conclude(draft, matches);
         Ok(Some((tried, conclusion)))
     }
 

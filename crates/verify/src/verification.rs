@@ -16,6 +16,7 @@ use crate::{
     edit::{draft::Draft, policy_file::PolicyFile},
     filling,
     host::Host,
+    lifts::{self, Lifts},
     next_steps::{ensure_withheld_headers, next_steps},
     options::Options,
     promises::Promises,
@@ -114,13 +115,21 @@ impl Verification<'_> {
         };
         if session.has_work() {
             let records = session::max_records(options, &samples.full(), self.policy);
-            session.announce(records + filling::max_records(&samples));
+            session
+                .announce(records + filling::max_records(&samples) + lifts::max_records(&session));
             usable = without_refused_drafts(&session).await?;
             session.samples = usable.as_ref().unwrap_or(&samples);
             filled = filling::filled(&session).await?;
             session.samples = &filled;
         }
-        let outcome = session.run().await?;
+        let lifts = Box::pin(Lifts::compare(&session)).await?;
+        let session = Session {
+            samples: &lifts.samples,
+            original: &lifts.draft,
+            ..session
+        };
+        let mut outcome = session.run().await?;
+        lifts.apply(&promised, options.write, &mut outcome)?;
         let difference = original.file.difference(&outcome.draft.file, &name);
         if options.write && !difference.is_empty() {
             original.file.save(&outcome.draft.file, &options.policy)?;

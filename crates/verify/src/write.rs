@@ -75,7 +75,7 @@ impl Subject<'_> {
 
     async fn discard(self) -> Result<()> {
         match self.tried {
-            Some((tried, _)) => tried.lab.clean_up().await,
+            Some((tried, _)) => tried.clean_up().await,
             None => Ok(()),
         }
     }
@@ -406,7 +406,11 @@ async fn prove(
 }
 
 /// `draft` with the method enforced, or observed for the reason that an `obstacle` gives.
-fn with_mode<'a>(draft: &Draft<'a>, selector: &str, obstacle: Option<&str>) -> Result<Draft<'a>> {
+pub(crate) fn with_mode<'a>(
+    draft: &Draft<'a>,
+    selector: &str,
+    obstacle: Option<&str>,
+) -> Result<Draft<'a>> {
     let (mode, value, evidence) = match obstacle {
         Some(why) => (Mode::Observe, "observe", sentence(why)),
         None => (Mode::Enforce, "enforce", String::new()),

@@ -51,10 +51,12 @@ impl Inquiry<'_, '_> {
             self.ask(text, false);
         }
         self.on_final_statuses();
-        // A preset that bisects, or whose writes nothing reads back, keeps the `on_error` that it was shipped with.
+        // A preset that bisects or retries, or whose writes nothing reads back, keeps the `on_error` that it was shipped with.
         let is_settled = self.case.is_preset
             && self.case.is_atomic.is_none()
-            && (!self.case.baseline.can_read_back() || self.is_declared() && self.has(BISECT))
+            && (!self.case.baseline.can_read_back()
+                || self.has("on_error.retry")
+                || self.is_declared() && self.has(BISECT))
             && self.shared().is_empty();
         if !is_settled && !self.unlisted().is_empty() {
             // 0.1.4 inferred `atomic`, and wrote it with `bisect`. Widening that could apply writes twice.

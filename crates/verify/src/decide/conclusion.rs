@@ -27,7 +27,7 @@ use crate::{
         baseline::Baseline,
         evidence::Evidence,
         flaw::Flaw,
-        judge::{self, Judgement},
+        judge::{self, Judgement, Stores},
         trial::Purpose,
     },
 };
@@ -46,6 +46,8 @@ pub(crate) struct Conclusion {
     pub(crate) dropped: Vec<String>,
     /// Reasons not to begin batching. They do not end it, since production may rely on it.
     pub(crate) doubts: Vec<String>,
+    /// Whether the samples have shown too little to enforce it.
+    pub(crate) is_inconclusive: bool,
     /// Whether a trial gave valid calls the error of another.
     pub(crate) shares_errors: bool,
     pub(crate) open: Vec<Question>,
@@ -85,6 +87,8 @@ pub(crate) struct Case<'a> {
     pub(crate) is_atomic: Option<bool>,
     /// Whether the rule is a preset's, which answers what no trial can. A failed trial still counts.
     pub(crate) is_preset: bool,
+    /// Trials of other samples, of which only the failures count.
+    pub(crate) superseded: Option<(&'a Baseline<'a>, &'a Evidence)>,
 }
 
 pub(super) fn setting(path: &'static str, value: impl Into<String>, evidence: &str) -> Setting {
@@ -137,7 +141,18 @@ impl Case<'_> {
 
     pub(super) fn judge(&self, draft: &Draft<'_>) -> Judgement {
         let rule = draft.rule(self.selector());
-        Judgement::of(self.baseline, &self.evidence.trials, rule)
+        let mut judgement = Judgement::of(self.baseline, &self.evidence.trials, rule);
+        if let Some((baseline, evidence)) = self.superseded {
+            let other = Judgement::of(baseline, &evidence.trials, rule);
+            judgement
+                .flaws
+                .extend(other.flaws.into_iter().filter(Flaw::is_failure));
+            judgement.refusals.extend(other.refusals);
+            if other.stores == Some(Stores::Some) {
+                judgement.stores = other.stores;
+            }
+        }
+        judgement
     }
 }
 
@@ -185,6 +200,7 @@ impl Inquiry<'_, '_> {
     pub(super) fn ask(&mut self, text: &str, is_about_safety: bool) {
         let is_about_safety = is_about_safety && !self.case.is_preset;
         if is_about_safety {
+            self.conclusion.is_inconclusive = true;
             self.doubt(format!("no trial could show {text}"));
         }
         self.conclusion.open.push(Question {
@@ -330,13 +346,20 @@ impl Inquiry<'_, '_> {
     /// Equal calls show little: a server may check all entries before it applies any, and so let two
     /// withdrawals overdraw one account.
     fn keep_keys_apart(&mut self) {
-        if self.case.baseline.is_read() || self.is_enforced() || self.has("on_duplicate_key") {
+        if self.case.baseline.is_read()
+            || self.is_enforced()
+            || self.case.is_preset
+            || self.has("on_duplicate_key")
+        {
             return;
         }
         let rules = self.rule().plan.rules();
         // A match by that key keeps them apart already.
         if let Matching::Key(pairs) = &rules.matching
             && rules.generated_id.is_none()
+            && pairs
+                .iter()
+                .all(|pair| self.case.keys.is_key(&pair.entry.name))
             && pairs
                 .iter()
                 .any(|pair| Some(&pair.entry.name) == self.case.keys.entry_key())
@@ -435,7 +458,7 @@ impl Inquiry<'_, '_> {
                 .flat_map(|template| &template.answer);
             let was_set = answers.any(|answer| answer.reply().pointer(&pointer).is_some());
             let varies = comparison.varies(&format!("reply.{field}"));
-            if comparison.ignores(&field) {
+            if comparison.ignores(&field) || self.case.evidence.counters.contains(&field) {
                 continue;
             }
             if self.rule().plan.reply().lacks.contains(&field) {
@@ -505,6 +528,7 @@ impl Inquiry<'_, '_> {
                 &mut self.conclusion.doubts
             };
             reasons.insert(0, flaw.reason());
+            self.conclusion.is_inconclusive |= !flaw.is_failure();
         }
         if !self.conclusion.obstacles.is_empty() {
             self.conclusion.settings.clear();

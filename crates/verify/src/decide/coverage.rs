@@ -22,6 +22,9 @@ use crate::{
 impl Case<'_> {
     /// The fields of a write that no trial has sent in a batch and read back, by their paths in a request.
     pub(crate) fn uncovered(&self) -> Vec<String> {
+        if self.baseline.is_scoped {
+            return self.unset_by(|place| self.baseline.shows_write(place));
+        }
         let templates = &self.baseline.templates;
         let has_reads = templates.iter().any(|template| !template.reads.is_empty());
         self.unset_by(|place| !has_reads || !templates[place].reads.is_empty())

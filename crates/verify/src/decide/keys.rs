@@ -10,6 +10,7 @@ use crate::{
     edit::policy_file::PolicyFile,
     samples::{
         oddity::leaves,
+        relations::{last_step, plain_name},
         run::{as_text, field_at},
         template::Needs,
     },
@@ -55,7 +56,10 @@ impl Keys {
         );
         let reply = in_json(reply, &batch.output());
         let wrap = written("wrap").unwrap_or_default();
-        let reads = baseline.templates[0].reads.iter();
+        let reads = baseline
+            .templates
+            .iter()
+            .flat_map(|template| &template.reads);
         let read_by = Vec::from_iter(reads.flat_map(|read| leaves(&read.request)));
         let first = baseline.templates[0].sample;
         let mut names = BTreeSet::from_iter(read_by.iter().map(|(pointer, _)| plain_name(pointer)));
@@ -117,7 +121,7 @@ impl Keys {
             .min_by_key(|path| path.matches('.').count())
     }
 
-    fn is_key(&self, path: &str) -> bool {
+    pub(crate) fn is_key(&self, path: &str) -> bool {
         path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
     }
 
@@ -177,16 +181,4 @@ fn distinct(message: &Value, list: Option<String>, wrap: &str) -> Distinct {
     }
     fields.retain(|_, values| values.len() == elements.len());
     fields
-}
-
-fn last_step(path: &str) -> &str {
-    path.rsplit(['.', '/'])
-        .find(|step| *step != "0")
-        .unwrap_or(path)
-}
-
-/// The last name in `path`, whatever its spelling and number.
-fn plain_name(path: &str) -> String {
-    let name = last_step(path).replace('_', "").to_lowercase();
-    name.trim_end_matches('s').to_owned()
 }

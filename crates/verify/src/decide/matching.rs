@@ -160,12 +160,31 @@ impl<'d> Inquiry<'_, 'd> {
 
     /// A server may order parts by a field that no sample sets, so a key checks their positions if there is one.
     fn checked_position(&self) -> Option<Setting> {
-        let checked = setting(MATCH, self.case.keys.in_order()?, "");
-        let draft = self
-            .draft
-            .with(self.case.selector(), std::slice::from_ref(&checked))
-            .ok()?;
-        self.case.judge(&draft).divides_rightly().then_some(checked)
+        let values = self
+            .composite_key()
+            .into_iter()
+            .chain(self.case.keys.in_order());
+        values
+            .map(|value| setting(MATCH, value, ""))
+            .find(|checked| {
+                let draft = self
+                    .draft
+                    .with(self.case.selector(), std::slice::from_ref(checked));
+                draft.is_ok_and(|draft| self.case.judge(&draft).divides_rightly())
+            })
+    }
+
+    /// Those fields of the written key that name records, if there are several.
+    fn composite_key(&self) -> Option<String> {
+        let written = self.draft.file.get(self.case.selector(), MATCH)?;
+        let pairs = written["key"]
+            .as_object()?
+            .iter()
+            .filter(|(entry, _)| self.case.keys.is_key(entry));
+        let pairs = Vec::from_iter(
+            pairs.filter_map(|(entry, part)| Some(format!("{entry}: {}", part.as_str()?))),
+        );
+        (pairs.len() > 1).then(|| format!("{{key: {{{}}}, in_order: true}}", pairs.join(", ")))
     }
 
     /// What does an absent key give? Only a reply without pages can say that a record is absent.

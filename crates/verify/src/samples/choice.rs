@@ -50,11 +50,14 @@ pub(crate) fn ranked<'a>(rule: &Method, own: &[&'a Sample], all: &[&'a Sample]) 
             places.push(place);
         }
     }
-    // A sample with a placeholder makes its own company.
+    // A sample with a placeholder makes its own company, unless recordings have that in their scope.
     let company = |place: usize| {
+        let needs = &own[place].needs;
+        let needs_company =
+            |other: usize| needs.is_empty() || own[place].is_recorded && *needs == own[other].needs;
         places
             .iter()
-            .filter(|other| own[place].needs.is_empty() && pair(place, **other).is_some())
+            .filter(|other| needs_company(**other) && pair(place, **other).is_some())
             .count()
     };
     let mut sorted = places.clone();

@@ -2,6 +2,7 @@
 
 pub(crate) mod choice;
 pub(crate) mod file;
+pub(crate) mod forms;
 pub(crate) mod message;
 pub(crate) mod oddity;
 pub(crate) mod optional;
@@ -25,6 +26,7 @@ use serde_json::{Map, Value};
 
 use self::{
     file::{Line, read_lines},
+    forms::Forms,
     message::{from_json, plain_integers},
     optional::Extra,
     run::{Run, field_at},
@@ -66,7 +68,11 @@ pub(crate) struct Sample {
     pub(crate) effect: Effect,
     /// Whether the policy or the descriptors say that it changes nothing.
     pub(crate) is_declared_read: bool,
+    /// It has the list form if the method has two, since the server may know no other.
     pub(crate) request: Value,
+    pub(crate) forms: Option<Rc<Forms>>,
+    /// Whether it was written in the legacy form.
+    pub(crate) is_legacy: bool,
     /// Further values for the request, which it gets if the server accepts them.
     pub(crate) optional: Vec<Extra>,
     pub(crate) needs: Needs,
@@ -148,12 +154,15 @@ impl Samples {
             if !line.reads_back {
                 let mut made = Needs::of(&line.request);
                 made.replies.extend(line.name.clone());
-                last_sent = Some(made);
-            } else if last_sent
-                .as_ref()
-                .is_none_or(|made| !Needs::of(&line.request).without(made).is_empty())
-            {
-                continue;
+                last_sent = Some((made, line.request.clone()));
+            } else {
+                let Some((made, write)) = &last_sent else {
+                    continue;
+                };
+                relations::follow_key(&mut line.request, write);
+                if !Needs::of(&line.request).without(made).is_empty() {
+                    continue;
+                }
             }
 
             for value in line.optional.values_mut().chain([&mut line.request]) {
@@ -250,6 +259,15 @@ impl Sample {
         };
         let mut request = line.request;
         let mut optional = Value::Object(line.optional);
+        let forms = rule.and_then(|rule| Forms::of(rule, method.input(), descriptors));
+        let mut is_legacy = false;
+        if let Some(forms) = &forms
+            && let Some(lifted) = forms.to_list(&request)
+        {
+            is_legacy = true;
+            request = lifted;
+            optional = forms.to_list(&optional).unwrap_or(optional);
+        }
         plain_integers(&mut request, &method.input());
         plain_integers(&mut optional, &method.input());
         spell_out(&mut request, &number.to_string());
@@ -271,7 +289,9 @@ impl Sample {
             errors: Rc::new(ReplyErrors::of(&method, rule)),
             method,
             is_declared_read,
-            is_recorded: line.recorded,
+            is_recorded: line.recorded && !line.reads_back,
+            forms: forms.map(Rc::new),
+            is_legacy,
             withheld: line.withheld,
             needs: Needs::of(&request),
             optional: Extra::all(&optional, &request),
@@ -290,6 +310,14 @@ impl Sample {
     /// Its message in this `run`.
     pub(crate) fn message(&self, run: &mut Run) -> Result<Bytes> {
         self.encode(&run.expand(&self.request)?)
+    }
+
+    /// Its `message` in the form in which it was written.
+    pub(crate) fn as_written(&self, message: Bytes) -> Bytes {
+        match &self.forms {
+            Some(forms) if self.is_legacy => forms.legacy_message(&message).unwrap_or(message),
+            _ => message,
+        }
     }
 
     /// A `request` without placeholders, as a message of its method.

@@ -36,6 +36,8 @@ pub(crate) enum Oddity {
     After(usize),
     /// The value at this JSON pointer is changed.
     Changed(String, Change),
+    /// It has this further value at this JSON pointer.
+    Added(String, Value),
     /// A field of the request has this value.
     Selector(String, Value),
 }
@@ -57,6 +59,7 @@ impl fmt::Display for Oddity {
             Self::None => write!(to, "a valid call"),
             Self::Repeated => write!(to, "a call that was made before"),
             Self::After(line) => write!(to, "a call after the write on line {line}"),
+            Self::Added(pointer, _) => write!(to, "a call with {}", field_name(pointer)),
             Self::Selector(field, value) => write!(to, "calls with {field}: {value}"),
             Self::Changed(pointer, change) => {
                 let field = field_name(pointer);
@@ -176,6 +179,13 @@ impl Oddity {
                 request
                     .as_object_mut()?
                     .insert(field.clone(), value.clone());
+            }
+            Self::Added(pointer, value) => {
+                let (parent, name) = pointer.rsplit_once('/')?;
+                request
+                    .pointer_mut(parent)?
+                    .as_object_mut()?
+                    .insert(name.into(), value.clone());
             }
             // In proto2, only a field that is left out is missing. An element stays, or its list would be empty.
             Self::Changed(pointer, Change::Empty) if !pointer.ends_with("/0") => {

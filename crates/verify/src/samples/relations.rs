@@ -1,8 +1,11 @@
 //! Which samples are about the same record: one uses the other's reply, or both have the same word. Pure.
 
-use ferry_policy::Effect;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Sample, template::Needs};
+use ferry_policy::Effect;
+use serde_json::Value;
+
+use super::{Sample, oddity::leaves, run::as_text, template::Needs};
 
 /// The most reads that show what one write has stored.
 const MAX_READS: usize = 2;
@@ -112,4 +115,71 @@ pub(crate) fn later_writes<'a>(
         !needed.is_empty() && needed.iter().all(is_made)
     });
     writes
+}
+
+/// The reads among `all` that name the record of `write`, which has a fixed key in a new scope.
+pub(crate) fn reads_in_scope<'a>(write: &Sample, all: &[&'a Sample]) -> Vec<&'a Sample> {
+    let own = named_values(write);
+    let in_scope = |method: &str| {
+        let samples = all
+            .iter()
+            .filter(|other| other.selector == method && other.needs == write.needs);
+        Vec::from_iter(samples.map(|other| named_values(other)))
+    };
+    let writes = in_scope(&write.selector);
+    let names_record = |read: &&Sample| {
+        // A sample leaves out a field that is zero, so the key has the fields of all such reads.
+        let mut key = BTreeSet::from_iter(
+            in_scope(&read.selector)
+                .into_iter()
+                .flat_map(BTreeMap::into_keys),
+        );
+        key.retain(|name| writes.iter().any(|values| values.contains_key(name)));
+        let asked = named_values(read);
+        let fits = |values: &BTreeMap<String, String>| {
+            key.iter().all(|name| values.get(name) == asked.get(name))
+        };
+        fits(&own) && !writes.iter().all(fits)
+    };
+    let reads = all
+        .iter()
+        .copied()
+        .filter(|read| read.effect == Effect::Read && read.needs == write.needs);
+    reads.filter(names_record).take(MAX_READS).collect()
+}
+
+fn named_values(sample: &Sample) -> BTreeMap<String, String> {
+    let values = leaves(&sample.request).into_iter();
+    values
+        .filter_map(|(pointer, value)| Some((plain_name(&pointer), as_text(value)?)))
+        .collect()
+}
+
+/// Gives a `read` without placeholders those that the user has since put into its `write`.
+pub(crate) fn follow_key(read: &mut Value, write: &Value) {
+    if !Needs::of(read).is_empty() {
+        return;
+    }
+    let mut written = leaves(write);
+    written.retain(|(_, value)| !Needs::of(value).is_empty());
+    for (pointer, _) in leaves(&read.clone()) {
+        let namesake = written
+            .iter()
+            .find(|(own, _)| plain_name(own) == plain_name(&pointer));
+        if let Some(((_, value), slot)) = namesake.zip(read.pointer_mut(&pointer)) {
+            slot.clone_from(value);
+        }
+    }
+}
+
+pub(crate) fn last_step(path: &str) -> &str {
+    path.rsplit(['.', '/'])
+        .find(|step| *step != "0")
+        .unwrap_or(path)
+}
+
+/// The last name in `path`, whatever its spelling and number.
+pub(crate) fn plain_name(path: &str) -> String {
+    let name = last_step(path).replace('_', "").to_lowercase();
+    name.trim_end_matches('s').to_owned()
 }

@@ -111,7 +111,7 @@ impl Sharing<'_> {
         all.min_by_key(Vec::len).unwrap_or_default()
     }
 
-    fn scan(&self, call: &Candidate) -> Result<Piece, Separator> {
+    pub(crate) fn scan(&self, call: &Candidate) -> Result<Piece, Separator> {
         if let Some(name) = call
             .headers
             .keys()
@@ -135,7 +135,8 @@ impl Sharing<'_> {
         Err(match (reason, holding) {
             (Reason::Condition, Some((path, state))) => Separator::Condition(path.clone(), *state),
             (Reason::ManyFields, _) => Separator::Message("they have over 64 fields or 16 KiB outside their entries".into()),
-(Reason::UnknownField, _) => Separator::Message("they have a field that the descriptors lack; list the clients' .proto files under descriptors".into()),
+(Reason::UnknownField, _) => Separator::Message("they have a field that the descriptors lack; list the clients' .proto files under descriptors, and add a `lift` if that is an older form".into()),
+            (Reason::Empty, _) => Separator::Message(format!("they have no {}; an older form with one entry needs a `lift`", plan.batched_name())),
             _ => Separator::Message(format!("the proxy forwards them for the reason {}", reason.as_str())),
         })
     }

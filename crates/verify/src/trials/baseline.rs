@@ -71,6 +71,8 @@ pub(crate) struct Baseline<'a> {
     pub(crate) templates: Vec<Template<'a>>,
     /// What all calls share, such as their parent.
     pub(crate) shared: Needs,
+    /// Whether its writes have fixed keys, so that each trial takes new values for what they share.
+    pub(crate) is_scoped: bool,
     /// For the method's own answers.
     pub(crate) answers: RefCell<Comparison>,
     /// For what is read back.
@@ -92,6 +94,7 @@ impl<'a> Baseline<'a> {
             valid: 0,
             templates: Vec::new(),
             shared: Needs::default(),
+            is_scoped: false,
             answers: RefCell::new(Comparison::new(allowed.clone())),
             // A field that the write's reply lacks must still be stored.
             records: RefCell::new(Comparison::new(Allowed {
@@ -113,6 +116,11 @@ impl<'a> Baseline<'a> {
 
     pub(crate) fn is_fresh(&self) -> bool {
         self.templates[0].is_fresh
+    }
+
+    /// Whether it writes, and no trial meets the records of an earlier one.
+    pub(crate) fn writes_new_records(&self) -> bool {
+        !self.is_read() && (self.is_fresh() || self.is_scoped)
     }
 
     /// How many valid calls can differ from each other.

@@ -141,6 +141,11 @@ impl Answer {
         (text("code"), text("message"))
     }
 
+    /// Whether the proxy did not trust its part of a batch, and sent the call again.
+    pub(crate) fn was_in_doubt(&self) -> bool {
+        self.explained.contains("reason=doubt")
+    }
+
     pub(crate) fn is_ok(&self) -> bool {
         self.status().0 == "OK"
     }

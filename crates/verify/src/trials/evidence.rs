@@ -21,6 +21,7 @@ use crate::samples::{
     Sample, Samples,
     oddity::{Oddity, leaves},
     relations,
+    sharing::dotted,
     template::Needs,
 };
 
@@ -70,7 +71,10 @@ pub(crate) struct Evidence {
     pub(crate) has_tried_window: bool,
     /// The statuses of a read that was sent several times, if they differ.
     pub(crate) changing: Option<String>,
-
+    /// The fields of the reply that count requests, as a position in a log does.
+    pub(crate) counters: Vec<String>,
+    /// The calls of the largest batch that the server took.
+    largest: usize,
     odd: Vec<Odd>,
 }
 
@@ -112,7 +116,7 @@ impl Evidence {
         let mut evidence = Self::default();
         if lab.is_read() {
             evidence.repeat_read(lab).await?;
-        } else if lab.is_fresh() {
+        } else if lab.writes_new_records() {
             evidence.removes_records = lab.batch_removes_records(samples).await?;
         }
         if evidence.removes_records || lab.rule.plan.rules().merges_equal {
@@ -137,7 +141,9 @@ impl Evidence {
         rules.retain(|rule| judge::answers_all(lab, &self.trials[0], rule));
         // Fixed keys fill a window only if the server takes a key twice.
         let takes_equal = lab.is_fresh() || self.twice(lab, 2).await?;
-        if takes_equal {
+        if lab.is_scoped {
+            self.window_of_fixed_keys(lab, &rules).await?;
+        } else if takes_equal {
             self.full_window(lab, &rules).await?;
         }
         let entries = lab.calls(0, 1, &Oddity::None).await?;
@@ -153,6 +159,16 @@ impl Evidence {
         if lab.is_read() {
             self.selectors(lab, room).await?;
         }
+        for pointer in lab.key_fields() {
+            for is_first in [true, false] {
+                let name = format!("two calls that differ only in {}", dotted(&pointer));
+                self.add(lab, (name, Purpose::Odd), async || {
+                    lab.siblings(&pointer, is_first).await
+                })
+                .await?;
+            }
+        }
+        self.counters = lab.server.patiently(async || lab.counters().await).await?;
         lab.learn_again().await
     }
 
@@ -200,6 +216,7 @@ impl Evidence {
         mut entries: impl AsyncFnMut() -> Result<Vec<Entry>>,
     ) -> Result<()> {
         let attempt = async || {
+            lab.renew_scope().await?;
             let entries = entries().await?;
             let partitions =
                 BTreeSet::from_iter(entries.iter().map(|it| &it.call.piece.partition()[..]));
@@ -230,7 +247,9 @@ impl Evidence {
         }
         // A field counts as covered only if its sample was read back after a batch.
         for first in (count..lab.valid).step_by(count) {
-            if lab.is_fresh() && !lab.is_read() {
+            if lab.writes_new_records() {
+                // Fixed keys do not wrap around, so their last batch overlaps the one before.
+                let first = first.min(lab.distinct() - count);
                 let entries = async || valid_entries(lab, first, count, &Oddity::None).await;
                 self.add(lab, valid("further valid calls"), entries).await?;
             }
@@ -309,6 +328,56 @@ impl Evidence {
         Ok(())
     }
 
+    /// The same for fixed keys in a new scope. They repeat, apart from the last one, which is read back.
+    async fn window_of_fixed_keys(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
+        let (window, piece) = (lab.rule.window, &self.trials[0].entries[0].call.piece);
+        let each = piece.entries() as usize;
+        let full = (window.max_entries.get() as usize / each)
+            .min(window.max_bytes / piece.merged_len().max(1))
+            .min(MAX_CALLS);
+        let (mut taken, mut refused, mut count) = (2, full + 1, full);
+        let mut allowance = WINDOWS_SENT * full;
+        let mut refusal = None;
+        while count > taken && count <= allowance {
+            allowance -= count;
+            let attempt = async || {
+                lab.renew_scope().await?;
+                let mut calls = lab.fillers(count - 1).await?;
+                calls.extend(lab.call(0, &Oddity::None).await?);
+                let entries = calls
+                    .into_iter()
+                    .map(|call| Entry::valid(lab, call))
+                    .collect();
+                let trial = Trial::send(lab, None, valid("a full batch"), entries).await?;
+                let mut status = judge::refusal_of_size(lab, &trial, rules);
+                if status.is_none()
+                    && let Some(last) = trial.entries.last()
+                {
+                    let stored = lab.read_back(&last.call).await?;
+                    let loss = lab.stored_difference(&lab.applied[0].stored, &stored);
+                    status = loss.map(|_| Status::ok("its last entry was not stored"));
+                }
+                Ok(status)
+            };
+            match lab.server.patiently(attempt).await? {
+                Some(status) => {
+                    refusal = Some(status);
+                    refused = count;
+                }
+                None => taken = count,
+            }
+            count = taken.midpoint(refused);
+        }
+        self.has_tried_window = true;
+        self.largest = taken;
+        self.cap = refusal.map(|status| Cap {
+            accepted: taken * each,
+            refused: refused * each,
+            status,
+        });
+        Ok(())
+    }
+
     /// Puts each unusual call between valid ones. The first to fail with each status also goes first and last.
     async fn oddities(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
         let mut codes = BTreeSet::new();
@@ -334,7 +403,7 @@ impl Evidence {
                 let name = format!("{} among valid ones", odd.name(lab));
                 self.add(lab, (name, Purpose::Odd), entries).await?;
             }
-            if is_new && codes.len() <= REFUSED_WINDOWS && lab.is_fresh() && !lab.is_read() {
+            if is_new && codes.len() <= REFUSED_WINDOWS && lab.writes_new_records() {
                 self.refused_window(lab, &odd, &mut unused).await?;
             }
             self.odd.push(odd);
@@ -353,11 +422,12 @@ impl Evidence {
             return Ok(());
         }
         let largest = self.trials.iter().map(|trial| trial.entries.len()).max();
+        let largest = largest.unwrap_or(0).max(self.largest);
         let mut reusable = mem::take(unused);
         let entries = async || {
             let mut calls = mem::take(&mut reusable);
-            let missing = largest.unwrap_or(0).saturating_sub(calls.len() + 1);
-            calls.extend(lab.calls(0, missing, &Oddity::None).await?);
+            let missing = largest.saturating_sub(calls.len() + 1);
+            calls.extend(lab.fillers(missing).await?);
             let mut entries = window_entries(lab, &calls);
             // Reading back may make a call again.
             let unchecked = entries.iter().filter(|entry| !entry.is_checked);
@@ -367,7 +437,7 @@ impl Evidence {
         };
         let name = format!("{} at the end of a full batch", odd.name(lab));
         self.add(lab, (name, Purpose::Odd), entries).await?;
-        if !self.was_refused(lab) {
+        if !self.was_refused(lab) || lab.is_scoped {
             unused.clear();
         }
         Ok(())
@@ -409,11 +479,27 @@ impl Evidence {
 
     /// Sends all kinds of call at once through the real `proxy`, which resends and bisects by its policy.
     pub(crate) async fn through(&self, lab: &Lab<'_>, proxy: &Proxy) -> Result<Vec<Trial>> {
-        if self.trials.is_empty() || !lab.is_fresh() && !lab.is_read() {
+        if self.trials.is_empty() || !lab.writes_new_records() && !lab.is_read() {
             return Ok(Vec::new());
         }
         let mut trials = Vec::new();
         let mut unsent = &self.odd[..];
+        if lab.is_scoped {
+            // These calls have one key, so each needs a scope of its own.
+            for odd in mem::take(&mut unsent) {
+                let attempt = async || {
+                    lab.renew_scope().await?;
+                    let mut entries = valid_entries(lab, 1, 2, &Oddity::None).await?;
+                    entries.extend(odd.entry(lab).await?);
+                    let what = (format!("{} through the proxy", odd.name(lab)), Purpose::Odd);
+                    Trial::send(lab, Some(proxy), what, entries)
+                        .await?
+                        .look(lab)
+                        .await
+                };
+                trials.push(lab.server.patiently(attempt).await?);
+            }
+        }
         let mut at_once = unsent.len();
         loop {
             let attempt = async || {
@@ -434,6 +520,7 @@ impl Evidence {
         // Bisection may have left only single calls.
         if !proxy.has_shared_answer(lab.selector()) {
             let attempt = async || {
+                lab.renew_scope().await?;
                 let entries = valid_entries(lab, 0, 2, &Oddity::None).await?;
                 Trial::send(
                     lab,
@@ -506,17 +593,22 @@ impl Odd {
 }
 
 /// The unusual calls that are tried, each with the place of its template.
-fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
+pub(super) fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
     let own = baseline.valid..baseline.templates.len();
     let mut calls = Vec::from_iter(own.map(|template| (template, Oddity::None)));
-    if baseline.is_fresh() && !baseline.is_read() {
+    if baseline.writes_new_records() {
         calls.push((0, Oddity::Repeated));
     }
     let valid = || baseline.templates[..baseline.valid].iter().enumerate();
     let fresh = valid().filter(|(_, template)| template.is_fresh);
     let fullest = fresh.min_by_key(|(_, template)| Reverse(leaves(&template.sample.request).len()));
     let (place, template) = fullest.unwrap_or((0, &baseline.templates[0]));
-    let changes = Oddity::changes_of(template.sample, &baseline.shared, &template.reads);
+    let shared = if baseline.is_scoped {
+        &Needs::default()
+    } else {
+        &baseline.shared
+    };
+    let changes = Oddity::changes_of(template.sample, shared, &template.reads);
     calls.extend(changes.into_iter().map(|change| (place, change)));
 
     // A batch method may have a query of its own, which finds records that were deleted softly.
@@ -536,6 +628,7 @@ fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
 
 /// Sends these `kinds` of call, some valid ones and a pair of equal ones through `proxy`.
 async fn proxied(lab: &Lab<'_>, proxy: &Proxy, kinds: &[Odd]) -> Result<Option<Trial>> {
+    lab.renew_scope().await?;
     let mut between = valid_entries(lab, 1, 2, &Oddity::None).await?;
     for odd in kinds {
         between.extend(odd.entry(lab).await?);
@@ -614,7 +707,8 @@ fn window_entries(lab: &Lab<'_>, calls: &[Call]) -> Vec<Entry> {
     fastrand::shuffle(&mut entries);
     let step = calls.len().div_ceil(CHECKED_IN_WINDOW - 1);
     for (place, entry) in entries.iter_mut().enumerate() {
-        entry.is_checked = lab.is_fresh() && (place % step == 0 || place + 1 == calls.len());
+        entry.is_checked =
+            (lab.is_fresh() || lab.is_scoped) && (place % step == 0 || place + 1 == calls.len());
     }
     entries
 }

@@ -36,7 +36,9 @@ pub(crate) struct Lab<'a> {
     pub(crate) server: &'a Server,
     baseline: Baseline<'a>,
     /// The run that has created what all calls share.
-    common: Run,
+    common: RefCell<Run>,
+    /// The samples that create it.
+    scope_setups: Vec<&'a Sample>,
     /// Whether only repeating a write shows that it was applied.
     repeats: bool,
     /// The calls whose records a sample can delete.
@@ -67,14 +69,27 @@ impl<'a> Lab<'a> {
         rule: &Method,
         allowed: Allowed,
     ) -> Result<Option<Self>> {
+        Self::open_with(server, samples, rule, allowed, |_| true).await
+    }
+
+    /// The same with only those of the method's samples that are `wanted`.
+    pub(crate) async fn open_with(
+        server: &'a Server,
+        samples: &'a Samples,
+        rule: &Method,
+        allowed: Allowed,
+        wanted: fn(&Sample) -> bool,
+    ) -> Result<Option<Self>> {
         let callable = Vec::from_iter(samples.all().filter(|it| server.may_call(it)));
-        let baseline = Baseline::new(rule, samples, allowed);
+        let mut baseline = Baseline::new(rule, samples, allowed);
+        baseline.samples.retain(|sample| wanted(sample));
         let mut own = choice::ranked(rule, &baseline.samples, &callable);
         own.truncate(MAX_SAMPLES);
         let mut lab = Self {
             server,
             baseline,
-            common: Run::fresh(),
+            common: RefCell::new(Run::fresh()),
+            scope_setups: Vec::new(),
             repeats: false,
             deletable: RefCell::default(),
             all_samples: samples,
@@ -94,6 +109,7 @@ impl<'a> Lab<'a> {
         let valid = Vec::from_iter(valid.map(|it| it.is_fresh));
         let fresh = valid.iter().filter(|is_fresh| **is_fresh).count();
         lab.baseline.valid = if fresh > 0 { fresh } else { valid.len() };
+        lab.baseline.is_scoped &= fresh == 0 && lab.valid > 1;
         if lab.valid > 0 && !lab.is_read() {
             // A write of a fixed key would meet its own earlier calls.
             let fixed = lab.valid..valid.len();
@@ -135,7 +151,13 @@ impl<'a> Lab<'a> {
                 shared = sample.needs.clone();
             }
             self.baseline.shared = relations::with_sources(shared, all);
-            self.common = run;
+            self.baseline.is_scoped = !self.is_read()
+                && !self.rule.plan.rules().merges_equal
+                && !self.shared.is_empty()
+                && sample.needs.without(&self.shared).is_empty()
+                && !relations::reads_in_scope(sample, all).is_empty();
+            self.scope_setups = setups;
+            self.common.replace(run);
             return Ok(Some((sample, piece.partition().clone())));
         }
         Ok(None)
@@ -149,19 +171,33 @@ impl<'a> Lab<'a> {
     ) -> Result<()> {
         let setups = relations::setups(sample, all, &self.shared);
         let made = [&setups[..], &[sample]].concat();
+        let mut reads = relations::reads(sample, &setups, all, &self.shared);
+        let is_fresh = !sample.needs.without(&self.shared).is_empty();
+        if self.is_scoped && !is_fresh {
+            reads = relations::reads_in_scope(sample, all);
+            let mut taken = self.templates.iter().flat_map(|template| &template.reads);
+            if taken.any(|other| reads.iter().any(|read| read.line == other.line)) {
+                return Ok(());
+            }
+        }
         let template = Template {
             sample,
             later_writes: relations::later_writes(&made, all, &self.shared),
-            reads: relations::reads(sample, &setups, all, &self.shared),
+            reads,
             setups,
-            is_fresh: !sample.needs.without(&self.shared).is_empty(),
+            is_fresh,
             answer: None,
         };
         self.baseline.templates.push(template);
         let place = self.templates.len() - 1;
         let attempt = async || match self.call(place, &Oddity::None).await? {
-            Some(call) if call.piece.partition() == partition => self.send(&call).await.map(Some),
-            _ => Ok(None),
+            Some(call) if call.piece.partition() != partition => Ok(None),
+            Some(_) if self.is_scoped => {
+                self.with_call(place, &Oddity::None, async |call| self.send(&call).await)
+                    .await
+            }
+            Some(call) => self.send(&call).await.map(Some),
+            None => Ok(None),
         };
         let answer = self.server.patiently(attempt).await?;
         match answer {
@@ -196,7 +232,13 @@ impl<'a> Lab<'a> {
             self.baseline.templates.drain(failing);
             self.baseline.valid = self.applied.len();
             self.learn_again().await?;
-            if (0..self.valid).any(|template| self.shows_write(template)) {
+            if let Some(shown) = (0..self.valid).find(|template| self.shows_write(*template)) {
+                // Most trials vary the first template, and a recording may have failed inside its reply.
+                if self.is_scoped {
+                    self.baseline.templates.swap(0, shown);
+                    self.baseline.unapplied.swap(0, shown);
+                    self.baseline.applied.swap(0, shown);
+                }
                 break;
             }
         }
@@ -238,35 +280,67 @@ impl<'a> Lab<'a> {
 
     /// A new call of a `template`. `None` if it cannot be made, or would be sent unbatched.
     pub(crate) async fn call(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
-        self.with_call(template, oddity, async |call| Ok(call))
+        self.server
+            .patiently(async || self.prepare(template, oddity).await)
             .await
     }
 
-    /// What `step` returns for such a call. After a trouble, it gets another.
+    /// Begins a trial. If keys are fixed, the calls from now on have a new scope.
+    pub(crate) async fn renew_scope(&self) -> Result<()> {
+        if self.is_scoped {
+            self.common.replace(self.new_scope().await?);
+        }
+        Ok(())
+    }
+
+    async fn new_scope(&self) -> Result<Run> {
+        self.server.set_up(&self.scope_setups, Run::fresh()).await
+    }
+
+    /// So many valid calls, none of which has the key of a call of the first template. Fixed keys repeat.
+    pub(crate) async fn fillers(&self, count: usize) -> Result<Vec<Call>> {
+        if !self.is_scoped {
+            return self.calls(0, count, &Oddity::None).await;
+        }
+        let distinct = self.calls(1, self.valid - 1, &Oddity::None).await?;
+        Ok(distinct.into_iter().cycle().take(count).collect())
+    }
+
+    /// What `step` returns for a new call that shares no batch. After a trouble, it gets another.
     pub(crate) async fn with_call<T>(
         &self,
         template: usize,
         oddity: &Oddity,
         step: impl AsyncFn(Call) -> Result<T>,
     ) -> Result<Option<T>> {
-        let attempt = async || match self.prepare(template, oddity).await? {
+        let attempt = async || match self.prepare_apart(template, oddity).await? {
             Some(call) => step(call).await.map(Some),
             None => Ok(None),
         };
         self.server.patiently(attempt).await
     }
 
+    async fn prepare_apart(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
+        if !self.is_scoped {
+            return self.prepare(template, oddity).await;
+        }
+        let run = self.new_scope().await?.sharing(&self.shared);
+        self.prepare_in(run, template, oddity).await
+    }
+
     async fn prepare(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
+        let run = self.common.borrow().sharing(&self.shared);
+        self.prepare_in(run, template, oddity).await
+    }
+
+    async fn prepare_in(&self, run: Run, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
         let Template {
             sample,
             setups,
             later_writes,
             ..
         } = &self.templates[template];
-        let mut run = self
-            .server
-            .set_up(setups, self.common.sharing(&self.shared))
-            .await?;
+        let mut run = self.server.set_up(setups, run).await?;
         if let Some(write) = later_writes
             .iter()
             .find(|write| *oddity == Oddity::After(write.line))
@@ -358,7 +432,7 @@ impl<'a> Lab<'a> {
         }
         let result = server.call_once(None, sample, message).await;
         let control = async || {
-            if let Some(valid) = self.prepare(0, &Oddity::None).await? {
+            if let Some(valid) = self.prepare_apart(0, &Oddity::None).await? {
                 _ = server
                     .call_once(None, self.sample(&valid), valid.piece.message().clone())
                     .await?;
@@ -380,6 +454,7 @@ impl<'a> Lab<'a> {
     ) -> Result<Result<Replies, Status>> {
         let result = self.batch_once(calls).await;
         let control = async || {
+            self.renew_scope().await?;
             if let [one, other] = &self.calls(0, 2, &Oddity::None).await?[..] {
                 _ = self.batch_once(&[one, other]).await?;
             }

@@ -2,14 +2,17 @@
 
 pub(crate) mod baseline;
 pub(crate) mod compare;
+mod counters;
 pub(crate) mod evidence;
 pub(crate) mod flaw;
+pub(crate) mod forms;
 pub(crate) mod judge;
 pub(crate) mod lab;
 pub(crate) mod lag;
 pub(crate) mod pace;
 pub(crate) mod proxy;
 pub(crate) mod server;
+mod siblings;
 mod survival;
 pub(crate) mod trial;
 pub(crate) mod troubles;

@@ -10,9 +10,14 @@ impl Lab<'_> {
     /// Whether the batch method replaces a whole list.
     pub(crate) async fn batch_removes_records(&self, samples: &Samples) -> Result<bool> {
         let removes = async |is_batched| {
-            let attempt =
-                async |earlier: Call| self.is_removed(&earlier, samples, is_batched).await;
-            anyhow::Ok(self.with_call(0, &Oddity::None, attempt).await? == Some(true))
+            let attempt = async || {
+                self.renew_scope().await?;
+                match self.call(0, &Oddity::None).await? {
+                    Some(earlier) => self.is_removed(&earlier, samples, is_batched).await,
+                    None => Ok(false),
+                }
+            };
+            self.server.patiently(attempt).await
         };
         // Single calls may change an earlier record too, as a release ends the last one's being the latest.
         Ok(removes(true).await? && !(self.has_single_method() && removes(false).await?))
@@ -31,7 +36,7 @@ impl Lab<'_> {
     ) -> Result<bool> {
         let answer = self.send(earlier).await?;
         let mut calls = Vec::from_iter(self.neighbour_of(earlier).await?);
-        calls.extend(self.calls(0, 2 - calls.len(), &Oddity::None).await?);
+        calls.extend(self.fillers(2 - calls.len()).await?);
         if !answer.is_ok() || calls.len() < 2 {
             return Ok(false);
         }
@@ -90,7 +95,8 @@ impl Lab<'_> {
             let was_own = !Needs::of(&difference.single).is_empty();
             // Only single calls can show that a field is not cleared by any later write.
             let is_cleared = difference.batched.is_null() && self.has_single_method();
-            difference.field == "status.code" || was_own || is_cleared
+            // A record with a fixed key has no word of its own that could be missed.
+            self.is_scoped || difference.field == "status.code" || was_own || is_cleared
         })
     }
 

@@ -73,6 +73,7 @@ impl Recorded {
         judge(
             &Case {
                 is_preset: false,
+                superseded: None,
                 baseline: &baseline,
                 evidence: &evidence,
                 keys: &keys,

@@ -59,6 +59,28 @@ impl PolicyFile {
         checked(text, &expected, &target)
     }
 
+    /// The file without a method's `key`, and without the comment right above it.
+    pub(crate) fn without(&self, selector: &str, key: &str) -> Result<Self> {
+        let mut expected = parse_policy(&self.text)?;
+        let target = Target::find(&expected, selector, key)?;
+        *target.slot(&mut expected)? = Value::Null;
+        let document = Document::parse(&self.text)?;
+        let (map, entry) = document.entry(&target)?;
+        let (start, end) = (entry.key.span.start, entry.value.span.end);
+        let previous = map
+            .entries()
+            .iter()
+            .rfind(|other| other.key.span.start < start);
+        let range = match previous.map(|previous| previous.value.span.end) {
+            Some(behind) if map.is_flow => behind..end,
+            Some(behind) => document.line_end(behind)..document.line_end(end),
+            None => start..map.entries().get(1).map_or(end, |next| next.key.span.start),
+        };
+        let mut text = self.text.clone();
+        text.replace_range(range, "");
+        checked(text, &expected, &target)
+    }
+
     /// The file without the item that is the value of `setting`. A block list that becomes empty goes with its key.
     pub(crate) fn without_item(&self, selector: &str, setting: &Setting) -> Result<Self> {
         let mut expected = parse_policy(&self.text)?;

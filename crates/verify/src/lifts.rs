@@ -1,0 +1,220 @@
+//! Tests each `lift` of a legacy form, and keeps a wrong or untested one from being enforced.
+//!
+//! A lift without `from` claims that the server treats both forms alike, and is removed if that fails.
+//! One with `from` is the owner's conversion, also for a server that knows only the list.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use ferry_policy::{Method, Mode};
+
+use crate::{
+    decide::{advice::Advice, conclusion::Question},
+    edit::draft::Draft,
+    samples::{Sample, Samples, forms::Forms, template::Needs},
+    session::{Session, Verdict},
+    trials::{
+        evidence,
+        forms::Likeness,
+        lab::Lab,
+        lag::{self, FIRST_PROBES},
+    },
+    unordered,
+    write::with_mode,
+};
+
+const LIFT: &str = "lift";
+
+/// The results of the comparisons, and what the other trials go on with.
+pub(crate) struct Lifts<'a> {
+    results: BTreeMap<String, Likeness>,
+    /// With `--write`, it lacks the lifts that were refuted.
+    pub(crate) draft: Draft<'a>,
+    pub(crate) samples: Samples,
+}
+
+/// The rules whose forms are compared.
+fn subjects<'a>(session: &Session<'a>) -> Vec<(&'a Method, &'a Forms)> {
+    let subject = |rule: &'a Method| {
+        let mut samples = session.samples.of(&rule.path[1..]);
+        let sample =
+            samples.find(|sample| sample.is_legacy || rule.plan.rules().takes_both_forms)?;
+        let is_called = session.server.may_call(sample) && rule.mode != Mode::Off;
+        is_called.then_some((rule, sample.forms.as_deref()?))
+    };
+    session
+        .original
+        .policy
+        .methods
+        .iter()
+        .filter_map(subject)
+        .collect()
+}
+
+/// The most records that [`Lifts::compare`] writes.
+pub(crate) fn max_records(session: &Session<'_>) -> usize {
+    let samples = session.samples.full();
+    let rules = subjects(session).into_iter();
+    rules
+        .map(|(rule, _)| evidence::max_records(&samples, rule, false))
+        .sum()
+}
+
+impl<'a> Lifts<'a> {
+    pub(crate) async fn compare(session: &Session<'a>) -> Result<Self> {
+        let mut lifts = Self {
+            results: BTreeMap::new(),
+            draft: session.original.clone(),
+            samples: session.samples.clone(),
+        };
+        let subjects = subjects(session);
+        if !subjects.is_empty() {
+            lag::measure(session.server, session.samples, FIRST_PROBES).await?;
+            let answers = session.passes(false).single().await?;
+            session
+                .unordered
+                .replace(unordered::find_lists(session.server, session.samples, &answers).await?);
+        }
+        for (rule, forms) in subjects {
+            let selector = &rule.path[1..];
+            let mut likeness = lifts.try_rule(session, rule, forms).await?;
+            if rule.plan.rules().takes_both_forms {
+                if matches!(likeness, Likeness::ListOnly) {
+                    likeness = Likeness::Different(format!(
+                        "the server refuses or ignores the legacy form (to have ferry convert it, give the lift `from: {}`)",
+                        rule.plan.request_name()
+                    ));
+                }
+                if matches!(likeness, Likeness::Different(_)) && session.flags.write {
+                    lifts.withdraw(selector, forms)?;
+                }
+            }
+            lifts.results.insert(selector.to_owned(), likeness);
+        }
+        Ok(lifts)
+    }
+
+    async fn try_rule(
+        &self,
+        session: &Session<'_>,
+        rule: &Method,
+        forms: &Forms,
+    ) -> Result<Likeness> {
+        let own = || self.samples.of(&rule.path[1..]);
+        let is_recorded = own().any(|sample| sample.is_recorded);
+        let typical = || own().filter(|sample| sample.is_recorded == is_recorded);
+        let mixed = typical()
+            .filter(|sample| forms.has_both(&sample.request))
+            .count();
+        if rule.plan.rules().takes_both_forms
+            && rule.mode != Mode::Enforce
+            && mixed * 2 > typical().count()
+        {
+            return Ok(Likeness::Different(
+                "most samples set its fields beside the list".into(),
+            ));
+        }
+        let mut samples = self.samples.clone();
+        for sample in own() {
+            if let Some(request) = forms
+                .to_legacy(&sample.request)
+                .and_then(|legacy| forms.to_list(&legacy))
+            {
+                samples.replace(Sample {
+                    needs: Needs::of(&request),
+                    request,
+                    ..sample.clone()
+                });
+            }
+        }
+        let Some(lab) = Lab::open(session.server, &samples, rule, session.allowed(rule)).await?
+        else {
+            return Ok(Likeness::Unknown(
+                "no sample succeeds with only the lifted fields".into(),
+            ));
+        };
+        let likeness = Box::pin(lab.compare_forms(forms, &samples)).await?;
+        lab.clean_up().await?;
+        Ok(likeness)
+    }
+
+    /// Removes a lift. Legacy samples get their form back, unless no others could test the list.
+    fn withdraw(&mut self, selector: &str, forms: &Forms) -> Result<()> {
+        self.draft = without_lift(&self.draft, selector)?;
+        let own = Vec::from_iter(self.samples.of(selector).cloned());
+        let lists = own.iter().filter(|sample| !sample.is_legacy).count();
+        for mut sample in own.into_iter().filter(|sample| sample.is_legacy) {
+            if lists > 1
+                && let Some(request) = forms.to_legacy(&sample.request)
+            {
+                sample.request = request;
+            }
+            sample.is_legacy = false;
+            self.samples.replace(sample);
+        }
+        Ok(())
+    }
+
+    /// Adds the results to the `verdict` on the `original` policy, whose draft changes only if `writes` is set.
+    pub(crate) fn apply(
+        &self,
+        original: &Draft<'_>,
+        writes: bool,
+        verdict: &mut Verdict<'_>,
+    ) -> Result<()> {
+        for found in &mut verdict.findings {
+            let selector = &found.method;
+            let Some(likeness) = self.results.get(selector) else {
+                continue;
+            };
+            let rule = original.rule(selector);
+            let is_guess = rule.plan.rules().takes_both_forms;
+            let begins =
+                rule.mode != Mode::Enforce && verdict.draft.rule(selector).mode == Mode::Enforce;
+            let removal = |why: &str| {
+                let lift = original
+                    .file
+                    .get(selector, LIFT)
+                    .unwrap_or_default()
+                    .to_string();
+                let lift = lift.replace('"', "").replace(':', ": ").replace(',', ", ");
+                format!("legacy calls stay unbatched: {why}. Removed `lift: {lift}`")
+            };
+            match likeness {
+                Likeness::Same => {
+                    found.legacy = Some("legacy calls are equivalent to entries of the list")
+                }
+                Likeness::ListOnly => {
+                    found.legacy =
+                        Some("legacy calls, which the server does not take, are converted")
+                }
+                Likeness::Different(why) if !writes => {
+                    verdict.is_ok = false;
+                    found.has_wrong_lift = true;
+                    found.advice.push(Advice::note(
+                        format!("{why}; remove or correct the lift"),
+                        None,
+                    ));
+                }
+                Likeness::Different(why) if is_guess => found.warnings.push(removal(why)),
+                Likeness::Different(why) => {
+                    verdict.draft = with_mode(&verdict.draft, selector, Some(why))?;
+                    found.observed = Some(why.clone());
+                }
+                Likeness::Unknown(why) if is_guess && begins => {
+                    verdict.draft = without_lift(&verdict.draft, selector)?;
+                    found.warnings.push(removal(why));
+                }
+                Likeness::Unknown(why) => found.open.push(Question {
+                    text: format!("whether the server treats both forms alike, since {why}"),
+                    is_about_safety: is_guess,
+                }),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn without_lift<'a>(draft: &Draft<'a>, selector: &str) -> Result<Draft<'a>> {
+    draft.with_file(draft.file.without(selector, LIFT)?)
+}

@@ -1,0 +1,137 @@
+//! Converts requests between the legacy form and the list form of a method that has a `lift`. Pure.
+
+use bytes::Bytes;
+use ferry_policy::{Descriptors, Method, json::UNKNOWN_FIELDS};
+use prost_reflect::{FieldDescriptor, MessageDescriptor};
+use serde_json::{Map, Value, json};
+
+use super::message::{from_json, to_json};
+
+/// The two forms that one method takes.
+pub(crate) struct Forms {
+    request: MessageDescriptor,
+    legacy: MessageDescriptor,
+    list: FieldDescriptor,
+    /// Each legacy field, and its field in an entry unless it is the whole entry.
+    fields: Vec<(FieldDescriptor, Option<FieldDescriptor>)>,
+}
+
+impl Forms {
+    /// `None` unless `rule` lifts calls into their own method's `request`.
+    pub(crate) fn of(
+        rule: &Method,
+        request: MessageDescriptor,
+        descriptors: &Descriptors,
+    ) -> Option<Self> {
+        if rule.plan.wrap().is_some() {
+            return None;
+        }
+        let lift = rule.plan.lift()?;
+        let legacy = descriptors.message(&lift.from, "").ok()?;
+        let list = request.get_field(rule.plan.batched_field())?;
+        let mut fields = Vec::new();
+        for lifted in &lift.fields {
+            let mut target = None;
+            if !rule.plan.rules().lifts_element {
+                target = Some(list.kind().as_message()?.get_field(lifted.to)?);
+            }
+            fields.push((legacy.get_field(lifted.from)?, target));
+        }
+        Some(Self {
+            request,
+            legacy,
+            list,
+            fields,
+        })
+    }
+
+    /// The fields that only the legacy form has.
+    pub(crate) fn lifted(&self) -> impl Iterator<Item = &FieldDescriptor> {
+        self.fields.iter().map(|(field, _)| field)
+    }
+
+    /// Where the list form has a lifted `field`.
+    pub(crate) fn pointer_to(&self, field: &FieldDescriptor) -> Option<String> {
+        let (_, target) = self.fields.iter().find(|(own, _)| own == field)?;
+        Some(format!(
+            "/{}/0/{}",
+            self.list.name(),
+            target.as_ref()?.name()
+        ))
+    }
+
+    fn has_lifted(&self, request: &Value) -> bool {
+        self.lifted()
+            .any(|field| value_of(request, field).is_some())
+    }
+
+    pub(crate) fn has_both(&self, request: &Value) -> bool {
+        self.has_lifted(request) && value_of(request, &self.list).is_some()
+    }
+
+    /// The list form of a `request`; `None` unless that has the legacy form.
+    pub(crate) fn to_list(&self, request: &Value) -> Option<Value> {
+        if value_of(request, &self.list).is_some() {
+            return None;
+        }
+        let mut request = request.clone();
+        // It was recorded before the policy had the legacy message.
+        if request.get(UNKNOWN_FIELDS).is_some()
+            && let Ok(message) = from_json(&request, &self.request)
+        {
+            request = to_json(&message, &self.legacy);
+        }
+        if !self.has_lifted(&request) {
+            return None;
+        }
+        let mut entry = Value::Object(Map::new());
+        for (field, target) in &self.fields {
+            match (take(&mut request, field), target) {
+                (Some(value), Some(target)) => entry[target.name()] = value,
+                (Some(value), None) => entry = value,
+                (None, _) => {}
+            }
+        }
+        take(&mut request, &self.list);
+        request[self.list.name()] = json!([entry]);
+        Some(request)
+    }
+
+    /// The legacy form of the first entry of a `request`; `None` unless that has the list form.
+    pub(crate) fn to_legacy(&self, request: &Value) -> Option<Value> {
+        if self.has_lifted(request) {
+            return None;
+        }
+        let mut request = request.clone();
+        let entry = take(&mut request, &self.list)?.get_mut(0)?.take();
+        for (field, target) in &self.fields {
+            let value = target
+                .as_ref()
+                .map_or(Some(&entry), |target| value_of(&entry, target));
+            if let Some(value) = value {
+                request[field.name()] = value.clone();
+            }
+        }
+        Some(request)
+    }
+
+    /// The same for an encoded `message`.
+    pub(crate) fn legacy_message(&self, message: &[u8]) -> Option<Bytes> {
+        let request = self.to_legacy(&to_json(message, &self.request))?;
+        from_json(&request, &self.legacy).ok().map(Bytes::from)
+    }
+}
+
+fn value_of<'a>(message: &'a Value, field: &FieldDescriptor) -> Option<&'a Value> {
+    let value = message
+        .get(field.name())
+        .or_else(|| message.get(field.json_name()));
+    value.filter(|value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty))
+}
+
+fn take(message: &mut Value, field: &FieldDescriptor) -> Option<Value> {
+    let fields = message.as_object_mut()?;
+    fields
+        .remove(field.name())
+        .or_else(|| fields.remove(field.json_name()))
+}

@@ -1,0 +1,73 @@
+//! The trial of a varying field beside the parts: does it count requests, as a position in a log does?
+//!
+//! All entries of a batch then have that position. An id or a total advances with each entry instead.
+
+use anyhow::Result;
+use ferry_policy::{Unaccounted, is_key_name};
+
+use super::{
+    compare::Answer,
+    judge::{self, Split},
+    lab::Lab,
+    trial::{Entry, Purpose, Trial},
+};
+use crate::samples::{
+    oddity::Oddity,
+    relations::last_step,
+    run::{as_text, field_at},
+};
+
+impl Lab<'_> {
+    /// The fields that advance by one from a single call to a batch, and from that to the next call.
+    pub(super) async fn counters(&self) -> Result<Vec<String>> {
+        let plan = &self.rule.plan;
+        let mut fields = Unaccounted::of(&self.templates[0].sample.method, plan).in_reply;
+        fields.retain(|field| {
+            self.answers.borrow().varies(&format!("reply.{field}"))
+                && !is_key_name(last_step(field))
+        });
+        // Without parts, the field is the write's own result.
+        if fields.is_empty() || plan.reply().split.is_none() || !self.writes_new_records() {
+            return Ok(Vec::new());
+        }
+        let single = async || {
+            self.with_call(0, &Oddity::None, async |call| Ok(call))
+                .await
+        };
+        let Some((first, last)) = single().await?.zip(single().await?) else {
+            return Ok(Vec::new());
+        };
+        self.renew_scope().await?;
+        let calls = self.calls(0, 2, &Oddity::None).await?;
+        let entries = Vec::from_iter(calls.into_iter().map(|call| Entry::valid(self, call)));
+        if entries.len() < 2 {
+            return Ok(Vec::new());
+        }
+        let before = self.send(&first).await?;
+        let trial = Trial::send(
+            self,
+            None,
+            ("two valid calls".into(), Purpose::Valid),
+            entries,
+        )
+        .await?;
+        let after = self.send(&last).await?;
+        let Split::Parts(parts) = judge::split(self, &trial, &self.rule) else {
+            return Ok(Vec::new());
+        };
+        let steps = |field: &str| {
+            let number = |answer: &Answer| {
+                as_text(field_at(answer.reply(), field)?)?
+                    .parse::<u64>()
+                    .ok()
+            };
+            let batched = number(parts[0].as_ref()?)?;
+            Some([
+                batched.checked_sub(number(&before)?)?,
+                number(&after)?.checked_sub(batched)?,
+            ])
+        };
+        fields.retain(|field| steps(field) == Some([1, 1]));
+        Ok(fields)
+    }
+}

@@ -1,0 +1,202 @@
+//! The trial of a `lift`: does a legacy call get and store what its entry does in a list?
+//!
+//! The other trials compare such a list with a batch.
+
+use anyhow::Result;
+use ferry_policy::{Effect, compare::Difference};
+use prost_reflect::{FieldDescriptor, Kind};
+use serde_json::{Value, json};
+
+use super::{
+    baseline::{Call, Outcome, learn_stored, stored_difference},
+    evidence::unusual_calls,
+    lab::Lab,
+};
+use crate::samples::{Samples, forms::Forms, oddity::Oddity, sharing::mergeable};
+
+/// How the server treats the two forms.
+pub(crate) enum Likeness {
+    Same,
+    /// It refuses or ignores a legacy call whose list form succeeds.
+    ListOnly,
+    /// In this way.
+    Different(String),
+    /// For this reason.
+    Unknown(String),
+}
+
+impl Lab<'_> {
+    /// Each of its samples must have one entry, with only lifted fields.
+    pub(crate) async fn compare_forms(&self, forms: &Forms, samples: &Samples) -> Result<Likeness> {
+        if !self.shows_records() {
+            return Ok(Likeness::Unknown("no sample reads a record back".into()));
+        }
+        if !self.is_read() && self.batch_removes_records(samples).await? {
+            return Ok(Likeness::Different("a list removes other records".into()));
+        }
+        let mut kinds = Vec::from_iter((0..self.valid).map(|template| (template, Oddity::None)));
+        kinds.extend(unusual_calls(self));
+        let unset = self.vary_fields(forms, &mut kinds);
+        for (template, oddity) in &kinds {
+            let Some(listed) = self.outcome_of(*template, oddity).await? else {
+                continue;
+            };
+            let send = async |call: Call| match self.legacy_call(forms, call) {
+                Some(call) => self.outcome(&call).await.map(Some),
+                None => Ok(None),
+            };
+            let is_first = *template == 0 && *oddity == Oddity::None;
+            let Some(legacy) = self.with_call(*template, oddity, send).await?.flatten() else {
+                if is_first {
+                    return Ok(Likeness::Unknown("no legacy call can merge".into()));
+                }
+                continue;
+            };
+            let Some(again) = self.outcome_of(*template, oddity).await? else {
+                continue;
+            };
+            if let Some(Difference { field, .. }) = self.difference(&legacy, &listed, &again) {
+                if is_first && self.has_no_effect(&legacy) {
+                    return Ok(Likeness::ListOnly);
+                }
+                return Ok(Likeness::Different(format!(
+                    "for {oddity}, the two forms differ in {field}"
+                )));
+            }
+        }
+        if !self.is_read()
+            && self
+                .server
+                .patiently(async || self.touches_others(forms).await)
+                .await?
+        {
+            return Ok(Likeness::Different(
+                "the two forms differ in what they do to other records".into(),
+            ));
+        }
+        if unset.is_empty() {
+            return Ok(Likeness::Same);
+        }
+        Ok(Likeness::Unknown(format!(
+            "no sample sets {}",
+            unset.join(", ")
+        )))
+    }
+
+    fn shows_records(&self) -> bool {
+        if !self.is_read() {
+            return self.writes_new_records() && self.can_read_back();
+        }
+        let mut answers = self.templates[..self.valid]
+            .iter()
+            .flat_map(|template| &template.answer);
+        answers.any(|answer| *answer.reply() != json!({}))
+    }
+
+    /// Adds a kind of call for each lifted field that no sample sets. Returns those for which that is unsafe.
+    fn vary_fields(&self, forms: &Forms, kinds: &mut Vec<(usize, Oddity)>) -> Vec<String> {
+        let valid = self.templates[..self.valid].iter();
+        let requests =
+            Vec::from_iter(valid.filter_map(|template| forms.to_legacy(&template.sample.request)));
+        // In any other write, a further field might select records of someone else.
+        let may_invent = matches!(
+            self.templates[0].sample.effect,
+            Effect::Read | Effect::Create | Effect::Store
+        );
+        let mut unset = Vec::new();
+        for field in forms.lifted() {
+            if requests
+                .iter()
+                .any(|request| request.get(field.name()).is_some())
+            {
+                continue;
+            }
+            if may_invent && let Some(pointer) = forms.pointer_to(field) {
+                kinds.push((0, Oddity::Added(pointer, some_value(field))));
+            } else {
+                unset.push(field.name().to_owned());
+            }
+        }
+        unset
+    }
+
+    fn legacy_call(&self, forms: &Forms, call: Call) -> Option<Call> {
+        let piece = mergeable(&self.rule, &forms.legacy_message(call.piece.message())?)?;
+        Some(Call { piece, ..call })
+    }
+
+    /// How the `legacy` outcome differs from those of the list form `before` and `after` it.
+    fn difference(
+        &self,
+        legacy: &Outcome,
+        before: &Outcome,
+        after: &Outcome,
+    ) -> Option<Difference> {
+        let mut answers = self.answers.borrow().clone();
+        let mut records = self.records.borrow().clone();
+        answers.learn(&before.answer, &after.answer);
+        learn_stored(&mut records, &before.stored, &after.stored);
+        learn_stored(&mut records, &before.followed, &after.followed);
+        // The first call may have used up a value that must be unique, so the later one counts.
+        answers.first(&after.answer, &legacy.answer).or_else(|| {
+            let mut difference = stored_difference(&records, &after.stored, &legacy.stored)
+                .or_else(|| stored_difference(&records, &after.followed, &legacy.followed))?;
+            difference.field += " of the read-back";
+            Some(difference)
+        })
+    }
+
+    fn has_no_effect(&self, outcome: &Outcome) -> bool {
+        if !outcome.answer.accepts(self.templates[0].sample) {
+            return true;
+        }
+        if self.is_read() || !self.shows_write(0) {
+            return *outcome.answer.reply() == json!({});
+        }
+        self.stored_difference(&self.unapplied[0], &outcome.stored)
+            .is_none()
+    }
+
+    /// Whether another record is left otherwise by a legacy call than by a list.
+    async fn touches_others(&self, forms: &Forms) -> Result<bool> {
+        let mut states = Vec::new();
+        for is_legacy in [false, true, false] {
+            self.renew_scope().await?;
+            let mut call = self.fillers(1).await?.pop();
+            if is_legacy {
+                call = call.and_then(|call| self.legacy_call(forms, call));
+            }
+            let Some((other, call)) = self.call(0, &Oddity::None).await?.zip(call) else {
+                return Ok(false);
+            };
+            if self.sample(&other).effect != Effect::Delete {
+                self.send(&other).await?;
+            }
+            self.send(&call).await?;
+            states.push(self.read_back(&other).await?);
+        }
+        let mut records = self.records.borrow().clone();
+        learn_stored(&mut records, &states[0], &states[2]);
+        Ok(stored_difference(&records, &states[0], &states[1]).is_some())
+    }
+}
+
+/// A value for `field` that is not its default.
+fn some_value(field: &FieldDescriptor) -> Value {
+    let value = match field.kind() {
+        Kind::Message(entry) if field.is_map() => {
+            json!({"1": some_value(&entry.map_entry_value_field())})
+        }
+        Kind::Message(_) => json!({}),
+        Kind::Bool => json!(true),
+        // It is base64 too.
+        Kind::String | Kind::Bytes => json!("test"),
+        Kind::Enum(all) => json!(all.values().last().map(|value| value.number())),
+        _ => json!(1),
+    };
+    if field.is_list() {
+        json!([value])
+    } else {
+        value
+    }
+}

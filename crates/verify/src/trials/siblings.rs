@@ -1,0 +1,135 @@
+//! The trial of a key of several fields: two calls that differ in only one of them.
+
+use std::rc::Rc;
+
+use anyhow::Result;
+use ferry_layers::wire::rules::Matching;
+use ferry_policy::Effect;
+
+use super::{
+    baseline::{Call, Outcome},
+    lab::Lab,
+    trial::Entry,
+};
+use crate::samples::{
+    Sample,
+    oddity::{Change, Oddity, leaves},
+    template::Needs,
+};
+
+impl Lab<'_> {
+    /// The JSON pointers to the fields of such a key in the samples, if `init` has guessed one.
+    pub(super) fn key_fields(&self) -> Vec<String> {
+        let rules = self.rule.plan.rules();
+        let Matching::Key(pairs) = &rules.matching else {
+            return Vec::new();
+        };
+        if pairs.len() < 2 || !rules.is_inferred || !self.is_read() && !self.writes_new_records() {
+            return Vec::new();
+        }
+        let pointer_to = |name: &str| {
+            self.templates.iter().find_map(|template| {
+                let mut pointers = leaves(&template.sample.request)
+                    .into_iter()
+                    .map(|(pointer, _)| pointer);
+                pointers.find(|pointer| {
+                    let path = template.sample.path_of(pointer).unwrap_or_default();
+                    path == name || path.ends_with(&format!(".{name}"))
+                })
+            })
+        };
+        pairs
+            .iter()
+            .filter_map(|pair| pointer_to(&pair.entry.name))
+            .collect()
+    }
+
+    /// A valid call that is read back, and one with another value at `pointer`. `is_first` is about the former.
+    pub(super) async fn siblings(&self, pointer: &str, is_first: bool) -> Result<Vec<Entry>> {
+        let Some(call) = self.call(0, &Oddity::None).await? else {
+            return Ok(Vec::new());
+        };
+        let Some(sibling) = self.sibling_of(&call, pointer) else {
+            return Ok(Vec::new());
+        };
+        let mut own = Entry::valid(self, call);
+        let mut other = Entry {
+            is_valid: false,
+            is_checked: self.is_read(),
+            ..Entry::valid(self, sibling)
+        };
+        if !self.is_read() {
+            let directly = async |call: Call| self.outcomes(&call, pointer, is_first).await;
+            let Some([of_own, of_other]) =
+                self.with_call(0, &Oddity::None, directly).await?.flatten()
+            else {
+                return Ok(Vec::new());
+            };
+            own.expected = Some(Rc::new(of_own));
+            other.expected = Some(Rc::new(of_other));
+        }
+        Ok(if is_first {
+            vec![own, other]
+        } else {
+            vec![other, own]
+        })
+    }
+
+    /// What `call` and its sibling get directly, and what is then stored of the former.
+    async fn outcomes(
+        &self,
+        call: &Call,
+        pointer: &str,
+        is_first: bool,
+    ) -> Result<Option<[Outcome; 2]>> {
+        let Some(sibling) = self.sibling_of(call, pointer) else {
+            return Ok(None);
+        };
+        let answers = if is_first {
+            [self.send(call).await?, self.send(&sibling).await?]
+        } else {
+            let earlier = self.send(&sibling).await?;
+            [self.send(call).await?, earlier]
+        };
+        let stored = self.read_back(call).await?;
+        Ok(Some(answers.map(|answer| Outcome {
+            answer,
+            stored: stored.clone(),
+            followed: Vec::new(),
+        })))
+    }
+
+    fn sibling_of(&self, call: &Call, pointer: &str) -> Option<Call> {
+        let sample = self.sample(call);
+        let own = sample.request.pointer(pointer);
+        let is_fresh = own.is_some_and(|value| !Needs::of(value).is_empty());
+        let oddity = Oddity::Changed(pointer.into(), Change::Unknown { is_fresh });
+        let mut run = call.run.clone();
+        // The server may refuse an invented value, so a fixed one is taken from another sample.
+        let mut others = self.templates[..self.valid]
+            .iter()
+            .filter_map(|template| template.sample.request.pointer(pointer));
+        let piece = if !is_fresh && let Some(value) = others.find(|value| Some(*value) != own) {
+            let mut changed = Sample::clone(sample);
+            let (parent, name) = pointer.rsplit_once('/')?;
+            changed
+                .request
+                .pointer_mut(parent)?
+                .as_object_mut()?
+                .insert(name.into(), value.clone());
+            self.piece(&changed, &Oddity::None, &mut run)
+        } else if matches!(sample.effect, Effect::Update | Effect::Delete) {
+            // An invented value might widen a range.
+            None
+        } else {
+            self.piece(sample, &oddity, &mut run)
+        };
+        let piece = piece.filter(|piece| piece.partition() == call.piece.partition())?;
+        Some(Call {
+            template: call.template,
+            run,
+            piece,
+            oddity,
+        })
+    }
+}
