@@ -1,7 +1,9 @@
 //! `ferry init --samples` and `ferry verify --write`, in front of servers with one quirk each.
 
 mod lacks;
+mod legacy;
 pub(super) mod notes;
+mod recordings;
 mod safety;
 mod troubles;
 
