@@ -127,7 +127,6 @@ impl Case<'_> {
                 matches = None;
             }
             inquiry.whose_part(matches);
-            inquiry.absent_key();
             inquiry.key_twice();
             inquiry.atomicity();
             inquiry.empty_key();

@@ -1,6 +1,6 @@
 //! Decides how each caller's part of a reply is found, and what a missing part means.
 
-use ferry_layers::wire::rules::{Matching, Missing, ValueType};
+use ferry_layers::wire::rules::{Matching, ValueType};
 use ferry_policy::Effect;
 
 use super::{
@@ -185,24 +185,6 @@ impl<'d> Inquiry<'_, 'd> {
             pairs.filter_map(|(entry, part)| Some(format!("{entry}: {}", part.as_str()?))),
         );
         (pairs.len() > 1).then(|| format!("{{key: {{{}}}, in_order: true}}", pairs.join(", ")))
-    }
-
-    /// What does an absent key give? Only a reply without pages can say that a record is absent.
-    pub(super) fn absent_key(&mut self) {
-        let rules = self.rule().plan.rules();
-        let is_asked_again = rules.read && matches!(rules.missing, None | Some(Missing::Alone));
-        let is_keyed = matches!(rules.matching, Matching::Key(_)) && self.has_single_calls();
-        if !is_asked_again || !is_keyed || !rules.more.is_empty() || self.judgement.resent == 0 {
-            return;
-        }
-        let Ok(draft) = self.draft.with(self.case.selector(), &[not_found()]) else {
-            return;
-        };
-        let judgement = self.case.judge(&draft);
-        if judgement.flaws.is_empty() && judgement.resent < self.judgement.resent {
-            let why = "the keys that batches left out do not exist, and the reply has no pages, so NOT_FOUND is safe; add the key to the method's reply section";
-            self.propose(why.into(), Need::Useful, vec![not_found()]);
-        }
     }
 
     /// Whether each call has one entry. A list that is partly absent may get another answer than its absent entries.

@@ -52,8 +52,6 @@ pub(crate) struct Judgement {
     pub(crate) refusals: Vec<Refusal>,
     /// The most that a refused batch has stored.
     pub(crate) stores: Option<Stores>,
-    /// How many calls would have been sent again by themselves.
-    pub(crate) resent: usize,
     /// How many trials have unusual calls that the rule keeps apart.
     pub(crate) prevented: usize,
 }
@@ -239,7 +237,6 @@ impl Judgement {
 
     fn on_parts(&mut self, baseline: &Baseline<'_>, trial: &Trial, parts: Vec<Option<Answer>>) {
         let resent = parts.iter().filter(|part| part.is_none()).count();
-        self.resent += resent;
         let mut flaw = first_flaw(baseline, trial, &parts);
         if flaw.is_some()
             && trial.purpose == Purpose::Twice
