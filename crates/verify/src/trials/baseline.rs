@@ -6,7 +6,7 @@ use ferry_layers::wire::Piece;
 use ferry_policy::{Effect, Method, compare::Difference};
 
 use super::compare::{Allowed, Answer, Comparison};
-use crate::samples::{Sample, Samples, oddity::Oddity, run::Run, template::Needs};
+use crate::samples::{Sample, Samples, has_value, oddity::Oddity, run::Run, template::Needs};
 
 /// A sample, and the others that are about its records.
 pub(crate) struct Template<'a> {
@@ -28,6 +28,15 @@ impl<'a> Template<'a> {
         self.answer
             .as_ref()
             .is_some_and(|answer| answer.accepts(self.sample))
+    }
+
+    /// Whether it is a read of a fixed key, whose direct reply is empty or has no parts.
+    pub(crate) fn is_miss(&self, rule: &Method) -> bool {
+        let is_empty = |answer: &Answer| match &rule.plan.reply().split {
+            Some(parts) if rule.path == rule.target => !has_value(answer.reply(), &parts.name),
+            _ => answer.bytes().is_some_and(|reply| reply.is_empty()),
+        };
+        rule.plan.rules().read && !self.is_fresh && self.answer.as_ref().is_some_and(is_empty)
     }
 
     /// The samples that delete its records.

@@ -236,7 +236,6 @@ impl Judgement {
     }
 
     fn on_parts(&mut self, baseline: &Baseline<'_>, trial: &Trial, parts: Vec<Option<Answer>>) {
-        let resent = parts.iter().filter(|part| part.is_none()).count();
         let mut flaw = first_flaw(baseline, trial, &parts);
         if flaw.is_some()
             && trial.purpose == Purpose::Twice
@@ -244,7 +243,13 @@ impl Judgement {
         {
             flaw = None;
         }
-        if flaw.is_none() && resent > 0 && trial.purpose == Purpose::Valid {
+        // The proxy resends a read that has no part. Only a batch that answers no call shows nothing.
+        let lacks_parts = if baseline.is_read() {
+            parts.iter().all(Option::is_none)
+        } else {
+            parts.iter().any(Option::is_none)
+        };
+        if flaw.is_none() && lacks_parts && trial.purpose == Purpose::Valid {
             flaw = Some(Flaw::no_part(trial));
         }
         self.flaws.extend(flaw);

@@ -102,13 +102,21 @@ impl<'a> Lab<'a> {
         }
         lab.baseline.templates.sort_by_key(|it| {
             let is_valid = it.is_accepted();
-            (!is_valid, !it.is_fresh)
+            (!is_valid, !it.is_fresh, it.is_miss(rule))
         });
         let valid = lab.templates.iter();
         let valid = valid.take_while(|it| it.is_accepted());
         let valid = Vec::from_iter(valid.map(|it| it.is_fresh));
         let fresh = valid.iter().filter(|is_fresh| **is_fresh).count();
         lab.baseline.valid = if fresh > 0 { fresh } else { valid.len() };
+        // Lookups of absent records count as unusual calls, if the others can fill a batch.
+        let hits = lab.templates[..lab.valid]
+            .iter()
+            .filter(|template| !template.is_miss(rule))
+            .count();
+        if hits > 1 {
+            lab.baseline.valid = hits;
+        }
         lab.baseline.is_scoped &= fresh == 0 && lab.valid > 1;
         if lab.valid > 0 && !lab.is_read() {
             // A write of a fixed key would meet its own earlier calls.
