@@ -74,7 +74,8 @@ impl Verification<'_> {
             PolicyFile::ensure_writable(&options.policy)?;
         }
         let method = options.method.as_deref();
-        let samples = Samples::read(&options.samples, method, self.policy, self.descriptors)?;
+        let mut samples = Samples::read(&options.samples, method, self.policy, self.descriptors)?;
+        samples.override_headers(&options.headers);
         for (warning, line) in samples.warnings.iter().take(SHOWN_WARNINGS) {
             self.host.say(format_args!(
                 "warning: {}: line {line}: {warning}",

@@ -79,6 +79,8 @@ pub(crate) struct Sample {
     pub(crate) metadata: HeaderMap,
     /// Whether a real client has made this call.
     pub(crate) is_recorded: bool,
+    /// Whether its metadata is a real client's. That also holds for the read below a recorded write.
+    has_recorded_headers: bool,
     /// See [`Line::withheld`].
     pub(crate) withheld: BTreeMap<String, usize>,
 }
@@ -95,6 +97,22 @@ impl Samples {
             full.replace(sample.with(&sample.optional));
         }
         full
+    }
+
+    /// Drops the recorded values of the headers that `-H` has `given`. A value written by hand stays, with a warning.
+    pub(crate) fn override_headers(&mut self, given: &HeaderMap) {
+        for sample in self.groups.iter_mut().flat_map(|group| &mut group.samples) {
+            for (name, value) in given {
+                if sample.has_recorded_headers {
+                    sample.metadata.remove(name);
+                } else if sample.metadata.get(name).is_some_and(|own| own != value) {
+                    let warning = format!(
+                        "it is sent with its own {name}; remove that from its metadata to use the value of -H"
+                    );
+                    self.warnings.entry(warning).or_insert(sample.line);
+                }
+            }
+        }
     }
 
     /// Puts `sample` in the place of the one on its line.
@@ -290,6 +308,7 @@ impl Sample {
             method,
             is_declared_read,
             is_recorded: line.recorded && !line.reads_back,
+            has_recorded_headers: line.recorded || line.reads_back,
             forms: forms.map(Rc::new),
             is_legacy,
             withheld: line.withheld,
