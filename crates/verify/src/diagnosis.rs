@@ -20,6 +20,8 @@ const MAX_CANDIDATES: usize = 100;
 pub(crate) struct Diagnosis {
     /// The error of the first sample, if all fail.
     pub(crate) refusal: Option<String>,
+    /// Whether it has recordings, and none succeeds.
+    pub(crate) refuses_replays: bool,
     /// Whether no sample was sent, since each needs the reply to another.
     lacks_input: bool,
     pub(crate) separators: Vec<Separator>,
@@ -42,6 +44,9 @@ impl Diagnosis {
         let was_sent = |sample: &&Sample| !matches!(answers.get(&sample.line), Some(Err(_)));
         let lacks_input = !own.is_empty() && !own.iter().any(was_sent);
         own.retain(was_sent);
+        let mut replays = own.iter().filter(|sample| sample.is_recorded).peekable();
+        let refuses_replays =
+            replays.peek().is_some() && replays.all(|sample| failure_of(answers, sample).is_some());
         let failures: Option<Vec<_>> = own
             .iter()
             .map(|sample| failure_of(answers, sample))
@@ -81,6 +86,7 @@ impl Diagnosis {
             },
             is_recorded,
             lacks_input,
+            refuses_replays,
         }
     }
 

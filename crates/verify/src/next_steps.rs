@@ -49,6 +49,7 @@ pub(crate) fn next_steps(
         policy,
         lines: Vec::new(),
     };
+    steps.refused_replays();
     let repair = steps.repair();
     steps.unreadable_writes();
     let has_question = steps.questions();
@@ -81,6 +82,24 @@ struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
+    /// Names the headers that refused recordings had, and that their replays lack.
+    fn refused_replays(&mut self) {
+        let refused = self
+            .findings
+            .iter()
+            .filter(|found| found.diagnosis.refuses_replays);
+        let samples = refused.flat_map(|found| self.samples.of(&found.method));
+        let names = samples.flat_map(|sample| sample.withheld.keys().chain(&sample.omitted));
+        let mut names = BTreeSet::from_iter(names.map(String::as_str));
+        names.retain(|name| !self.options.headers.contains_key(*name));
+        if !names.is_empty() {
+            self.lines.push(format!(
+                "The recorded calls had headers that were not stored: {}. If the server needs one, give it with -H.",
+                Vec::from_iter(names).join(", ")
+            ));
+        }
+    }
+
     /// Says how to get samples accepted. Returns the command to run then, if that is `verify`.
     fn repair(&mut self) -> Option<String> {
         let (options, samples) = (self.options, self.samples);
@@ -95,8 +114,6 @@ impl<'a> Steps<'a> {
             refused.iter().flat_map(|found| samples.of(&found.method)),
         );
         if !flags.is_empty() {
-            self.lines
-                .push("The recorded calls had headers that were not stored.".into());
             return Some(format!("{again}{flags}"));
         }
         if refused

@@ -139,7 +139,8 @@ impl<'a> Recorder<'a> {
             .get_mut(&exchange.path)
             .map(|track| track.offer(exchange));
         for heard in chosen.unwrap_or_default() {
-            let lines = self.lines(&exchange.path, heard.call);
+            let mut lines = self.lines(&exchange.path, heard.call);
+            lines[0].omitted = heard.omitted;
             let is_same = |known: &Line| {
                 known.recorded
                     && (&known.method, &known.request, &known.metadata)

@@ -26,6 +26,8 @@ const MAX_BYTES: usize = 16 << 20;
 /// A successful call.
 #[derive(Clone)]
 pub(crate) struct Heard {
+    /// The names of its own headers that `call` lacks.
+    pub(crate) omitted: Vec<String>,
     pub(crate) call: Candidate,
     /// A hash of its request without any request id, and of its headers.
     pub(crate) content: u64,

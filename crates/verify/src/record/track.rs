@@ -144,7 +144,16 @@ impl<'a> Track<'a> {
             request = anonymous;
         }
         let headers = self.relevant(&exchange.headers);
+        let names = exchange.headers.keys().map(ToString::to_string);
+        // Every client sends the headers of the protocol, and so does `verify`.
+        let omitted = names.filter(|name| {
+            !headers.contains_key(name)
+                && self.policy.metadata.role(name) != Role::Dropped
+                && !name.starts_with("grpc-")
+                && name.as_str() != http::header::USER_AGENT.as_str()
+        });
         Ok(Heard {
+            omitted: omitted.collect(),
             content: BuildHasherDefault::<DefaultHasher>::new()
                 .hash_one((request.to_string(), &headers)),
             call: Candidate { message, headers },

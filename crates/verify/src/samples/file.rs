@@ -41,6 +41,9 @@ pub(crate) struct Line {
     /// The headers that were not stored, each with a number that is equal where its value was.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) withheld: BTreeMap<String, usize>,
+    /// The other headers that were not stored, such as request ids. They keep no calls apart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) omitted: Vec<String>,
 }
 
 /// The text of the file at `path`, or of standard input for `-`, with Unix line ends.

@@ -83,6 +83,8 @@ pub(crate) struct Sample {
     has_recorded_headers: bool,
     /// See [`Line::withheld`].
     pub(crate) withheld: BTreeMap<String, usize>,
+    /// See [`Line::omitted`].
+    pub(crate) omitted: Vec<String>,
 }
 
 impl Samples {
@@ -312,6 +314,7 @@ impl Sample {
             forms: forms.map(Rc::new),
             is_legacy,
             withheld: line.withheld,
+            omitted: line.omitted,
             needs: Needs::of(&request),
             optional: Extra::all(&optional, &request),
             request,
