@@ -19,6 +19,8 @@ use crate::{
 
 const ATOMIC: &str = "on_error.atomic";
 const BISECT: &str = "on_error.bisect";
+/// How the comment begins that 0.1.4 wrote above an `atomic` which it had inferred.
+const GUESSED: &str = "Rejected batches stored nothing";
 
 /// The statuses that one entry can cause. Trials provoke only some of them.
 const ENTRY_STATUSES: [Code; 7] = [
@@ -58,11 +60,11 @@ impl Inquiry<'_, '_> {
                 || self.has("on_error.retry")
                 || self.is_declared() && self.has(BISECT))
             && self.shared().is_empty();
-        if !is_settled && !self.unlisted().is_empty() {
+        if self.is_guessed() || !is_settled && !self.unlisted().is_empty() {
             // 0.1.4 inferred `atomic`, and wrote it with `bisect`. Widening that could apply writes twice.
             if self.case.is_atomic == Some(true) || self.is_declared() && !self.has(BISECT) {
                 self.bisect_all();
-            } else if needs_bisection {
+            } else if needs_bisection || self.is_guessed() {
                 self.ask_owner();
             }
         }
@@ -96,6 +98,13 @@ impl Inquiry<'_, '_> {
     fn is_declared(&self) -> bool {
         let (file, selector) = (&self.draft.file, self.case.selector());
         file.get(selector, ATOMIC) == Some(true.into()) && !file.has_evidence(selector, ATOMIC)
+    }
+
+    /// Whether the file has an `atomic: true` that no owner has promised.
+    fn is_guessed(&self) -> bool {
+        let (file, selector) = (&self.draft.file, self.case.selector());
+        file.get(selector, ATOMIC) == Some(true.into())
+            && file.evidence(selector, ATOMIC).starts_with(GUESSED)
     }
 
     /// Whether the reply has a status for each entry, some entry failed, and none failed its batch.
@@ -214,6 +223,12 @@ impl Inquiry<'_, '_> {
             return self.doubt("a batch is not atomic, so its calls can share an error".into());
         }
         self.conclusion.needs_promise = true;
+        if self.is_guessed() {
+            self.ask(
+                "whether a batch is one transaction; ferry 0.1.4 only guessed on_error.atomic",
+                false,
+            );
+        }
         self.advise_bisection("if a batch is one transaction, bisect it");
         if self.is_declared() && self.shared().is_empty() && self.case.is_atomic.is_none() {
             return;
