@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ferry_policy::{Effect, Mode, Policy};
 
 use crate::{
-    edit::draft::rule_of,
+    edit::draft::{Draft, rule_of},
     options::Options,
     promises::atomic_question,
     report::Findings,
@@ -34,19 +34,20 @@ fn lacking_headers<'a>(options: &Options, samples: impl Iterator<Item = &'a Samp
     Vec::from_iter(names.iter().map(|name| format!(" -H '{name}: VALUE'"))).concat()
 }
 
-/// The last lines of a report. `policy` is as the file now has it.
+/// The last lines of a report. `draft` is the policy as the file now has it.
 pub(crate) fn next_steps(
     options: &Options,
     findings: &[Findings],
     samples: &Samples,
-    policy: &Policy,
+    draft: &Draft<'_>,
     is_ok: bool,
 ) -> Vec<String> {
     let mut steps = Steps {
         options,
         findings,
         samples,
-        policy,
+        draft,
+        policy: &draft.policy,
         lines: Vec::new(),
     };
     steps.refused_replays();
@@ -77,6 +78,7 @@ struct Steps<'a> {
     options: &'a Options,
     findings: &'a [Findings],
     samples: &'a Samples,
+    draft: &'a Draft<'a>,
     policy: &'a Policy,
     lines: Vec<String>,
 }
@@ -174,14 +176,34 @@ impl<'a> Steps<'a> {
             .any(|found| found.method == method && found.diagnosis.reason().is_none())
     }
 
+    /// Leaves a write to its owner, if reading it back is all that the trials lack.
     fn unreadable_writes(&mut self) {
         for found in self.findings {
-            if found.is_unreadable && found.observed.is_some() {
-                self.lines.push(format!(
-                    "If nothing can read back what {} writes, set `mode: enforce` in its rule yourself.",
-                    short_name(self.policy, &found.method)
-                ));
-                self.lines.push("  Its answers were compared, but not what it stores. Calls in one batch then share errors.".into());
+            let Some(rule) = rule_of(self.policy, &found.method) else {
+                continue;
+            };
+            let has_untested_lift = rule.path == rule.target
+                && self.draft.has(&found.method, "lift")
+                && found.legacy.is_none();
+            if !found.lacks_only_read_back
+                || found.observed.is_none()
+                || found.has_failed_trial()
+                || found.diagnosis.reason().is_some()
+                || has_untested_lift
+            {
+                continue;
+            }
+            self.lines.push(format!(
+                "If nothing can read back what {} writes, set `mode: enforce` in its rule yourself.",
+                short_name(self.policy, &found.method)
+            ));
+            self.lines
+                .push("  Its answers were compared, but not what it stores.".into());
+            let accepted = self.policy.accepted_fields(&rule.path).unwrap_or_default();
+            let lacks = &rule.plan.reply().lacks;
+            if lacks.iter().any(|field| !accepted.contains(field)) {
+                let fields = lacks.join(", ");
+                self.lines.push(format!("  Callers would not get {fields}. To accept that, also write under reply: lacks: [{fields}]"));
             }
         }
     }

@@ -61,9 +61,9 @@ pub(crate) struct Findings {
     /// Its batch method, if the owner has yet to say whether that is atomic.
     #[serde(skip)]
     pub(crate) unconfirmed: Option<String>,
-    /// Whether it is a write that passed its trials, but that no sample reads back.
+    /// See [`Conclusion::lacks_only_read_back`].
     #[serde(skip)]
-    pub(crate) is_unreadable: bool,
+    pub(crate) lacks_only_read_back: bool,
     /// Whether its trials have shown that an invalid call fails only itself.
     #[serde(skip)]
     pub(crate) isolates_errors: bool,
@@ -147,10 +147,9 @@ impl Findings {
         self.unconfirmed = conclusion
             .needs_promise
             .then(|| baseline.rule.target[1..].to_owned());
-        self.is_unreadable =
-            !baseline.is_read() && !baseline.can_read_back() && conclusion.obstacles.is_empty();
+        self.lacks_only_read_back = conclusion.lacks_only_read_back;
         self.isolates_errors = !baseline.is_read()
-            && !self.is_unreadable
+            && baseline.can_read_back()
             && !conclusion.shares_errors
             && !conclusion.needs_promise
             && conclusion.doubts.is_empty();

@@ -175,13 +175,7 @@ impl Verification<'_> {
         Ok(Report {
             is_ok,
             text,
-            steps: next_steps(
-                options,
-                &outcome.findings,
-                &samples,
-                &outcome.draft.policy,
-                is_ok,
-            ),
+            steps: next_steps(options, &outcome.findings, &samples, &outcome.draft, is_ok),
             hints: self.hints(&outcome.findings, &samples),
             json: json!({
                 "ok": is_ok,

@@ -327,6 +327,7 @@ fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'
         };
         if let Some((_, conclusion)) = subjects.get_mut(selector).and_then(|it| it.tried.as_mut()) {
             conclusion.needs_promise = false;
+            conclusion.lacks_only_read_back = false;
         }
         let is_in_use = rule.mode == Mode::Enforce || subjects.contains_key(selector);
         if is_in_use && !rule.plan.rules().read && !rule.on_error.bisect.is_empty() {

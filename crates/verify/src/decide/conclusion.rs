@@ -48,6 +48,8 @@ pub(crate) struct Conclusion {
     pub(crate) doubts: Vec<String>,
     /// Whether the samples have shown too little to enforce it.
     pub(crate) is_inconclusive: bool,
+    /// Whether it is a write whose trials leave only one doubt: no sample reads it back.
+    pub(crate) lacks_only_read_back: bool,
     /// Whether a trial gave valid calls the error of another.
     pub(crate) shares_errors: bool,
     pub(crate) open: Vec<Question>,
@@ -430,6 +432,7 @@ impl Inquiry<'_, '_> {
     fn stored_whole(&mut self) {
         let baseline = self.case.baseline;
         if !baseline.is_read() && !baseline.can_read_back() {
+            self.conclusion.lacks_only_read_back = !self.case.is_preset;
             let remedy = match baseline.templates[0].sample.effect {
                 Effect::Read => "if it changes nothing, write read: true",
                 _ => "add a read of what the samples write, with {{run}} in the key",
@@ -533,6 +536,10 @@ impl Inquiry<'_, '_> {
             self.conclusion.settings.clear();
             self.conclusion.needs_promise = false;
         }
+        self.conclusion.lacks_only_read_back &= self.conclusion.doubts.len() == 1
+            && self.conclusion.obstacles.is_empty()
+            && !self.conclusion.needs_promise
+            && !self.conclusion.shares_errors;
         self.conclusion
     }
 }
