@@ -100,7 +100,7 @@ impl Checked {
 
 /// A valid file in words.
 struct Read {
-    /// The command that uses it.
+    /// The lines with the command that uses it.
     next: Option<String>,
     summary: String,
     plan: String,
@@ -162,9 +162,13 @@ fn read(path: &Path) -> Result<Read, Faults> {
         && matches!(policy.upstream, Upstream::Remote { .. });
     let files = Files::of(path);
     let next = if is_draft {
-        files.command("verify") + " --allow-writes --write"
+        format!("Next: {} --allow-writes --write", files.command("verify"))
     } else {
-        files.proxy_command()
+        format!(
+            "{}\nNext: {}",
+            ferry_verify::address_line(&policy),
+            files.proxy_command()
+        )
     };
     Ok(Read {
         next: (is_checked && piped.is_none()).then_some(next),
@@ -275,7 +279,7 @@ impl Check {
                     } else if let Some(next) = read.next
                         && self.files.len() == 1
                     {
-                        super::print_line(format_args!("Next: {next}"))?;
+                        next.lines().try_for_each(super::print_line)?;
                     }
                 }
                 Err(faults) => {

@@ -19,9 +19,9 @@ pub(super) enum NoFile {
     )]
     Policy,
     #[error(
-        "there is no {SAMPLES} here; take samples with `ferry record`, or name a file with --samples"
+        "there is no {SAMPLES} here; take samples from a client that calls {address} with `{record}`, or name a file with --samples"
     )]
-    Samples,
+    Samples { record: String, address: String },
 }
 
 /// The flags that `record` and `verify` have in common.
@@ -64,10 +64,13 @@ impl Files {
     }
 
     /// Says how to get the default samples, if they are meant and missing.
-    pub(super) fn ensure_samples(&self) -> Result<()> {
+    pub(super) fn ensure_samples(&self, source: &Source) -> Result<()> {
         ensure!(
             self.samples.is_some() || self.file.is_some() || self.samples().exists(),
-            NoFile::Samples
+            NoFile::Samples {
+                record: self.command("record"),
+                address: ferry_verify::client_address(&source.read()?),
+            }
         );
         Ok(())
     }

@@ -8,7 +8,7 @@ use ferry_proxy::accept::request::tap::Tap;
 use ferry_verify::Recorder;
 
 use super::{
-    files::{Files, add_headers},
+    files::{Files, add_flag, add_headers},
     print_line,
     proxy::{AskedBy, announce, drain},
     service::{self, Described, Header},
@@ -101,20 +101,31 @@ impl Record {
             .try_for_each(print_line)?;
         let folder = self.files.policy().parent().unwrap_or(Path::new(""));
         let rules = recorder.rules_to_complete(folder);
-        let next = if rules.is_empty() {
-            self.next_command(&recorder)
+        let next = if rules.is_empty() && recorder.has_samples() {
+            self.verify_command(&recorder)
         } else {
-            self.files.command("record")
+            print_line(ferry_verify::address_line(&policy))?;
+            self.record_command()
         };
         rules.into_iter().try_for_each(print_line)?;
         print_line(format_args!("Next: {next}"))?;
         Ok(code)
     }
 
-    fn next_command(&self, recorder: &Recorder<'_>) -> String {
-        if !recorder.has_samples() {
-            return self.files.command("record");
+    /// This command once more.
+    fn record_command(&self) -> String {
+        let mut line = self.files.command("record");
+        if let Some(address) = self.listen {
+            add_flag(&mut line, "--listen", address);
         }
+        for method in &self.method {
+            add_flag(&mut line, "--method", method);
+        }
+        add_headers(&mut line, service::headers(&self.header).keys());
+        line
+    }
+
+    fn verify_command(&self, recorder: &Recorder<'_>) -> String {
         let mut line = self.files.command("verify");
         if recorder.has_writes() {
             line += " --allow-writes";

@@ -135,7 +135,7 @@ impl Verify {
 
     pub(super) async fn run(self) -> Result<ExitCode> {
         let source = self.files.source(AddressOverrides::default())?;
-        self.files.ensure_samples()?;
+        self.files.ensure_samples(&source)?;
         let Described {
             policy,
             source,

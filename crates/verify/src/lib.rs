@@ -33,7 +33,7 @@ mod verification;
 mod write;
 
 pub use host::{Host, Started};
-pub use options::{Commands, Options};
+pub use options::{Commands, Options, address_line, client_address};
 pub use record::Recorder;
 pub use samples::{
     file::read_input,

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use ferry_policy::Policy;
 use http::HeaderMap;
 
 /// The flags of `ferry verify`, whose help describes them.
@@ -39,4 +40,23 @@ pub struct Commands {
     pub record: String,
     /// `ferry proxy` for the same policy.
     pub proxy: String,
+}
+
+/// Where clients reach `ferry proxy` and `ferry record` under `policy`.
+pub fn client_address(policy: &Policy) -> String {
+    Vec::from_iter(
+        policy
+            .listen
+            .iter()
+            .map(|listen| listen.address.to_string()),
+    )
+    .join(" or ")
+}
+
+/// The line above a printed `ferry proxy` or `ferry record`. A comment behind the command would not paste into every shell.
+pub fn address_line(policy: &Policy) -> String {
+    format!(
+        "With the next command, clients must call {}.",
+        client_address(policy)
+    )
 }

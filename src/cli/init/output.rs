@@ -4,6 +4,7 @@ use std::{fs::File, io::Write as _, path::Path, process::ExitCode, sync::Arc};
 
 use anyhow::{Context as _, Result, ensure};
 use ferry_policy::{AddressOverrides, Descriptors, Inferred, Method, Policy, Source};
+use ferry_verify::address_line;
 
 use super::{Init, presets::Preset};
 use crate::cli::{
@@ -22,12 +23,16 @@ pub(super) struct Drafted {
 }
 
 impl Drafted {
+    fn policy(&self) -> Result<Policy> {
+        let source = Source::new("the policy".into(), AddressOverrides::default());
+        Ok(source
+            .with_reflected(self.reflected.clone())
+            .load(&self.text)?)
+    }
+
     /// The policy as it loads, and the text of its samples.
     fn with_samples(&self) -> Result<(Policy, String)> {
-        let source = Source::new("the policy".into(), AddressOverrides::default());
-        let policy = source
-            .with_reflected(self.reflected.clone())
-            .load(&self.text)?;
+        let policy = self.policy()?;
         let descriptors = Descriptors::of(policy.descriptor_files(), self.reflected.as_deref())
             .map_err(anyhow::Error::msg)?;
         let samples = ferry_policy::draft_samples_with(&policy, &descriptors, &self.inferred);
@@ -77,9 +82,15 @@ impl Init {
             say(save_samples(file, &samples)?);
         }
         drafted.report.iter().for_each(say);
+        let next = self.next_command(drafted, is_runnable(&samples));
+        if next.listens
+            && let Ok(policy) = drafted.policy()
+        {
+            say(address_line(&policy));
+        }
         say(format_args!(
             "Next, with the policy saved as {POLICY}: {}",
-            self.next_command(drafted, is_runnable(&samples))
+            next.line
         ));
         Ok(())
     }
@@ -107,31 +118,44 @@ impl Init {
                 Files::of(files.policy()).command("check")
             ));
         }
-        print_line(format_args!(
-            "Next: {}",
-            self.next_command(drafted, is_kept || is_runnable(&samples))
-        ))
+        let next = self.next_command(drafted, is_kept || is_runnable(&samples));
+        if next.listens {
+            print_line(address_line(&policy))?;
+        }
+        print_line(format_args!("Next: {}", next.line))
     }
 
-    fn next_command(&self, drafted: &Drafted, has_samples: bool) -> String {
+    fn next_command(&self, drafted: &Drafted, has_samples: bool) -> NextCommand {
         let files = self.files();
         if let Some(preset) = drafted
             .preset
             .filter(|preset| preset.tested_with().is_some())
         {
-            return self
-                .enforcing(preset)
-                .unwrap_or_else(|| files.proxy_command());
+            let enforcing = self.enforcing(preset);
+            return NextCommand {
+                listens: enforcing.is_none(),
+                line: enforcing.unwrap_or_else(|| files.proxy_command()),
+            };
         }
         // No draft can name the model or the collection of such a service.
-        let mut line = if has_samples && drafted.preset.is_none() {
+        let can_verify = has_samples && drafted.preset.is_none();
+        let mut line = if can_verify {
             files.command("verify") + " --allow-writes --write"
         } else {
             files.command("record")
         };
         add_headers(&mut line, service::headers(&self.header).keys());
-        line
+        NextCommand {
+            line,
+            listens: !can_verify,
+        }
     }
+}
+
+struct NextCommand {
+    line: String,
+    /// Whether clients have to call it.
+    listens: bool,
 }
 
 fn found(rule: &Method) -> String {

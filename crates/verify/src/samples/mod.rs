@@ -34,6 +34,7 @@ use self::{
         Needs, change_texts, escape_references, is_word_char, placeholder_warning, spell_out,
     },
 };
+use crate::options::client_address;
 
 /// The samples of a file.
 #[derive(Clone)]
@@ -208,12 +209,14 @@ impl Samples {
         match samples.unfinished.first() {
             _ if !samples.groups.is_empty() => Ok(samples),
             Some(line) => bail!(
-                "{}: fill in this sample, and remove its todo; or take samples from a client with `ferry record`",
-                at(*line)
+                "{}: fill in this sample, and remove its todo; or take samples from a client that calls {}, with `ferry record`",
+                at(*line),
+                client_address(policy)
             ),
             None => bail!(
-                "{}: has no samples; write one JSON request a line, or run `ferry record`",
-                file.display()
+                "{}: has no samples; write one JSON request a line, or point a client at {} and run `ferry record`",
+                file.display(),
+                client_address(policy)
             ),
         }
     }
