@@ -126,11 +126,8 @@ impl Record {
     }
 
     fn verify_command(&self, recorder: &Recorder<'_>) -> String {
-        let mut line = self.files.command("verify");
-        if recorder.has_writes() {
-            line += " --allow-writes";
-        }
-        line += " --write";
+        // Drafts may create the records of a recorded read.
+        let mut line = self.files.command("verify") + " --allow-writes --write";
         let mut names = std::collections::BTreeSet::from_iter(recorder.withheld());
         names.extend(self.header.iter().map(|Header(name, _)| name.to_string()));
         add_headers(&mut line, names);

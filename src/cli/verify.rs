@@ -87,7 +87,7 @@ pub(super) struct Verify {
 }
 
 impl Verify {
-    fn commands(&self) -> Commands {
+    fn commands(&self, policy: &Policy) -> Commands {
         let mut again = self.files.command("verify");
         if self.allow_writes {
             again += " --allow-writes";
@@ -125,10 +125,14 @@ impl Verify {
             }
         }
         add_headers(&mut again, service::headers(&self.header).keys());
+        let mut record = self.files.command("record");
+        if policy.reflection().is_used {
+            add_headers(&mut record, service::headers(&self.header).keys());
+        }
         let proxy = self.files.proxy_command();
         Commands {
             again,
-            record: self.files.command("record"),
+            record,
             proxy,
         }
     }
@@ -143,7 +147,7 @@ impl Verify {
         } = Described::read(source, &self.header).await?;
         let client = service::client(&policy)?;
         let options = Options {
-            commands: self.commands(),
+            commands: self.commands(&policy),
             presets: super::init::presets::vouching(),
             samples: self.files.samples().to_owned(),
             policy: self.files.policy().to_owned(),

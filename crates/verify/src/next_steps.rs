@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use ferry_policy::{Effect, Mode, Policy};
+use ferry_policy::{Effect, Method, Mode, Policy};
 
 use crate::{
     edit::draft::{Draft, rule_of},
-    options::Options,
+    options::{Options, address_line, client_address},
     promises::atomic_question,
     report::Findings,
     samples::{Sample, Samples, sharing::Separator},
@@ -51,27 +51,24 @@ pub(crate) fn next_steps(
         lines: Vec::new(),
     };
     steps.refused_replays();
-    let repair = steps.repair();
+    if let Some(command) = steps.with_credentials() {
+        steps.command("Next", &command);
+        return steps.lines;
+    }
+    let gaps = steps.sample_gaps();
     steps.unreadable_writes();
     let has_question = steps.questions();
-    let usual = steps.usual_command(is_ok);
-    let unsafe_rules = steps.bisecting_without_promise();
-    let last = match repair {
-        Some(command) => Some(format!("Next: {command}")),
-        None if !unsafe_rules.is_empty() => Some(format!(
-            "  If not: remove on_error from {}, or a write may be applied twice.",
-            unsafe_rules.join(", ")
-        )),
-        None if has_question => usual
-            .filter(|command| **command == options.commands.proxy)
-            .map(|command| format!("  If not: {command}")),
-        None => Some(usual.map_or_else(
-            || format!("After the changes above: {}", options.commands.again),
-            |command| format!("Next: {command}"),
-        )),
-    };
-    steps.lines.extend(last);
+    steps.last_command(&gaps, has_question, is_ok);
     steps.lines
+}
+
+/// What would give usable samples to the methods that lack them.
+#[derive(Default)]
+struct Gaps {
+    /// Some recordings still have their todo.
+    needs_approval: bool,
+    /// No client has been recorded yet.
+    needs_recording: bool,
 }
 
 struct Steps<'a> {
@@ -102,11 +99,11 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Says how to get samples accepted. Returns the command to run then, if that is `verify`.
-    fn repair(&mut self) -> Option<String> {
+    /// This command with further headers, if the server may have refused samples for lack of those.
+    fn with_credentials(&mut self) -> Option<String> {
         let (options, samples) = (self.options, self.samples);
         let again = &options.commands.again;
-        let mut refused = Vec::from_iter(
+        let refused = Vec::from_iter(
             self.findings
                 .iter()
                 .filter(|found| found.diagnosis.refusal.is_some()),
@@ -132,48 +129,67 @@ impl<'a> Steps<'a> {
             };
             return Some(format!("{again}{flag}"));
         }
-
-        let mut needs_writes = self.findings.iter().any(|found| found.skipped)
-            && !samples.all().any(|sample| sample.is_recorded);
-        for (method, lines) in &samples.unapproved {
-            if rule_of(self.policy, method).is_some_and(|rule| rule.mode == Mode::Observe)
-                && !self.has_usable_samples(method)
-            {
-                let lines = Vec::from_iter(lines.iter().map(ToString::to_string)).join(", ");
-                self.lines.push(format!(
-                    "To test {}, do what the todo says and remove it, on lines {lines} of {}.",
-                    short_name(self.policy, method),
-                    options.samples.display()
-                ));
-                refused.retain(|found| found.method != *method);
-                needs_writes = true;
-            }
-        }
-        if !refused.is_empty() {
-            let methods = Vec::from_iter(
-                refused
-                    .iter()
-                    .map(|found| short_name(self.policy, &found.method)),
-            )
-            .join(", ");
-            self.lines.push(if refused.iter().all(|found| found.diagnosis.is_recorded) {
-                format!("To test {methods}, edit the samples, or add some that create the records they need.")
-            } else {
-                format!("To test {methods}, edit the samples, or take some from a client with: {}", options.commands.record)
-            });
-        }
-        let flag = if options.allow_writes {
-            ""
-        } else {
-            " --allow-writes"
-        };
-        needs_writes.then(|| format!("{again}{flag}"))
+        None
     }
 
-    fn has_usable_samples(&self, method: &str) -> bool {
-        self.findings
-            .iter()
-            .any(|found| found.method == method && found.diagnosis.reason().is_none())
+    fn found(&self, selector: &str) -> Option<&'a Findings> {
+        self.findings.iter().find(|found| found.method == selector)
+    }
+
+    fn lacks_samples(&self, rule: &Method) -> bool {
+        match (rule.mode, self.found(&rule.path[1..])) {
+            (Mode::Observe, found) => found.is_none_or(Findings::needs_samples),
+            (Mode::Enforce, Some(found)) => found.diagnosis.reason().is_some(),
+            (Mode::Enforce, None) => self.options.complete,
+            _ => false,
+        }
+    }
+
+    /// Names each method that lacks usable samples, and says how to get them.
+    fn sample_gaps(&mut self) -> Gaps {
+        let (options, samples, policy) = (self.options, self.samples, self.policy);
+        let mut gaps = Gaps::default();
+        let mut unrecorded = Vec::new();
+        for rule in &policy.methods {
+            if !self.lacks_samples(rule) {
+                continue;
+            }
+            let selector = &rule.path[1..];
+            let name = short_name(policy, selector);
+            if let Some(lines) = samples.unapproved.get(selector) {
+                let lines = Vec::from_iter(lines.iter().map(ToString::to_string)).join(", ");
+                self.lines.push(format!(
+                    "To test {name}, do what the todo says and remove it, on lines {lines} of {}.",
+                    options.samples.display()
+                ));
+                gaps.needs_approval = true;
+            } else if !samples.of(selector).any(|sample| sample.is_recorded) {
+                unrecorded.push(name);
+            } else if self
+                .found(selector)
+                .is_some_and(|found| found.diagnosis.refusal.is_some())
+            {
+                self.lines.push(format!("To test {name}, edit the samples, or add some that create the records they need."));
+            }
+        }
+        if unrecorded.is_empty() {
+            return gaps;
+        }
+        self.lines
+            .push(format!("No usable samples: {}.", unrecorded.join(", ")));
+        // The same clients would not call these methods in a second recording either.
+        gaps.needs_recording =
+            samples.unapproved.is_empty() && !samples.all().any(|sample| sample.is_recorded);
+        self.lines.push(if gaps.needs_recording {
+            format!("  Edit {}, or record a client.", options.samples.display())
+        } else {
+            format!(
+                "  No such call was recorded. If another client makes them, point it at {} and run: {}",
+                client_address(policy),
+                options.commands.record
+            )
+        });
+        gaps
     }
 
     /// Leaves a write to its owner, if reading it back is all that the trials lack.
@@ -259,34 +275,59 @@ impl<'a> Steps<'a> {
             .collect()
     }
 
-    /// `None` if the user must first change something.
-    fn usual_command(&self, is_ok: bool) -> Option<&'a String> {
-        let (options, findings) = (self.options, self.findings);
+    /// Ends with a command that makes progress, if there is one.
+    fn last_command(&mut self, gaps: &Gaps, has_question: bool, is_ok: bool) {
+        let (options, findings, policy) = (self.options, self.findings, self.policy);
+        let commands = &options.commands;
         let is_enforced = |found: &Findings| {
-            rule_of(self.policy, &found.method).is_some_and(|rule| rule.mode == Mode::Enforce)
+            rule_of(policy, &found.method).is_some_and(|rule| rule.mode == Mode::Enforce)
         };
         let would_change = |found: &Findings| {
             !found.skipped
                 && found.diagnosis.reason().is_none()
                 && (!is_enforced(found) || found.has_failed_trial())
         };
-        if self.policy.enforced_rules().any(|(_, stop)| stop.is_some()) {
-            None
+        let can_batch = findings.iter().any(is_enforced) && (is_ok || options.write)
+            || findings.is_empty() && is_ok;
+        let needs_writes = gaps.needs_approval || findings.iter().any(|found| found.skipped);
+        let unsafe_rules = self.bisecting_without_promise();
+        let label = if has_question { "  If not" } else { "Next" };
+
+        if needs_writes && !options.allow_writes {
+            self.command("Next", &format!("{} --allow-writes", commands.again));
+        } else if !unsafe_rules.is_empty() {
+            self.lines.push(format!(
+                "  If not: remove on_error from {}, or a write may be applied twice.",
+                unsafe_rules.join(", ")
+            ));
+        } else if gaps.needs_approval || policy.enforced_rules().any(|(_, stop)| stop.is_some()) {
+            self.command("After the changes above", &commands.again);
         } else if !options.write && findings.iter().any(would_change) {
-            Some(&options.commands.again)
-        } else if findings.iter().any(is_enforced) && (is_ok || options.write)
-            || findings.is_empty() && is_ok
-        {
-            Some(&options.commands.proxy)
-        } else if findings.is_empty()
-            || findings
-                .iter()
-                .any(|found| found.diagnosis.reason().is_some() && !found.diagnosis.is_recorded)
-        {
-            Some(&options.commands.record)
-        } else {
-            None
+            self.command(label, &commands.again);
+        } else if gaps.needs_recording {
+            if can_batch && !has_question {
+                self.lines.push(format!(
+                    "To go on without those methods, point clients at {} and run: {}",
+                    client_address(policy),
+                    commands.proxy
+                ));
+            }
+            self.command(label, &commands.record);
+        } else if can_batch {
+            self.command(label, &commands.proxy);
+        } else if !has_question {
+            self.lines.push("For the reasons above, change the samples, the policy or the server before you verify again.".into());
         }
+    }
+
+    fn command(&mut self, label: &str, command: &str) {
+        let commands = &self.options.commands;
+        if command == commands.proxy || command == commands.record {
+            let indent = &label[..label.len() - label.trim_start().len()];
+            self.lines
+                .push(format!("{indent}{}", address_line(self.policy)));
+        }
+        self.lines.push(format!("{label}: {command}"));
     }
 }
 

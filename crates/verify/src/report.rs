@@ -61,6 +61,9 @@ pub(crate) struct Findings {
     /// Its batch method, if the owner has yet to say whether that is atomic.
     #[serde(skip)]
     pub(crate) unconfirmed: Option<String>,
+    /// Whether trials were made, and its samples were enough for them.
+    #[serde(skip)]
+    has_enough_samples: bool,
     /// See [`Conclusion::lacks_only_read_back`].
     #[serde(skip)]
     pub(crate) lacks_only_read_back: bool,
@@ -147,6 +150,7 @@ impl Findings {
         self.unconfirmed = conclusion
             .needs_promise
             .then(|| baseline.rule.target[1..].to_owned());
+        self.has_enough_samples = !conclusion.needs_samples;
         self.lacks_only_read_back = conclusion.lacks_only_read_back;
         self.isolates_errors = !baseline.is_read()
             && baseline.can_read_back()
@@ -277,6 +281,13 @@ impl Findings {
         Some(format!(
             "for line {line}, {field} differs from that of a single call"
         ))
+    }
+
+    /// Whether it was called, and only better samples can lead to a verdict.
+    pub(crate) fn needs_samples(&self) -> bool {
+        let shared_no_batch = self.observed.is_some() && self.observed == self.doubt();
+        !self.skipped
+            && (!self.has_enough_samples || shared_no_batch || self.diagnosis.reason().is_some())
     }
 
     /// Why its samples have shown nothing, if that is so.

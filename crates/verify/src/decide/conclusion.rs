@@ -48,6 +48,8 @@ pub(crate) struct Conclusion {
     pub(crate) doubts: Vec<String>,
     /// Whether the samples have shown too little to enforce it.
     pub(crate) is_inconclusive: bool,
+    /// Whether its own samples are the cause, and not a missing read or setting.
+    pub(crate) needs_samples: bool,
     /// Whether it is a write whose trials leave only one doubt: no sample reads it back.
     pub(crate) lacks_only_read_back: bool,
     /// Whether a trial gave valid calls the error of another.
@@ -133,9 +135,12 @@ impl Case<'_> {
             inquiry.atomicity();
             inquiry.empty_key();
             inquiry.largest_batch();
+            inquiry.conclusion.needs_samples = inquiry.conclusion.is_inconclusive;
 
             inquiry.stored_whole();
             inquiry.untested_fields();
+        } else {
+            inquiry.conclusion.needs_samples = true;
         }
         inquiry.finish()
     }
@@ -531,9 +536,11 @@ impl Inquiry<'_, '_> {
             };
             reasons.insert(0, flaw.reason());
             self.conclusion.is_inconclusive |= !flaw.is_failure();
+            self.conclusion.needs_samples |= !flaw.is_failure();
         }
         if !self.conclusion.obstacles.is_empty() {
             self.conclusion.settings.clear();
+            self.conclusion.needs_samples = false;
             self.conclusion.needs_promise = false;
         }
         self.conclusion.lacks_only_read_back &= self.conclusion.doubts.len() == 1

@@ -346,13 +346,6 @@ impl<'a> Recorder<'a> {
             .any(|track| !track.selection.saved.is_empty())
     }
 
-    /// Whether `verify` needs `--allow-writes` for some of them.
-    pub fn has_writes(&self) -> bool {
-        self.tracks.values().any(|track| {
-            !track.selection.saved.is_empty() && (!track.is_read || track.rule.is_none())
-        })
-    }
-
     /// The headers that saved calls had, and that may be credentials.
     pub fn withheld(&self) -> Vec<String> {
         self.withheld.keys().cloned().collect()
