@@ -81,7 +81,7 @@ pub(crate) struct Sample {
     /// Whether a real client has made this call.
     pub(crate) is_recorded: bool,
     /// Whether its metadata is a real client's. That also holds for the read below a recorded write.
-    has_recorded_headers: bool,
+    pub(crate) has_recorded_headers: bool,
     /// See [`Line::withheld`].
     pub(crate) withheld: BTreeMap<String, usize>,
     /// See [`Line::omitted`].
