@@ -18,6 +18,7 @@ mod limited;
 mod next_steps;
 mod options;
 mod passes;
+mod presumed_writes;
 mod profiles;
 mod promises;
 mod record;

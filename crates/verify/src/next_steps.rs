@@ -8,6 +8,7 @@ use ferry_policy::{Effect, Method, Mode, Policy};
 use crate::{
     edit::draft::{Draft, rule_of},
     options::{Options, address_line, client_address},
+    presumed_writes,
     promises::atomic_question,
     report::Findings,
     samples::{Sample, Samples, sharing::Separator},
@@ -55,10 +56,28 @@ pub(crate) fn next_steps(
         steps.command("Next", &command);
         return steps.lines;
     }
+    let presumed = findings.iter().filter(|found| found.may_be_read);
+    let names = Vec::from_iter(
+        presumed
+            .clone()
+            .map(|found| short_name(&draft.policy, &found.method)),
+    );
+    steps.lines.extend(presumed_writes::lines(&names));
     let gaps = steps.sample_gaps();
     steps.unreadable_writes();
     let has_question = steps.questions();
     steps.last_command(&gaps, has_question, is_ok);
+    // Otherwise the last command leads to another verification anyway.
+    if options.write
+        && options.allow_writes
+        && !gaps.needs_recording
+        && !gaps.needs_approval
+        && presumed
+            .clone()
+            .any(|found| found.diagnosis.reason().is_none())
+    {
+        steps.command("If you have added `read: true`", &options.commands.again);
+    }
     steps.lines
 }
 
@@ -241,26 +260,33 @@ impl<'a> Steps<'a> {
                     .push(format!("  If so: {again} --call-id {method}={field}"));
             }
         }
-        let unconfirmed = self
+        self.ask_atomic(false);
+        self.ask_atomic(true);
+        self.lines.len() > before
+    }
+
+    /// Asks about the batch methods of known writes, or of presumed ones, for which `--atomic` may not apply.
+    fn ask_atomic(&mut self, may_be_read: bool) {
+        let asked = self
             .findings
             .iter()
-            .filter_map(|found| found.unconfirmed.as_deref());
+            .filter(|found| found.may_be_read == may_be_read);
+        let unconfirmed = asked.filter_map(|found| found.unconfirmed.as_deref());
         let methods =
             BTreeSet::from_iter(unconfirmed.map(|method| short_name(self.policy, method)));
+        let condition = match methods.len() {
+            0 => return,
+            1 if may_be_read => "If it writes, and does so",
+            1 => "If so",
+            _ => "Name those that do",
+        };
         self.lines
             .extend(methods.iter().map(|method| atomic_question(method)));
-        if !methods.is_empty() {
-            let condition = if methods.len() == 1 {
-                "If so"
-            } else {
-                "Name those that do"
-            };
-            self.lines.push(format!(
-                "  {condition}: {again} --atomic {}",
-                Vec::from_iter(methods).join(" --atomic ")
-            ));
-        }
-        self.lines.len() > before
+        self.lines.push(format!(
+            "  {condition}: {} --atomic {}",
+            self.options.commands.again,
+            Vec::from_iter(methods).join(" --atomic ")
+        ));
     }
 
     /// The methods whose rules resend writes, although the owner has yet to answer.

@@ -64,6 +64,9 @@ pub(crate) struct Findings {
     /// Whether trials were made, and its samples were enough for them.
     #[serde(skip)]
     has_enough_samples: bool,
+    /// See [`Conclusion::may_be_read`].
+    #[serde(skip)]
+    pub(crate) may_be_read: bool,
     /// See [`Conclusion::lacks_only_read_back`].
     #[serde(skip)]
     pub(crate) lacks_only_read_back: bool,
@@ -151,6 +154,7 @@ impl Findings {
             .needs_promise
             .then(|| baseline.rule.target[1..].to_owned());
         self.has_enough_samples = !conclusion.needs_samples;
+        self.may_be_read = conclusion.may_be_read;
         self.lacks_only_read_back = conclusion.lacks_only_read_back;
         self.isolates_errors = !baseline.is_read()
             && baseline.can_read_back()

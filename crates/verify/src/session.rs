@@ -20,7 +20,7 @@ use crate::{
     next_steps::short_name,
     options::Options,
     passes::{Answers, Passes, failure_of, has_succeeded},
-    profiles,
+    presumed_writes, profiles,
     promises::Promises,
     report::Findings,
     samples::{Sample, Samples, relations, template::Needs},
@@ -369,6 +369,8 @@ impl<'a> Session<'a> {
             let is_skipped = !self.server.may_call(first) || lacks_records;
             let mut found = Findings::new(&first.selector, count, is_skipped, self.allowed(rule));
             found.lacks_records = lacks_records;
+            found.may_be_read = presumed_writes::by_name(rule, &first.method)
+                && !presumed_writes::is_answered(self.original, &first.selector);
             found.is_timed = !self.flags.skip_timing;
             Some(found)
         };
@@ -439,7 +441,11 @@ impl<'a> Session<'a> {
                 conclusion = tried.case().conclude(draft, None);
             }
         }
-        if conclusion.needs_promise && self.flags.write {
+        let changes_nothing = || {
+            conclusion.may_be_read
+                && self.host().confirm(&presumed_writes::question(selector)) == Some(false)
+        };
+        if conclusion.needs_promise && self.flags.write && !changes_nothing() {
             tried.is_atomic = self.promises.ask(self.host(), draft.rule(selector));
             conclusion = tried.case().conclude(draft, None);
         }

@@ -23,6 +23,7 @@ use crate::{
         draft::{Draft, REPLY_ERRORS},
         policy_file::Setting,
     },
+    presumed_writes,
     trials::{
         baseline::Baseline,
         evidence::Evidence,
@@ -59,6 +60,8 @@ pub(crate) struct Conclusion {
     pub(crate) refutes_atomic: bool,
     /// Whether the owner has yet to say that the batch method is atomic.
     pub(crate) needs_promise: bool,
+    /// Whether only its name says that it writes.
+    pub(crate) may_be_read: bool,
 }
 
 /// Something that no trial could answer.
@@ -122,6 +125,8 @@ impl Case<'_> {
             conclusion: Conclusion::default(),
         };
         inquiry.conclusion.flaws = inquiry.judgement.flaws.clone();
+        inquiry.conclusion.may_be_read =
+            self.is_atomic.is_none() && presumed_writes::after_trials(self.baseline, draft);
         inquiry.equal_requests();
         if self.baseline.rule.plan.rules().merges_equal {
             return inquiry.conclusion;

@@ -28,6 +28,8 @@ use self::{
 };
 use crate::{
     edit::draft::rule_of,
+    next_steps::short_name,
+    presumed_writes,
     samples::{
         file::Line,
         message::to_json,
@@ -327,6 +329,15 @@ impl<'a> Recorder<'a> {
                 Vec::from_iter(self.secrets.iter().cloned()).join(", ")
             ));
         }
+        let presumed = self.tracks.values().filter(|track| {
+            !track.selection.saved.is_empty()
+                && track
+                    .rule
+                    .is_some_and(|rule| presumed_writes::by_name(rule, &track.method))
+        });
+        lines.extend(presumed_writes::lines(&Vec::from_iter(
+            presumed.map(|track| short_name(self.policy, &track.selector)),
+        )));
         if self
             .tracks
             .values()
