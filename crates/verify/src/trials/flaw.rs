@@ -32,7 +32,7 @@ pub(crate) enum FlawKind {
     AppliedTwice,
     /// The rule lets the valid calls share no batch.
     KeptApart,
-    /// The reply has no part for any of its valid reads.
+    /// The reply has no part for a valid read.
     NoPart,
 }
 

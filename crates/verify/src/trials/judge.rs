@@ -243,8 +243,8 @@ impl Judgement {
         {
             flaw = None;
         }
-        // The proxy resends a read that has no part. Only a batch that answers no call shows nothing.
-        let lacks_parts = if baseline.is_read() {
+        // A fixed key may name an absent record, and the proxy resends that read.
+        let lacks_parts = if baseline.is_read() && !baseline.is_fresh() {
             parts.iter().all(Option::is_none)
         } else {
             parts.iter().any(Option::is_none)
