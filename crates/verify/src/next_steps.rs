@@ -63,8 +63,8 @@ pub(crate) fn next_steps(
             .map(|found| short_name(&draft.policy, &found.method)),
     );
     steps.lines.extend(presumed_writes::lines(&names));
-    let gaps = steps.sample_gaps();
-    steps.unreadable_writes();
+    let mut gaps = steps.sample_gaps();
+    gaps.needs_mode = steps.unreadable_writes();
     let has_question = steps.questions();
     steps.last_command(&gaps, has_question, is_ok);
     // Otherwise the last command leads to another verification anyway.
@@ -81,13 +81,15 @@ pub(crate) fn next_steps(
     steps.lines
 }
 
-/// What would give usable samples to the methods that lack them.
+/// What the user has been asked to supply.
 #[derive(Default)]
 struct Gaps {
     /// Some recordings still have their todo.
     needs_approval: bool,
     /// No client has been recorded yet.
     needs_recording: bool,
+    /// A write can only be enforced by hand.
+    needs_mode: bool,
 }
 
 struct Steps<'a> {
@@ -211,8 +213,9 @@ impl<'a> Steps<'a> {
         gaps
     }
 
-    /// Leaves a write to its owner, if reading it back is all that the trials lack.
-    fn unreadable_writes(&mut self) {
+    /// Leaves a write to its owner, if reading it back is all that the trials lack. Returns whether there is one.
+    fn unreadable_writes(&mut self) -> bool {
+        let before = self.lines.len();
         for found in self.findings {
             let Some(rule) = rule_of(self.policy, &found.method) else {
                 continue;
@@ -241,6 +244,7 @@ impl<'a> Steps<'a> {
                 self.lines.push(format!("  Callers would not get {fields}. To accept that, also write under reply: lacks: [{fields}]"));
             }
         }
+        self.lines.len() > before
     }
 
     /// Asks what only the owner knows. Returns whether there is any such question.
@@ -341,6 +345,8 @@ impl<'a> Steps<'a> {
             self.command(label, &commands.record);
         } else if can_batch {
             self.command(label, &commands.proxy);
+        } else if gaps.needs_mode {
+            self.command("After the changes above", &commands.again);
         } else if !has_question {
             self.lines.push("For the reasons above, change the samples, the policy or the server before you verify again.".into());
         }
