@@ -161,14 +161,13 @@ fn read(path: &Path) -> Result<Read, Faults> {
         && !has(Mode::Enforce)
         && matches!(policy.upstream, Upstream::Remote { .. });
     let files = Files::of(path);
-    let next = if is_draft {
+    let address = ferry_verify::address_line(&policy);
+    let next = if !is_draft {
+        format!("{address}\nNext: {}", files.proxy_command())
+    } else if files.samples().exists() {
         format!("Next: {} --allow-writes --write", files.command("verify"))
     } else {
-        format!(
-            "{}\nNext: {}",
-            ferry_verify::address_line(&policy),
-            files.proxy_command()
-        )
+        format!("{address}\nNext: {}", files.command("record"))
     };
     Ok(Read {
         next: (is_checked && piped.is_none()).then_some(next),
