@@ -234,10 +234,7 @@ async fn verify_passes_the_inferred_policy_and_calls_writes_only_when_told_to() 
     desk.write("samples.jsonl", &format!("{SAVES}{GETS}"));
     let verify = "verify --policy policy.yaml samples.jsonl";
     let advice = desk.succeeds(verify).await.out;
-    assert!(
-        advice.contains("write: reply: {missing: NOT_FOUND}"),
-        "{advice}"
-    );
+    assert!(!advice.contains("missing: NOT_FOUND"), "{advice}");
     assert!(advice.contains(" ms; 2 entries: "), "{advice}");
     desk.write(
         "policy.yaml",

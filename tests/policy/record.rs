@@ -215,7 +215,7 @@ async fn a_recording_is_appended_private_bounded_and_without_credentials() {
         "11 samples, which is enough",
         "Ping: 30 calls",
         "it streams",
-        "Next: ferry verify --write -H 'authorization: VALUE' -H 'cookie: VALUE' -H 'x-acme-pin: VALUE'",
+        "Next: ferry verify --allow-writes --write -H 'authorization: VALUE' -H 'cookie: VALUE' -H 'x-acme-pin: VALUE'",
     ] {
         assert!(summary.contains(words), "{words}: {summary}");
     }
