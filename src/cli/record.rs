@@ -101,14 +101,21 @@ impl Record {
             .try_for_each(print_line)?;
         let folder = self.files.policy().parent().unwrap_or(Path::new(""));
         let rules = recorder.rules_to_complete(folder);
-        let next = if rules.is_empty() && recorder.has_samples() {
-            self.verify_command(&recorder)
-        } else {
+        let has_calls = tap.counts().values().any(|calls| *calls > 0);
+        let next = if !rules.is_empty() || !has_calls {
             print_line(ferry_verify::address_line(&policy))?;
-            self.record_command()
+            format!("Next: {}", self.record_command())
+        } else if recorder.has_samples() {
+            format!("Next: {}", self.verify_command(&recorder))
+        } else {
+            format!(
+                "No call was saved, for the reasons above. To try another client or policy, point the client at {} and run: {}",
+                ferry_verify::client_address(&policy),
+                self.record_command()
+            )
         };
         rules.into_iter().try_for_each(print_line)?;
-        print_line(format_args!("Next: {next}"))?;
+        print_line(next)?;
         Ok(code)
     }
 
