@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use ferry_policy::Effect;
 
 use crate::{
     edit::draft::rule_of,
@@ -74,5 +75,13 @@ pub(crate) async fn without_refused_drafts(session: &Session<'_>) -> Result<Opti
     session.host().say(format_args!(
         "Skipping the drafts on lines {numbers}: they fail, and recordings take their place."
     ));
+    if all
+        .iter()
+        .any(|sample| sample.effect == Effect::Delete && lines.contains(&sample.line))
+    {
+        session.host().say(format_args!(
+            "warning: a skipped draft deletes a record. To test that batches do not return deleted records, add a sample that reads one."
+        ));
+    }
     Ok(Some(samples.only(|sample| !lines.contains(&sample.line))))
 }
