@@ -86,7 +86,7 @@ impl OtherForm {
         Some(format!(
             "To batch the other form of {selector}:
 1. Copy the clients' .proto to {FILE}, beside the policy. Remove its services, and rename its request to Legacy{name}.
-2. Complete the policy with these keys. Under fields, the clients' names are on the left; leave out those that they lack.
+2. Complete the policy with these settings. Under fields, the clients' names are on the left; leave out those that they lack.
 
 descriptors: [{sources}]
 methods:
