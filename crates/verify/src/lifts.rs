@@ -18,6 +18,7 @@ use crate::{
         forms::Likeness,
         lab::Lab,
         lag::{self, FIRST_PROBES},
+        overwrites,
     },
     unordered,
     write::with_mode,
@@ -56,7 +57,14 @@ pub(crate) fn max_records(session: &Session<'_>) -> usize {
     let samples = session.samples.full();
     let rules = subjects(session).into_iter();
     rules
-        .map(|(rule, _)| evidence::max_records(&samples, rule, false))
+        .map(|(rule, _)| {
+            let again = if rule.plan.rules().read {
+                0
+            } else {
+                overwrites::MAX_WRITES
+            };
+            evidence::max_records(&samples, rule, false) + again
+        })
         .sum()
 }
 

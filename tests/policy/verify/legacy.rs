@@ -33,16 +33,21 @@ enum Legacy {
     DropsPinned,
     OnlyCreates,
     RemovesOthers,
+    KeepsExisting,
+    KeepsIfAsked,
+    Patches,
     /// Its fields have left the request.
     Gone,
 }
 
 async fn staged(legacy: Legacy, from: &str) -> Desk {
     let desk = Desk::new();
-    desk.write(
-        "t.proto",
-        &PROTO.replace("OLD", if legacy == Legacy::Gone { "" } else { OLD }),
-    );
+    let old = match legacy {
+        Legacy::Gone => String::new(),
+        Legacy::KeepsIfAsked => format!("{OLD} bool keep = 5;"),
+        _ => OLD.to_owned(),
+    };
+    desk.write("t.proto", &PROTO.replace("OLD", &old));
     desk.write(
         "old.proto",
         &format!("syntax = 'proto3'; package t; message Old {{ {OLD} }}"),
@@ -62,6 +67,7 @@ async fn staged(legacy: Legacy, from: &str) -> Desk {
                     .map(|route| (route["id"].to_string(), route.clone())),
             );
         } else {
+            let keeps = asked.as_object_mut().unwrap().remove("keep").is_some();
             match legacy {
                 Legacy::Ignores => return Code::Ok,
                 Legacy::Gone => return Code::InvalidArgument,
@@ -69,6 +75,11 @@ async fn staged(legacy: Legacy, from: &str) -> Desk {
                 Legacy::DefaultsTtl if asked["ttl"].is_null() => asked["ttl"] = json!(60),
                 Legacy::DropsPinned => asked["pinned"] = json!(false),
                 Legacy::RemovesOthers => routes.clear(),
+                Legacy::KeepsExisting if routes.contains_key(&id) => return Code::Ok,
+                Legacy::KeepsIfAsked if keeps && routes.contains_key(&id) => return Code::Ok,
+                Legacy::Patches if asked["ttl"].is_null() && routes.contains_key(&id) => {
+                    asked["ttl"] = routes[&id]["ttl"].clone();
+                }
                 _ => {}
             }
             routes.insert(id, asked);
@@ -127,6 +138,8 @@ async fn a_wrong_lift_is_removed_and_lists_still_merge() {
         Legacy::DropsPinned,
         Legacy::OnlyCreates,
         Legacy::RemovesOthers,
+        Legacy::KeepsExisting,
+        Legacy::Patches,
     ] {
         let desk = staged(legacy, "").await;
         let ran = desk.run(VERIFY, &[]).await;
@@ -178,4 +191,16 @@ async fn the_owners_wrong_lift_stays_observed() {
         true,
     )
     .await;
+}
+
+#[tokio::test]
+async fn an_option_of_only_the_legacy_form_refutes_the_lift() {
+    let desk = staged(Legacy::KeepsIfAsked, "").await;
+    let asking = r#"{"method": "SaveRoute", "recorded": true, "request": {"id": "{{run}}-d", "ttl": 8, "keep": true}}"#;
+    desk.write("samples.jsonl", &format!("{SAMPLES}\n{asking}"));
+    let out = desk.succeeds(&format!("{VERIFY} --write")).await.out;
+    assert!(
+        out.contains("second write") && !desk.read("policy.yaml").contains("lift:"),
+        "{out}"
+    );
 }

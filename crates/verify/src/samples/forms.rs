@@ -50,6 +50,14 @@ impl Forms {
         self.fields.iter().map(|(field, _)| field)
     }
 
+    /// The fields that both forms have beside their entries.
+    pub(crate) fn options(&self) -> impl Iterator<Item = FieldDescriptor> {
+        let is_lifted = |field: &FieldDescriptor| self.lifted().any(|lifted| lifted == field);
+        self.legacy
+            .fields()
+            .filter(move |field| *field != self.list && !is_lifted(field))
+    }
+
     /// Where the list form has a lifted `field`.
     pub(crate) fn pointer_to(&self, field: &FieldDescriptor) -> Option<String> {
         let (_, target) = self.fields.iter().find(|(own, _)| own == field)?;

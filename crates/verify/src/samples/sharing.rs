@@ -136,7 +136,7 @@ impl Sharing<'_> {
             (Reason::Condition, Some((path, state))) => Separator::Condition(path.clone(), *state),
             (Reason::ManyFields, _) => Separator::Message("they have over 64 fields or 16 KiB outside their entries".into()),
             (Reason::UnknownField, _) => Separator::Message("they have a field that the descriptors lack; update the descriptors if the clients are newer, and add a `lift` with `from` if they send an older form".into()),
-            (Reason::Empty, _) => Separator::Message(format!("they have no {}; an older form with one entry needs a `lift`", plan.batched_name())),
+            (Reason::Empty, _) => Separator::Message(format!("they have no {}; an older form with one entry needs a `lift`, and a server that treats both forms alike", plan.batched_name())),
             _ => Separator::Message(format!("the proxy forwards them for the reason {}", reason.as_str())),
         })
     }

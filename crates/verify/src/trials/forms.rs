@@ -35,6 +35,10 @@ impl Lab<'_> {
             return Ok(Likeness::Different("a list removes other records".into()));
         }
         let mut kinds = Vec::from_iter((0..self.valid).map(|template| (template, Oddity::None)));
+        // Only a call that does something in a list shows whether the server knows the legacy form.
+        let effective = (0..self.valid).find(|template| self.shows_write(*template));
+        let first = effective.unwrap_or(0);
+        kinds.swap(0, first);
         kinds.extend(unusual_calls(self));
         let unset = self.vary_fields(forms, &mut kinds);
         for (template, oddity) in &kinds {
@@ -45,7 +49,7 @@ impl Lab<'_> {
                 Some(call) => self.outcome(&call).await.map(Some),
                 None => Ok(None),
             };
-            let is_first = *template == 0 && *oddity == Oddity::None;
+            let is_first = *template == first && *oddity == Oddity::None;
             let Some(legacy) = self.with_call(*template, oddity, send).await?.flatten() else {
                 if is_first {
                     return Ok(Likeness::Unknown("no legacy call can merge".into()));
@@ -56,7 +60,7 @@ impl Lab<'_> {
                 continue;
             };
             if let Some(Difference { field, .. }) = self.difference(&legacy, &listed, &again) {
-                if is_first && self.has_no_effect(&legacy) {
+                if is_first && self.has_no_effect(first, &legacy) {
                     return Ok(Likeness::ListOnly);
                 }
                 return Ok(Likeness::Different(format!(
@@ -73,6 +77,11 @@ impl Lab<'_> {
             return Ok(Likeness::Different(
                 "the two forms differ in what they do to other records".into(),
             ));
+        }
+        if !self.is_read()
+            && let Some(how) = Box::pin(self.compare_overwrites(forms, &kinds)).await?
+        {
+            return Ok(Likeness::Different(how));
         }
         if unset.is_empty() {
             return Ok(Likeness::Same);
@@ -120,13 +129,13 @@ impl Lab<'_> {
         unset
     }
 
-    fn legacy_call(&self, forms: &Forms, call: Call) -> Option<Call> {
+    pub(super) fn legacy_call(&self, forms: &Forms, call: Call) -> Option<Call> {
         let piece = mergeable(&self.rule, &forms.legacy_message(call.piece.message())?)?;
         Some(Call { piece, ..call })
     }
 
     /// How the `legacy` outcome differs from those of the list form `before` and `after` it.
-    fn difference(
+    pub(super) fn difference(
         &self,
         legacy: &Outcome,
         before: &Outcome,
@@ -146,14 +155,14 @@ impl Lab<'_> {
         })
     }
 
-    fn has_no_effect(&self, outcome: &Outcome) -> bool {
-        if !outcome.answer.accepts(self.templates[0].sample) {
+    fn has_no_effect(&self, template: usize, outcome: &Outcome) -> bool {
+        if !outcome.answer.accepts(self.templates[template].sample) {
             return true;
         }
-        if self.is_read() || !self.shows_write(0) {
+        if self.is_read() || !self.shows_write(template) {
             return *outcome.answer.reply() == json!({});
         }
-        self.stored_difference(&self.unapplied[0], &outcome.stored)
+        self.stored_difference(&self.unapplied[template], &outcome.stored)
             .is_none()
     }
 
@@ -182,7 +191,7 @@ impl Lab<'_> {
 }
 
 /// A value for `field` that is not its default.
-fn some_value(field: &FieldDescriptor) -> Value {
+pub(super) fn some_value(field: &FieldDescriptor) -> Value {
     let value = match field.kind() {
         Kind::Message(entry) if field.is_map() => {
             json!({"1": some_value(&entry.map_entry_value_field())})

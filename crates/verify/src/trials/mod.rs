@@ -9,6 +9,7 @@ pub(crate) mod forms;
 pub(crate) mod judge;
 pub(crate) mod lab;
 pub(crate) mod lag;
+pub(crate) mod overwrites;
 pub(crate) mod pace;
 pub(crate) mod proxy;
 pub(crate) mod server;

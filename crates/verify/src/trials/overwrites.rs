@@ -1,0 +1,182 @@
+//! The trial of a `lift` on a record that exists: one form may replace it, and the other keep or patch it.
+
+use anyhow::Result;
+use ferry_policy::{Effect, is_key_name};
+use serde_json::Value;
+
+use super::{
+    baseline::{Call, Outcome},
+    forms::some_value,
+    lab::Lab,
+};
+use crate::samples::{
+    Sample,
+    forms::Forms,
+    oddity::{Change, Oddity},
+    template::Needs,
+};
+
+/// The most second writes that are tried, and the most values of fields beside the list.
+const MAX_CHANGES: usize = 16;
+const MAX_OPTIONS: usize = 4;
+/// Each combination writes a record twice, in three runs, and may repeat the write to see it.
+pub(crate) const MAX_WRITES: usize = MAX_CHANGES * (1 + MAX_OPTIONS) * 3 * 3;
+
+/// The second write of a record.
+struct Overwrite<'a> {
+    template: usize,
+    change: &'a Oddity,
+    /// A field beside the list, which both writes set.
+    option: &'a Oddity,
+}
+
+impl Lab<'_> {
+    /// How the forms differ in a second write, if they do. `unusual` are the kinds of first write.
+    pub(super) async fn compare_overwrites(
+        &self,
+        forms: &Forms,
+        unusual: &[(usize, Oddity)],
+    ) -> Result<Option<String>> {
+        let mut changes = vec![(0, Oddity::None)];
+        changes.extend(
+            self.other_values(forms)
+                .into_iter()
+                .map(|change| (0, change)),
+        );
+        let is_plausible = |change: &Oddity| {
+            matches!(
+                change,
+                Oddity::Changed(_, Change::Empty | Change::Unknown { .. })
+            )
+        };
+        changes.extend(
+            unusual
+                .iter()
+                .filter(|(_, change)| is_plausible(change))
+                .cloned(),
+        );
+        changes.truncate(MAX_CHANGES);
+        for option in &self.options(forms) {
+            for (template, change) in &changes {
+                let write = Overwrite {
+                    template: *template,
+                    change,
+                    option,
+                };
+                if let Some(before) = self.overwrite(&write, None).await?
+                    && let Some(legacy) = self.overwrite(&write, Some(forms)).await?
+                    && let Some(after) = self.overwrite(&write, None).await?
+                    && let Some(difference) = self.difference(&legacy, &before, &after)
+                {
+                    let calls = match option {
+                        Oddity::None => String::new(),
+                        option => format!(" by {option}"),
+                    };
+                    return Ok(Some(format!(
+                        "for a second write of a record{calls}, the two forms differ in {}",
+                        difference.field
+                    )));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Another value for each lifted field that is no key: that of another sample, if there is one.
+    fn other_values(&self, forms: &Forms) -> Vec<Oddity> {
+        let first = self.templates[0].sample;
+        let may_invent = matches!(first.effect, Effect::Create | Effect::Store);
+        let mut changes = Vec::new();
+        for field in forms.lifted().filter(|field| !is_key_name(field.name())) {
+            let Some(pointer) = forms.pointer_to(field) else {
+                continue;
+            };
+            let own = first.request.pointer(&pointer);
+            if !own.is_none_or(is_fixed) {
+                continue;
+            }
+            let mut sampled = self
+                .samples
+                .iter()
+                .filter_map(|sample| sample.request.pointer(&pointer));
+            let value = sampled
+                .find(|value| Some(*value) != own && is_fixed(value))
+                .cloned();
+            let value = value.or_else(|| may_invent.then(|| some_value(field)));
+            changes.extend(value.map(|value| Oddity::Added(pointer, value)));
+        }
+        changes
+    }
+
+    /// No option, and then those that samples set beside the list. The server may apply one to a single form.
+    fn options(&self, forms: &Forms) -> Vec<Oddity> {
+        let first = &self.templates[0].sample.request;
+        let mut options = vec![Oddity::None];
+        for field in forms.options() {
+            let name = field.name();
+            // A new scope may be all that keeps the record from being someone else's.
+            if !is_fixed(&first[name]) {
+                continue;
+            }
+            let mut values =
+                Vec::from_iter(self.samples.iter().map(|sample| &sample.request[name]));
+            values.retain(|value| **value != first[name] && is_fixed(value));
+            if field.kind().as_enum().is_none() {
+                values.truncate(1);
+            }
+            for value in values {
+                let option = Oddity::Selector(name.to_owned(), value.clone());
+                if !options.contains(&option) {
+                    options.push(option);
+                }
+            }
+        }
+        options.truncate(1 + MAX_OPTIONS);
+        options
+    }
+
+    /// Writes a new record in a list, and then again: as a legacy call if `legacy` is given.
+    async fn overwrite(
+        &self,
+        write: &Overwrite<'_>,
+        legacy: Option<&Forms>,
+    ) -> Result<Option<Outcome>> {
+        let twice = async |call: Call| {
+            let mut second = self.varied(&call, write.option, write.change);
+            if let Some(forms) = legacy {
+                second = second.and_then(|second| self.legacy_call(forms, second));
+            }
+            let Some((first, second)) = self.varied(&call, write.option, &Oddity::None).zip(second)
+            else {
+                return Ok(None);
+            };
+            // A changed scope may be that of someone else.
+            if first.piece.partition() != second.piece.partition() {
+                return Ok(None);
+            }
+            self.send(&first).await?;
+            self.outcome(&second).await.map(Some)
+        };
+        Ok(self
+            .with_call(write.template, &Oddity::None, twice)
+            .await?
+            .flatten())
+    }
+
+    /// A call about the record of `call`. The server may refuse it, so it counts as unusual.
+    fn varied(&self, call: &Call, option: &Oddity, change: &Oddity) -> Option<Call> {
+        let mut sample = Sample::clone(self.sample(call));
+        sample.request = option.apply(sample.request, &call.run)?;
+        let mut run = call.run.clone();
+        Some(Call {
+            piece: self.piece(&sample, change, &mut run)?,
+            template: call.template,
+            run,
+            oddity: Oddity::Repeated,
+        })
+    }
+}
+
+fn is_fixed(value: &Value) -> bool {
+    Needs::of(value).is_empty()
+}
