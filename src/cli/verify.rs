@@ -19,6 +19,7 @@ use super::{
     bench::{at_least_one, parse_duration},
     check::Format,
     files::{Files, add_flag, add_headers},
+    init::presets::{self, OWN_STORE_SYMBOL},
     service::{self, Described, Header},
     stderr::say,
 };
@@ -146,9 +147,16 @@ impl Verify {
             descriptors,
         } = Described::read(source, &self.header).await?;
         let client = service::client(&policy)?;
+        let is_of_store = |rule: &ferry_policy::Method| {
+            ferry_base::command::Kind::of_selector(&rule.path[1..]).is_some()
+        };
+        let is_own_store = policy.methods.iter().any(is_of_store)
+            && client
+                .describes(OWN_STORE_SYMBOL, &service::headers(&self.header))
+                .await;
         let options = Options {
             commands: self.commands(&policy),
-            presets: super::init::presets::vouching(),
+            presets: presets::vouching(is_own_store),
             samples: self.files.samples().to_owned(),
             policy: self.files.policy().to_owned(),
             method: self.method,

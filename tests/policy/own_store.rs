@@ -132,3 +132,22 @@ async fn the_log_says_once_that_nearly_all_calls_go_unbatched() {
     sidecar.until_said("lift.from").await;
     assert_eq!(sidecar.said().matches(WARNING).count(), 1);
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn verify_trusts_the_preset_only_at_the_store() {
+    let (store, other) = (Sidecar::start().await, Upstream::answering().await);
+    for (server, enforced) in [(store.address, 1), (other.address, 0)] {
+        let home = tempfile::tempdir().unwrap();
+        ferry(home.path(), "init --preset cluster --write").await;
+        let flags = "--allow-writes --write --skip-timing --method CreateSession";
+        let ran = ferry(home.path(), &format!("verify --upstream {server} {flags}")).await;
+        let written = std::fs::read_to_string(home.path().join("policy.yaml")).unwrap();
+        assert_eq!(
+            written.matches("mode: enforce").count(),
+            enforced,
+            "{}",
+            said(&ran)
+        );
+    }
+}

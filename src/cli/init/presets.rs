@@ -12,7 +12,7 @@ const AUTHORITY_COMMENT: &str =
 /// The preset for ferry's own store. Its retries are safe only there, since only it knows write ids.
 pub(super) const OWN_STORE: &str = "cluster";
 /// A service that only the reflection of ferry's own store describes.
-pub(super) const OWN_STORE_SYMBOL: &str = "ferry.raft.v1.Raft";
+pub(in crate::cli) const OWN_STORE_SYMBOL: &str = "ferry.raft.v1.Raft";
 
 /// The section that sends the endpoint's name upstream.
 pub(super) fn own_authority() -> String {
@@ -60,10 +60,11 @@ const TESTED_WITH: [(&str, &str); 5] = [
     ("milvus", "Milvus Lite 3.2.2 and Milvus 2.3.5"),
 ];
 
-/// The texts of the presets that answer for their own rules where no trial can.
-pub(in crate::cli) fn vouching() -> Vec<&'static str> {
+/// The texts of the presets that answer for their own rules where no trial can. [`OWN_STORE`] does so only at that store.
+pub(in crate::cli) fn vouching(is_own_store: bool) -> Vec<&'static str> {
     let vouching = PRESETS
         .iter()
+        .filter(|preset| is_own_store || preset.name != OWN_STORE)
         .filter(|preset| preset.tested_with().is_some() || preset.name == "otlp");
     vouching.map(|preset| preset.text).collect()
 }
