@@ -55,6 +55,7 @@ enum Quirk {
     StoresOneSeatARow,
     StoresTen,
     MarksEachEntry,
+    UndoesByMark,
     ReplacesShow,
     IsNotAtomic,
     PricesUnknownShows,
@@ -147,7 +148,11 @@ fn samples() -> String {
 /// The rules after `verify --write`, and its output.
 async fn verified(quirk: Quirk) -> (Value, String) {
     let desk = Desk::new();
-    desk.write("t.proto", PROTO);
+    let undo = match quirk {
+        Quirk::UndoesByMark => "service History { rpc Undo(Done) returns (Done); }",
+        _ => "",
+    };
+    desk.write("t.proto", &[PROTO, undo].concat());
     let theatre = Arc::new(Mutex::new(Theatre::default()));
     let answer = move |method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage| {
         let Some(fields) = theatre.lock().unwrap().answer(quirk, method, &json!(asked)) else {
@@ -256,4 +261,12 @@ async fn a_drafted_miss_blocks_no_read() {
     desk.write("samples.jsonl", &lines.join("\n"));
     let out = desk.succeeds(&format!("{VERIFY} --write")).await.out;
     assert!(out.contains("GetStock: enforced"), "{out}");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_number_that_another_request_takes_is_not_shared() {
+    let (rules, out) = verified(Quirk::UndoesByMark).await;
+    assert_eq!(rules[0]["mode"], "observe", "{out}");
+    assert!(out.contains("its own mark"), "{out}");
 }

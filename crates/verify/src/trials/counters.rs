@@ -4,6 +4,7 @@
 
 use anyhow::Result;
 use ferry_policy::{Unaccounted, is_key_name};
+use prost_reflect::{MessageDescriptor, MethodDescriptor};
 
 use super::{
     compare::Answer,
@@ -25,6 +26,7 @@ impl Lab<'_> {
         fields.retain(|field| {
             self.answers.borrow().varies(&format!("reply.{field}"))
                 && !is_key_name(last_step(field))
+                && !is_handle(&self.templates[0].sample.method, last_step(field))
         });
         // Without parts, the field is the write's own result.
         if fields.is_empty() || plan.reply().split.is_none() || !self.writes_new_records() {
@@ -70,4 +72,19 @@ impl Lab<'_> {
         fields.retain(|field| steps(field) == Some([1, 1]));
         Ok(fields)
     }
+}
+
+/// Whether a request of the server of `method` takes a field of this `name`. Callers may then use it to name their own write.
+fn is_handle(method: &MethodDescriptor, name: &str) -> bool {
+    let takes =
+        |message: &MessageDescriptor| message.fields().any(|field| field.name().contains(name));
+    method.parent_pool().services().any(|service| {
+        service.methods().any(|other| {
+            let request = other.input();
+            takes(&request)
+                || request
+                    .fields()
+                    .any(|field| field.kind().as_message().is_some_and(takes))
+        })
+    })
 }
