@@ -398,7 +398,7 @@ impl Inquiry<'_, '_> {
         let mut settings = vec![setting("on_duplicate_key", "next_batch", "")];
         if !self.has("entry_key") {
             // Without a key, a refusal may still be bisected.
-            let Some(key) = self.case.keys.entry_key() else {
+            let Some(key) = self.case.keys.whole_key() else {
                 return;
             };
             settings.insert(0, setting("entry_key", format!("[{key}]"), ""));
@@ -470,7 +470,14 @@ impl Inquiry<'_, '_> {
                 .flat_map(|template| &template.answer);
             let was_set = answers.any(|answer| answer.reply().pointer(&pointer).is_some());
             let varies = comparison.varies(&format!("reply.{field}"));
-            if comparison.ignores(&field) || self.case.evidence.counters.contains(&field) {
+            if comparison.ignores(&field) {
+                continue;
+            }
+            if self.case.evidence.counters.contains(&field) {
+                let text = format!(
+                    "whether callers need a {field} of their own: it counts requests, so the callers of a batch share it"
+                );
+                self.ask(&text, false);
                 continue;
             }
             if self.rule().plan.reply().lacks.contains(&field) {

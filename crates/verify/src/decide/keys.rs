@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::{
     edit::policy_file::PolicyFile,
     samples::{
+        Sample,
         oddity::leaves,
         relations::{last_step, plain_name},
         run::{as_text, field_at},
@@ -35,6 +36,8 @@ pub(crate) struct Keys {
     /// Those in which two samples agree, such as a tenant.
     scopes: BTreeSet<String>,
     creates: bool,
+    /// For a write that replaces its record: the fields of an entry that all its read-backs have.
+    address: BTreeSet<String>,
 }
 
 impl Keys {
@@ -77,7 +80,17 @@ impl Keys {
         let second = baseline.templates.get(1).map(|it| &it.sample.request);
         let mut scopes = leaves(&first.request);
         scopes.retain(|(pointer, value)| second.and_then(|it| it.pointer(pointer)) == Some(*value));
+        let mut address = BTreeSet::new();
+        if first.effect == Effect::Store {
+            let fields = values_of(&request, written("batched_field"), &wrap).0;
+            let reads = &baseline.templates[0].reads;
+            address.extend(fields.into_keys().filter(|path| {
+                let takes = |read: &&Sample| read.method.input().get_field_by_name(path).is_some();
+                !reads.is_empty() && reads.iter().all(takes) && names.contains(&plain_name(path))
+            }));
+        }
         Self {
+            address,
             scopes: scopes
                 .iter()
                 .map(|(pointer, _)| plain_name(pointer))
@@ -134,6 +147,16 @@ impl Keys {
         keys.min_by_key(|path| self.scopes.contains(&plain_name(path)))
     }
 
+    /// The fields for `entry_key`. One that no name marks as a key may be as coarse as a topic, and would
+    /// keep most calls apart, so it comes with the rest of its record's address.
+    pub(crate) fn whole_key(&self) -> Option<String> {
+        let key = self.entry_key()?;
+        if is_key_name(last_step(key)) || !self.address.contains(key) {
+            return Some(key.clone());
+        }
+        Some(Vec::from_iter(self.address.iter().cloned()).join(", "))
+    }
+
     /// The fields in which the trial's entries differed, and in which those of real clients would.
     pub(crate) fn distinguishing(&self) -> impl Iterator<Item = &String> {
         self.entries.keys().filter(|path| !self.is_assigned(path))
@@ -163,6 +186,13 @@ impl Keys {
 
 /// The fields that differ in all elements of the `list` in `message`, below their field `wrap`.
 fn distinct(message: &Value, list: Option<String>, wrap: &str) -> Distinct {
+    let (mut fields, elements) = values_of(message, list, wrap);
+    fields.retain(|_, values| values.len() == elements);
+    fields
+}
+
+/// The values of all those fields, whether they differ or not, and the number of elements.
+fn values_of(message: &Value, list: Option<String>, wrap: &str) -> (Distinct, usize) {
     let list = list.and_then(|path| field_at(message, &path)?.as_array());
     let elements = list.map_or(&[][..], Vec::as_slice);
     let mut fields = Distinct::new();
@@ -179,6 +209,5 @@ fn distinct(message: &Value, list: Option<String>, wrap: &str) -> Distinct {
             }
         }
     }
-    fields.retain(|_, values| values.len() == elements.len());
-    fields
+    (fields, elements.len())
 }
