@@ -1,5 +1,6 @@
 //! `ferry record`, and what `ferry verify` makes of its samples.
 
+mod advice;
 mod forms;
 
 use std::{fs, net::SocketAddr, os::unix::fs::PermissionsExt as _, process::Stdio};
