@@ -172,8 +172,9 @@ test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.
 
 # The first two commands test the judge: with planted faults, and with calls that are not merged.
 # The third forces merging, since batches under the default limit depend on timing.
-# The seeds of the last one merge calls, and cover every kind of release.
+# RELEASE_SEEDS merge calls, and cover every kind of release. ADVICE_SEEDS cover every obstacle.
 RELEASE_SEEDS := 0,4,7,19,26,27,47,58,66,71,82
+ADVICE_SEEDS := 0..5,6,7,8,10,14,15,16,37
 .PHONY: test-drawn
 test-drawn: $(DRAWN_NEEDS)
 	$(call real-test,etcd) -q -p no:cacheprovider tests/drawn
@@ -181,6 +182,7 @@ test-drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds 0..100 --limit permit,window --check
 	$(DRAWN) --seeds 0..30 --limit permit,window --check --policy verified
 	$(DRAWN) --seeds $(RELEASE_SEEDS) --limit permit,window --check --policy verified --release
+	$(DRAWN) --seeds $(ADVICE_SEEDS) --limit permit,window --check --policy advised
 
 .PHONY: test-scoreboard
 test-scoreboard:

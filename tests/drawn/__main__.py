@@ -10,6 +10,7 @@ from pathlib import Path
 
 from . import kinds, report
 from .choices import draw_service
+from .obstacles import with_obstacle
 from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, draw_kind, draw_limit
 from .releases import with_release
 from .trial import Case, run_case
@@ -65,6 +66,8 @@ def parse_arguments():
 def draw_case(seed, arguments):
     policy = draw_kind(seed, arguments.policy)
     service = draw_service(seed)
+    if policy == "advised":
+        service = with_obstacle(seed, service)
     if arguments.release:
         service = with_release(seed, service)
     return Case(seed, policy, draw_limit(seed, arguments.limit), service)

@@ -49,6 +49,8 @@ class Service:
     # Only releases.py draws these two. With own_type, ferry has to convert the batch's reply.
     single_reply: str = "shared_type"
     release: str = "none"
+    # Only obstacles.py draws this.
+    obstacle: str = "none"
 
     def odd(self):
         """The choices that are not plain, each as `choice=value`."""

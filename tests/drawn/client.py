@@ -8,6 +8,7 @@ import grpc
 
 from .load import Burst
 from .model import Entry
+from .obstacles import client_headers
 from .proto import as_dict
 from .server import CALL_ID, MARK, Exchange
 
@@ -92,7 +93,7 @@ class Client:
 
     async def call(self, entries):
         """Has no deadline, so that a slow machine cannot fail it."""
-        metadata = []
+        metadata = list(client_headers(self.schema.service).items())
         if self.schema.service.call_ids == "required_format":
             metadata.append((CALL_ID, f"01HV8Z3Y5K{next(self.call_numbers):016}"))
         request = self.schema.request(entries).SerializeToString()

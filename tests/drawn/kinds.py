@@ -24,7 +24,9 @@ class Kind:
     def of(cls, case, symptom):
         """The kind in which all odd choices of the case matter."""
         access = "read" if case.service.is_read else "write"
-        return cls(case.policy, access, symptom, tuple(case.service.odd()))
+        # `verify` writes both policies, so they have the same known faults.
+        policy = "verified" if case.policy == "advised" else case.policy
+        return cls(policy, access, symptom, tuple(case.service.odd()))
 
     def covers(self, other):
         is_alike = dataclasses.replace(self, choices=other.choices) == other

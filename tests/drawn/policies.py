@@ -3,22 +3,19 @@
 A policy by hand may be silent about an oddity, but all that it says is true.
 """
 
-import json
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import yaml
 
 from .choices import stream
-from .companions import BATCH_DELETE
 from .model import CAP
+from .owner import SAMPLES_FILE, Owner, atomic_methods, with_consent, with_key
 from .proxy import run_ferry
 from .schema import Schema
 
 PROTO_FILE = "drawn.proto"
-# The todo of a doubted write, and those that follow from it.
-ASKS_FOR_CONSENT = ("init doubts this write", "this uses a sample", "no finished sample")
-SAMPLES_FILE = "samples.jsonl"
 NEWEST_VERSION = 2
 # default: ferry's own limit. permit: one batch in flight. window: that, and a fixed linger.
 LIMITS = ("default", "permit", "window")
@@ -36,7 +33,9 @@ class Setting:
     upstream: str
     home: Path
     notes: list[str]
+    run_client: Callable[[str], Awaitable[None]]
     has_reflection: bool = False
+    advice_faults: list[str] = field(default_factory=list)
 
 
 async def by_init(setting):
@@ -49,29 +48,10 @@ async def by_init(setting):
 
 def with_promises(policy: str, schema: Schema) -> str:
     """The policy's text after a truthful owner has declared each transaction atomic."""
-    atomic = [method.selector for method in schema.companions if method.name == BATCH_DELETE]
-    if schema.service.is_transaction:
-        atomic.append(schema.batch.selector)
     for rule in yaml.load(policy, yaml.CSafeLoader).get("methods") or []:
-        if rule.get("call", rule["selector"]) not in atomic:
-            continue
-        line = f"\n  - selector: {rule['selector']}\n"
-        if line not in policy:
-            raise RuntimeError(f"the policy has no line {line.strip()!r}:\n{policy}")
-        policy = policy.replace(line, line + "    on_error: {atomic: true}\n")
+        if rule.get("call", rule["selector"]) in atomic_methods(schema):
+            policy = with_key(policy, rule["selector"], "on_error: {atomic: true}")
     return policy
-
-
-def with_consent(samples: str) -> str:
-    """The drafts after the owner has confirmed that clients make the writes which init doubts.
-
-    Drafts with a todo that asks for an edit stay as they are.
-    """
-    lines = [json.loads(line) for line in samples.splitlines()]
-    todos = [todo for line in lines for todo in line.pop("todo", "").split(". Also, ") if todo]
-    if not todos or not all(todo.startswith(ASKS_FOR_CONSENT) for todo in todos):
-        return samples
-    return "".join(json.dumps(line) + "\n" for line in lines)
 
 
 async def verified(setting: Setting) -> dict:
@@ -93,6 +73,14 @@ async def verified(setting: Setting) -> dict:
         if verify.returncode not in (0, 1):
             raise RuntimeError(f"ferry verify failed:\n{verify.stderr}")
     return yaml.load(file.read_text(), yaml.CSafeLoader)
+
+
+async def advised(setting: Setting) -> dict:
+    owner = Owner(setting.schema, setting.home, setting.run_client, setting.notes)
+    upstream = f"--upstream=http://{setting.upstream}"
+    policy = await owner.follow(["init", "--write", upstream, "--descriptors", PROTO_FILE])
+    setting.advice_faults.extend(dict.fromkeys(owner.faults))
+    return policy
 
 
 async def unmatched(setting):
@@ -133,6 +121,7 @@ async def direct(setting):
 KINDS = {
     "init": by_init,
     "verified": verified,
+    "advised": advised,
     "unmatched": unmatched,
     "inferred": inferred,
     "named": named,
@@ -143,7 +132,8 @@ KINDS = {
 # These kinds merge nothing, so a fault under them is a false alarm of the judge.
 CONTROLS = ("forward", "direct")
 # A verified service takes several times as long, so those have a run of their own.
-DEFAULT_KINDS = [kind for kind in KINDS if kind not in ("verified", *CONTROLS)]
+VERIFYING = ("verified", "advised")
+DEFAULT_KINDS = [kind for kind in KINDS if kind not in (*VERIFYING, *CONTROLS)]
 KINDS_WITHOUT_GUESS = ("named", *CONTROLS)
 # How often each kind is drawn, relative to the others; 1 if it is not listed.
 WEIGHTS = {"init": 2}

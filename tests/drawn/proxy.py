@@ -4,12 +4,16 @@ import asyncio
 import contextlib
 import os
 import re
+import signal
 import subprocess
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from pathlib import Path
 
 from .server import HOST
 
 LISTENING = re.compile(rb"listening on (\S+?),.*?admin\D*[\d.]+:(\d+)")
+RECORDING = re.compile(rb"listening on ([\d.]+:\d+)")
 
 
 @dataclass(frozen=True)
@@ -63,19 +67,39 @@ async def run_ferry(arguments, home):
     )
 
 
+async def read_until(child: asyncio.subprocess.Process, pattern: re.Pattern) -> re.Match:
+    log = b""
+    while not (found := pattern.search(log)):
+        line = await child.stdout.readline()
+        if not line:
+            await child.wait()
+            raise RuntimeError(f"ferry did not start:\n{log.decode()}")
+        log += line
+    return found
+
+
+async def run_recorder(
+    arguments: list[str], home: Path, run_client: Callable[[str], Awaitable[None]]
+) -> subprocess.CompletedProcess:
+    """Runs `ferry record`, points a client at the address that it announces, and sends Ctrl-C."""
+    if "--listen" not in arguments:
+        arguments = [*arguments, f"--listen={HOST}:0"]
+    async with started(arguments, home, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as child:
+        listening = await read_until(child, RECORDING)
+        await run_client(listening[1].decode())
+        child.send_signal(signal.SIGINT)
+        rest, _ = await child.communicate()
+    output = (listening.string + rest).decode()
+    return subprocess.CompletedProcess(arguments, child.returncode, output, "")
+
+
 @contextlib.asynccontextmanager
 async def proxying(policy, home):
     """Yields a proxy with this policy, which is YAML text."""
     (home / "policy.yaml").write_text(policy)
     arguments = ["proxy", "--policy=policy.yaml", f"--listen={HOST}:0", f"--admin={HOST}:0"]
     async with started(arguments, home, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as child:
-        log = b""
-        while not (listening := LISTENING.search(log)):
-            line = await child.stdout.readline()
-            if not line:
-                await child.wait()
-                raise RuntimeError(f"the proxy did not start:\n{log.decode()}")
-            log += line
+        listening = await read_until(child, LISTENING)
         # A full pipe would block the proxy.
         draining = asyncio.create_task(child.stdout.read())
         yield Proxy(listening[1].decode(), int(listening[2]))

@@ -41,6 +41,8 @@ class Schema:
         if service.replaces_list and service.operation == "upsert":
             # SetItems hints at what it does. Only a trial finds that out about UpdateItems.
             self.verb = "Set"
+        if service.obstacle == "unknown_verb":
+            self.verb = "Appraise"
         self.ticks = itertools.count(1)
         self.name_fields()
         self.messages = {}

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import grpc
 from grpc_reflection.v1alpha import reflection
 
-from . import companions
+from . import companions, obstacles
 from .model import Entry, Model, Part, Refusal
 from .proto import PACKAGE, SERVICE
 
@@ -78,6 +78,7 @@ class Server:
             self.exchanges.append(exchange)
             try:
                 self.check_call_id(context)
+                self.check_obstacle(context, [entry.text for entry in exchange.entries])
                 result = self.run(method, exchange.entries)
             except Refusal as refusal:
                 exchange.refusal = refusal
@@ -93,6 +94,7 @@ class Server:
     def companion(self, method):
         async def handle(request, context):
             try:
+                self.check_obstacle(context, [getattr(request, "text", "")])
                 reply = companions.answer(self.schema, method, self.store, request)
             except Refusal as refusal:
                 context.set_code(grpc.StatusCode[refusal.code])
@@ -107,6 +109,10 @@ class Server:
         if method is self.schema.single:
             return self.model.single(self.store, entries[0])
         return self.model.batch(self.store, entries)
+
+    def check_obstacle(self, context: grpc.aio.ServicerContext, texts: list[str]) -> None:
+        if self.schema.service.obstacle != "none":
+            obstacles.check_request(self.schema.service, dict(context.invocation_metadata()), texts)
 
     def check_call_id(self, context):
         if self.schema.service.call_ids != "required_format":

@@ -14,13 +14,15 @@ from .choices import Service
 from .client import CHANNEL_OPTIONS, Client
 from .describe import describe_fault
 from .load import Burst, Load
-from .policies import KINDS_WITHOUT_GUESS, PROTO_FILE, Setting, write_policy
+from .policies import KINDS_WITHOUT_GUESS, PROTO_FILE, VERIFYING, Setting, write_policy
 from .proxy import Proxy, proxying
 from .schema import Schema
 from .server import MARK, Server
 
 # It only ends a case that is stuck, which is an error of the run and not a verdict.
 TIMEOUT_SECONDS = 120
+# An owner who follows advice runs `verify` about this often.
+ADVISED_VERIFY_RUNS = 3
 POLL_SECONDS = 0.5
 RELOADS = "ferry_policy_reloads_total"
 
@@ -52,7 +54,7 @@ class Verdict:
     # Failed writes, by whether the parts of their batch permuted its entries' keys.
     failed_permuted: int = 0
     failed_unpermuted: int = 0
-    # Why the case did not run to its end.
+    # Why the case did not run to its end, or what was wrong with ferry's advice.
     error: str | None = None
 
     @property
@@ -68,6 +70,27 @@ class Verdict:
         return any(symptom in judge.FAILED for symptom in self.symptoms)
 
 
+@dataclass
+class RecordedClient:
+    """Makes the load's calls one by one, for `ferry record`."""
+
+    server: Server
+    load: Load
+    has_written: bool = False
+
+    async def run(self, address: str) -> None:
+        if not self.load.service.is_read:
+            self.has_written = True
+            self.server.reset(self.load.records)
+        async with grpc.aio.insecure_channel(address, CHANNEL_OPTIONS) as channel:
+            client = Client(channel, self.server)
+            await client.mark(b"", wait_for_ready=True)
+            # The recorder keeps the first calls, and the last burst has every trouble.
+            for burst in reversed(self.load.bursts):
+                for entries in burst.calls:
+                    await client.call(entries)
+
+
 @functools.cache
 def event_loop():
     """One loop for all cases of a process, since grpc.aio stays bound to its first."""
@@ -75,9 +98,11 @@ def event_loop():
 
 
 def run_case(case):
-    schema = Schema(case.service.without("release"), has_companions=case.policy == "verified")
+    schema = Schema(case.service.without("release"), has_companions=case.policy in VERIFYING)
     verdict = Verdict(case, schema.text)
     timeout = TIMEOUT_SECONDS * (2 if case.has_release else 1)
+    if case.policy == "advised":
+        timeout *= ADVISED_VERIFY_RUNS
     try:
         event_loop().run_until_complete(asyncio.wait_for(observe(case, schema, verdict), timeout))
     except TimeoutError:
@@ -98,9 +123,13 @@ async def observe(case, schema, verdict):
         deployment = await stack.enter_async_context(contextlib.AsyncExitStack())
         serving = server.serving(has_reflection=case.has_release)
         upstream = await deployment.enter_async_context(serving)
-        setting = Setting(case.seed, schema, upstream, home, verdict.notes, case.has_release)
+        client = RecordedClient(server, load)
+        setting = Setting(
+            case.seed, schema, upstream, home, verdict.notes, client.run, case.has_release
+        )
         verdict.policy = await write_policy(case.policy, case.limit, setting)
-        if not load.records.items() <= server.store.items():
+        verdict.error = "\n".join(setting.advice_faults) or None
+        if not client.has_written and not load.records.items() <= server.store.items():
             raise RuntimeError("writing the policy changed a record that it had not created")
         server.reset(load.records)
         proxy = None

@@ -1,0 +1,226 @@
+"""A truthful owner who runs `ferry init --write`, and from then on does only what ferry prints."""
+
+import itertools
+import json
+import re
+import shlex
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import yaml
+
+from .companions import BATCH_DELETE
+from .obstacles import client_headers
+from .proxy import run_ferry, run_recorder
+from .schema import Schema
+
+SAMPLES_FILE = "samples.jsonl"
+# The todo of a doubted write, and those that follow from it.
+ASKS_FOR_CONSENT = ("init doubts this write", "this uses a sample", "no finished sample")
+# Ends a circle in which each command changes a file.
+MAX_COMMANDS = 12
+# A command to paste ends its line. The first group is what the line says about it.
+OFFER = re.compile(r"^ *(.*): ferry ((?:verify|record|proxy)\b.*)$", re.MULTILINE)
+# "not called" is no reason, since it only asks for a flag.
+REASON = r"(observed:|NOT VERIFIED:|DIFFERENT\n +\S) \S"
+ASKS_FOR_EDIT = re.compile("do what the todo says|edit the samples")
+
+
+def with_consent(samples: str) -> str:
+    """The samples after the owner has confirmed that clients make these writes.
+
+    Drafts with a todo that asks for an edit stay as they are.
+    """
+    lines = [json.loads(line) for line in samples.splitlines()]
+    marked = [line for line in lines if "todo" in line]
+    drafts = [line for line in marked if not line.get("recorded")]
+    todos = [todo for line in drafts for todo in line["todo"].split(". Also, ")]
+    if not all(todo.startswith(ASKS_FOR_CONSENT) for todo in todos):
+        marked = [line for line in marked if line.get("recorded")]
+    if not marked:
+        return samples
+    for line in marked:
+        del line["todo"]
+    return "".join(json.dumps(line) + "\n" for line in lines)
+
+
+def atomic_methods(schema: Schema) -> list[str]:
+    """The selectors of the batch writes that are one transaction."""
+    atomic = [method.selector for method in schema.companions if method.name == BATCH_DELETE]
+    if schema.service.is_transaction:
+        atomic.append(schema.batch.selector)
+    return atomic
+
+
+def with_key(policy: str, selector: str, key: str) -> str:
+    """The policy's text with one more line in a rule."""
+    line = f"\n  - selector: {selector}\n"
+    if line not in policy:
+        raise RuntimeError(f"the policy has no line {line.strip()!r}:\n{policy}")
+    return policy.replace(line, f"{line}    {key}\n")
+
+
+def short_name(selector: str) -> str:
+    return selector.rpartition("/")[2]
+
+
+def promises_in(command: list[str]) -> set[str]:
+    return {value for flag, value in itertools.pairwise(command) if flag == "--atomic"}
+
+
+class Owner:
+    """`run_client` makes a client's calls to an address. `notes` gets the whole session."""
+
+    def __init__(
+        self,
+        schema: Schema,
+        home: Path,
+        run_client: Callable[[str], Awaitable[None]],
+        notes: list[str],
+    ) -> None:
+        self.schema = schema
+        self.home = home
+        self.run_client = run_client
+        self.notes = notes
+        self.policy_file = home / "policy.yaml"
+        self.samples_file = home / SAMPLES_FILE
+        # The latest output of each subcommand.
+        self.outputs: dict[str, str] = {}
+        self.faults: list[str] = []
+
+    async def follow(self, init: list[str]) -> dict:
+        """Returns the final policy. `faults` then says what was wrong with the advice."""
+        history = []
+        command = init
+        while command and command[0] != "proxy":
+            step = (sorted(command), self.files())
+            if step in history:
+                self.faults.append(f"`ferry {shlex.join(command)}` is repeated on the same files")
+                break
+            if len(history) == MAX_COMMANDS:
+                self.faults.append(f"the advice has not ended after {MAX_COMMANDS} commands")
+                break
+            history.append(step)
+            output = await self.run(command)
+            self.check_port(output)
+            command = self.choose(command, output, has_edited=self.edit(output))
+        self.check_end()
+        return self.policy()
+
+    def files(self) -> list[str]:
+        return [file.read_text() for file in (self.policy_file, self.samples_file) if file.exists()]
+
+    def policy(self) -> dict:
+        return yaml.load(self.policy_file.read_text(), yaml.CSafeLoader)
+
+    def rules(self) -> dict[str, dict]:
+        return {rule["selector"]: rule for rule in self.policy().get("methods") or []}
+
+    async def run(self, command: list[str]) -> str:
+        if command[0] == "record":
+            done = await run_recorder(command, self.home, self.run_client)
+        else:
+            done = await run_ferry(command, self.home)
+        output = done.stderr + done.stdout
+        self.notes.append(f"$ ferry {shlex.join(command)}\n{output}")
+        # With 1, verify declines.
+        if done.returncode not in ((0, 1) if command[0] == "verify" else (0,)):
+            raise RuntimeError(f"ferry {command[0]} ended with status {done.returncode}")
+        self.outputs[command[0]] = output
+        return output
+
+    def edit(self, output: str) -> bool:
+        """Makes the true edits that `output` asks for, and returns whether there were any."""
+        before = self.files()
+        if re.search(r"todo.*remove|remove.*todo", output):
+            self.samples_file.write_text(with_consent(self.samples_file.read_text()))
+        if "read: true" in output and self.is_taken_for_write():
+            policy = self.policy_file.read_text()
+            self.policy_file.write_text(with_key(policy, self.schema.called.selector, "read: true"))
+        if self.files() == before:
+            return False
+        self.notes.append("# The owner makes that edit.\n")
+        return True
+
+    def is_taken_for_write(self) -> bool:
+        rule = self.rules().get(self.schema.called.selector)
+        return self.schema.service.is_read and rule is not None and not rule.get("read")
+
+    def choose(self, last: list[str], output: str, has_edited: bool) -> list[str] | None:
+        """The first printed command whose condition holds, with the proxy as the last choice."""
+        commands = []
+        for condition, line in OFFER.findall(output):
+            command = self.filled_in(shlex.split(line))
+            if "read: true" in condition:
+                holds = has_edited
+            elif condition.startswith("After"):
+                holds = has_edited or not ASKS_FOR_EDIT.search(output)
+            elif condition.startswith(("If so", "If it writes", "Name those")):
+                holds = not promises_in(command) <= promises_in(last)
+            else:
+                holds = "another client" not in condition
+            if holds:
+                commands.append(command)
+        command = min(commands, key=lambda command: command[0] == "proxy", default=None)
+        # Timing would make the outcome depend on the machine.
+        if command and command[0] == "verify" and "--skip-timing" not in command:
+            command.append("--skip-timing")
+        return command
+
+    def filled_in(self, printed: list[str]) -> list[str]:
+        """The command with the clients' headers in place of VALUE, and without false promises."""
+        headers = client_headers(self.schema.service)
+        atomic = list(map(short_name, atomic_methods(self.schema)))
+        command = []
+        words = iter(printed)
+        for word in words:
+            name = word.removesuffix(": VALUE")
+            if word == "--atomic":
+                if short_name(method := next(words)) in atomic:
+                    command += [word, method]
+            elif word == "--call-id":
+                # A drawn request_id is always a key.
+                next(words)
+            elif name in headers:
+                command.append(f"{name}: {headers[name]}")
+            else:
+                command.append(word)
+        return command
+
+    def check_port(self, output: str) -> None:
+        port = self.policy()["listen"].rpartition(":")[2]
+        # A recorder that has run has announced its own address.
+        if re.search(rf"\b{port}\b|listening on", output):
+            return
+        for _, line in OFFER.findall(output):
+            if not line.startswith("verify"):
+                self.faults.append(f"`ferry {line}` is printed without its port")
+
+    def check_end(self) -> None:
+        """Each method must be enforced, or have a reason that ferry's commands cannot remove."""
+        called = self.schema.called
+        rules = self.rules()
+        is_explained = re.search(rf"\b{called.name}\b.*: \w", self.outputs["init"])
+        if called.selector not in rules and not is_explained:
+            self.faults.append(f"{called.name} has no rule, and init gave no reason")
+        recording = self.outputs.get("record", "")
+        for selector, rule in rules.items():
+            if rule.get("mode", "enforce") == "enforce":
+                continue
+            if selector != called.selector and f"{selector}: no calls" in recording:
+                continue
+            report = self.outputs.get("verify", "")
+            reason = re.search(rf"^{selector}: {REASON}", report, re.MULTILINE)
+            if not reason:
+                self.faults.append(f"{selector} is not enforced, and verify gave no reason")
+            elif selector == called.selector:
+                self.check_reason(is_tested="NOT VERIFIED" not in reason[0])
+
+    def check_reason(self, is_tested: bool) -> None:
+        name = self.schema.called.name
+        if not is_tested and "record" not in self.outputs:
+            self.faults.append(f"{name} lacks samples, and the advice never led to `ferry record`")
+        elif not is_tested and self.schema.service.is_read:
+            self.faults.append(f"{name} is untested, although its recorded calls can be replayed")
+        if self.is_taken_for_write():
+            self.faults.append(f"{name} changes nothing, and ferry never named `read: true`")
