@@ -87,6 +87,7 @@ async fn a_guessed_atomic_is_incomplete_until_it_is_confirmed() {
         staging.edit_create(&format!(
             "    on_error:\n      {comment}\n      atomic: true\n      bisect: {bisect}\n"
         ));
+        staging.edit("max_bytes: 1KiB", "max_entries: 8");
         let complete = format!("{VERIFY} --complete");
         let ran = staging.desk.run(&complete, &[]).await;
         assert_eq!(ran.code, code, "{}", ran.out);
