@@ -14,7 +14,7 @@ use std::{
 };
 
 use ferry::{
-    batch::{Batch, BatchLayer, Coalesce},
+    batch::{Batch, BatchLayer, Coalesce, WithCause},
     limit::{LimitLayer, LimitSettings},
 };
 use futures_util::future::try_join_all;
@@ -47,6 +47,7 @@ async fn square_all(batch: Batch<u64>) -> Result<Vec<u64>, Infallible> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), BoxError> {
     let square = ServiceBuilder::new()
+        .map_err(WithCause)
         .layer(BatchLayer::new(Arc::new(Together)))
         .layer(LimitLayer::new(LimitSettings::default()))
         .service_fn(square_all);

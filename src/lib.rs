@@ -10,17 +10,23 @@
 //! ```
 //!
 //! ```
-//! use std::io;
+//! use ferry::batch::{Builder, WithCause};
+//! # #[derive(Clone)] struct Database;
+//! # impl Database {
+//! #     async fn insert(&self, names: Vec<&str>) -> Result<Vec<usize>, tower::BoxError> { Ok((0..names.len()).collect()) }
+//! # }
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), tower::BoxError> {
+//! # let db = Database;
 //!
-//! #[tokio::main(flavor = "current_thread")]
-//! async fn main() {
-//!     let squares = ferry::batch::Builder::new()
-//!         .size(100)
-//!         .build(async |all: Vec<u64>| io::Result::Ok(all.iter().map(|n| n * n).collect()));
-//!     // Both items go to the function in one call.
-//!     let (a, b) = tokio::join!(squares.submit(3), squares.submit(4));
-//!     assert_eq!((a.unwrap(), b.unwrap()), (9, 16));
-//! }
+//! // `db.insert` stores many names in one commit, and returns their ids.
+//! let inserts = Builder::new().size(100).build(move |names| {
+//!     // Several batches may run at once, so each takes its own handle.
+//!     let db = db.clone();
+//!     async move { db.insert(names).await }
+//! });
+//! let id = inserts.submit("ferry").await.map_err(WithCause)?;
+//! # assert_eq!(id, 0);
+//! # Ok(()) }
 //! ```
 //!
 //! For deadlines, or to bound batches in bytes, use the two [`tower`] layers beneath it:
@@ -71,3 +77,8 @@ pub use ferry_policy as policy;
 #[cfg(any(feature = "proxy", feature = "store"))]
 #[doc(hidden)]
 pub use self::paths::*;
+
+/// Compiles the examples of the manual.
+#[cfg(all(doctest, feature = "proxy"))]
+#[doc = include_str!("../docs/library.md")]
+struct Manual;

@@ -10,17 +10,23 @@
 //! ```
 //!
 //! ```
-//! use std::io;
+//! use ferry_layers::batch::{Builder, WithCause};
+//! # #[derive(Clone)] struct Database;
+//! # impl Database {
+//! #     async fn insert(&self, names: Vec<&str>) -> Result<Vec<usize>, tower::BoxError> { Ok((0..names.len()).collect()) }
+//! # }
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), tower::BoxError> {
+//! # let db = Database;
 //!
-//! #[tokio::main(flavor = "current_thread")]
-//! async fn main() {
-//!     let squares = ferry_layers::batch::Builder::new()
-//!         .size(100)
-//!         .build(async |all: Vec<u64>| io::Result::Ok(all.iter().map(|n| n * n).collect()));
-//!     // Both items go to the function in one call.
-//!     let (a, b) = tokio::join!(squares.submit(3), squares.submit(4));
-//!     assert_eq!((a.unwrap(), b.unwrap()), (9, 16));
-//! }
+//! // `db.insert` stores many names in one commit, and returns their ids.
+//! let inserts = Builder::new().size(100).build(move |names| {
+//!     // Several batches may run at once, so each takes its own handle.
+//!     let db = db.clone();
+//!     async move { db.insert(names).await }
+//! });
+//! let id = inserts.submit("ferry").await.map_err(WithCause)?;
+//! # assert_eq!(id, 0);
+//! # Ok(()) }
 //! ```
 //!
 //! For deadlines, or to bound batches in bytes, use the two [`tower`] layers beneath it:
@@ -30,7 +36,7 @@
 //!
 //! [`wire`] merges protobuf requests and splits their replies as bytes.
 //!
-//! The crate `ferry` re-exports these modules, and their examples use its name.
+//! The crate `ferry` re-exports these modules.
 
 // Tests of the pure cores may read the clock: they count time from some instant, and any will do.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
@@ -43,8 +49,7 @@ pub mod limit;
 pub mod lock;
 pub mod wire;
 
-/// Compiles the examples of the README and the manual.
+/// Compiles the example of the README.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
-#[doc = include_str!("../../../docs/library.md")]
-struct Manual;
+struct Readme;

@@ -29,15 +29,23 @@ const DEFAULT_LIMIT: LimitSettings = LimitSettings {
 /// Builds a service for single items from an async function that takes many.
 ///
 /// ```
-/// # extern crate ferry_layers as ferry;
-/// # use std::{io, time::Duration};
-/// # #[tokio::main] async fn main() {
-/// let lengths = ferry::batch::Builder::new()
-///     .size(100)
-///     .linger(Duration::from_millis(1))
-///     .build(async |words: Vec<&str>| io::Result::Ok(words.into_iter().map(str::len).collect()));
-/// assert_eq!(lengths.submit("ferry").await.unwrap(), 5);
+/// use ferry_layers::batch::{Builder, WithCause};
+/// # #[derive(Clone)] struct Database;
+/// # impl Database {
+/// #     async fn insert(&self, names: Vec<&str>) -> Result<Vec<usize>, tower::BoxError> { Ok((0..names.len()).collect()) }
 /// # }
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), tower::BoxError> {
+/// # let db = Database;
+///
+/// // `db.insert` stores many names in one commit, and returns their ids.
+/// let inserts = Builder::new().size(100).build(move |names| {
+///     // Several batches may run at once, so each takes its own handle.
+///     let db = db.clone();
+///     async move { db.insert(names).await }
+/// });
+/// let id = inserts.submit("ferry").await.map_err(WithCause)?;
+/// # assert_eq!(id, 0);
+/// # Ok(()) }
 /// ```
 #[must_use]
 pub struct Builder<T, K = ()> {

@@ -214,8 +214,7 @@ impl<Req> Clone for Batch<Req> {
 /// as one entry of its own size.
 ///
 /// ```
-/// # extern crate ferry_layers as ferry;
-/// let batch = ferry::batch::Batch::from(vec!["one", "two"]);
+/// let batch = ferry_layers::batch::Batch::from(vec!["one", "two"]);
 /// assert_eq!((batch.requests.len(), batch.entries), (2, 2));
 /// ```
 impl<Req> From<Vec<Req>> for Batch<Req> {

@@ -1,6 +1,6 @@
 //! What a caller may get instead of its part of the batch's answer.
 
-use std::time::Duration;
+use std::{error::Error, fmt, time::Duration};
 
 /// Why an entry was refused for load, before it was proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -70,10 +70,45 @@ pub enum BatchError<E> {
     Unanswered,
 }
 
+/// Adapts a [`BatchError`] to `?` and to tower's layers, and prints its cause.
+///
+/// `BatchError<E>` is an [`Error`] only if `E` is one, which [`tower::BoxError`] and `anyhow::Error` are
+/// not. This one is, for any `E` that can be printed. Use it as `.map_err(WithCause)`, on a result or on a service:
+///
+/// ```
+/// use ferry_layers::batch::{Builder, WithCause};
+/// use tower::{BoxError, ServiceBuilder, ServiceExt as _};
+///
+/// # #[tokio::main] async fn main() {
+/// let writes = Builder::new()
+///     .build(async |_: Vec<u64>| Err::<Vec<()>, BoxError>("No space left on device".into()));
+/// let service = ServiceBuilder::new().buffer(16).map_err(WithCause).service(writes);
+/// let error = service.oneshot(7).await.unwrap_err();
+/// assert_eq!(error.to_string(), "the batch failed: No space left on device");
+/// # }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WithCause<E>(
+    /// The error, to match on.
+    pub BatchError<E>,
+);
+
+impl<E: fmt::Display> fmt::Display for WithCause<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            // The alternate form of an `anyhow::Error` has its whole chain.
+            BatchError::Upstream(cause) | BatchError::Own(cause) => {
+                write!(f, "{}: {cause:#}", self.0)
+            }
+            other => write!(f, "{other}"),
+        }
+    }
+}
+
+impl<E: fmt::Debug + fmt::Display> Error for WithCause<E> {}
+
 #[cfg(test)]
 mod tests {
-    use std::error::Error;
-
     use super::*;
 
     #[test]

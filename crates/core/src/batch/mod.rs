@@ -9,10 +9,9 @@
 //! never sent.
 //!
 //! ```
-//! # extern crate ferry_layers as ferry;
 //! use std::{convert::Infallible, sync::Arc};
-//! use ferry::batch::{Batch, BatchLayer, Coalesce};
-//! use ferry::limit::{LimitLayer, LimitSettings};
+//! use ferry_layers::batch::{Batch, BatchLayer, Coalesce};
+//! use ferry_layers::limit::{LimitLayer, LimitSettings};
 //! use tower::{ServiceBuilder, ServiceExt, service_fn};
 //!
 //! /// Every request may share a batch with every other one.
@@ -67,7 +66,7 @@ pub use callers::Callers;
 #[doc(hidden)]
 pub use entry::Entry;
 pub use entry::{Answering, Batch, Coalesce, HandedOver, PartOf, Sealing, Stages};
-pub use error::{BatchError, ShedReason};
+pub use error::{BatchError, ShedReason, WithCause};
 #[doc(hidden)]
 pub use model::shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, ShadowRules};
 #[doc(hidden)]

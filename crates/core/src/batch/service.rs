@@ -36,12 +36,12 @@ use crate::clock::now;
 /// been answered.
 ///
 /// If the service below fails, each of the batch's callers gets the error, so the error
-/// must be `Clone`. A [`tower::BoxError`] becomes so in an [`Arc`]:
+/// must be `Clone`. A [`tower::BoxError`] becomes so in an [`Arc`], and
+/// [`WithCause`](super::WithCause) makes the result fit the layers above:
 ///
 /// ```
-/// # extern crate ferry_layers as ferry;
-/// # use std::{convert::Infallible, error::Error, sync::Arc};
-/// # use ferry::batch::{Batch, BatchLayer, Coalesce};
+/// # use std::{convert::Infallible, sync::Arc};
+/// # use ferry_layers::batch::{Batch, BatchLayer, Coalesce, WithCause};
 /// # use tower::{ServiceBuilder, ServiceExt, service_fn};
 /// # struct Together;
 /// # impl Coalesce<u64> for Together {
@@ -51,8 +51,9 @@ use crate::clock::now;
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
 /// # let client = service_fn(async |batch: Batch<u64>| Ok::<_, Infallible>(batch.requests.to_vec()));
 /// let batched = ServiceBuilder::new()
+///     .map_err(WithCause)
 ///     .layer(BatchLayer::new(Arc::new(Together)))
-///     .map_err(Arc::<dyn Error + Send + Sync>::from)
+///     .map_err(Arc::new)
 ///     .buffer(1) // its error is a `BoxError`; a `LimitLayer` goes above it
 ///     .service(client);
 /// # assert_eq!(batched.oneshot(7).await.unwrap(), 7);

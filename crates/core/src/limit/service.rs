@@ -84,9 +84,8 @@ impl Hung {
 /// A request of any type, counted as one entry.
 ///
 /// ```
-/// # extern crate ferry_layers as ferry;
 /// # use std::convert::Infallible;
-/// use ferry::limit::{LimitLayer, LimitSettings, Single};
+/// use ferry_layers::limit::{LimitLayer, LimitSettings, Single};
 /// use tower::{ServiceBuilder, ServiceExt, service_fn};
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -162,8 +161,7 @@ impl<C> LimitLayer<C> {
     /// that [`retune`](Self::retune) sets later.
     ///
     /// ```
-    /// # extern crate ferry_layers as ferry;
-    /// use ferry::limit::{LimitLayer, LimitSettings, OkOrFailed, Outcome, Rule, Sample};
+    /// use ferry_layers::limit::{LimitLayer, LimitSettings, OkOrFailed, Outcome, Rule, Sample};
     ///
     /// /// A tenth more after a success, half after anything else.
     /// #[derive(Debug)]

@@ -25,8 +25,7 @@
 //!
 //! ```
 //! use bytes::{Bytes, BytesMut};
-//! # use ferry_layers as ferry;
-//! use ferry::wire::*;
+//! use ferry_layers::wire::*;
 //!
 //! // `plan/` checks the description of the method once.
 //! let words = Field {

@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep};
 use tower::{Service as _, ServiceExt as _};
 
 use crate::{
-    batch::{BatchError, Batched, Builder},
-    limit::LimitSettings,
+    batch::{BatchError, Batched, Builder, WithCause},
+    limit::{Algorithm, LimitSettings},
 };
 
 const BATCH_TIME: Duration = Duration::from_millis(300);
@@ -121,4 +121,49 @@ async fn tasks_that_are_ready_share_the_batch_of_a_busy_function() {
     for size in join_all(callers).await {
         assert_eq!(size.unwrap(), 8);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn boxed_errors_pass_towers_layers_with_their_cause() {
+    async fn printed<E>(error: fn() -> E) -> String
+    where
+        E: std::fmt::Debug + std::fmt::Display + Send + Sync + 'static,
+    {
+        let writes =
+            Builder::new().build(move |_: Vec<u32>| async move { Err::<Vec<()>, E>(error()) });
+        let asked = async {
+            writes.submit(1).await.map_err(WithCause)?;
+            anyhow::Ok(())
+        };
+        let directly = asked.await.unwrap_err().to_string();
+        let layers = tower::ServiceBuilder::new().buffer(1);
+        let layered = layers.map_err(WithCause).service(writes).oneshot(1).await;
+        assert_eq!(layered.unwrap_err().to_string(), directly);
+        directly
+    }
+    let boxed = printed(|| tower::BoxError::from("no space")).await;
+    assert_eq!(boxed, "the batch failed: no space");
+    let chained = printed(|| anyhow::anyhow!("no space").context("cannot sync")).await;
+    assert_eq!(chained, "the batch failed: cannot sync: no space");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fixed_limit_of_one_keeps_the_order() {
+    let one = LimitSettings {
+        algorithm: Algorithm::Fixed,
+        min: 1,
+        max: 1,
+    };
+    let builder = Builder::new().size(3).limit(one).backpressure(50);
+    let writes = builder.build(async |items: Vec<u32>| {
+        // One batch takes far longer than the others.
+        sleep(BATCH_TIME * if items.contains(&100) { 1_000 } else { 1 }).await;
+        io::Result::Ok(vec![Instant::now(); items.len()])
+    });
+    let mut answers = Vec::new();
+    for item in 0..200 {
+        answers.push(writes.clone().ready().await.unwrap().call(item));
+    }
+    let ended = join_all(answers).await.into_iter().map(Result::unwrap);
+    assert!(ended.is_sorted());
 }
