@@ -1,0 +1,112 @@
+//! ferry's two layers in front of an openraft group: single sessions go in, and one proposal is made
+//! for each batch. `group.rs` stands for the Raft group that your service already has.
+//!
+//! Run it with `cargo run -p ferry-raft-example --example raft`.
+
+#![allow(clippy::print_stdout)]
+
+mod group;
+
+use std::{num::NonZeroU32, sync::Arc, time::Duration};
+
+use ferry_layers::{
+    batch::{Batch, BatchLayer, Close, Coalesce, QueueSettings, Weight, WindowSettings, WithCause},
+    limit::{LimitLayer, LimitSettings},
+};
+use tower::{BoxError, Service as _, ServiceBuilder, ServiceExt as _};
+
+use self::group::{CreateSessions, Log, Session};
+
+const CALLS: u64 = 1_000;
+
+/// How sessions are batched.
+struct Rules;
+
+impl Coalesce<Session> for Rules {
+    /// With several Raft groups, this would be a session's group.
+    type Partition = ();
+
+    fn partition(&self, _: &Session) {}
+
+    fn weight(&self, session: &Session) -> Weight {
+        Weight {
+            entries: 1,
+            bytes: session.state.len(),
+            overhead: size_of::<Session>() as u32,
+        }
+    }
+
+    /// A size and a time. The limit holds a batch longer while the group is busy.
+    fn window(&self, (): &()) -> WindowSettings {
+        WindowSettings {
+            max_entries: NonZeroU32::new(100).expect("100 is not zero"),
+            linger: Duration::from_millis(5),
+            close: Close::Fixed,
+            ..WindowSettings::default()
+        }
+    }
+
+    /// Calls may wait out an election.
+    fn queue(&self, (): &()) -> QueueSettings {
+        QueueSettings {
+            max_wait: Duration::from_secs(10),
+            ..QueueSettings::default()
+        }
+    }
+}
+
+/// Every tenth caller gives up while its call waits.
+const fn gives_up(client_id: u64) -> bool {
+    client_id.is_multiple_of(10)
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), BoxError> {
+    let log = Log::default();
+    let raft = group::start(log.clone()).await?;
+
+    let mut create_session = ServiceBuilder::new()
+        .map_err(WithCause)
+        .layer(BatchLayer::new(Arc::new(Rules)))
+        .layer(LimitLayer::new(LimitSettings::default()))
+        // All callers of a failed batch share its error.
+        .map_err(Arc::new)
+        .service_fn(move |batch: Batch<Session>| {
+            let raft = raft.clone();
+            async move {
+                let sessions = Arc::unwrap_or_clone(batch.requests);
+                let written = raft.client_write(CreateSessions(sessions)).await?;
+                // One result for each session, in order.
+                Ok::<_, BoxError>(written.data)
+            }
+        });
+
+    let mut calls = Vec::new();
+    for client_id in 0..CALLS {
+        let state = vec![0; 256];
+        let service = create_session.ready().await?;
+        calls.push((client_id, service.call(Session { client_id, state })));
+    }
+    // Dropping its future cancels a call. A gRPC server does that when a client has left.
+    calls.retain(|(client_id, _)| !gives_up(*client_id));
+    let answered = calls.len();
+    for (client_id, call) in calls {
+        assert_eq!(call.await?.client_id, client_id, "each gets its own answer");
+    }
+
+    let proposals = log.proposals();
+    let proposed = Vec::from_iter(proposals.iter().flat_map(|proposal| &proposal.0));
+    let needless = proposed
+        .iter()
+        .filter(|session| gives_up(session.client_id))
+        .count();
+    let (made, cancelled) = (proposals.len(), CALLS as usize - answered);
+    println!(
+        "{answered} sessions took {made} proposals, which saved {}",
+        answered - made
+    );
+    println!("{cancelled} calls were cancelled, and {needless} of them were proposed");
+    assert_eq!((proposed.len(), needless), (answered, 0));
+    assert!(made < answered / 10);
+    Ok(())
+}
