@@ -44,7 +44,7 @@ NEXTEST := FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" \
 TEST_TARGETS := --lib --test '*'
 SIMULATOR := --package ferry-simulator --lib --cargo-profile simulator
 # All of the sidecar, and nothing that needs RocksDB.
-SIDECAR_CRATES := --workspace --exclude ferry-store --no-default-features --features ferry/proxy
+SIDECAR_CRATES := --workspace --exclude ferry-store --exclude ferry-raft-example --no-default-features --features ferry/proxy
 
 # Each real server of tests/real has a virtual environment of its own: their pins conflict.
 REAL := $(CACHE)/venv-real
@@ -67,8 +67,7 @@ check: setup-check
 ##: test         the quick tests of every crate; needs only what the demo needs (FILTER=store::)
 .PHONY: test
 test:
-	scripts/dev test --workspace --tests $(QUICK)
-	@echo 'Left out: slow tests, doctests, the demo, and tests that need their own process, etcd, Prometheus, Chromium, Python, Node.js, OpenSSL or git. `make test-all` runs them.'
+	scripts/test-total scripts/dev test --workspace --tests $(QUICK)
 
 ##: test-all     also the slow tests, and those with etcd, Prometheus, Chromium and other clients (FILTER=store::)
 .PHONY: test-all
@@ -78,6 +77,7 @@ test-all: test-build
 ifndef FILTER
 	scripts/dev test --locked --workspace --examples
 	scripts/dev test --locked --workspace --doc
+	scripts/test-package
 	"$(CARGO_TARGET_DIR)/debug/ferry" demo --seconds 1
 endif
 
