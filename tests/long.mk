@@ -76,5 +76,5 @@ drawn-known: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds 0..400 --limit permit,window --write-known $(DRAWN_ARGS)
 
 .PHONY: deny
-deny: setup-build $(VENV)/.deny
+deny: $(VENV)/.deny
 	scripts/deny "$(VENV)/bin/cargo-deny"
