@@ -18,12 +18,14 @@ const PLENTY: usize = 8;
 const FIRST: usize = 2;
 /// The most calls that are saved for their fields alone.
 const MAX_NOVEL: usize = 6;
+/// The most reads of absent records that are saved. Only clients know which records were deleted.
+const MAX_MISSES: usize = 6;
 const MAX_SAVED: usize = 24;
 const MAX_WAITING: usize = 64;
 /// The bytes of the saved messages, and those of the waiting ones.
 const MAX_BYTES: usize = 16 << 20;
 
-/// A successful call.
+/// A successful call, or a read that got NOT_FOUND.
 #[derive(Clone)]
 pub(crate) struct Heard {
     /// The names of its own headers that `call` lacks.
@@ -42,6 +44,8 @@ pub(crate) struct Selection<'a> {
     pub(crate) saved: Vec<Heard>,
     waiting: VecDeque<Heard>,
     novel: usize,
+    /// Saved too, but they make no batch of valid calls.
+    misses: Vec<Heard>,
 }
 
 impl<'a> Selection<'a> {
@@ -51,6 +55,7 @@ impl<'a> Selection<'a> {
             saved: Vec::new(),
             waiting: VecDeque::new(),
             novel: 0,
+            misses: Vec::new(),
         }
     }
 
@@ -105,6 +110,22 @@ impl<'a> Selection<'a> {
 
     pub(crate) fn is_full(&self) -> bool {
         self.saved.len() >= MAX_SAVED || bytes_of(&self.saved) >= MAX_BYTES
+    }
+
+    /// Returns a read that got NOT_FOUND, if it is to be saved. The batch method may still find its record.
+    pub(crate) fn offer_miss(&mut self, call: Heard) -> Option<Heard> {
+        let has_room = self.misses.len() < MAX_MISSES
+            && bytes_of(self.saved.iter().chain(&self.misses)) < MAX_BYTES;
+        let is_new = self
+            .saved
+            .iter()
+            .chain(&self.misses)
+            .all(|known| known.content != call.content);
+        if !has_room || !is_new || self.company(&call, &self.saved).is_empty() {
+            return None;
+        }
+        self.misses.push(call.clone());
+        Some(call)
     }
 
     /// Returns the calls to save now.

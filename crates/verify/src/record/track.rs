@@ -101,9 +101,17 @@ impl<'a> Track<'a> {
             Ok(heard) => self.selection.offer(heard).to_vec(),
             Err(problem) => {
                 self.last_problem = Some(problem.chars().take(SHOWN_CHARS).collect());
-                Vec::new()
+                Vec::from_iter(self.miss(exchange))
             }
         }
+    }
+
+    fn miss(&mut self, exchange: &Exchange) -> Option<Heard> {
+        if !self.is_read || self.rule.is_none() || exchange.status.code() != Code::NotFound {
+            return None;
+        }
+        let heard = self.heard(exchange, &[]).ok()?;
+        self.selection.offer_miss(heard)
     }
 
     fn hear(&self, exchange: &Exchange) -> Result<Heard, String> {
@@ -114,6 +122,10 @@ impl<'a> Track<'a> {
         if let Some(error) = self.errors.find(&reply) {
             return Err(format!("got {error}"));
         }
+        self.heard(exchange, &reply)
+    }
+
+    fn heard(&self, exchange: &Exchange, reply: &[u8]) -> Result<Heard, String> {
         let message = exchange
             .request()
             .ok_or("was over 4 MiB, arrived too slowly, or had an unknown compression")?;
@@ -123,7 +135,7 @@ impl<'a> Track<'a> {
         add_fields("request", &mut request, &kind, &mut fields);
         add_fields(
             "reply",
-            &mut in_json(&reply, &self.method.output()),
+            &mut in_json(reply, &self.method.output()),
             &self.method.output(),
             &mut fields,
         );
