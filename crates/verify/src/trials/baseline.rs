@@ -6,7 +6,12 @@ use ferry_layers::wire::Piece;
 use ferry_policy::{Effect, Method, compare::Difference};
 
 use super::compare::{Allowed, Answer, Comparison};
-use crate::samples::{Sample, Samples, has_value, oddity::Oddity, run::Run, template::Needs};
+use crate::samples::{
+    Sample, Samples, has_value,
+    oddity::{Oddity, leaves},
+    run::Run,
+    template::Needs,
+};
 
 /// A sample, and the others that are about its records.
 pub(crate) struct Template<'a> {
@@ -30,11 +35,19 @@ impl<'a> Template<'a> {
             .is_some_and(|answer| answer.accepts(self.sample))
     }
 
-    /// Whether it is a read of a fixed key, whose direct reply is empty or has no parts.
+    /// Whether it is a read of a fixed key, whose direct reply has no parts, or no more than that key.
     pub(crate) fn is_miss(&self, rule: &Method) -> bool {
+        let asked = leaves(&self.sample.request);
         let is_empty = |answer: &Answer| match &rule.plan.reply().split {
             Some(parts) if rule.path == rule.target => !has_value(answer.reply(), &parts.name),
-            _ => answer.bytes().is_some_and(|reply| reply.is_empty()),
+            _ => {
+                answer.is_ok()
+                    && answer.reply().as_object().is_some_and(|fields| {
+                        fields
+                            .values()
+                            .all(|value| asked.iter().any(|(_, key)| *key == value))
+                    })
+            }
         };
         rule.plan.rules().read && !self.is_fresh && self.answer.as_ref().is_some_and(is_empty)
     }

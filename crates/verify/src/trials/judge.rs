@@ -17,6 +17,7 @@ use super::{
     flaw::Flaw,
     trial::{Entry, Purpose, Reply, Trial},
 };
+use crate::samples::oddity::Oddity;
 
 /// What becomes of a trial's batch.
 pub(crate) enum Split {
@@ -180,8 +181,14 @@ pub(crate) fn refusal_of_size(
 impl Judgement {
     pub(crate) fn of(baseline: &Baseline<'_>, trials: &[Trial], rule: &Method) -> Self {
         let mut judgement = Self::default();
-        for trial in trials {
-            match split(baseline, trial, rule) {
+        let splits = Vec::from_iter(
+            trials
+                .iter()
+                .map(|trial| (trial, split(baseline, trial, rule))),
+        );
+        let found = found_templates(&splits);
+        for (trial, split) in splits {
+            match split {
                 Split::Prevented if trial.purpose == Purpose::Valid => {
                     judgement.flaws.push(Flaw::kept_apart(trial));
                 }
@@ -195,7 +202,7 @@ impl Judgement {
                     }
                 }
                 Split::Refused(status) => judgement.on_refusal(baseline, trial, rule, status),
-                Split::Parts(parts) => judgement.on_parts(baseline, trial, parts),
+                Split::Parts(parts) => judgement.on_parts(baseline, trial, parts, &found),
             }
         }
         judgement
@@ -235,7 +242,13 @@ impl Judgement {
         });
     }
 
-    fn on_parts(&mut self, baseline: &Baseline<'_>, trial: &Trial, parts: Vec<Option<Answer>>) {
+    fn on_parts(
+        &mut self,
+        baseline: &Baseline<'_>,
+        trial: &Trial,
+        parts: Vec<Option<Answer>>,
+        found: &HashSet<usize>,
+    ) {
         let mut flaw = first_flaw(baseline, trial, &parts);
         if flaw.is_some()
             && trial.purpose == Purpose::Twice
@@ -243,9 +256,11 @@ impl Judgement {
         {
             flaw = None;
         }
-        // A fixed key may name an absent record, and the proxy resends that read.
+        // A fixed key may name an absent record, and the proxy resends that read. It exists if another batch has `found` it.
         let lacks_parts = if baseline.is_read() && !baseline.is_fresh() {
-            parts.iter().all(Option::is_none)
+            let mut pairs = trial.entries.iter().zip(&parts);
+            found.is_empty() && parts.iter().all(Option::is_none)
+                || pairs.any(|(entry, part)| part.is_none() && found.contains(&entry.call.template))
         } else {
             parts.iter().any(Option::is_none)
         };
@@ -254,6 +269,22 @@ impl Judgement {
         }
         self.flaws.extend(flaw);
     }
+}
+
+/// The templates for whose unchanged calls some batch had a part.
+fn found_templates(splits: &[(&Trial, Split)]) -> HashSet<usize> {
+    let mut found = HashSet::new();
+    for (trial, split) in splits {
+        let Split::Parts(parts) = split else {
+            continue;
+        };
+        for (entry, part) in trial.entries.iter().zip(parts) {
+            if entry.call.oddity == Oddity::None && part.as_ref().is_some_and(Answer::is_ok) {
+                found.insert(entry.call.template);
+            }
+        }
+    }
+    found
 }
 
 /// What the refused batch of `trial` has stored.
