@@ -327,7 +327,7 @@ impl<'a> Steps<'a> {
             self.command("Next", &format!("{} --allow-writes", commands.again));
         } else if !unsafe_rules.is_empty() {
             self.lines.push(format!(
-                "  If not: remove on_error from {}, or a write may be applied twice.",
+                "  If not: remove on_error from {}, or a write may be applied twice. Also set `mode: observe`, or one invalid call fails its whole batch.",
                 unsafe_rules.join(", ")
             ));
         } else if gaps.needs_approval || policy.enforced_rules().any(|(_, stop)| stop.is_some()) {
@@ -344,6 +344,15 @@ impl<'a> Steps<'a> {
             }
             self.command(label, &commands.record);
         } else if can_batch {
+            let unpromised = findings
+                .iter()
+                .filter(|found| found.unconfirmed.is_some() && is_enforced(found));
+            for found in unpromised {
+                self.lines.push(format!(
+                    "  Without that promise, one invalid call of {} fails its whole batch. To avoid that, set `mode: observe` in its rule.",
+                    short_name(policy, &found.method)
+                ));
+            }
             self.command(label, &commands.proxy);
         } else if gaps.needs_mode {
             self.command("After the changes above", &commands.again);
