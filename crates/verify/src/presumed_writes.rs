@@ -5,9 +5,12 @@ use prost_reflect::MethodDescriptor;
 
 use crate::{edit::draft::Draft, trials::baseline::Baseline};
 
-/// Whether `rule` is the draft of a write, although no verb in the name of its `method` says so.
+/// Whether `rule` is that of a write, although no verb in the name of its `method` says so.
 pub(crate) fn by_name(rule: &Method, method: &MethodDescriptor) -> bool {
-    is_drafted_write(rule) && matches!(Effect::of(method), Effect::Unknown | Effect::Read)
+    rule.mode != Mode::Off
+        && rule.on_error.bisect.is_empty()
+        && !rule.plan.rules().read
+        && matches!(Effect::of(method), Effect::Unknown | Effect::Read)
 }
 
 /// Whether neither the policy nor a trial says that the method of `baseline` stores anything.

@@ -31,6 +31,10 @@ fn answer(method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage) -> C
         return Code::InvalidArgument;
     }
     ids.retain(|id| method == "Weigh" || id.starts_with('w'));
+    // It also ends a page at `wz`.
+    if let Some(last) = ids.iter().position(|id| *id == "wz") {
+        ids.truncate(last + 1);
+    }
     let words = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "length": id.len()})));
     *reply = DynamicMessage::deserialize(reply.descriptor(), json!({"words": words})).unwrap();
     Code::Ok
@@ -235,4 +239,25 @@ async fn a_refused_replay_names_the_headers_that_it_lacks() {
             "{out}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_batch_that_omits_existing_records_stays_observed() {
+    let words = Words::start().await;
+    words
+        .record("GetWords", &["wa", "wz", "wccc", "wdddd"], "x-request-id")
+        .await;
+    let out = words.verify("").await;
+    assert!(out.contains("GetWords: observed"), "{out}");
+}
+
+#[tokio::test]
+async fn declaring_a_read_settles_the_todos_of_its_recordings() {
+    let words = Words::start().await;
+    words
+        .record("Weigh", &["a", "bb", "ccc"], "x-request-id")
+        .await;
+    words.edit("policy.yaml", "Weigh\n", "Weigh\n    read: true\n");
+    let out = words.verify("").await;
+    assert!(out.contains("Weigh: enforced"), "{out}");
 }

@@ -36,6 +36,9 @@ use self::{
 };
 use crate::options::client_address;
 
+/// How the todo begins that `record` gives a write.
+const WRITE_TODO: &str = "verify repeats this write";
+
 /// The samples of a file.
 #[derive(Clone)]
 pub(crate) struct Samples {
@@ -160,7 +163,18 @@ impl Samples {
         };
         let mut last_sent = None;
         for (number, mut line) in lines {
-            if line.todo.is_some() {
+            // The owner has since declared that the recorded write is a read.
+            let is_read = || {
+                let selector =
+                    selector_named(&line.method, policy, descriptors).unwrap_or_default();
+                policy
+                    .methods
+                    .iter()
+                    .any(|rule| rule.path[1..] == selector && rule.plan.rules().read)
+            };
+            let is_settled =
+                |todo: &str| line.recorded && todo.starts_with(WRITE_TODO) && is_read();
+            if line.todo.as_deref().is_some_and(|todo| !is_settled(todo)) {
                 samples.unfinished.push(number);
                 if line.recorded {
                     samples
