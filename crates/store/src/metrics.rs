@@ -7,12 +7,32 @@ use std::{
 };
 
 use ferry_base::telemetry::names;
+use openraft::ServerState;
 use prometheus::{
-    Histogram, HistogramOpts, IntCounter, IntGauge, Opts, PullingGauge, Registry, core::Collector,
-    exponential_buckets,
+    Gauge, Histogram, HistogramOpts, IntCounter, IntGauge, IntGaugeVec, Opts, PullingGauge,
+    Registry, core::Collector, exponential_buckets,
 };
 
 use crate::disk::{Space, used_bytes};
+
+const ROLES: [ServerState; 5] = [
+    ServerState::Leader,
+    ServerState::Follower,
+    ServerState::Candidate,
+    ServerState::Learner,
+    ServerState::Shutdown,
+];
+
+/// A role's name in metrics and in `ferry cluster status`.
+pub(crate) const fn role_name(role: ServerState) -> &'static str {
+    match role {
+        ServerState::Leader => "leader",
+        ServerState::Follower => "follower",
+        ServerState::Candidate => "candidate",
+        ServerState::Learner => "learner",
+        ServerState::Shutdown => "stopped",
+    }
+}
 
 /// Registers the gauges of a data directory and its disk, which are measured at each scrape.
 pub(crate) fn register_disk(registry: &Registry, data_dir: &Path) -> prometheus::Result<()> {
@@ -62,7 +82,9 @@ pub struct RaftMetrics {
     pub(crate) write_seconds: Histogram,
     pub(crate) append_seconds: Histogram,
     pub(crate) apply_seconds: Histogram,
-    pub(crate) has_leader: IntGauge,
+    has_leader: IntGauge,
+    leader: Gauge,
+    roles: [IntGauge; ROLES.len()],
     pub(crate) silent_members: IntGauge,
     /// Entries that were proposed although their caller had already left.
     pub(crate) ghosts: IntCounter,
@@ -85,6 +107,10 @@ impl RaftMetrics {
             let opts = HistogramOpts::from(opts(name)).buckets(seconds()?);
             keep(registry, Histogram::with_opts(opts)?)
         };
+        let roles = keep(
+            registry,
+            IntGaugeVec::new(opts(names::RAFT_ROLE), &["role"])?,
+        )?;
         Ok(Self {
             write_requests: counter(names::RAFT_WRITE_REQUESTS)?,
             write_success: counter(names::RAFT_WRITE_SUCCESS)?,
@@ -93,12 +119,23 @@ impl RaftMetrics {
             append_seconds: histogram(names::RAFT_LOG_APPEND_SECONDS)?,
             apply_seconds: histogram(names::RAFT_APPLY_BATCH_SECONDS)?,
             has_leader: gauge(names::RAFT_HAS_LEADER)?,
+            leader: keep(registry, Gauge::with_opts(opts(names::RAFT_LEADER))?)?,
+            roles: ROLES.map(|role| roles.with_label_values(&[role_name(role)])),
             silent_members: gauge(names::RAFT_SILENT_MEMBERS)?,
             apply_lag: gauge(names::RAFT_APPLY_LAG)?,
             ghosts: counter(names::RAFT_GHOSTS)?,
             committed: AtomicU64::new(0),
             applied: AtomicU64::new(0),
         })
+    }
+
+    /// Records this node's role, and the node that leads with a majority.
+    pub(crate) fn set_leadership(&self, role: ServerState, leader: Option<u64>) {
+        self.has_leader.set(i64::from(leader.is_some()));
+        self.leader.set(leader.unwrap_or(0) as f64);
+        for (gauge, labelled) in self.roles.iter().zip(ROLES) {
+            gauge.set(i64::from(labelled == role));
+        }
     }
 
     /// Records that log entries up to `index` are committed.

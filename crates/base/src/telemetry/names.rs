@@ -144,6 +144,13 @@ names! {
         "Time of one apply call of the state machine, in seconds.";
     RAFT_HAS_LEADER = "ferry_raft_has_leader",
         "1 while this node sees a leader that has a majority.";
+    #[doc(hidden)]
+    RAFT_LEADER = "ferry_raft_leader",
+        "The number of the node that leads the group; 0 while ferry_raft_has_leader is 0.";
+    #[doc(hidden)]
+    RAFT_ROLE = "ferry_raft_role",
+        "1 for this node's role in the group, and 0 for the others: leader, follower, candidate, \
+         learner or stopped.";
     RAFT_SILENT_MEMBERS = "ferry_raft_silent_members",
         "Members that have not answered within election.max, or accept no log entries; always 0 \
          unless this node leads the group.";

@@ -12,7 +12,7 @@ use ferry_base::proto::{
     raft::{Learner, change_request::Change},
 };
 use openraft::{
-    BasicNode, ChangeMembers, ServerState,
+    BasicNode, ChangeMembers,
     async_runtime::watch::WatchReceiver as _,
     errors::{ClientWriteError, RaftError},
     metrics::RaftMetrics,
@@ -25,6 +25,7 @@ use crate::{
         CAUGHT_UP_ENTRIES, Leader, LeaderRoute, MemberRole, MembershipState, ReadError, end_term,
         has_caught_up, is_committed, is_responsive, lag, leads, transfer_targets,
     },
+    metrics::role_name,
     types::{LogId, Types, stopped},
 };
 
@@ -402,16 +403,9 @@ impl Group {
         let metrics = self.raft().metrics();
         let now = metrics.borrow_watched();
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
-        let role = match now.state {
-            ServerState::Leader => "leader",
-            ServerState::Follower => "follower",
-            ServerState::Candidate => "candidate",
-            ServerState::Learner => "learner",
-            ServerState::Shutdown => "stopped",
-        };
         GroupStatus {
             group,
-            role: role.to_owned(),
+            role: role_name(now.state).to_owned(),
             term: now.current_term,
             leader: led_by.unwrap_or(now.current_leader),
             last_log_index: now.last_log_index.unwrap_or(0),

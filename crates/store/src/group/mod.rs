@@ -32,7 +32,7 @@ use ferry_layers::lock::lock;
 use futures_util::future::{Either, ready};
 use http::HeaderMap;
 use openraft::{
-    BasicNode, Raft,
+    BasicNode, Raft, ServerState,
     async_runtime::watch::WatchReceiver as _,
     errors::{InitializeError, RaftError},
 };
@@ -494,7 +494,7 @@ async fn start(
             raft.shutdown().await.ok();
             return Err(settings.raft_error(&reason));
         }
-        metrics.has_leader.set(1);
+        metrics.set_leadership(ServerState::Leader, Some(node));
     }
     let proposals = Proposals::start(raft.clone(), metrics, settings.pipeline);
     let reclaimer = Reclaimer::new(raft.clone(), log_store, Arc::clone(&state));

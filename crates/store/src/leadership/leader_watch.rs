@@ -22,7 +22,9 @@ use std::{
 
 use ferry_base::store_settings::Timing;
 use ferry_layers::lock::lock;
-use openraft::{Instant as _, Raft, alias::InstantOf, async_runtime::watch::WatchReceiver as _};
+use openraft::{
+    Instant as _, Raft, ServerState, alias::InstantOf, async_runtime::watch::WatchReceiver as _,
+};
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, sleep, timeout},
@@ -258,6 +260,7 @@ impl LeaderWatch {
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // After a start, the nodes first have to find each other.
         let mut led = Instant::now() + 2 * election_max;
+        let mut last_leader = None;
         let (mut lost, mut releases) = (false, 0);
         let (mut interrupted, mut silent_members) =
             (InterruptedChange::default(), SilentMembers::default());
@@ -280,7 +283,8 @@ impl LeaderWatch {
             drop(has_ended);
             self.observe(&mut stall, &mut uncommitted);
             let leader = self.leader();
-            metrics.has_leader.set(i64::from(leader.is_ok()));
+            let role = raft.metrics().borrow_watched().state;
+            metrics.set_leadership(role, leader.as_ref().ok().copied());
             let node = *self.0.raft.node_id();
             self.0
                 .loss
@@ -293,8 +297,15 @@ impl LeaderWatch {
             match leader {
                 Ok(leader) => {
                     if lost {
-                        tracing::info!(group, leader, "the Raft group has a leader");
+                        tracing::info!(group, leader, "the Raft group has a leader: node {leader}");
+                    } else if last_leader != Some(leader) {
+                        tracing::info!(
+                            group,
+                            leader,
+                            "the Raft group has a new leader: node {leader}"
+                        );
                     }
+                    last_leader = Some(leader);
                     (led, lost) = (Instant::now(), false);
                     interrupted.finish(&self.0.raft, election_max);
                 }
@@ -326,7 +337,7 @@ impl LeaderWatch {
             let silent = i64::try_from(silent_members.count()).unwrap_or(i64::MAX);
             metrics.silent_members.set(silent);
         }
-        metrics.has_leader.set(0);
+        metrics.set_leadership(ServerState::Shutdown, None);
         metrics.silent_members.set(0);
     }
 
