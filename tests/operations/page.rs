@@ -303,6 +303,12 @@ async fn the_live_page_of_a_node_or_of_a_sidecar_that_observes_says_what_it_serv
         assert_sound(&shown);
         let sentence = text(&shown, "sentence");
         assert!(sentence.contains(served), "{sentence}");
+        assert!(!text(&shown, "flow").starts_with("0 calls"), "{shown}");
+        let words = text(&shown, "words").to_lowercase();
+        let is_node = admin == nodes.admin(1);
+        assert_eq!(words.contains("role: leader. leader: node 1."), is_node);
+        assert_eq!(words.contains("batch limit"), !is_node, "{words}");
+        assert!(!(is_node && words.contains("nothing yet")), "{words}");
     }
 }
 

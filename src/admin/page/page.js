@@ -180,6 +180,9 @@
   }
   const total = (pairs) => pairs.reduce((all, [, value]) => all + value, 0);
 
+  // A node has no policy, and so neither windows nor a limit.
+  const isNode = (series) => series.some((one) => one.name === "ferry_raft_role") && !series.some((one) => one.name === "ferry_limit");
+
   function figures(before, after, want = {}) {
     const seconds = (after.at - before.at) / 1000;
     const entries = (outcome) => rate(before, after, "ferry_entries_total", { ...want, outcome });
@@ -194,6 +197,7 @@
       seconds, out,
       // Calls, not entries: a call that brings a hundred entries saves no proposal by that.
       carried: rate(before, after, "ferry_queue_seconds_count", want),
+      direct: isNode(after.series) ? rate(before, after, "ferry_entry_seconds_count", want) : 0,
       size: mean("ferry_batch_entries"), upstream: mean("ferry_batch_seconds"),
       p50: quantile(0.5, before, after, latency, want),
       p99: quantile(0.99, before, after, latency, want),
@@ -201,7 +205,7 @@
       alone50: quantile(0.5, before, after, "ferry_batch_seconds", want),
       alone99: quantile(0.99, before, after, "ferry_batch_seconds", want),
       shed: callRate(before, after, "ferry_entries_shed_total", want) + rate(before, after, "ferry_memory_shed_calls_total", want) + limited("shed"),
-      committed: entries("committed"), forwarded: rate(before, after, "ferry_forwarded_total"),
+      forwarded: rate(before, after, "ferry_forwarded_total"),
       again: ["retry", "bisect", "isolate"].reduce((all, reason) => all + rate(before, after, "ferry_batches_again_total", { reason }), 0),
       errors: total(errors(before, after, want)),
       failed: total(errors(before, after, want).filter(([kind]) => !OWN_ERRORS.includes(kind))),
@@ -249,13 +253,15 @@
   }
 
   function show(before, after) {
-    const now = figures(before, after), series = after.series;
+    const now = figures(before, after), series = after.series, node = isNode(series);
+    document.body.classList.toggle("node", node);
+    say("now-head", node ? "What this node serves now" : "What ferry saves now");
     const limit = sum(series, "ferry_limit"), flight = sum(series, "ferry_in_flight");
     // Little's law: batches a second times the seconds each is at the upstream.
     const little = now.out * now.upstream;
     const at = Date.now();
     // Forwarded calls reach the upstream one by one, and so do batches that are sent again.
-    const sent = now.carried + now.forwarded, out = now.out + now.again + now.forwarded;
+    const sent = now.carried + now.direct + now.forwarded, out = now.out + now.direct + now.again + now.forwarded;
     const calls = sent + now.shed + now.cancelled + now.invalid, gone = now.cancelled + now.abandoned;
     const paced = pacing(series);
     history.push({ at, calls, requests: out, limit, flight, ...paced, little: now.out ? little : 0, ...now });
@@ -271,10 +277,9 @@
         " batches of ", element("b", number(now.size, 1)), ` entries on average${forwarded}: ${number(Math.max(saved, 0), 1)}\u00a0% of the upstream's calls saved.`);
     } else {
       // A node batches nothing, nor does a sidecar that only observes.
-      const served = [["served one by one", now.committed], ["forwarded", now.forwarded]].filter(([, value]) => value > 0);
       const idle = !(flight > 0 || now.shed > 0 || sum(series, "ferry_queued_entries") > 0);
-      sentence.append(served.length ? `${served.map(([how, value]) => `${rateText(value)} calls a second are ${how}`).join(", ")}.`
-        : `${idle ? "Idle: no" : "No"} batch was sent in the last ten seconds.`);
+      sentence.append(sent > 0 ? `${rateText(sent)} calls a second are ${node ? "served one by one" : "forwarded"}.`
+        : `${idle ? "Idle: no" : "No"} ${node ? "call was answered" : "batch was sent"} in the last ten seconds.`);
     }
     if (saved < LITTLE_SAVED) sentence.append(whyNot(before, after));
     if (now.failed > 0) sentence.append(element("em", ` ✕ ${rateText(now.failed)} calls a second fail.`));
@@ -289,8 +294,9 @@
     say("rate-out", rateText(out) + "/s");
     byId("flow").setAttribute("aria-label", `${rateText(calls)} calls a second in, ${rateText(out)} requests a second out`);
 
-    say("p50", time(now.p50)); say("p50-note", forwards ? "of forwarded calls" : unqueued(now.alone50));
-    say("p99", time(now.p99)); say("p99-note", forwards ? "of forwarded calls" : unqueued(now.alone99));
+    const note = (alone) => (node ? "at this node" : forwards ? "of forwarded calls" : unqueued(alone));
+    say("p50", time(now.p50)); say("p50-note", note(now.alone50));
+    say("p99", time(now.p99)); say("p99-note", note(now.alone99));
     say("limit", number(limit)); say("limit-note", `${number(flight)} in flight${flight > limit ? "; the chart below says why" : ""}`);
     showPacing(paced);
     say("queued", number(sum(series, "ferry_queued_entries")));
@@ -331,11 +337,11 @@
   function rows(id, made, columns, empty) {
     const body = byId(id);
     // A phone shows a row as a list, each figure behind its column's name.
-    const names = [...body.parentNode.querySelectorAll("th")].map((head) => head.textContent);
+    const heads = body.parentNode.querySelectorAll("th");
     body.replaceChildren();
     for (const cells of made) {
       const row = document.createElement("tr");
-      cells.forEach((cell, at) => row.append(element("td", cell, at ? { "data-name": names[at] } : { title: cell })));
+      cells.forEach((cell, at) => row.append(element("td", cell, at ? { "data-name": heads[at].textContent, class: heads[at].className } : { title: cell })));
       // A long method name breaks after its service.
       row.firstChild.replaceChildren(...cells[0].split(/(?<=\/)/).flatMap((part) => [part, document.createElement("wbr")]));
       // All figures are zero: a phone then shows only the name.
@@ -348,7 +354,7 @@
   // Without the package: the page is narrow, and methods rarely share a name.
   const short = (method) => method.replace(/^\//, "").replace(/^.*\.([^.]+\/)/, "$1");
 
-  const CLOSED_BY = { ready: "upstream was ready", full: "full", linger: "wait was over", deadline: "deadline was near", drain: "shutting down" };
+  const CLOSED_BY = { ready: "upstream was ready", full: "full", linger: "linger ended", deadline: "deadline was near", drain: "shutting down" };
 
   function methods(before, after) {
     const names = ["ferry_entries_total", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method"));
@@ -356,13 +362,13 @@
       const of = figures(before, after, { method });
       const unbatched = rate(before, after, "ferry_entries_alone_total", { method }) + rate(before, after, "ferry_observed_calls_total", { method });
       const total = ["ferry_entries_total", "ferry_entries_alone_total", "ferry_observed_calls_total"].reduce((total, name) => total + sum(after.series, name, { method }), 0);
-      return { method, of, unbatched, calls: of.carried + unbatched, total };
+      return { method, of, unbatched, calls: of.carried + of.direct + unbatched, total };
     }).sort((a, b) => b.calls - a.calls || b.total - a.total);
     rows("method-rows", all.map(({ method, of, unbatched, calls }) => {
       const closed = values(after.series, "ferry_batches_total", "closed_by")
         .map((why) => [why, rate(before, after, "ferry_batches_total", { method, closed_by: why })])
         .filter(([, value]) => value > 0).sort((a, b) => b[1] - a[1])
-        .map(([why, value]) => `${CLOSED_BY[why] || why} ${number((100 * value) / of.out)}\u00a0%`);
+        .map(([why, value]) => `${CLOSED_BY[why] || why} (${number((100 * value) / of.out)}\u00a0%)`);
       const paced = pacing(after.series, { method });
       return [short(method), rateText(calls), rateText(unbatched), rateText(of.out), number(of.size, 1),
         time(of.p50), time(of.p99), time(of.wait50), paceText(paced), time(paced.delay), rateText(of.shed), rateText(of.errors), closed.join(", ") || "–"];
@@ -372,15 +378,20 @@
   function groups(before, after) {
     const all = values(after.series, "ferry_raft_write_requests_total", "group");
     byId("groups-section").hidden = !all.length;
+    const role = (group) => values(after.series, "ferry_raft_role", "role").find((role) => sum(after.series, "ferry_raft_role", { group, role })) || "–";
+    const leader = (group) => (sum(after.series, "ferry_raft_has_leader", { group }) ? `node ${sum(after.series, "ferry_raft_leader", { group })}` : "none");
+    byId("role").hidden = !isNode(after.series);
+    say("role", all.length === 1 ? `Role: ${role(all[0])}. Leader: ${leader(all[0])}.`
+      : `This node leads ${all.filter((group) => role(group) === "leader").length} of ${all.length} Raft groups.`);
     // With a single group, the limit has no group label.
     const only = !values(after.series, "ferry_limit", "group").length;
     rows("group-rows", all.map((group) => {
       const want = { group };
       const q = (at, name) => time(quantile(at, before, after, name, want));
-      return [group, rateText(rate(before, after, "ferry_raft_write_requests_total", want)), rateText(rate(before, after, "ferry_raft_write_failures_total", want)),
+      return [group, role(group), leader(group), rateText(rate(before, after, "ferry_raft_write_requests_total", want)), rateText(rate(before, after, "ferry_raft_write_failures_total", want)),
         q(0.5, "ferry_raft_write_seconds"), q(0.5, "ferry_raft_log_append_seconds"), q(0.99, "ferry_raft_log_append_seconds"), q(0.5, "ferry_raft_apply_batch_seconds"),
         number(sum(after.series, "ferry_raft_apply_lag", want)), ...["ferry_limit", "ferry_in_flight"].map((name) => number(sum(after.series, name, only ? {} : want)))];
-    }), 9, "No group.");
+    }), 12, "No group.");
     const [durable, syncs] = ["sum", "count"].map((end) => rate(before, after, "ferry_raft_proposals_per_sync_" + end));
     say("sync-note", syncs > 0 ? `One log serves all groups: ${rateText(syncs)} syncs a second, ${number(durable / syncs, 1)} proposals per sync, sync p99 ${time(quantile(0.99, before, after, "ferry_raft_log_sync_seconds"))}.` : "");
   }
