@@ -31,6 +31,10 @@ use crate::{call::status::excerpt, upstream::RemoteClient};
 /// The beginning of the paths of its methods.
 pub const PREFIX: &str = "/grpc.health.v1.Health/";
 
+/// Its descriptor set, for server reflection.
+#[doc(hidden)]
+pub const DESCRIPTORS: &[u8] = tonic_health::pb::FILE_DESCRIPTOR_SET;
+
 /// Most bytes of a request, which is only the name of a service.
 const REQUEST: usize = 4 << 10;
 

@@ -4,6 +4,7 @@
 mod batches;
 mod lanes;
 mod node;
+mod reflection;
 mod services;
 mod snapshot;
 

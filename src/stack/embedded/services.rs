@@ -4,8 +4,7 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use ferry_base::proto::{
-    DESCRIPTORS,
-    meta::meta_service_service_server::{self, MetaServiceServiceServer},
+    meta::meta_service_service_server::MetaServiceServiceServer,
     mqtt::{
         CreateSessionRaw, CreateSessionRequest,
         mqtt_service_server::{self, MqttService as _, MqttServiceServer},
@@ -16,7 +15,7 @@ use tonic::{codec::CompressionEncoding, server::Grpc, service::Routes};
 use tonic_prost::ProstCodec;
 use tower::service_fn;
 
-const ENCODINGS: [CompressionEncoding; 2] =
+pub(super) const ENCODINGS: [CompressionEncoding; 2] =
     [CompressionEncoding::Gzip, CompressionEncoding::Deflate];
 
 /// Both forms of `CreateSession`, which share no field number.
@@ -56,17 +55,7 @@ pub(super) fn routes(service: &MetaService, bound: usize) -> Routes {
         mqtt = mqtt.accept_compressed(encoding);
         meta = meta.accept_compressed(encoding);
     }
-    let reflection = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(DESCRIPTORS)
-            .with_service_name(mqtt_service_server::SERVICE_NAME)
-            .with_service_name(meta_service_service_server::SERVICE_NAME)
-    };
-    let valid = "the build script wrote these descriptors";
-    let routes = Routes::new(mqtt)
-        .add_service(meta)
-        .add_service(reflection().build_v1().expect(valid))
-        .add_service(reflection().build_v1alpha().expect(valid));
+    let router = super::reflection::add_to(Routes::new(mqtt).add_service(meta).into_axum_router());
 
     // The generated server knows only the batch form, and the proxy lifts only calls of an enforced rule.
     let service = service.clone();
@@ -81,5 +70,5 @@ pub(super) fn routes(service: &MetaService, bound: usize) -> Routes {
         async move { Ok::<_, Infallible>(grpc.unary(create, request).await) }
     });
     let path = format!("/{}/CreateSession", mqtt_service_server::SERVICE_NAME);
-    Routes::from(routes.into_axum_router().route_service(&path, any_form)).prepare()
+    Routes::from(router.route_service(&path, any_form)).prepare()
 }
