@@ -2,6 +2,7 @@
 //!
 //! Any node may be asked: it passes on to the leader what only the leader can do.
 
+pub(super) mod address;
 mod check;
 
 use std::{
@@ -16,22 +17,17 @@ use ferry_base::proto::cluster::{
     cluster_client::ClusterClient,
 };
 use ferry_base::transport::MAX_PEM_BYTES;
-use ferry_store::{never_sent, transport_error};
+use ferry_store::{WHICH_PEER_ADDRESS, never_sent, transport_error};
 use futures_util::future::join_all;
 use serde::Serialize;
-use tokio::net::TcpStream;
 use tonic::{
     Code, Status,
     transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
 };
 
+use self::address::{default_node, host_and_port};
 use super::{Output, print_json, print_line, print_result};
 
-/// A node's default peer address.
-const DEFAULT_NODE: &str = "127.0.0.1:1328";
-/// The peer address of the example cluster's first node. It takes precedence, so that a default
-/// node on the same machine never gets the changes that a script means for this one.
-const EXAMPLE_NODE: &str = "127.0.0.1:1331";
 /// How long a connection may take.
 const CONNECT: Duration = Duration::from_secs(3);
 /// How long a node may take to report its status.
@@ -44,11 +40,12 @@ const CHANGE: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 pub(super) struct Cluster {
     /// The peer address of any node of the cluster (default: 127.0.0.1:1328, or 127.0.0.1:1331
-    /// if that port is open)
+    /// if that port is open; status also tries 1332 and 1333)
     #[arg(
         long = "node",
         global = true,
         value_name = "HOST:PORT",
+        value_parser = host_and_port,
         env = "FERRY_NODE"
     )]
     given_node: Option<String>,
@@ -88,7 +85,7 @@ enum Command {
     /// Add a node to the cluster, as a learner
     Add {
         /// The new node's peer address
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = host_and_port)]
         address: String,
     },
     /// Make a learner a voter, once it has caught up
@@ -121,10 +118,10 @@ enum Asked {
 
 impl Cluster {
     pub(super) async fn run(mut self) -> Result<ExitCode> {
-        self.node = match self.given_node.take() {
-            Some(node) => node,
-            None if is_open(EXAMPLE_NODE).await => EXAMPLE_NODE.to_owned(),
-            None => DEFAULT_NODE.to_owned(),
+        let is_overview = matches!(self.command, Command::Status { ready: false, .. });
+        self.node = match &self.given_node {
+            Some(node) => node.clone(),
+            None => default_node(is_overview).await.to_owned(),
         };
         let mut client = self.client(&self.node)?;
         let refused = |status: Status| self.refused(&status, Asked::Change);
@@ -176,11 +173,17 @@ impl Cluster {
 
     /// Words an error for the operator.
     fn refused(&self, status: &Status, asked: Asked) -> anyhow::Error {
+        if status.code() == Code::Unimplemented {
+            return anyhow!(
+                "{} serves no cluster calls; {WHICH_PEER_ADDRESS}",
+                self.node
+            );
+        }
         let unconnected = never_sent(status);
         let why = match transport_error(status, "") {
             // That is how an alert of TLS reads as HTTP/2.
             Some(why) if self.ca.is_none() && why.contains("frame with invalid size") => {
-                "seems to speak TLS; give --ca, --cert and --key".to_owned()
+                format!("seems to speak TLS; give --ca, --cert and --key, or {WHICH_PEER_ADDRESS}")
             }
             Some(why)
                 if self.ca.is_none()
@@ -188,10 +191,18 @@ impl Cluster {
                         .iter()
                         .any(|sign| why.contains(sign)) =>
             {
-                format!("{why}; if it speaks TLS, give --ca, --cert and --key")
+                format!(
+                    "{why}; {WHICH_PEER_ADDRESS}; if it speaks TLS, give --ca, --cert and --key"
+                )
             }
             Some(why) if why.contains("InvalidContentType") => {
                 "seems not to speak TLS; leave out --ca, --cert and --key".to_owned()
+            }
+            Some(why) if unconnected && self.given_node.is_none() => {
+                format!("{why}; give the peer address of a running node with --node")
+            }
+            Some(why) if matches!(asked, Asked::Look) => {
+                format!("{why}; {WHICH_PEER_ADDRESS}")
             }
             Some(why) => why,
             // tonic's own status when `Endpoint::timeout` has passed.
@@ -275,12 +286,6 @@ impl Cluster {
             Output::Table => print_result(report.table().as_bytes()),
         }
     }
-}
-
-/// Whether something listens at a loopback address. A timeout there means a full backlog.
-async fn is_open(address: &str) -> bool {
-    let connected = tokio::time::timeout(CONNECT, TcpStream::connect(address)).await;
-    !matches!(connected, Ok(Err(_)))
 }
 
 /// Fails unless every group can take writes at the node that reported `told`.

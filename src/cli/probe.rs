@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, process::ExitCode, time::Duration};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -11,6 +11,9 @@ use tokio::{
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REPLY_BYTES: u64 = 8 << 10;
+/// The remedy for a port that does not speak HTTP/1.1.
+pub(super) const WHICH_ADDRESS: &str =
+    "check that this is the admin address, which ferry prints after `admin on` when it starts";
 
 /// The flags of `ferry probe`.
 #[derive(Debug, clap::Args)]
@@ -30,7 +33,11 @@ impl Probe {
         let reply = reply.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let reply = reply.with_context(|| format!("no answer from {}", self.admin))?;
         let (head, body) = reply.split_once("\r\n\r\n").unwrap_or((&reply, ""));
-        if head.split(' ').nth(1) != Some("200") {
+        let code = head.split(' ').nth(1);
+        if !head.starts_with("HTTP/") || code == Some("505") {
+            bail!("{} does not speak HTTP/1.1; {WHICH_ADDRESS}", self.admin);
+        }
+        if code != Some("200") {
             bail!("{}{path}: {}", self.admin, body.trim());
         }
         super::print_result(body.as_bytes())?;
@@ -43,6 +50,7 @@ async fn get(address: SocketAddr, path: &str) -> Result<String> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;
     let mut reply = Vec::new();
-    socket.take(MAX_REPLY_BYTES).read_to_end(&mut reply).await?;
+    let read = socket.take(MAX_REPLY_BYTES).read_to_end(&mut reply).await;
+    read.map_err(|error| anyhow!("{error}; {WHICH_ADDRESS}"))?;
     Ok(String::from_utf8_lossy(&reply).into_owned())
 }

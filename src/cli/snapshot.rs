@@ -21,12 +21,17 @@ use ferry_store::{
     backup::{self, Contents, RestoreTarget, SaveError},
 };
 use http_body_util::{BodyExt as _, Empty};
-use hyper::{Request, body::Incoming, client::conn::http1, header, header::HeaderValue};
+use hyper::{
+    Request, StatusCode, body::Incoming, client::conn::http1, header, header::HeaderValue,
+};
 use hyper_util::rt::TokioIo;
 use tempfile::NamedTempFile;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
-use super::{INTERRUPTED, print_line, signals::interrupted, stderr::say};
+use super::{
+    INTERRUPTED, cluster::address::host_and_port, print_line, probe::WHICH_ADDRESS,
+    signals::interrupted, stderr::say,
+};
 
 /// How long a connection may take.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -50,15 +55,16 @@ pub(super) enum Snapshot {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Save {
-    /// Back up the running node or sidecar that has this admin address
+    /// Back up the running node, or proxy with an embedded store, that has this admin address
     #[arg(
         long,
         value_name = "HOST:PORT",
+        value_parser = host_and_port,
         required_unless_present = "data_dir",
         conflicts_with = "data_dir"
     )]
     admin: Option<String>,
-    /// Back up this data directory, of a node or sidecar that is stopped and not part
+    /// Back up this data directory, of a store that is stopped and not part
     /// of a cluster
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -79,7 +85,7 @@ pub(super) struct Restore {
     /// The backup
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
-    /// Restore into this directory, for a node or sidecar that is not part of a cluster
+    /// Restore into this directory, for a store that is not part of a cluster
     #[arg(
         long,
         value_name = "DIR",
@@ -172,8 +178,13 @@ impl Save {
         tokio::spawn(connection);
         let request = self.request(admin)?;
         let answer = timeout(SILENCE, asked.send_request(request)).await;
-        let answer = answer.with_context(silent)?.with_context(broken)?;
+        let answer = answer
+            .with_context(silent)?
+            .map_err(|error| anyhow!("{admin}: no HTTP answer ({error}); {WHICH_ADDRESS}"))?;
         let status = answer.status();
+        if status == StatusCode::HTTP_VERSION_NOT_SUPPORTED {
+            bail!("{admin}: this port is for gRPC clients; {WHICH_ADDRESS}");
+        }
         let mut body: Incoming = answer.into_body();
         if !status.is_success() {
             let why = timeout(SILENCE, body.collect())
@@ -183,8 +194,8 @@ impl Save {
             let why = String::from_utf8_lossy(&why);
             let why = match why.trim() {
                 "" => {
-                    "it has no data to save: it is neither a node nor a sidecar with an embedded \
-                     group"
+                    "it has no data to save: give the admin address of a node, or of a proxy with \
+                     an embedded store"
                 }
                 told => told,
             };

@@ -39,5 +39,5 @@ pub use group::{
 };
 pub use leadership::ReadError;
 pub use metrics::{LogMetrics, RaftMetrics};
-pub use network::{Peers, never_sent, transport_error};
+pub use network::{Peers, WHICH_PEER_ADDRESS, never_sent, transport_error};
 pub use state::{Sessions, View};

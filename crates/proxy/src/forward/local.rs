@@ -60,8 +60,8 @@ fn name_unknown_method(path: &str, response: Response<Body>) -> Response<Body> {
     let why = match path.starts_with(health::PREFIX) {
         true => "ferry's own health service has only Check and Watch; call one of those",
         false => {
-            "the embedded group has no such method; call one that it has, or set endpoints in the \
-             policy's upstream, and other methods are forwarded there"
+            "the store has no such method; its server reflection lists those that it has. To reach \
+             another service, run a proxy with upstream.endpoints in its policy"
         }
     };
     let why = format!("method {}: {why}", status::excerpt(path));

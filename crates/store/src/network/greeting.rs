@@ -1,16 +1,21 @@
 //! The first questions that a node asks another: who it is, and whether it joins a cluster.
 
 use ferry_base::proto::raft::{GreetReply, GreetRequest, JoinRequest};
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 use super::{
     peers::{Peers, Traffic},
-    transport_error::transport_error,
+    transport_error::{is_connect_error, transport_error},
 };
 use crate::types::LogId;
 
 /// The metadata of a join that holds each group's fence, as JSON. A founder sends an empty list.
 const FENCES: &str = "ferry-fences";
+
+/// The remedy for a port that accepts connections, but not the cluster's calls.
+#[doc(hidden)]
+pub const WHICH_PEER_ADDRESS: &str = "check that this is the node's peer address (peer.address in \
+                                      its file), not its client or admin port";
 
 /// Asks the node at an address who it is.
 pub(crate) async fn greet(
@@ -62,11 +67,20 @@ async fn in_time<T>(
     let own = peers.identity().node();
     match tokio::time::timeout(timeout, asked).await {
         Ok(answered) => answered.map_err(|status| {
+            if status.code() == Code::Unimplemented {
+                let what = format!("{address} serves no cluster calls; {WHICH_PEER_ADDRESS}");
+                return Status::failed_precondition(what);
+            }
             let what = match transport_error(&status, &format!(" from node {own}")) {
-                Some(why) => format!("{address} {why}"),
+                Some(why) if is_connect_error(&status) => format!("{address} {why}"),
+                Some(why) => format!("{address} {why}; {WHICH_PEER_ADDRESS}"),
                 None => format!("{address}: {}", status.message()),
             };
-            Status::new(status.code(), what)
+            match status.code() {
+                // The connection was closed. `ferry cluster` would take this code for its own timeout.
+                Code::Cancelled => Status::unavailable(what),
+                code => Status::new(code, what),
+            }
         }),
         Err(_) => Err(Status::unavailable(format!(
             "{address} did not answer node {own} within {timeout:?}"

@@ -26,6 +26,7 @@ mod tls;
 mod transport_error;
 pub(crate) mod wire;
 
+pub use greeting::WHICH_PEER_ADDRESS;
 pub(crate) use greeting::{fences_of, greet, join};
 pub(crate) use lag_limit::LagLimit;
 pub(crate) use peer_identity::{AllowedPeers, PeerIdentity};

@@ -10,13 +10,19 @@ use tonic::{ConnectError, Status};
 pub fn transport_error(status: &Status, from: &str) -> Option<String> {
     let causes = || iter::successors(status.source(), |cause| (*cause).source());
     let last = causes().last()?;
-    if !causes().any(|cause| cause.is::<ConnectError>()) {
+    if !is_connect_error(status) {
         return Some(format!("aborted the call{from}: {last}"));
     }
     // hyper has no type for this error.
     let looked_up = !causes().any(|cause| cause.to_string() == "dns error");
     let what = if looked_up { "reached" } else { "looked up" };
     Some(format!("cannot be {what}{from}: {last}"))
+}
+
+/// Whether a call failed because no connection could be made.
+pub(super) fn is_connect_error(status: &Status) -> bool {
+    iter::successors(status.source(), |cause| (*cause).source())
+        .any(|cause| cause.is::<ConnectError>())
 }
 
 #[cfg(test)]
