@@ -71,7 +71,9 @@ pub enum DirectoryFault {
     #[error("it is in use by another process; stop that process, or choose another directory")]
     InUse,
     /// The file system does not allow what was tried.
-    #[error("cannot {action}: {source}; choose a directory that this user may write")]
+    #[error(
+        "cannot {action}: {source}; choose a directory that this user may write, with --data-dir or data_dir"
+    )]
     Unusable {
         /// What was tried.
         action: &'static str,
