@@ -69,7 +69,7 @@ async fn another_server_does_not_get_the_stores_retries() {
     let init = format!("init --upstream {}", other.address);
     let named = ferry(home.path(), &format!("{init} --preset cluster")).await;
     assert!(!named.status.success() && said(&named).contains("--preset robustmq"));
-    let described = ferry(&root(), &format!("{init} --descriptors proto/meta")).await;
+    let described = ferry(root(), &format!("{init} --descriptors proto/meta")).await;
     assert!(described.status.success() && !said(&described).contains("retry:"));
 }
 
