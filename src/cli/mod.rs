@@ -85,11 +85,11 @@ enum Command {
     Init(init::Init),
     /// Forward the calls of a real client, and save a few of them as samples for `ferry verify`
     Record(record::Record),
-    /// Send sample requests singly and batched to a staging server, and show how the answers differ
+    /// Send sample requests unbatched and batched to a staging server, and show how the answers differ
     Verify(verify::Verify),
     /// Ask a running ferry whether it is ready, and exit with 0 if so: a health check without a shell
     Probe(probe::Probe),
-    /// Run a node of the Raft store without the proxy, standalone or in a cluster
+    /// Run a node of the store without the proxy, standalone or in a cluster
     Node(Node),
     /// Show the state of a cluster, or change its members
     Cluster(Cluster),
@@ -101,7 +101,7 @@ enum Command {
     /// Load-test a server with single or batched calls
     #[command(subcommand)]
     Bench(bench::Bench),
-    /// Compare single calls to ferry's own store with and without batching; takes a minute
+    /// Compare single calls to the store with and without batching; takes a minute
     Demo(Demo),
     /// Run a small gRPC service to try ferry with
     Example(example::Example),
@@ -119,6 +119,14 @@ pub enum Output {
     Table,
     /// JSON, for scripts.
     Json,
+}
+
+/// The flag that every server has.
+#[derive(Debug, clap::Args)]
+struct Logging {
+    /// How much to log: error, warn, info or debug, or a filter as in FERRY_LOG, which it replaces
+    #[arg(long = "log-level", value_name = "LEVEL", value_parser = log_level)]
+    filter: Option<String>,
 }
 
 /// Parses an address to listen on.
@@ -191,12 +199,15 @@ impl Cli {
     /// Whatever ended the command, worded so that it fits on one line.
     pub fn run(self) -> Result<ExitCode> {
         match self.command {
-            Command::Proxy(proxy) => serve_logging(proxy.log_level.clone(), proxy.run()),
+            Command::Proxy(proxy) => serve_logging(proxy.log.filter.clone(), proxy.run()),
             Command::Init(init) => service::block_on(init.run()),
-            Command::Record(record) => serve(record.run()),
+            Command::Record(record) => serve_logging(record.log.filter.clone(), record.run()),
             Command::Verify(verify) => service::block_on(verify.run()),
             Command::Probe(probe) => service::block_on(probe.run()),
-            Command::Node(node) => serve(node.run()),
+            #[cfg(feature = "store")]
+            Command::Node(node) => serve_logging(node.log.filter.clone(), node.run()),
+            #[cfg(not(feature = "store"))]
+            Command::Node(absent) => serve(absent.run()),
             Command::Cluster(cluster) => serve(cluster.run()),
             Command::Snapshot(snapshot) => serve(snapshot.run()),
             Command::Check(check) => check.run(),
@@ -205,7 +216,7 @@ impl Cli {
             Command::Demo(flags) => demo::run(flags),
             #[cfg(not(feature = "store"))]
             Command::Demo(absent) => serve(absent.run()),
-            Command::Example(example) => serve(example.run()),
+            Command::Example(example) => serve_logging(example.log.filter.clone(), example.run()),
             Command::Completions(completions) => completions.run(),
             Command::Man(man) => man.run(),
         }

@@ -46,6 +46,8 @@ pub(super) struct Node {
     /// Which threads run the Raft groups
     #[arg(long, value_enum, default_value = "shared")]
     runtime: RuntimeArg,
+    #[command(flatten)]
+    pub(super) log: super::Logging,
     /// Print the settings that would apply and where each one comes from, and exit
     #[arg(long)]
     print_config: bool,

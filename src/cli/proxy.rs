@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use ferry_base::transport::ListenAddress;
 use ferry_layers::clock::answered_by;
 use ferry_policy as policy;
-use ferry_policy::{AddressOverrides, Policy, ReloadCause, Source};
+use ferry_policy::{AddressOverrides, Policy, ReloadCause, Source, Upstream};
 use ferry_proxy::telemetry::Metrics;
 use futures_util::{
     FutureExt,
@@ -41,9 +41,15 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 pub(super) struct Proxy {
     /// The policy file. Without it the built-in policy applies: it batches RobustMQ's
-    /// frequent writes into an embedded Raft group in ./ferry-data
+    /// frequent writes into the embedded store
     #[arg(long, visible_alias = "config", value_name = "FILE")]
     policy: Option<PathBuf>,
+    /// The same as --policy
+    #[arg(value_name = "FILE", conflicts_with = "policy")]
+    file: Option<PathBuf>,
+    /// The store's data directory under the built-in policy (default: ferry-data)
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["policy", "file", "upstream"])]
+    data_dir: Option<PathBuf>,
     /// Listen at this address instead of the policy's, with the TLS settings of the
     /// policy's first listener that has any
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
@@ -54,12 +60,11 @@ pub(super) struct Proxy {
     /// Serve metrics and probes at this address instead of the policy's
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
     admin: Option<SocketAddr>,
-    /// How much to log: error, warn, info or debug, or a filter as in FERRY_LOG, which it replaces
-    #[arg(long, value_name = "LEVEL", value_parser = super::log_level)]
-    pub(super) log_level: Option<String>,
+    #[command(flatten)]
+    pub(super) log: super::Logging,
     /// Go on serving for this long after SIGTERM, for an application that stops at the same time.
     /// A second signal ends the wait
-    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = delay)]
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = super::bench::parse_duration)]
     shutdown_delay: Duration,
     /// Print the settings that would apply and where each one comes from, and exit
     #[arg(long)]
@@ -71,16 +76,16 @@ pub(super) struct Proxy {
 
 impl Proxy {
     pub(super) async fn run(self) -> Result<ExitCode> {
-        let file = self.policy.clone();
+        let file = self.policy.or(self.file);
         let overrides = AddressOverrides {
             listen: self.listen,
             admin: self.admin,
         };
-        let source = self.policy.map(|path| Source::new(path, overrides));
+        let source = file.clone().map(|path| Source::new(path, overrides));
         let source = source.map(|source| source.with_endpoints(self.upstream));
         let policy = match &source {
             Some(source) => source.read()?,
-            None => Policy::embedded_with(overrides)?,
+            None => built_in(overrides, self.data_dir)?,
         };
         if self.print_config {
             let in_force = policy::describe(&policy);
@@ -100,16 +105,19 @@ impl Proxy {
             tracing::warn!("{warning}");
         }
         let (mut signals, mut hangups) = (Signals::listen()?, hangups()?);
-        let groups = unless_interrupted_twice(stack::open_groups(&policy, &metrics)).await??;
+        let groups = unless_interrupted_twice(stack::open_groups(&policy, &metrics)).await?;
+        let groups = if file.is_none() && cfg!(feature = "store") {
+            groups.context("cannot open the store, whose directory --data-dir sets")?
+        } else {
+            groups?
+        };
         let stack = Stack::of_source(&policy, source, groups.clone(), metrics).await;
         let stack = or_close(stack, groups.as_ref()).await;
         let stack =
             stack.map_err(|error| anyhow::anyhow!(policy.redact(&super::with_causes(&error))))?;
         announce("ferry proxy", &stack);
-        if file.is_none() && Path::new(POLICY).exists() {
-            say(format_args!(
-                "note: this is the embedded store; to use {POLICY}, run: ferry proxy --policy {POLICY}"
-            ));
+        if file.is_none() && Path::new(POLICY).is_file() {
+            note_unused_policy();
         }
         let asked = async {
             let asked_by = tokio::select! {
@@ -166,12 +174,26 @@ async fn say_states(stack: &Stack) {
     }
 }
 
-/// A duration that may be zero.
-fn delay(text: &str) -> Result<Duration, String> {
-    match text {
-        "0" | "0s" => Ok(Duration::ZERO),
-        _ => super::bench::parse_duration(text),
+/// The built-in policy, with the store in `directory` if one is given.
+fn built_in(overrides: AddressOverrides, directory: Option<PathBuf>) -> Result<Policy> {
+    let mut policy = Policy::embedded_with(overrides)?;
+    if let Some(directory) = directory
+        && let Upstream::Embedded { data_dir, .. } = &mut policy.upstream
+    {
+        *data_dir = directory;
     }
+    Ok(policy)
+}
+
+/// Says how to run the policy file in the working directory, which a bare `ferry proxy` ignores.
+fn note_unused_policy() {
+    let unused = Source::new(POLICY.into(), AddressOverrides::default()).read();
+    let address = unused.map(|policy| ferry_verify::client_address(&policy));
+    let clients = address.map(|address| format!("point clients at {address} and "));
+    say(format_args!(
+        "note: this is the embedded store; to use {POLICY}, {}run: ferry proxy --policy {POLICY}",
+        clients.unwrap_or_default()
+    ));
 }
 
 /// Who asked for a drain.

@@ -34,6 +34,8 @@ pub(super) struct Record {
     /// Send this header with the reflection calls; repeat it for several
     #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
     header: Vec<Header>,
+    #[command(flatten)]
+    pub(super) log: super::Logging,
 }
 
 impl Record {

@@ -39,7 +39,7 @@ pub(super) struct Verify {
     /// Call methods that may write, too. ferry first prints the most records that it will write
     #[arg(long)]
     allow_writes: bool,
-    /// Add to the policy the keys that the trials call for, and enforce only the methods that then pass
+    /// Add to the policy the settings that the trials call for, and enforce only the methods that then pass
     #[arg(long)]
     write: bool,
     /// Print how --write has changed the policy
@@ -62,7 +62,7 @@ pub(super) struct Verify {
     /// A shell command that restores the server's data; it runs before each pass
     #[arg(long, value_name = "COMMAND")]
     reset: Option<String>,
-    /// Do not compare this field; repeat it for several. Fields that vary between single calls need no flag
+    /// Do not compare this field; repeat it for several. Fields that vary between unbatched calls need no flag
     #[arg(long, value_name = "FIELD", value_delimiter = ',')]
     ignore: Vec<String>,
     /// Fail also if only metadata, or the text or details of an error, differ, if no shared batch succeeded,
@@ -73,14 +73,14 @@ pub(super) struct Verify {
     /// or if calls share errors without the advised settings
     #[arg(long)]
     complete: bool,
-    /// How many orders to try: as written, reversed, and then shuffled
+    /// In how many sequences to send the samples: as written, reversed, and then shuffled
     #[arg(long, value_name = "N", default_value_t = ORDERS, value_parser = at_least_one::<u32>)]
     orders: u32,
     /// Send this header with every call; repeat it for several
     #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
     header: Vec<Header>,
     /// How long one call may take
-    #[arg(long, default_value = TIMEOUT, value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = parse_duration)]
     timeout: Duration,
     /// How to print the result
     #[arg(long, visible_alias = "output", value_enum, default_value = "text")]

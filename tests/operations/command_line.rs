@@ -8,6 +8,7 @@ use std::{
     net::TcpListener,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
+    time::Duration,
 };
 
 use tempfile::TempDir;
@@ -37,10 +38,15 @@ impl Desk {
     }
 
     fn run(&self, flags: &[&str]) -> Output {
+        self.run_with(flags, &[])
+    }
+
+    fn run_with(&self, flags: &[&str], variables: &[(&str, &str)]) -> Output {
         Command::new(env!("CARGO_BIN_EXE_ferry"))
             .args(flags)
             .current_dir(self.0.path())
             .env_remove("FERRY_LOG")
+            .envs(variables.iter().copied())
             .stdin(Stdio::null())
             .output()
             .expect("cargo built the binary")
@@ -108,6 +114,32 @@ fn flags_that_make_no_sense_are_refused_in_one_line() {
         ),
         (vec!["check"], vec!["FILE"]),
         (bench(&["--concurrency", "0"]), vec!["'0'", "--concurrency"]),
+        (bench(&["--timeout", "250"]), vec!["--timeout", "500ms"]),
+        (bench(&["--timeout", "0s"]), vec!["at least 1ms"]),
+        (
+            bench(&["--timeout=1s", "--timeout-ms=5"]),
+            vec!["cannot be used with"],
+        ),
+        (
+            bench(&["--address=:1", "--port=1"]),
+            vec!["cannot be used with"],
+        ),
+        (
+            vec!["demo", "--duration", "1h1s"],
+            vec!["--duration 3601s", "an hour"],
+        ),
+        (
+            vec!["demo", "--seconds", "3601"],
+            vec!["--seconds 3601", "an hour"],
+        ),
+        (
+            vec!["proxy", "a.yaml", "--policy", "b.yaml"],
+            vec!["cannot be used with"],
+        ),
+        (
+            vec!["proxy", "a.yaml", "--data-dir", "data"],
+            vec!["cannot be used with"],
+        ),
         (bench(&["--port", "70000"]), vec!["70000", "65535"]),
         (
             bench(&["--count", "9", "--batch-size", "5"]),
@@ -704,4 +736,99 @@ fn a_variable_that_makes_no_sense_is_refused_like_its_flag() {
         told.contains("nowhere") && told.contains("--listen"),
         "{told}"
     );
+}
+
+#[test]
+fn flags_spell_durations_as_a_policy_does() {
+    for (text, micros) in [
+        ("0", 0),
+        ("500us", 500),
+        ("250ms", 250_000),
+        (".5s", 500_000),
+        ("1m30s", 90_000_000),
+        ("1d", 86_400_000_000),
+    ] {
+        let parsed = ferry::cli::bench::parse_duration(text);
+        assert_eq!(parsed, Ok(Duration::from_micros(micros)), "{text}");
+    }
+    for text in ["", "5", "-1s", "8d"] {
+        assert!(ferry::cli::bench::parse_duration(text).is_err(), "{text}");
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+async fn both_benches_take_a_url_and_both_spellings_of_the_timeout() {
+    let sidecar = Sidecar::start().await;
+    let address = format!("--address=http://{}/", sidecar.address);
+    let method = "meta.service.mqtt.MqttService/CreateSession";
+    for (command, name) in [
+        (&["create-session"][..], "CREATE_SESSION"),
+        (&["call", method], "CALL"),
+    ] {
+        let new = format!("FERRY_BENCH_{name}_TIMEOUT");
+        let old = format!("{new}_MS");
+        for (flags, variables, millis) in [
+            (vec![], vec![], 60_000),
+            (vec![], vec![(&*old, "70000")], 70_000),
+            (vec!["--timeout-ms=80000"], vec![(&*new, "1s")], 80_000),
+            (vec!["--timeout=1m30s"], vec![(&*old, "1")], 90_000),
+        ] {
+            let common = [&*address, "--count=1", "--output=json"];
+            let line = [&["bench"][..], command, &common, &flags].concat();
+            let output = Desk::new().run_with(&line, &variables);
+            let report: serde_json::Value = serde_json::from_slice(&output.stdout)
+                .unwrap_or_else(|_| panic!("{line:?}: {output:?}"));
+            assert_eq!(report["config"]["timeout_ms"], millis, "{line:?}");
+            assert_eq!(report["config"]["target"], sidecar.address.to_string());
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+fn every_server_takes_a_log_level_in_place_of_the_variable() {
+    let taken = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
+    let address = taken.local_addr().expect("it is bound").to_string();
+    let desk = Desk::new();
+    for (server, error) in [
+        ("proxy", "in use"),
+        ("node", "in use"),
+        ("example", "in use"),
+        ("record", "no policy.yaml"),
+    ] {
+        let flags = [server, "--listen", &address, "--log-level", "warn"];
+        let output = desk.run_with(&flags, &[("FERRY_LOG", "debgu")]);
+        let told = String::from_utf8_lossy(&output.stderr);
+        assert!(told.contains(error), "{server}: {told}");
+    }
+}
+
+#[test]
+fn the_proxy_takes_its_policy_as_an_argument() {
+    let desk = Desk::new();
+    let policy = policies::newest("upstream: {endpoints: [http://127.0.0.1:1]}\nmethods: []\n");
+    desk.write("mine.yaml", &policy);
+    let flags = [
+        "proxy",
+        "--upstream=127.0.0.1:2",
+        "--print-config",
+        "mine.yaml",
+    ];
+    let output = desk.run_with(&flags, &[("FERRY_PROXY_POLICY", "other.yaml")]);
+    let shown = String::from_utf8_lossy(&output.stdout);
+    assert!(shown.contains("set in mine.yaml"), "{output:?}");
+    assert!(shown.contains("upstream     127.0.0.1:2,"), "{shown}");
+    desk.refuses(&flags[..3], USAGE, &["--policy"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "store"), ignore = "needs the store")]
+fn the_built_in_policy_names_the_flag_for_its_directory() {
+    let desk = Desk::new();
+    desk.write("ferry-data", "");
+    desk.write("a-file", "");
+    let flags = ["proxy", "--listen=0", "--admin=0", "--data-dir=a-file/data"];
+    desk.refuses(&flags[..3], FAILED, &["ferry-data", "--data-dir"]);
+    desk.refuses(&flags, FAILED, &["a-file/data"]);
 }

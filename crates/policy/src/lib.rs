@@ -58,4 +58,5 @@ pub use {
     tiers::Tiers,
     vocabulary::loader::is_key_name,
     yaml::spelling::{address, endpoint, selector},
+    yaml::units::duration,
 };

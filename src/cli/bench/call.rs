@@ -2,15 +2,15 @@
 
 use std::{num::NonZeroU32, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use ferry_load::{Calls, Content};
 use ferry_policy::Descriptors;
 use prost_reflect::MethodDescriptor;
 use serde_json::{Value, json};
 
 use super::{
-    AfterTimeout, Arrivals, CALLERS, Deadline, Form, LoadPlan, OPEN_CALLERS, Rate, Report,
-    at_least_one, connections_for, exit_code, milliseconds, parse_duration, resolve,
+    AfterTimeout, Arrivals, CALLERS, Deadline, Form, LoadPlan, OPEN_CALLERS, Rate, Report, Timeout,
+    at_least_one, connections_for, exit_code, milliseconds, parse_duration, target,
     until_interrupted,
 };
 use crate::cli::{
@@ -62,9 +62,8 @@ pub(in crate::cli) struct Call {
     /// TCP connections (default: one for every 500 callers, but at least 4)
     #[arg(long, value_parser = at_least_one::<NonZeroU32>)]
     connections: Option<NonZeroU32>,
-    /// The deadline of each call
-    #[arg(long, default_value = "60000", value_parser = at_least_one::<u64>)]
-    timeout_ms: u64,
+    #[command(flatten)]
+    timeout: Timeout,
     /// How to print the report
     #[arg(long, visible_alias = "format", value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -108,19 +107,11 @@ impl Call {
     }
 
     fn plan(&self, address: &str) -> Result<LoadPlan> {
-        let url = ferry_policy::endpoint(address);
-        let place = url
-            .strip_prefix("http://")
-            .and_then(|it| it.rsplit_once(':'));
-        let place = place
-            .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
-        let (host, port) =
-            place.ok_or_else(|| anyhow!("{address}: must be HOST:PORT, without TLS"))?;
         let concurrency = self
             .concurrency
             .unwrap_or(self.rate.map_or(CALLERS, |_| OPEN_CALLERS));
         let plan = LoadPlan {
-            target: resolve(host, port).map_err(|_| anyhow!("{address}: does not resolve"))?,
+            target: target(address)?,
             form: Form::Legacy,
             batch_size: NonZeroU32::MIN,
             connections: self.connections.unwrap_or(connections_for(concurrency)),
@@ -131,7 +122,7 @@ impl Call {
             }),
             count: self.count,
             duration: self.duration.or(self.count.is_none().then_some(DURATION)),
-            timeout: Duration::from_millis(self.timeout_ms),
+            timeout: self.timeout.duration(),
             after_timeout: AfterTimeout::NextSession,
             deadline: Deadline::Announced,
             value_bytes: 0,

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use ferry_load::{CONNECT_TIMEOUT, Content, Values};
 
 mod call;
@@ -46,6 +46,8 @@ const CALLERS: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
 /// Callers in an open loop unless given: as many as a stall of one second holds up at
 /// 10,000 calls a second.
 const OPEN_CALLERS: NonZeroU32 = NonZeroU32::new(10_000).expect("10,000 is not zero");
+/// The longest duration that a flag takes.
+const WEEK: Duration = Duration::from_secs(7 * 86_400);
 /// Sessions in each call of the batch form, as in the article.
 const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
 
@@ -91,16 +93,19 @@ pub enum BenchCommand {
 /// The flags of `ferry bench create-session`.
 #[derive(Debug, clap::Args)]
 pub struct CreateSession {
-    /// The server's host
-    #[arg(long, default_value = "127.0.0.1")]
+    /// The server, without TLS (default: 127.0.0.1:1229)
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["host", "port"])]
+    address: Option<String>,
+    /// The host of --address
+    #[arg(long, hide = true, default_value = "127.0.0.1")]
     host: String,
-    /// The server's port
-    #[arg(long, default_value_t = 1229)]
+    /// The port of --address
+    #[arg(long, hide = true, default_value_t = 1229)]
     port: u16,
     /// End after this many sessions
     #[arg(long, value_parser = at_least_one::<u64>)]
     count: Option<u64>,
-    /// Stop sending after this long, such as 30s (units: ms, s, m, h)
+    /// Stop sending after this long, such as 30s
     #[arg(long, value_parser = parse_duration)]
     duration: Option<Duration>,
     /// Callers, each with at most one call in flight (default: 100, or 10000 with
@@ -121,9 +126,8 @@ pub struct CreateSession {
     /// The form of request to send
     #[arg(long, value_enum, default_value_t = Form::Legacy)]
     form: Form,
-    /// How long a caller waits for an answer before it resets the call
-    #[arg(long, default_value = "60000", value_parser = at_least_one::<u64>)]
-    timeout_ms: u64,
+    #[command(flatten)]
+    timeout: Timeout,
     /// After a timeout, send the same session again (needs --duration); latency then counts from
     /// the last attempt
     #[arg(long)]
@@ -148,6 +152,23 @@ pub struct CreateSession {
     output: Output,
 }
 
+/// The timeout of a load's calls, in both spellings.
+#[derive(Debug, clap::Args)]
+struct Timeout {
+    /// How long a caller waits for an answer before it cancels the call
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_timeout)]
+    timeout: Duration,
+    /// --timeout in milliseconds
+    #[arg(long, hide = true, conflicts_with = "timeout", value_parser = at_least_one::<u64>)]
+    timeout_ms: Option<u64>,
+}
+
+impl Timeout {
+    fn duration(&self) -> Duration {
+        self.timeout_ms.map_or(self.timeout, Duration::from_millis)
+    }
+}
+
 impl CreateSession {
     /// The load that the flags ask for.
     ///
@@ -161,7 +182,10 @@ impl CreateSession {
         let callers = self.rate.map_or(CALLERS, |_| OPEN_CALLERS);
         let concurrency = self.concurrency.unwrap_or(callers);
         let plan = LoadPlan {
-            target: resolve(&self.host, self.port).map_err(Usage::from)?,
+            target: match &self.address {
+                Some(address) => target(address)?,
+                None => resolve(&self.host, self.port).map_err(Usage::from)?,
+            },
             form: self.form,
             batch_size,
             connections: self
@@ -174,7 +198,7 @@ impl CreateSession {
             }),
             count: self.count,
             duration: self.duration,
-            timeout: Duration::from_millis(self.timeout_ms),
+            timeout: self.timeout.duration(),
             after_timeout: match self.retry {
                 true => AfterTimeout::SameSession,
                 false => AfterTimeout::NextSession,
@@ -237,6 +261,17 @@ fn connections_for(concurrency: NonZeroU32) -> NonZeroU32 {
     NonZeroU32::new(wanted).map_or(concurrency, |wanted| wanted.min(concurrency))
 }
 
+/// Resolves a server's `address`, which is spelled as an endpoint in a policy.
+fn target(address: &str) -> Result<SocketAddr> {
+    let url = ferry_policy::endpoint(address);
+    let (host, port) = url
+        .strip_prefix("http://")
+        .and_then(|authority| authority.rsplit_once(':'))
+        .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)))
+        .ok_or_else(|| anyhow!("{address}: must be HOST:PORT, without TLS"))?;
+    resolve(host, port).map_err(|_| anyhow!("{address}: does not resolve"))
+}
+
 fn resolve(host: &str, port: u16) -> Result<SocketAddr, PlanError> {
     let remedy = "give a host that resolves, such as 127.0.0.1";
     let refused = |told: String| PlanError::new("--host", host, told, remedy);
@@ -279,6 +314,16 @@ pub fn at_least_one<T: FromStr>(text: &str) -> Result<T, String> {
 /// # Errors
 /// Names what is allowed.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let duration = decimal_duration(text).or_else(|| ferry_policy::duration(text));
+    match duration {
+        Some(duration) if duration <= WEEK => Ok(duration),
+        Some(_) => Err("must be at most a week".into()),
+        None => Err("must be a number with a unit: 500ms, 30s, 5m or 1h".into()),
+    }
+}
+
+/// Any decimal number with one unit. Flags accept `.5s` and `1.s`, which a policy does not.
+fn decimal_duration(text: &str) -> Option<Duration> {
     let unit_at = text
         .find(|c: char| !c.is_ascii_digit() && c != '.')
         .unwrap_or(text.len());
@@ -288,14 +333,18 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         "s" => 1.0,
         "m" => 60.0,
         "h" => 3_600.0,
-        _ => return Err("must be a number with a unit: 500ms, 30s, 5m or 1h".into()),
+        _ => return None,
     };
-    number
-        .parse::<f64>()
-        .ok()
-        .and_then(|number| Duration::try_from_secs_f64(number * seconds).ok())
-        .filter(|duration| *duration <= Duration::from_secs(7 * 86_400))
-        .ok_or_else(|| "must be a number with a unit, such as 30s, and at most a week".into())
+    Duration::try_from_secs_f64(number.parse::<f64>().ok()? * seconds).ok()
+}
+
+/// Parses `--timeout`. Reports give it in whole milliseconds.
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = parse_duration(text)?;
+    if timeout < Duration::from_millis(1) {
+        return Err("must be at least 1ms".into());
+    }
+    Ok(timeout)
 }
 
 #[cfg(test)]

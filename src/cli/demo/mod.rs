@@ -3,7 +3,7 @@
 //! between. It prints a table, and succeeds only if every acknowledged session is still
 //! there.
 
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{ops::RangeInclusive, path::Path, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use ferry_load::{Content, PlanError, Sessions};
@@ -16,7 +16,7 @@ mod verify;
 
 use super::{
     INTERRUPTED, Output, Usage,
-    bench::{Running, at_least_one},
+    bench::{Running, at_least_one, parse_duration},
     print_json, print_line,
     signals::interrupted,
     stderr::say,
@@ -26,8 +26,8 @@ use outcome::{LegOutcome, Outcome, grouped, legend};
 use server::DemoServer;
 use verify::read_back;
 
-/// The longest that a leg may run, in seconds.
-const MAX_SECONDS: u64 = 3_600;
+/// How long a leg may run.
+const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3_600);
 /// How long servers may take to stop after an interruption.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -37,9 +37,12 @@ pub struct Demo {
     /// End each measurement after this many sessions
     #[arg(long, value_parser = at_least_one::<u64>)]
     count: Option<u64>,
-    /// Seconds per measurement; those with impatient clients run half as long
-    #[arg(long, default_value = "8", value_parser = at_least_one::<u64>)]
-    seconds: u64,
+    /// How long each measurement runs; those with impatient clients run half as long
+    #[arg(long, default_value = "8s", value_parser = parse_duration)]
+    duration: Duration,
+    /// --duration in seconds
+    #[arg(long, hide = true, conflicts_with = "duration", value_parser = at_least_one::<u64>)]
+    seconds: Option<u64>,
     /// How to print the result
     #[arg(long, visible_alias = "format", value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -81,13 +84,21 @@ pub fn run(flags: Demo) -> Result<ExitCode> {
 }
 
 impl Demo {
+    fn duration(&self) -> Duration {
+        self.seconds.map_or(self.duration, Duration::from_secs)
+    }
+
     fn check(&self) -> Result<(), PlanError> {
-        if self.seconds > MAX_SECONDS {
+        if !DURATIONS.contains(&self.duration()) {
+            let (flag, value) = match self.seconds {
+                Some(seconds) => ("--seconds", seconds.to_string()),
+                None => ("--duration", format!("{:?}", self.duration)),
+            };
             return Err(PlanError::new(
-                "--seconds",
-                self.seconds,
-                format!("must be 1 to {MAX_SECONDS}"),
-                "8 shows the effect in a minute",
+                flag,
+                value,
+                "must be from a second to an hour",
+                "the default shows the effect in a minute",
             ));
         }
         Ok(())
@@ -156,9 +167,8 @@ async fn demonstrate(
 }
 
 async fn run_leg(leg: &Leg, server: &DemoServer, flags: &Demo) -> Result<LegOutcome> {
-    let duration = Duration::from_secs(flags.seconds);
     let plan = leg
-        .load(server.address(), flags.count, duration)
+        .load(server.address(), flags.count, flags.duration())
         .checked()?;
     let sessions = Sessions::new(&plan.client_id_prefix, plan.value_bytes);
     let report = Running::start_across(plan, server.sidecars(), Content::default(), "calling")?

@@ -39,6 +39,8 @@ pub(super) struct Example {
     /// The address to listen on
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:50051", value_parser = super::listen_address)]
     listen: SocketAddr,
+    #[command(flatten)]
+    pub(super) log: super::Logging,
 }
 
 impl Example {

@@ -29,7 +29,7 @@ pub(crate) fn size(text: &str) -> Option<u64> {
 }
 
 /// A duration from text such as `2ms`, `1.5s` or `1m30s`; `None` if it is not one.
-pub(crate) fn duration(text: &str) -> Option<Duration> {
+pub fn duration(text: &str) -> Option<Duration> {
     humantime::parse_duration(text).ok()
 }
 
