@@ -18,16 +18,14 @@ fn describe(command: &Command, path: &[&str], page: &mut String, all: &mut BTree
     let help = String::from_utf8(help.expect("cargo built it").stdout).expect("help is text");
     let mut rows = Vec::new();
     for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
-        let variable = variable(arg, path);
-        if let Some(name) = &variable {
+        if let Some(name) = variable(arg, path) {
             assert!(help.contains(&format!("{name}]")), "no {name} in {help}");
-            all.insert(name.clone());
+            all.insert(name);
         }
-        let variable = variable.map(|name| format!("`{name}`")).unwrap_or_default();
-        rows.push(vec![usage(arg), variable, default(arg), meaning(arg)]);
+        rows.push(vec![usage(arg), default(arg), meaning(arg)]);
     }
     if !rows.is_empty() {
-        *page += &table(&["argument", "variable", "default", "meaning"], rows);
+        *page += &table(&["argument", "default", "meaning"], rows);
         page.push('\n');
     }
     for below in command.get_subcommands() {
@@ -51,7 +49,8 @@ fn usage(arg: &Arg) -> String {
         .into_iter()
         .chain(value.map(ToString::to_string))
         .collect();
-    format!("`{}`", words.join(" "))
+    let short = arg.get_short().map(|short| format!("`-{short}`, "));
+    format!("{}`{}`", short.unwrap_or_default(), words.join(" "))
 }
 
 fn default(arg: &Arg) -> String {
@@ -80,6 +79,9 @@ fn meaning(arg: &Arg) -> String {
         if !bare.is_empty() {
             meaning += &format!(" One of {}.", bare.join(", "));
         }
+    }
+    if let Some(name) = arg.get_env() {
+        meaning += &format!(" Its variable is `{}`.", name.display());
     }
     if arg.is_global_set() {
         meaning += " Applies to all subcommands.";

@@ -37,6 +37,10 @@ fn type_of(schema: &Value) -> String {
         return any.iter().map(type_of).collect::<Vec<_>>().join(" or ");
     }
     if let Some(names) = schema["enum"].as_array() {
+        if names.iter().all(Value::is_number) {
+            let numbers: Vec<_> = names.iter().map(|number| format!("`{number}`")).collect();
+            return numbers.join(", ");
+        }
         let names: Vec<_> = names.iter().filter_map(Value::as_str).collect();
         let (names, status) = match names.strip_suffix(&STATUS_NAMES[1..]) {
             Some(others) => (others, Some("status".to_owned())),
@@ -117,7 +121,7 @@ fn page(rows: &[KeyRow], schema: &Value) -> String {
             None => sections.push((parent, vec![cells])),
         }
     }
-    let head = ["key", "type", "default", "example", "description"];
+    let head = ["setting", "type", "default", "example", "description"];
     let sections = sections.into_iter().map(|(path, rows)| match path {
         "" => format!("## Top level\n\n{}\n", table(&head, rows)),
         _ => format!("## `{path}`\n\n{}\n", table(&head, rows)),

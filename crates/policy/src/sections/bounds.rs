@@ -29,7 +29,7 @@ pub(super) static WINDOW: Keys = Keys::new(&[
              With close: adaptive, the algorithm little ignores the linger."),
     key("close", OneOf(&names(&CLOSES)))
         .default("adaptive")
-        .unset("fixed if linger is set, else {}; in version 1, adaptive")
+        .unset("fixed if linger is set, else {}")
         .example("fixed")
         .help(
             "adaptive: calls wait for each other only while the upstream queues. \
@@ -52,15 +52,11 @@ pub(super) static QUEUE: Keys = Keys::new(&[
 
 pub(super) const MAX_WAIT: Key = key("max_wait", Time("1ms", "1h"))
     .default("1s")
-    .unset(
-        "as long as the caller waits; in version 1, {}, but the wait for a connection under \
-         wait_for_ready is not bounded",
-    )
+    .unset("as long as the caller waits")
     .example("5s")
     .help(
-        "How long an entry may wait before it is shed, but at least 2.5 times as long as a batch \
-         takes. The time in which the limit is still rising does not count. An entry that the pace \
-         has held this long leaves with the next permit, and is shed if that takes as long again.",
+        "How long an entry may wait before it is shed. It is no deadline: an entry may wait longer \
+         if batches are slow, if the limit is still rising, or if only the pace holds it.",
     );
 
 pub(super) const MAX_BYTES: Key = key("max_bytes", Size("1KiB", "64GiB"))
@@ -83,7 +79,7 @@ pub(super) const MAX_MESSAGE_BYTES: Key = key("max_message_bytes", Size("1KiB", 
     .example("16MiB")
     .help(
         "The largest message that one call may send, decompressed. Larger calls are rejected \
-         if this key, require or max_field_bytes is set, and otherwise forwarded to a remote upstream.",
+         if this setting, require or max_field_bytes is set, and otherwise forwarded to a remote upstream.",
     );
 
 /// The checked numbers of a method.

@@ -16,7 +16,7 @@ pub(super) static CONNECTIONS: Keys = Keys::new(&[
         .help("The most connections to one address."),
     key("min", Count(1_024))
         .default("1")
-        .unset("one for each client, up to 16; in version 1 or with leader_hint, 1")
+        .unset("one for each client, up to 16; with leader_hint, 1")
         .example("4")
         .help(
             "The fewest connections to one address, which share the calls.",
@@ -32,7 +32,7 @@ pub(super) static CONNECTIONS: Keys = Keys::new(&[
         "How often ferry sends a PING on a connection that carries calls; it closes the connection \
          if no answer comes within the same time, or if TCP stalls for 8s. Servers in Go close a \
          connection that sends more than one PING in 5m, and etcd one that sends more than one in \
-         5s. Without this key, ferry probes in a way that all servers take, and gives up after \
+         5s. Without this setting, ferry probes in a way that all servers take, and gives up after \
          30s.",
     ),
 ]);

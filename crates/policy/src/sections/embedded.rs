@@ -52,9 +52,8 @@ pub(super) const LOG_MAX: Key = key("log_max", Size("1MiB", "1024GiB"))
     .default("1GiB")
     .example("8MiB")
     .help(
-        "How large a group's log may grow before ferry flushes the state and drops the log up to \
-         it. Values above 16MiB, including the default, count as 16MiB for this, and affect only \
-         the size of the log's write buffers.",
+        "Caps the log of a group and its write buffers. Only a low value has an effect: the \
+         embedded store trims its log at 16MiB anyway, and a buffer holds at most 64MiB.",
     );
 
 /// Reads the `embedded` section.

@@ -73,7 +73,7 @@ pub(super) static GUARDS: Keys = Keys::new(&[
         .example("30m")
         .help(
             "A client's connection gets a GOAWAY with its first call after this time, give or take a \
-             tenth, so that a balancer can move the client. Its calls go on. A node ignores this key.",
+             tenth, so that a balancer can move the client. Its calls go on. A node ignores this setting.",
         ),
 ]);
 

@@ -50,7 +50,7 @@ pub(crate) static METHOD: Keys = Keys::new(&[
         .default("enforce")
         .example("observe")
         .help(
-            "enforce: calls leave as batches. observe: calls are forwarded one by one, and ferry \
+            "enforce: calls leave as batches. observe: calls are forwarded, and ferry \
              counts the batches that they would have made. off: calls are forwarded.",
         ),
     key("call", Text)
@@ -59,12 +59,11 @@ pub(crate) static METHOD: Keys = Keys::new(&[
         .help("The method to call with a batch, if it is not the one that clients call."),
     key("lone_call", OneOf(&names(&LONE_CALLS)))
         .default("batched")
-        .unset("unchanged; in version 1, {}")
+        .unset("unchanged")
         .example("unchanged")
         .help(
-            "How a batch of one call is sent: to `call` like any other, or unchanged to the method \
-             that its client called, which gives it the status of a direct call. If the server lacks \
-             that method, the call goes to `call`. So do the calls that test a guessed key.",
+            "Where a batch of one goes. unchanged: to the method that its client called, unless the \
+             server lacks it or ferry is testing a guessed key. batched: to `call`.",
         ),
     key("batched_field", Text)
         .unset("required, unless read is true")

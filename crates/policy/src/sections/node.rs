@@ -37,7 +37,7 @@ pub(crate) static NODE: Keys = Keys::new(&[
     key("version", Version(1))
         .required("write version: 1")
         .example("1")
-        .help("The version of the file format."),
+        .help("The version of the node file's format. Policies have versions of their own."),
     key("cluster", Text)
         .required("give the cluster a name")
         .example("ferry")

@@ -32,7 +32,7 @@ pub(super) static ON_ERROR: Keys = Keys::new(&[
         .example("[{message: request is too large, lower: max_bytes}]")
         .help(
             "Errors with which the upstream refuses a batch although it may take each call, such \
-             as its limits on size. ferry forwards the calls of that batch one by one.",
+             as its limits on size. ferry then sends those calls unbatched.",
         ),
     key("retry", Map(&RETRY))
         .unset("no retries")
@@ -74,7 +74,7 @@ static RETRY: Keys = Keys::new(&[
         .example("3s")
         .help(
             "Send the batch again if no answer comes within this time, which must be below \
-             batch_timeout if that is set, and else below 10s in version 1. The first attempt may still take \
+             batch_timeout if that is set. The first attempt may still take \
              effect later, even after a newer write.",
         ),
 ]);

@@ -25,7 +25,7 @@ pub(crate) static TOP: Keys = Keys::new(&[
         .example("own")
         .help(
             "Who answers grpc.health.v1: ferry itself (own), or the upstream (forward). Without \
-             this key and with several endpoints, ferry asks them all, and says whether any serves.",
+             this setting and with several endpoints, ferry asks them all, and says whether any serves.",
         ),
     listen::ADMIN,
     key("upstream", Map(&upstream::UPSTREAM))
@@ -59,7 +59,7 @@ pub(crate) static TOP: Keys = Keys::new(&[
         .help(
             "Unary methods whose calls are forwarded unchanged, but wait in the queue for the \
              concurrency limit. For a method that batches, this applies to its unbatched calls. \
-             The embedded store refuses this key.",
+             The embedded store refuses this setting.",
         ),
 ]);
 

@@ -37,12 +37,12 @@ pub(super) static REPLY: Keys = Keys::new(&[
         .example("{key: {id: id}}")
         .help("How parts are matched with entries. position trusts only the order."),
     key("missing", OneOf(&names(&MISSING)))
-        .unset("no part for a caller that sent a list; otherwise alone for a read, or INTERNAL")
+        .unset("alone for a read, INTERNAL for a write; a caller that sent a list gets no part")
         .example("NOT_FOUND")
         .help(
-            "What the caller of an entry without a part gets: a status, an empty reply, or (alone) \
-             the answer to its own call. An empty part of a read counts as missing, except under match: position. \
-             Set a status or empty only if a single call always gets that answer.",
+            "What a caller gets if the reply has no part for its entry. alone: ferry repeats the call \
+             unbatched. empty or a status: that answer, which must be what a direct call always gets. \
+             An empty part of a read counts as missing, except under match: position.",
         ),
     key("unwrap", Text)
         .unset("the whole part")

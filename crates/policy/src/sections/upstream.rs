@@ -43,7 +43,7 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
     key("embedded", Map(&embedded::EMBEDDED))
         .unset("none")
         .example("{data_dir: /var/lib/ferry/data}")
-        .help("Raft groups inside this process."),
+        .help("Run the store inside this process."),
     key("endpoints", Texts)
         .unset("required, unless embedded is set")
         .example(r#"["http://a:2379", "http://b:2379"]"#)
@@ -66,7 +66,7 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
         .help("The concurrency limit's algorithm and bounds."),
     key("batch_timeout", Time("10ms", "1h"))
         .default("10s")
-        .unset("the callers' deadlines; in version 1, {} for callers without one")
+        .unset("the callers' deadlines")
         .example("1m")
         .help("The longest that a batch may take, whatever its callers' deadlines."),
     key("wait_for_ready", Flag)
@@ -77,7 +77,7 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
              deadline. false: they fail at once with UNAVAILABLE.",
         ),
     key("compression", OneOf(&names(&COMPRESSIONS)))
-        .unset("callers; in version 1, none")
+        .unset("callers")
         .example("gzip")
         .help(
             "How batches are compressed. callers: with gzip or deflate, if any of their calls was. \
@@ -100,12 +100,12 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
              that leader. The error must mean that nothing was applied, or writes may apply twice.",
         ),
     key("idempotent", Texts)
-        .unset("none, and a lost connection gives every caller UNAVAILABLE; in version 1, health checks and reflection")
+        .unset("none")
         .example("[etcdserverpb.KV/Range, etcdserverpb.Watch/*]")
         .help(
-            "Batched or forwarded methods that may safely be called twice: package.Service/Method or \
-             package.Service/*. If the connection is lost during such a call, its client gets \
-             UNAVAILABLE and can call again; other methods get UNKNOWN, unless they have read: true.",
+            "Methods that are safe to call twice: package.Service/Method or package.Service/*. With \
+             this setting, a lost connection gives UNAVAILABLE only to these and to reads, and \
+             UNKNOWN to the others. Without it, all get UNAVAILABLE.",
         ),
     key("group_commit", Flag).default("false").example("true").help(
         "The server commits all waiting requests with one sync, as etcd does. While it is slow, the \

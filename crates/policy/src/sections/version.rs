@@ -8,7 +8,7 @@ pub(crate) const NEWEST: u64 = 2;
 pub(super) const VERSION: Key = key("version", Version(NEWEST))
     .required("write version: 2")
     .example("2")
-    .help("The version of the defaults: 1 or 2. Both have the same keys.");
+    .help("Which defaults apply. Write 2 in a new policy.");
 
 /// What applies where a policy does not set a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
