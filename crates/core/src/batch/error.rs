@@ -1,6 +1,8 @@
 //! What a caller may get instead of its part of the batch's answer.
 
-use std::{error::Error, fmt, time::Duration};
+use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
+
+use tower::BoxError;
 
 /// Why an entry was refused for load, before it was proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -73,7 +75,8 @@ pub enum BatchError<E> {
 /// Adapts a [`BatchError`] to `?` and to tower's layers, and prints its cause.
 ///
 /// `BatchError<E>` is an [`Error`] only if `E` is one, which [`tower::BoxError`] and `anyhow::Error` are
-/// not. This one is, for any `E` that can be printed. Use it as `.map_err(WithCause)`, on a result or on a service:
+/// not. This one is, for any `E` that can be printed. Of those two, it also prints the sources.
+/// Use it as `.map_err(WithCause)`, on a result or on a service:
 ///
 /// ```
 /// use ferry_layers::batch::{Builder, WithCause};
@@ -93,19 +96,23 @@ pub struct WithCause<E>(
     pub BatchError<E>,
 );
 
-impl<E: fmt::Display> fmt::Display for WithCause<E> {
+impl<E: fmt::Display + 'static> fmt::Display for WithCause<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            // The alternate form of an `anyhow::Error` has its whole chain.
-            BatchError::Upstream(cause) | BatchError::Own(cause) => {
-                write!(f, "{}: {cause:#}", self.0)
-            }
-            other => write!(f, "{other}"),
-        }
+        write!(f, "{}", self.0)?;
+        let (BatchError::Upstream(cause) | BatchError::Own(cause)) = &self.0 else {
+            return Ok(());
+        };
+        // No trait gives the sources of both kinds of error. An `anyhow::Error` prints them in its alternate form.
+        let Some(boxed) = (cause as &dyn Any).downcast_ref::<Arc<BoxError>>() else {
+            return write!(f, ": {cause:#}");
+        };
+        let first: &dyn Error = &***boxed;
+        std::iter::successors(Some(first), |&error| error.source())
+            .try_for_each(|error| write!(f, ": {error}"))
     }
 }
 
-impl<E: fmt::Debug + fmt::Display> Error for WithCause<E> {}
+impl<E: fmt::Debug + fmt::Display + 'static> Error for WithCause<E> {}
 
 #[cfg(test)]
 mod tests {

@@ -145,6 +145,8 @@ async fn boxed_errors_pass_towers_layers_with_their_cause() {
     assert_eq!(boxed, "the batch failed: no space");
     let chained = printed(|| anyhow::anyhow!("no space").context("cannot sync")).await;
     assert_eq!(chained, "the batch failed: cannot sync: no space");
+    let nested = || tower::BoxError::from(anyhow::anyhow!("no space").context("cannot sync"));
+    assert_eq!(printed(nested).await, chained);
 }
 
 #[tokio::test(start_paused = true)]
