@@ -13,11 +13,14 @@ use ferry_layers::{
     batch::{Batch, BatchLayer, Close, Coalesce, QueueSettings, Weight, WindowSettings, WithCause},
     limit::{LimitLayer, LimitSettings},
 };
-use tower::{BoxError, Service as _, ServiceBuilder, ServiceExt as _};
+use tower::{BoxError, Service as _, ServiceBuilder, ServiceExt as _, util::BoxCloneSyncService};
 
-use self::group::{CreateSessions, Log, Session};
+use self::group::{CreateSessions, Created, Log, Session};
 
 const CALLS: u64 = 1_000;
+
+/// What your server keeps, and clones for each call.
+type CreateSession = BoxCloneSyncService<Session, Created, WithCause<Arc<BoxError>>>;
 
 /// How sessions are batched.
 struct Rules;
@@ -65,7 +68,7 @@ async fn main() -> Result<(), BoxError> {
     let log = Log::default();
     let raft = group::start(log.clone()).await?;
 
-    let mut create_session = ServiceBuilder::new()
+    let layers = ServiceBuilder::new()
         .map_err(WithCause)
         .layer(BatchLayer::new(Arc::new(Rules)))
         .layer(LimitLayer::new(LimitSettings::default()))
@@ -80,6 +83,7 @@ async fn main() -> Result<(), BoxError> {
                 Ok::<_, BoxError>(written.data)
             }
         });
+    let mut create_session = CreateSession::new(layers);
 
     let mut calls = Vec::new();
     for client_id in 0..CALLS {
@@ -108,5 +112,13 @@ async fn main() -> Result<(), BoxError> {
     println!("{cancelled} calls were cancelled, and {needless} of them were proposed");
     assert_eq!((proposed.len(), needless), (answered, 0));
     assert!(made < answered / 10);
+
+    // A handler makes its call like this, in a task of its own.
+    let session = Session {
+        client_id: 1,
+        state: Vec::new(),
+    };
+    let handler = tokio::spawn(async move { create_session.clone().oneshot(session).await });
+    assert!(!handler.await??.is_new);
     Ok(())
 }
