@@ -48,7 +48,7 @@ pub(super) struct Proxy {
     #[arg(value_name = "FILE", conflicts_with = "policy")]
     file: Option<PathBuf>,
     /// The store's data directory under the built-in policy (default: ferry-data)
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["policy", "file", "upstream"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["file"])]
     data_dir: Option<PathBuf>,
     /// Listen at this address instead of the policy's, with the TLS settings of the
     /// policy's first listener that has any
@@ -76,6 +76,11 @@ pub(super) struct Proxy {
 
 impl Proxy {
     pub(super) async fn run(self) -> Result<ExitCode> {
+        // As a conflict of flags, this would silently drop a policy that a variable names.
+        anyhow::ensure!(
+            self.data_dir.is_none() || self.policy.is_none(),
+            "--data-dir cannot be used with a policy file; set upstream.embedded.data_dir in that file"
+        );
         let file = self.policy.or(self.file);
         let overrides = AddressOverrides {
             listen: self.listen,

@@ -831,4 +831,6 @@ fn the_built_in_policy_names_the_flag_for_its_directory() {
     let flags = ["proxy", "--listen=0", "--admin=0", "--data-dir=a-file/data"];
     desk.refuses(&flags[..3], FAILED, &["ferry-data", "--data-dir"]);
     desk.refuses(&flags, FAILED, &["a-file/data"]);
+    let both = ["proxy", "--policy=a.yaml", "--data-dir=data"];
+    desk.refuses(&both, FAILED, &["upstream.embedded.data_dir"]);
 }

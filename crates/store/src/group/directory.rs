@@ -72,7 +72,7 @@ pub enum DirectoryFault {
     InUse,
     /// The file system does not allow what was tried.
     #[error(
-        "cannot {action}: {source}; choose a directory that this user may write, with --data-dir or data_dir"
+        "cannot {action}: {source}; choose a directory that this user may write, with data_dir in your policy or node file, or else with --data-dir"
     )]
     Unusable {
         /// What was tried.
