@@ -198,7 +198,9 @@ impl Cluster {
             Some(why) if why.contains("InvalidContentType") => {
                 "seems not to speak TLS; leave out --ca, --cert and --key".to_owned()
             }
-            Some(why) if unconnected && self.given_node.is_none() => {
+            Some(why)
+                if unconnected && (self.given_node.is_none() || matches!(asked, Asked::Look)) =>
+            {
                 format!("{why}; give the peer address of a running node with --node")
             }
             Some(why) if matches!(asked, Asked::Look) => {
