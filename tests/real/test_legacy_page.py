@@ -38,7 +38,7 @@ def test_calls_merge_and_a_cancelled_one_is_not_stored(tmp_path, monkeypatch):
         "FERRY_PROXY_LISTEN": f"{harness.HOST}:{proxy}",
         "FERRY_PROXY_ADMIN": f"{harness.HOST}:{admin}",
         "FERRY_BENCH_CALL_ADDRESS": f"{harness.HOST}:{proxy}",
-        "FERRY_BENCH_CREATE_SESSION_PORT": str(proxy),
+        "FERRY_BENCH_CREATE_SESSION_ADDRESS": f"{harness.HOST}:{proxy}",
     }.items():
         monkeypatch.setenv(name, value)
 
