@@ -97,10 +97,10 @@ pub struct CreateSession {
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["host", "port"])]
     address: Option<String>,
     /// The host of --address
-    #[arg(long, hide = true, default_value = "127.0.0.1")]
+    #[arg(long, hide_short_help = true, default_value = "127.0.0.1")]
     host: String,
     /// The port of --address
-    #[arg(long, hide = true, default_value_t = 1229)]
+    #[arg(long, hide_short_help = true, default_value_t = 1229)]
     port: u16,
     /// End after this many sessions
     #[arg(long, value_parser = at_least_one::<u64>)]
@@ -159,7 +159,7 @@ struct Timeout {
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_timeout)]
     timeout: Duration,
     /// --timeout in milliseconds
-    #[arg(long, hide = true, conflicts_with = "timeout", value_parser = at_least_one::<u64>)]
+    #[arg(long, hide_short_help = true, conflicts_with = "timeout", value_parser = at_least_one::<u64>)]
     timeout_ms: Option<u64>,
 }
 

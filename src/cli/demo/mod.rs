@@ -41,7 +41,7 @@ pub struct Demo {
     #[arg(long, default_value = "8s", value_parser = parse_duration)]
     duration: Duration,
     /// --duration in seconds
-    #[arg(long, hide = true, conflicts_with = "duration", value_parser = at_least_one::<u64>)]
+    #[arg(long, hide_short_help = true, conflicts_with = "duration", value_parser = at_least_one::<u64>)]
     seconds: Option<u64>,
     /// How to print the result
     #[arg(long, visible_alias = "format", value_enum, default_value_t = Output::Table)]
