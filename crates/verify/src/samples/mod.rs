@@ -37,7 +37,7 @@ use self::{
 use crate::options::client_address;
 
 /// How the todo begins that `record` gives a write.
-const WRITE_TODO: &str = "verify repeats this write";
+const WRITE_NOTE: &str = "verify repeats this write";
 
 /// The samples of a file.
 #[derive(Clone)]
@@ -173,7 +173,7 @@ impl Samples {
                     .any(|rule| rule.path[1..] == selector && rule.plan.rules().read)
             };
             let is_settled =
-                |todo: &str| line.recorded && todo.starts_with(WRITE_TODO) && is_read();
+                |todo: &str| line.recorded && todo.starts_with(WRITE_NOTE) && is_read();
             if line.todo.as_deref().is_some_and(|todo| !is_settled(todo)) {
                 samples.unfinished.push(number);
                 if line.recorded {
