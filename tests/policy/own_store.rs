@@ -140,7 +140,11 @@ async fn verify_trusts_the_preset_only_at_the_store() {
     for (server, enforced) in [(store.address, 1), (other.address, 0)] {
         let home = tempfile::tempdir().unwrap();
         ferry(home.path(), "init --preset cluster --write").await;
-        let flags = "--allow-writes --write --skip-timing --method CreateSession";
+        let samples = home.path().join("samples.jsonl");
+        let drafts = std::fs::read_to_string(&samples).unwrap();
+        let sessions = drafts.lines().filter(|line| line.contains("CreateSession"));
+        std::fs::write(samples, Vec::from_iter(sessions).join("\n")).unwrap();
+        let flags = "--allow-writes --write --skip-timing";
         let ran = ferry(home.path(), &format!("verify --upstream {server} {flags}")).await;
         let written = std::fs::read_to_string(home.path().join("policy.yaml")).unwrap();
         assert_eq!(
