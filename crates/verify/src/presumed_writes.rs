@@ -9,6 +9,7 @@ use crate::{edit::draft::Draft, trials::baseline::Baseline};
 pub(crate) fn by_name(rule: &Method, method: &MethodDescriptor) -> bool {
     rule.mode != Mode::Off
         && rule.on_error.bisect.is_empty()
+        && rule.on_error.retry.is_none()
         && !rule.plan.rules().read
         && matches!(Effect::of(method), Effect::Unknown | Effect::Read)
 }
