@@ -174,7 +174,7 @@ test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.
 # The third forces merging, since batches under the default limit depend on timing.
 # RELEASE_SEEDS merge calls, and cover every kind of release. ADVICE_SEEDS cover every obstacle.
 RELEASE_SEEDS := 0,4,7,19,26,27,47,58,66,71,82
-ADVICE_SEEDS := 0..5,6,7,8,10,14,15,16,37,61
+ADVICE_SEEDS := 0..5,6,7,8,10,14,15,16,37,61,129015
 .PHONY: test-drawn
 test-drawn: $(DRAWN_NEEDS)
 	$(call real-test,etcd) -q -p no:cacheprovider tests/drawn

@@ -47,6 +47,6 @@ pub(crate) fn lines(methods: &[&str]) -> Vec<String> {
     }
     vec![
         format!("{} ferry takes it for a write only by its name.", question(&methods.join(" or "))),
-        "  If a method changes nothing, add `read: true` to its rule. ferry may then repeat its calls, or send equal ones once.".into(),
+        "  If a method changes nothing, add `read: true` to its rule, and `deduplicate: false` unless equal calls may share one answer. ferry may then repeat its calls.".into(),
     ]
 }
