@@ -127,7 +127,7 @@ spec:
             matchLabels: {app: ferry}
       containers:
         - name: ferry
-          image: registry.example/ferry:0.1.5
+          image: registry.example/ferry:0.1.6
           args: [node, --config, /etc/ferry/$(POD_NAME).yaml]
           env:
             - name: POD_NAME
