@@ -136,10 +136,7 @@ class Owner:
             self.samples_file.write_text(with_consent(self.samples_file.read_text()))
         if "read: true" in output and self.is_taken_for_write():
             policy = self.policy_file.read_text()
-            for setting in "read: true", "deduplicate: false":
-                if f"`{setting}`" in output:
-                    policy = with_key(policy, self.schema.called.selector, setting)
-            self.policy_file.write_text(policy)
+            self.policy_file.write_text(with_key(policy, self.schema.called.selector, "read: true"))
         if self.files() == before:
             return False
         self.notes.append("# The owner makes that edit.\n")

@@ -111,11 +111,16 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
 }
 
 impl Evidence {
-    /// Sends a read several times, or sees whether a batch of writes keeps other records. Then sends a batch of two calls.
+    /// Sends each read several times, or sees whether a batch of writes keeps other records. Then sends a batch of two calls.
     pub(crate) async fn begin(lab: &Lab<'_>, samples: &Samples) -> Result<Self> {
         let mut evidence = Self::default();
         if lab.is_read() {
-            evidence.repeat_read(lab).await?;
+            // One sample may find no record, and so lack the fields that vary.
+            for (place, template) in lab.templates.iter().enumerate() {
+                if template.is_accepted() {
+                    evidence.repeat_read(lab, place).await?;
+                }
+            }
         } else if lab.writes_new_records() {
             evidence.removes_records = lab.batch_removes_records(samples).await?;
         }
@@ -189,8 +194,8 @@ impl Evidence {
         Ok(())
     }
 
-    async fn repeat_read(&mut self, lab: &Lab<'_>) -> Result<()> {
-        let Some(call) = lab.call(0, &Oddity::None).await? else {
+    async fn repeat_read(&mut self, lab: &Lab<'_>, template: usize) -> Result<()> {
+        let Some(call) = lab.call(template, &Oddity::None).await? else {
             return Ok(());
         };
         let first = lab.send(&call).await?;
