@@ -256,3 +256,41 @@ async fn a_key_in_order_allows_aliases_and_follows_moved_parts() {
         assert!(has_merged(&seen), "{seen:?}");
     }
 }
+
+#[tokio::test]
+async fn a_key_of_two_fields_in_order_allows_two_spellings_and_follows_moved_parts() {
+    let folder = tempfile::tempdir().unwrap();
+    let proto = folder.path().join("slots.proto");
+    let text = "syntax = 'proto3'; package s;
+        service S { rpc Put(Slot) returns (Slot); rpc PutAll(Slots) returns (Slots); }
+        message Slot { string aisle = 1; int32 shelf = 2; string label = 3; }
+        message Slots { repeated Slot slots = 1; }";
+    std::fs::write(&proto, text).unwrap();
+    let method = "selector: s.S/Put, call: s.S/PutAll, batched_field: slots, reply: \
+        {subresponse_field: slots, match: {key: {aisle: aisle, shelf: shelf}, in_order: true}}";
+    let put = |slot: &Value| {
+        let mut stored = slot.clone();
+        stored["aisle"] = slot["aisle"].as_str().unwrap().to_lowercase().into();
+        stored
+    };
+    for (aisles, reverses) in [
+        (["North", "north", "East", "west"], false),
+        (["north", "south", "east", "west"], true),
+    ] {
+        let server = Server::start(&proto, move |_, asked| {
+            let Some(all) = asked["slots"].as_array() else {
+                return Ok(put(asked));
+            };
+            let mut slots = Vec::from_iter(all.iter().map(put));
+            if reverses {
+                slots.reverse();
+            }
+            Ok(json!({"slots": slots}))
+        })
+        .await;
+        let ferry = server.behind(&[method]).await;
+        let slots = aisles.map(|aisle| json!({"aisle": aisle, "shelf": 3, "label": aisle}));
+        let seen = server.same(&ferry, "Put", &slots).await;
+        assert!(seen.len() < slots.len(), "{seen:?}");
+    }
+}

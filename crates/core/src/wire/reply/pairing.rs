@@ -79,11 +79,12 @@ pub(super) fn by_key(
             }
         }
     };
-    if is_in_order
-        && entries.len() == parts.len()
-        && column.is_distinct()
-        && !column.has_moved_part()
-    {
+    let has_moved_part = || match key {
+        [_] => column.has_moved_part(),
+        // Joined fields have no likeness, so another spelling would pass for a move.
+        _ => column.has_displaced_key(),
+    };
+    if is_in_order && entries.len() == parts.len() && column.is_distinct() && !has_moved_part() {
         return Ok((0..entries.len()).map(Owned::Part).collect());
     }
     // Parts without a key that stand in the places of their entries are placeholders.
@@ -338,13 +339,16 @@ impl<'a> Column<'a> {
 
     /// Whether a part has the key of an entry in another place.
     pub(super) fn has_moved_part(&self) -> bool {
-        // The keys of entries that do not find them in their own places.
+        let is_anothers = |(part, matched)| matched && !self.is_like_own(part);
+        self.has_displaced_key() || self.matches().into_iter().any(is_anothers)
+    }
+
+    /// Whether an entry finds its key in another place, and not in its own.
+    fn has_displaced_key(&self) -> bool {
         let wanted = self.pairs().filter(|(entry, part)| entry != part);
         let wanted: HashSet<_> = wanted.map(|(entry, _)| entry).collect();
-        self.matches().into_iter().any(|(part, matched)| {
-            let key = &self.parts[part];
-            let is_wanted = self.entries.get(part) != Some(key) && wanted.contains(key);
-            matched && !self.is_like_own(part) || is_wanted
+        self.parts.iter().enumerate().any(|(part, key)| {
+            !key.is_empty() && self.entries.get(part) != Some(key) && wanted.contains(key)
         })
     }
 
