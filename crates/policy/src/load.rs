@@ -53,17 +53,9 @@ impl Reloading {
             .other_sets
             .iter()
             .filter_map(|set| Descriptors::decode_reflected(set).ok());
-        let mut others = Vec::from_iter(decoded.chain([last_seen]));
-        // After a start in a rollout, the old release may have appeared last. Its plan would drop the new fields.
-        others.sort_by_cached_key(|pool| {
-            pool.all_messages()
-                .map(|message| message.fields().len())
-                .sum::<usize>()
-        });
         Running {
             files,
-            newest: others.pop().expect("one was just added"),
-            others,
+            releases: decoded.chain([last_seen]).collect(),
             standings: &self.in_force.extensions().standings,
             is_edited: *self.in_force.text != *yaml,
         }

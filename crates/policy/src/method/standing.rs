@@ -4,7 +4,7 @@
 //! may come from a new release of the service. The old plan would then give wrong answers, so that one
 //! rule stops merging, and the policy loads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use prost_reflect::DescriptorPool;
 
@@ -19,14 +19,46 @@ use crate::{
 pub(crate) struct Running<'a> {
     /// The descriptors without those from reflection.
     pub(crate) files: &'a Descriptors,
-    /// Those of the upstream's newest release, which make the plans.
-    pub(crate) newest: DescriptorPool,
-    /// Those of other releases that still answer. A rule must fit them too.
-    pub(crate) others: Vec<DescriptorPool>,
+    /// Those of the upstream's releases that still answer, in the order in which they appeared. There is at
+    /// least one, and a rule must fit them all.
+    pub(crate) releases: Vec<DescriptorPool>,
     /// The rules in force, by their paths.
     pub(crate) standings: &'a BTreeMap<String, Standing>,
     /// Whether the text is another than that in force.
     pub(crate) is_edited: bool,
+}
+
+impl Running<'_> {
+    /// The release that makes the plan of `file`. It is the last to appear, unless another only adds to that:
+    /// after a start in a rollout, the old release may appear last, and its plan would drop the new fields.
+    fn newest_for(&self, file: &MethodFile) -> &DescriptorPool {
+        let adds_to = |one: &DescriptorPool, other: &DescriptorPool| {
+            let (one, other) = (self.fields(file, one), self.fields(file, other));
+            one.len() > other.len() && one.is_superset(&other)
+        };
+        self.releases
+            .iter()
+            .reduce(|newest, next| if adds_to(newest, next) { newest } else { next })
+            .expect("reflection has given a release")
+    }
+
+    /// The fields that the methods of `file` can carry in a `release`, by message name and number.
+    fn fields(&self, file: &MethodFile, release: &DescriptorPool) -> HashSet<(String, u32)> {
+        let descriptors = self.files.with(release.clone());
+        let methods = std::iter::once(&file.selector)
+            .chain(&file.form.call)
+            .filter_map(|name| descriptors.method(&name.value).ok());
+        let mut messages = Vec::from_iter(methods.flat_map(|it| [it.input(), it.output()]));
+        let mut fields = HashSet::new();
+        while let Some(message) = messages.pop() {
+            for field in message.fields() {
+                if fields.insert((message.full_name().to_owned(), field.number())) {
+                    messages.extend(field.kind().as_message().cloned());
+                }
+            }
+        }
+        fields
+    }
 }
 
 /// Checks rules, and collects what it finds beside their plans.
@@ -107,6 +139,7 @@ struct Fit {
 struct Rule<'a> {
     file: &'a MethodFile,
     running: &'a Running<'a>,
+    newest: &'a DescriptorPool,
     /// The descriptors that it last fitted.
     earlier: Option<DescriptorPool>,
     with_legacy_form: Option<DescriptorPool>,
@@ -119,6 +152,7 @@ impl<'a> Rule<'a> {
         let mut rule = Self {
             file,
             running,
+            newest: running.newest_for(file),
             earlier: standing.fitted.clone(),
             with_legacy_form: standing.with_legacy_form.clone(),
             accepted: standing.written.clone(),
@@ -135,10 +169,10 @@ impl<'a> Rule<'a> {
 
     /// Brings its `standing` up to date. A stopped rule gets a plan for calls that leave singly, if there is one.
     fn judge(mut self, standing: &mut Standing, found: &mut Found) -> Option<Checked> {
-        let fit = match self.fit(&self.running.newest) {
+        let fit = match self.fit(self.newest) {
             Ok(fit) => fit,
             Err(stop) if self.is_mistake(&stop, standing) => {
-                let descriptors = self.running.files.with(self.running.newest.clone());
+                let descriptors = self.running.files.with(self.newest.clone());
                 return check(self.file.clone(), &descriptors, false, found);
             }
             Err(stop) => {
@@ -158,8 +192,9 @@ impl<'a> Rule<'a> {
         self.earlier = Some(fit.pool.clone());
         standing.stop = self
             .running
-            .others
+            .releases
             .iter()
+            .filter(|pool| *pool != self.newest)
             .find_map(|pool| self.fit(pool).err());
         if self
             .file
@@ -290,7 +325,7 @@ impl<'a> Rule<'a> {
             // All of the reply to a batch of one is its caller's.
             file.form.reply.replicate = Some(file.selector.at);
         }
-        let mut pools = std::iter::once(&self.running.newest).chain(&self.earlier);
+        let mut pools = std::iter::once(self.newest).chain(&self.earlier);
         if let Some(checked) = pools.find_map(|pool| self.compile(file.clone(), pool).ok()) {
             return Some(checked);
         }
@@ -304,6 +339,6 @@ impl<'a> Rule<'a> {
         file.form.reply.is_passed_whole = true;
         file.sort = None;
         file.form.call_id = None;
-        self.compile(file, &self.running.newest).ok()
+        self.compile(file, self.newest).ok()
     }
 }

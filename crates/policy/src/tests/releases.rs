@@ -254,3 +254,23 @@ async fn a_rule_may_take_the_new_names_during_a_rollout() {
     assert!(proxy.accepts(&[["field: parts", "field: results"]]).await);
     assert!(proxy.stopped().is_empty());
 }
+
+#[tokio::test]
+async fn a_release_with_fewer_fields_makes_the_plan_if_it_has_a_new_one() {
+    let unused = [
+        "service S",
+        "message Unused { string first = 1; string second = 2; string third = 3; } service S",
+    ];
+    let added = [
+        OWN_ZONE,
+        ["message Part {", "message Part { string zone = 9;"],
+    ];
+    let renumbered = [["text = 2; string host = 3;", "text = 4;"]];
+    for new in [&added[..], &renumbered] {
+        let plan = Arc::clone(&Proxy::start(&[], new).await.live.policy().methods[0].plan);
+        let proxy = Proxy::start(&[], &[unused]).await;
+        assert!(!proxy.live.policy().methods[0].plan.is_like(&plan));
+        proxy.reads(new).await;
+        assert!(proxy.live.policy().methods[0].plan.is_like(&plan));
+    }
+}
