@@ -43,11 +43,16 @@ fn descriptor_set(is_new: bool) -> Vec<u8> {
     } else {
         ""
     };
+    let zone = if is_new { "string zone = 2;" } else { "" };
     let folder = tempfile::tempdir().unwrap();
     let proto = format!(
         "syntax = 'proto3'; package t; message Key {{ string id = 1; }} \
          message Keys {{ repeated Key keys = 1; }} message Old {{ string id = 2; }} \
-         message Saved {{ {leases} }} service S {{ rpc Save(Keys) returns (Saved); }}"
+         message Saved {{ {leases} }} \
+         message Row {{ string id = 1; {zone} }} message Rows {{ repeated Row keys = 1; }} \
+         service S {{ rpc Save(Keys) returns (Saved); \
+           rpc Add(Key) returns (Row); rpc AddAll(Keys) returns (Keys); \
+           rpc Put(Key) returns (Key); rpc PutAll(Keys) returns (Rows); }}"
     );
     std::fs::write(folder.path().join("t.proto"), proto).unwrap();
     protox::compile(["t.proto"], [folder.path()])
@@ -78,7 +83,9 @@ impl Replicas {
         is_new: bool,
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
-        if request.uri().path() != "/t.S/Save" {
+        // Add and Put are only in the descriptors.
+        let echoes = request.uri().path().ends_with("All");
+        if request.uri().path() != "/t.S/Save" && !echoes {
             let set = descriptor_set(is_new);
             let reflection = tonic_reflection::server::Builder::configure();
             let reflection = reflection
@@ -89,7 +96,7 @@ impl Replicas {
         }
         self.requests.fetch_add(1, SeqCst);
         let keys = messages(request.collect().await.unwrap().to_bytes()).remove(0);
-        let leases = if is_new { &keys[..] } else { &[] };
+        let leases = if is_new || echoes { &keys[..] } else { &[] };
         Ok(upstream::reply(Some(leases), &Status::ok("")).map(Body::new))
     }
 }
@@ -140,4 +147,36 @@ async fn a_rule_stays_stopped_while_old_and_new_replicas_answer() {
         .await
         .unwrap();
     assert!(plan.contains("no: merging is stopped"), "{plan}");
+}
+
+#[tokio::test]
+async fn a_stopped_rule_still_serves_callers_whose_own_method_is_absent() {
+    let replicas = Arc::new(Replicas::default());
+    let address = Arc::clone(&replicas).serve().await;
+    let rule = "batched_field: keys, reply: {subresponse_field: keys, match: position}";
+    let ferry = Sidecar::with_policy(&policies::newest(&format!(
+        "upstream: {{endpoints: [http://{address}], connections: {{max_age: 1s}}}}\n\
+         descriptors: reflection\n\
+         methods: [{{selector: t.S/Add, call: t.S/AddAll, {rule}}}, \
+                   {{selector: t.S/Put, call: t.S/PutAll, {rule}}}]"
+    )))
+    .await;
+    ferry.until_said("t.S/Put: batching").await;
+    let line = Line::open(ferry.address).await;
+    let call_both = async || {
+        for path in ["/t.S/Add", "/t.S/Put"] {
+            let key = [10, 1, b'a'];
+            let call = line.send(grpc(path), framed(&key)).await;
+            let replies = messages(call.answer().await.unwrap().body);
+            assert_eq!(replies, [&key[..]], "{path}");
+            assert_eq!(replicas.requests.swap(0, SeqCst), 1);
+        }
+    };
+    call_both().await;
+    replicas.is_rolling.store(true, SeqCst);
+    until("both rules are stopped", async || {
+        admin::metric(ferry.admin, "ferry_rule_stopped", "").await == 2.0
+    })
+    .await;
+    call_both().await;
 }

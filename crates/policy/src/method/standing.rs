@@ -86,6 +86,7 @@ impl Judge<'_> {
         let mut standing = Standing {
             is_enforced: file.mode == Mode::Enforce,
             written: file.form.reply.lacks.clone(),
+            passes_reply_whole: false,
             ..before.cloned().unwrap_or_default()
         };
         let checked = if let Some(running) = &self.running {
@@ -185,7 +186,7 @@ impl<'a> Rule<'a> {
                     return found.add(self.file.selector.at, what);
                 }
                 standing.stop = Some(stop);
-                return self.for_single_calls();
+                return self.for_single_calls(standing);
             }
         };
         // The rule may have just got the newest names.
@@ -318,7 +319,7 @@ impl<'a> Rule<'a> {
 
     /// A plan that keeps as much as can be kept of the rule: the conversion of a legacy form, its checks,
     /// its barrier and its retries.
-    fn for_single_calls(&self) -> Option<Checked> {
+    fn for_single_calls(&self, standing: &mut Standing) -> Option<Checked> {
         let mut file = self.file.clone();
         file.form.audit = None;
         if file.form.call.is_none() {
@@ -337,6 +338,7 @@ impl<'a> Rule<'a> {
             return None;
         }
         file.form.reply.is_passed_whole = true;
+        standing.passes_reply_whole = true;
         file.sort = None;
         file.form.call_id = None;
         self.compile(file, self.newest).ok()

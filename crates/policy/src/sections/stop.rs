@@ -19,7 +19,7 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Whether a reply of the batch method can no longer be turned into the caller's.
+    /// Whether the rule has errors under those descriptors, rather than fields to accept.
     pub const fn is_refuted(&self) -> bool {
         !self.errors.is_empty()
     }
@@ -51,6 +51,8 @@ pub(crate) struct Standing {
     pub(crate) stop: Option<Stop>,
     /// Whether the file has `mode: enforce`. A refuted rule may have no [`Method`](super::Method).
     pub(crate) is_enforced: bool,
+    /// Whether it is stopped, and no known release tells how to convert its replies.
+    pub(crate) passes_reply_whole: bool,
     /// `reply.lacks`.
     pub(crate) written: Option<Vec<String>>,
     /// The fields that callers have gone without so far. Without `reply.lacks`, these are accepted.
@@ -68,6 +70,14 @@ impl Policy {
     #[doc(hidden)]
     pub fn stop(&self, path: &str) -> Option<&Stop> {
         self.extensions().standings.get(path)?.stop.as_ref()
+    }
+
+    /// Whether the plan of the method at `path` can turn a batch's reply into the caller's. A stopped rule
+    /// needs that at a server that has only the batch method.
+    #[doc(hidden)]
+    pub fn converts_replies(&self, path: &str) -> bool {
+        let standing = self.extensions().standings.get(path);
+        standing.is_none_or(|standing| !standing.passes_reply_whole)
     }
 
     /// `reply.lacks` of the method at `path`, if that is written.

@@ -155,7 +155,7 @@ impl Methods {
 
     /// Whether the server has said that it lacks the callers' own method, and not since the batch method.
     pub(crate) fn lacks_own(&self) -> bool {
-        self.lacks_own.load(Relaxed) && self.subject.can_convert()
+        self.lacks_own.load(Relaxed) && self.subject.can_convert
     }
 
     pub(crate) fn set_lacks_own(&self, lacks: bool) {
@@ -171,7 +171,7 @@ impl Methods {
         };
         // If both methods keep refusing, probes would only double the requests.
         let is_worth_asking = self.has_worked() || self.own_refusals.load(Relaxed) < OWN_REFUSALS;
-        self.subject.can_convert()
+        self.subject.can_convert
             && self.is_own_untried()
             && is_worth_asking
             && !lacks_batch_method()

@@ -26,6 +26,8 @@ pub(crate) struct Subject {
     pub(super) is_fixed: bool,
     /// Why no calls may merge, whatever is learned.
     pub(super) stop: Option<Stop>,
+    /// Whether a reply of the batch method can be turned into that of the caller's own.
+    pub(super) can_convert: bool,
     /// What else the evidence depends on.
     target: String,
     on_error: OnError,
@@ -50,6 +52,7 @@ impl Subject {
             guess,
             is_fixed,
             stop: policy.stop(&method.path).cloned(),
+            can_convert: policy.converts_replies(&method.path),
             target: method.target.clone(),
             on_error: method.on_error.clone(),
             is_observed,
@@ -62,17 +65,13 @@ impl Subject {
         self.on_error.bisect.contains(&Code::Unimplemented)
     }
 
-    /// Whether a reply of the batch method can be turned into that of the caller's own.
-    pub(super) fn can_convert(&self) -> bool {
-        !self.stop.as_ref().is_some_and(Stop::is_refuted)
-    }
-
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let audited = [self, other].map(|it| it.audited.as_ref().map(|it| it.descriptor_proto()));
         self.plan.is_like(&other.plan)
             && audited[0] == audited[1]
             && self.guess == other.guess
             && self.stop == other.stop
+            && self.can_convert == other.can_convert
             && (&self.target, &self.on_error) == (&other.target, &other.on_error)
             && self.is_observed == other.is_observed
             && (self.is_fixed == other.is_fixed || self.guess != Some(Guess::Clues))

@@ -241,8 +241,14 @@ impl Delivery<'_> {
         let call = &self.batch.requests[0];
         let may_lack_own =
             |knowledge: &Arc<Knowledge>| knowledge.methods.may_lack_own(|| call.scope());
+        // These last until the owner acts, and every call would fail meanwhile.
+        let is_stopped = matches!(
+            self.sending.passage,
+            Passage::Suspended(Trigger::Descriptors | Trigger::LostField)
+        );
         self.is_converted()
-            || call.unbatched().is_none() && call.knowledge().is_some_and(may_lack_own)
+            || (is_stopped || call.unbatched().is_none())
+                && call.knowledge().is_some_and(may_lack_own)
     }
 
     fn asked(&self) -> Asked {
