@@ -366,7 +366,7 @@ fn forms_that_do_not_fit_are_faults_in_words() {
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: ordr".into(), "wrap: ordr: shop.Line has no such field; did you mean order?"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: to".into(), "wrap: to: must be one shop.Order"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: many".into(), "wrap: many: must be one shop.Order"),
-        ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order".into(), "PlaceAll answers shop.Receipts, and callers of Place get shop.Receipt: name the field of its parts with subresponse_field"),
+        ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order".into(), "PlaceAll answers shop.Receipts, and callers of Place get shop.Receipt: name the field of its parts with reply.subresponse_field"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order, reply: {subresponse_field: result}".into(), "reply.subresponse_field: result: shop.Receipts has no such field; did you mean results?"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order, reply: {subresponse_field: stamp}".into(), "subresponse_field: stamp: must be a repeated message"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order, reply: {subresponse_field: results}".into(), "a part is shop.Result, and callers of Place get shop.Receipt: name the field that holds it with unwrap"),

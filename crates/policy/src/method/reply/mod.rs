@@ -113,7 +113,7 @@ pub(super) fn check(
                 return found.add(at, unsplit(path, method, target));
             };
             if whole.form.tensors.is_none() && file.columns.is_none() {
-                let remedy = "name the field of its parts with subresponse_field, or write reply: \
+                let remedy = "name the field of its parts with reply.subresponse_field, or write reply: \
                               {replicate: true} if that is right";
                 no_list_for_all((path, at), file, &reply, &[], remedy, found)?;
             }
@@ -237,7 +237,7 @@ fn warn(file: &MethodFile, reply: &MessageDescriptor, rules: &mut Rules) {
 
 fn unsplit(path: &str, method: &MethodDescriptor, target: &MethodDescriptor) -> String {
     let remedy = match target.output().fields().any(|field| field.is_list()) {
-        true => "name the field of its parts with subresponse_field",
+        true => "name the field of its parts with reply.subresponse_field",
         false => "it has no part for each entry",
     };
     let differing = target
