@@ -270,3 +270,75 @@ async fn a_number_that_another_request_takes_is_not_shared() {
     assert_eq!(rules[0]["mode"], "observe", "{out}");
     assert!(out.contains("its own mark"), "{out}");
 }
+
+#[tokio::test]
+async fn an_echoed_id_of_another_record_does_not_widen_the_key() {
+    for reverses in [false, true] {
+        let desk = Desk::new();
+        desk.write(
+            "t.proto",
+            "syntax = 'proto3'; package t;
+            service S {
+              rpc CreateCharge(Charge) returns (Charge); rpc CreateCharges(Charges) returns (Charges);
+              rpc GetAccount(Account) returns (Total);
+            }
+            message Charge { string account_id = 1; string order_id = 2; }
+            message Charges { repeated Charge charges = 1; }
+            message Account { string account_id = 1; } message Total { int32 charges = 1; }",
+        );
+        let totals = Arc::new(Mutex::new(BTreeMap::<String, i32>::new()));
+        let answer = move |method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage| {
+            let mut totals = totals.lock().unwrap();
+            let mut add = |entry: &Value, charges: i32| {
+                let total = totals.entry(entry["accountId"].to_string()).or_default();
+                *total += charges;
+                *total
+            };
+            let mut fields = json!(asked);
+            if method == "GetAccount" {
+                fields = json!({"charges": add(&fields, 0)});
+            } else if let Some(Value::Array(charges)) = fields.get_mut("charges") {
+                for charge in &*charges {
+                    add(charge, 1);
+                }
+                if reverses {
+                    charges.reverse();
+                }
+            } else {
+                add(&fields, 1);
+            }
+            *reply = DynamicMessage::deserialize(reply.descriptor(), fields).unwrap();
+            Code::Ok
+        };
+        let pool = described::compiled(&desk.0.path().join("t.proto"));
+        let address = described::serve(&pool, "t.S", answer).await;
+        let rule = "
+  - selector: t.S/CreateCharge
+    mode: observe
+    call: t.S/CreateCharges
+    batched_field: charges
+    window: {max_entries: 16}
+    on_error: {atomic: true}
+    reply: {subresponse_field: charges, match: {key: {account_id: account_id, order_id: order_id}, inferred: true}}
+";
+        desk.write(
+            "policy.yaml",
+            &format!(
+                "version: 2\nupstream: http://{address}\ndescriptors: [t.proto]\nmethods:{rule}"
+            ),
+        );
+        let lines = ["a-{{run}}", "b-{{run}}"].map(|id| {
+            let write = json!({"method": "CreateCharge", "request": {"account_id": id, "order_id": format!("o{id}")}});
+            let read = json!({"method": "t.S/GetAccount", "request": {"account_id": id}});
+            format!("{write}\n{read}\n")
+        });
+        desk.write("samples.jsonl", &lines.concat());
+        let out = desk.succeeds(&format!("{VERIFY} --write")).await.out;
+        let policy: Value = serde_yaml::from_str(&desk.read("policy.yaml")).unwrap();
+        assert_eq!(
+            policy["methods"][0]["reply"]["match"]["key"],
+            json!({"account_id": "account_id"}),
+            "{out}"
+        );
+    }
+}

@@ -138,6 +138,15 @@ impl Keys {
         path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
     }
 
+    /// Whether the field at `path` may be one of several in a write's key. Each further field lets more calls
+    /// share a batch, such as two orders of one account. So records must be read by it, and have no id.
+    pub(crate) fn may_widen_key(&self, path: &str) -> bool {
+        let has_id = self
+            .entry_key()
+            .is_some_and(|key| is_key_name(last_step(key)));
+        !has_id && self.read_by.contains(&plain_name(path))
+    }
+
     /// The field for `entry_key`. One field of a composite key is enough: it only keeps more calls apart.
     pub(crate) fn entry_key(&self) -> Option<&String> {
         let keys = self

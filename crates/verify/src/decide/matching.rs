@@ -35,6 +35,9 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
     if let Some(written) = draft.file.get(selector, MATCH)
         && let Some(pairs) = written["key"].as_object()
     {
+        let is_too_wide = !rule.plan.rules().read
+            && pairs.len() > 1
+            && !pairs.keys().all(|entry| keys.may_widen_key(entry));
         let parts = Vec::from_iter(pairs.values().filter_map(|part| part.as_str()));
         let pairs = pairs
             .keys()
@@ -42,7 +45,7 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
             .map(|(entry, part)| format!("{entry}: {part}"));
         let value = format!("{{key: {{{}}}}}", Vec::from_iter(pairs).join(", "));
         values.retain(|other| *other != value);
-        values.insert(0, value);
+        values.insert(if is_too_wide { values.len() } else { 0 }, value);
     }
     let mut all = Vec::from_iter(values.into_iter().map(|value| setting(MATCH, value, "")));
     let by_position = setting(MATCH, POSITION, "");
@@ -180,7 +183,7 @@ impl<'d> Inquiry<'_, 'd> {
         let pairs = written["key"]
             .as_object()?
             .iter()
-            .filter(|(entry, _)| self.case.keys.is_key(entry));
+            .filter(|(entry, _)| self.case.keys.may_widen_key(entry));
         let pairs = Vec::from_iter(
             pairs.filter_map(|(entry, part)| Some(format!("{entry}: {}", part.as_str()?))),
         );
