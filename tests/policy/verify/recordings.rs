@@ -21,8 +21,8 @@ const PROTO: &str = "syntax = 'proto3'; package t;
     message Seat { string row = 1; int32 seat = 2; int32 price = 3; }
     message Set { string show = 1; string row = 2; int32 seat = 3; int32 price = 4; }
     message Sets { string show = 1; repeated Seat seats = 2; }
-    message Done { Place place = 1; int32 mark = 2; }
-    message AllDone { repeated Place places = 1; int32 mark = 2; }
+    message Done { Place place = 1; int32 log_index = 2; }
+    message AllDone { repeated Place places = 1; int32 log_index = 2; }
     message Get { string show = 1; string row = 2; int32 seat = 3; }
     message Gets { string show = 1; repeated Place places = 2; }
     message Price { int32 price = 1; } message Prices { repeated Price prices = 1; }";
@@ -35,7 +35,7 @@ const RULES: &str = "
     share: {show: show}
     window: {max_entries: 16}
     on_error: {atomic: true}
-    reply: {subresponse_field: places, wrap: place, fill: {mark: mark}, match: {key: {row: row, seat: seat}, inferred: true}}
+    reply: {subresponse_field: places, wrap: place, fill: {log_index: log_index}, match: {key: {row: row, seat: seat}, inferred: true}}
   - selector: t.S/GetSeat
     mode: observe
     call: t.S/GetSeats
@@ -54,8 +54,8 @@ enum Quirk {
     None,
     StoresOneSeatARow,
     StoresTen,
-    MarksEachEntry,
-    UndoesByMark,
+    LogsEachEntry,
+    UndoesByIndex,
     ReplacesShow,
     IsNotAtomic,
     PricesUnknownShows,
@@ -64,7 +64,7 @@ enum Quirk {
 #[derive(Default)]
 struct Theatre {
     shows: BTreeMap<String, BTreeMap<String, Value>>,
-    mark: usize,
+    log_index: usize,
 }
 
 fn place(entry: &Value) -> Value {
@@ -111,16 +111,16 @@ impl Theatre {
             }
         }
         *show = changed;
-        self.mark += if quirk == Quirk::MarksEachEntry {
+        self.log_index += if quirk == Quirk::LogsEachEntry {
             entries.len()
         } else {
             1
         };
         Some(match list {
             Some(list) => {
-                json!({"places": Vec::from_iter(list.iter().map(place)), "mark": self.mark})
+                json!({"places": Vec::from_iter(list.iter().map(place)), "log_index": self.log_index})
             }
-            None => json!({"place": place(asked), "mark": self.mark}),
+            None => json!({"place": place(asked), "log_index": self.log_index}),
         })
     }
 }
@@ -149,7 +149,9 @@ fn samples() -> String {
 async fn verified(quirk: Quirk) -> (Value, String) {
     let desk = Desk::new();
     let undo = match quirk {
-        Quirk::UndoesByMark => "service History { rpc Undo(Done) returns (Done); }",
+        Quirk::UndoesByIndex => {
+            "message Entry { int32 index = 1; } service History { rpc Undo(Entry) returns (Done); }"
+        }
         _ => "",
     };
     desk.write("t.proto", &[PROTO, undo].concat());
@@ -210,7 +212,7 @@ async fn a_key_is_narrowed_to_the_fields_that_a_batch_distinguishes() {
 async fn fixed_keys_in_new_scopes_get_all_trials() {
     for (quirk, reason) in [
         (Quirk::StoresTen, "max_entries: 10"),
-        (Quirk::MarksEachEntry, "its own mark"),
+        (Quirk::LogsEachEntry, "its own log_index"),
         (Quirk::ReplacesShow, "replaces a whole list"),
         (Quirk::IsNotAtomic, "not atomic"),
     ] {
@@ -266,9 +268,9 @@ async fn a_drafted_miss_blocks_no_read() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_number_that_another_request_takes_is_not_shared() {
-    let (rules, out) = verified(Quirk::UndoesByMark).await;
+    let (rules, out) = verified(Quirk::UndoesByIndex).await;
     assert_eq!(rules[0]["mode"], "observe", "{out}");
-    assert!(out.contains("its own mark"), "{out}");
+    assert!(out.contains("its own log_index"), "{out}");
 }
 
 #[tokio::test]

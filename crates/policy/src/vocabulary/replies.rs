@@ -2,7 +2,7 @@
 
 use prost_reflect::Kind;
 
-use super::Name;
+use super::{Name, loader};
 
 const FAILURES: [&str; 5] = ["error", "failed", "failure", "unprocessed", "rejected"];
 /// Further words for an entry that was turned down.
@@ -65,6 +65,22 @@ const CLOCKS: [&str; 8] = [
 /// Whether the field at this dotted `path` holds a time.
 pub fn is_clock(path: &str) -> bool {
     path.split(['.', '_']).any(|word| CLOCKS.contains(&word))
+}
+
+/// Whether a number of this `name` may be a position in a log, rather than the number of a receipt.
+pub fn is_log_position(name: &str) -> bool {
+    let name = Name::of(name);
+    name.ends_in_one_of(OF_THE_MOMENT) || name.words().next_back().is_some_and(loader::is_index)
+}
+
+/// Whether two fields may hold the same value: their names share a word, which one may abbreviate.
+pub fn may_be_same_value(one: &str, other: &str) -> bool {
+    let (one, other) = (Name::of(one), Name::of(other));
+    one.words().any(|one| {
+        other
+            .words()
+            .any(|other| one.starts_with(other) || other.starts_with(one))
+    })
 }
 
 impl Name {
@@ -177,5 +193,22 @@ mod tests {
         ] {
             assert_eq!(may_need_all_entries(path, &kind), may_be_hidden, "{path}");
         }
+    }
+
+    #[test]
+    fn only_an_index_or_a_revision_is_a_log_position() {
+        for name in ["log_index", "raftIndex", "revision"] {
+            assert!(is_log_position(name), "{name}");
+        }
+        for name in ["changeset_number", "invoice", "fencing_token", "index_id"] {
+            assert!(!is_log_position(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_value_is_recognised_under_a_shorter_name() {
+        assert!(may_be_same_value("to_rev", "revision"));
+        assert!(may_be_same_value("log_index", "index"));
+        assert!(!may_be_same_value("log_index", "group_id"));
     }
 }

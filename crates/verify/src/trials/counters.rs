@@ -3,7 +3,10 @@
 //! All entries of a batch then have that position. An id or a total advances with each entry instead.
 
 use anyhow::Result;
-use ferry_policy::{Unaccounted, is_key_name};
+use ferry_policy::{
+    Unaccounted,
+    vocabulary::{is_log_position, may_be_same_value},
+};
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 
 use super::{
@@ -25,7 +28,7 @@ impl Lab<'_> {
         let mut fields = Unaccounted::of(&self.templates[0].sample.method, plan).in_reply;
         fields.retain(|field| {
             self.answers.borrow().varies(&format!("reply.{field}"))
-                && !is_key_name(last_step(field))
+                && is_log_position(last_step(field))
                 && !is_handle(&self.templates[0].sample.method, last_step(field))
         });
         // Without parts, the field is the write's own result.
@@ -74,10 +77,13 @@ impl Lab<'_> {
     }
 }
 
-/// Whether a request of the server of `method` takes a field of this `name`. Callers may then use it to name their own write.
+/// Whether a request of the server of `method` takes a field of a like `name`. Callers may then use it to name their own write.
 fn is_handle(method: &MethodDescriptor, name: &str) -> bool {
-    let takes =
-        |message: &MessageDescriptor| message.fields().any(|field| field.name().contains(name));
+    let takes = |message: &MessageDescriptor| {
+        message
+            .fields()
+            .any(|field| may_be_same_value(field.name(), name))
+    };
     method.parent_pool().services().any(|service| {
         service.methods().any(|other| {
             let request = other.input();
