@@ -147,6 +147,10 @@ fn samples() -> String {
 
 /// The rules after `verify --write`, and its output.
 async fn verified(quirk: Quirk) -> (Value, String) {
+    verified_from(RULES, quirk).await
+}
+
+async fn verified_from(rules: &str, quirk: Quirk) -> (Value, String) {
     let desk = Desk::new();
     let undo = match quirk {
         Quirk::UndoesByIndex => {
@@ -167,7 +171,7 @@ async fn verified(quirk: Quirk) -> (Value, String) {
     let address = described::serve(&pool, "t.S", answer).await;
     desk.write(
         "policy.yaml",
-        &format!("version: 2\nupstream: http://{address}\ndescriptors: [t.proto]\nmethods:{RULES}"),
+        &format!("version: 2\nupstream: http://{address}\ndescriptors: [t.proto]\nmethods:{rules}"),
     );
     desk.write("samples.jsonl", &samples());
     let out = desk.succeeds(&format!("{VERIFY} --write")).await.out;
@@ -342,5 +346,16 @@ async fn an_echoed_id_of_another_record_does_not_widen_the_key() {
             json!({"account_id": "account_id"}),
             "{out}"
         );
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_batch_gets_no_more_keys_than_a_trial_had() {
+    let unsized_rules = RULES.replacen("    window: {max_entries: 16}\n", "", 1);
+    for (draft, size) in [(&*unsized_rules, ROWS.len()), (RULES, 16)] {
+        let (rules, out) = verified_from(draft, Quirk::None).await;
+        assert_eq!(rules[0]["mode"], "enforce", "{out}");
+        assert_eq!(rules[0]["window"]["max_entries"], size, "{out}");
     }
 }

@@ -418,6 +418,19 @@ impl Inquiry<'_, '_> {
                 "how large a batch may be; put {{run}} into the samples' keys",
                 is_write,
             );
+        } else if let Some(distinct) = evidence.distinct_entries
+            && !self.has("window.max_entries")
+            && !self.is_enforced()
+            && !self.case.is_preset
+        {
+            let why = format!("the samples have only {distinct} distinct keys for a batch");
+            let evidence = "No trial had more distinct keys. Raise this if the server takes more.";
+            let settings = vec![setting(
+                "window.max_entries",
+                distinct.to_string(),
+                evidence,
+            )];
+            self.propose(why, Need::Record, settings);
         } else if let Some(cap) = evidence.cap.as_ref().filter(|cap| cap.accepted < allowed) {
             let why = format!(
                 "a batch of {} entries gets {}",

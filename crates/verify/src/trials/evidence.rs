@@ -69,6 +69,8 @@ pub(crate) struct Evidence {
     pub(crate) removes_records: bool,
     /// Whether the largest batch could be looked for.
     pub(crate) has_tried_window: bool,
+    /// The entries with distinct keys in that batch, if it had to repeat the keys of writes.
+    pub(crate) distinct_entries: Option<usize>,
     /// The statuses of a read that was sent several times, if they differ.
     pub(crate) changing: Option<String>,
     /// The fields of the reply that count requests, as a position in a log does.
@@ -375,6 +377,7 @@ impl Evidence {
         }
         self.has_tried_window = true;
         self.largest = taken;
+        self.distinct_entries = (lab.valid < taken).then_some(lab.valid * each);
         self.cap = refusal.map(|status| Cap {
             accepted: taken * each,
             refused: refused * each,
