@@ -2,6 +2,8 @@
 //!
 //! Each question tries its keys on a draft of the policy, and judges the trials again under that.
 
+use std::collections::BTreeSet;
+
 use ferry_layers::wire::{KeyUse, rules::Matching};
 use ferry_policy::{
     Effect, Method, Mode, Unaccounted,
@@ -302,13 +304,16 @@ impl Inquiry<'_, '_> {
     /// Are equal requests answered equally?
     fn equal_requests(&mut self) {
         let baseline = self.case.baseline;
-        if let Some(statuses) = &self.case.evidence.changing {
+        let tried = || std::iter::once((baseline, self.case.evidence)).chain(self.case.superseded);
+        if let Some(statuses) = tried().find_map(|(_, evidence)| evidence.changing.as_ref()) {
             let why = format!("one sample was sent twice, and got {statuses}: it is no read");
             let settings = vec![setting("read", "false", "")];
             return self.propose(why, Need::Urgent, settings);
         }
-        let answers = baseline.answers.borrow().clone();
-        let fields = Vec::from_iter(answers.varying().filter(|field| !is_clock(field))).join(", ");
+        let answers = Vec::from_iter(tried().map(|(samples, _)| samples.answers.borrow().clone()));
+        let varying = BTreeSet::from_iter(answers.iter().flat_map(|answers| answers.varying()));
+        let fields =
+            Vec::from_iter(varying.into_iter().filter(|field| !is_clock(field))).join(", ");
         if !baseline.is_read() || fields.is_empty() {
             return;
         }
