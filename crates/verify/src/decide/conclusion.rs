@@ -424,6 +424,10 @@ impl Inquiry<'_, '_> {
                 is_write,
             );
         } else if let Some(distinct) = evidence.distinct_entries
+            && evidence
+                .cap
+                .as_ref()
+                .is_none_or(|cap| distinct < cap.accepted)
             && !self.has("window.max_entries")
             && !self.is_enforced()
             && !self.case.is_preset
