@@ -49,10 +49,11 @@ fn descriptor_set(is_new: bool) -> Vec<u8> {
         "syntax = 'proto3'; package t; message Key {{ string id = 1; }} \
          message Keys {{ repeated Key keys = 1; }} message Old {{ string id = 2; }} \
          message Saved {{ {leases} }} \
-         message Row {{ string id = 1; {zone} }} message Rows {{ repeated Row keys = 1; }} \
+         message Row {{ string id = 1; {zone} }} message Item {{ string id = 1; }} \
+         message Part {{ string id = 1; {zone} }} message Items {{ repeated Part keys = 1; }} \
          service S {{ rpc Save(Keys) returns (Saved); \
            rpc Add(Key) returns (Row); rpc AddAll(Keys) returns (Keys); \
-           rpc Put(Key) returns (Key); rpc PutAll(Keys) returns (Rows); }}"
+           rpc Put(Key) returns (Item); rpc PutAll(Keys) returns (Items); }}"
     );
     std::fs::write(folder.path().join("t.proto"), proto).unwrap();
     protox::compile(["t.proto"], [folder.path()])
@@ -153,7 +154,7 @@ async fn a_rule_stays_stopped_while_old_and_new_replicas_answer() {
 async fn a_stopped_rule_still_serves_callers_whose_own_method_is_absent() {
     let replicas = Arc::new(Replicas::default());
     let address = Arc::clone(&replicas).serve().await;
-    let rule = "batched_field: keys, reply: {subresponse_field: keys, match: position}";
+    let rule = "batched_field: keys, reply: {subresponse_field: keys}";
     let ferry = Sidecar::with_policy(&policies::newest(&format!(
         "upstream: {{endpoints: [http://{address}], connections: {{max_age: 1s}}}}\n\
          descriptors: reflection\n\
