@@ -33,7 +33,7 @@ impl Running<'_> {
     /// after a start in a rollout, the old release may appear last, and its plan would drop the new fields.
     fn newest_for(&self, file: &MethodFile) -> &DescriptorPool {
         let adds_to = |one: &DescriptorPool, other: &DescriptorPool| {
-            let (one, other) = (self.fields(file, one), self.fields(file, other));
+            let (one, other) = (self.reply_fields(file, one), self.reply_fields(file, other));
             one.len() > other.len() && one.is_superset(&other)
         };
         self.releases
@@ -42,17 +42,17 @@ impl Running<'_> {
             .expect("reflection has given a release")
     }
 
-    /// The fields that the methods of `file` can carry in a `release`, by message name and number.
-    fn fields(&self, file: &MethodFile, release: &DescriptorPool) -> HashSet<(String, u32)> {
+    /// The names and numbers of the fields in the replies of `file`. An unknown field of a request does no harm.
+    fn reply_fields(&self, file: &MethodFile, release: &DescriptorPool) -> HashSet<(String, u32)> {
         let descriptors = self.files.with(release.clone());
         let methods = std::iter::once(&file.selector)
             .chain(&file.form.call)
             .filter_map(|name| descriptors.method(&name.value).ok());
-        let mut messages = Vec::from_iter(methods.flat_map(|it| [it.input(), it.output()]));
+        let mut messages = Vec::from_iter(methods.map(|method| method.output()));
         let mut fields = HashSet::new();
         while let Some(message) = messages.pop() {
             for field in message.fields() {
-                if fields.insert((message.full_name().to_owned(), field.number())) {
+                if fields.insert((field.full_name().to_owned(), field.number())) {
                     messages.extend(field.kind().as_message().cloned());
                 }
             }
