@@ -46,7 +46,12 @@ pub(crate) fn ranked<'a>(rule: &Method, own: &[&'a Sample], all: &[&'a Sample]) 
         let repeats = |earlier: &usize| {
             pair(*earlier, place).is_some_and(|(one, other)| repeats_key(rule, one, other))
         };
-        if !sample.is_recorded || !places.iter().any(repeats) {
+        let is_equal_read = rule.plan.rules().read
+            && sample.needs.is_empty()
+            && own[..place]
+                .iter()
+                .any(|earlier| earlier.request == sample.request);
+        if !(sample.is_recorded || is_equal_read) || !places.iter().any(repeats) {
             places.push(place);
         }
     }
