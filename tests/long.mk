@@ -34,7 +34,7 @@ test-upgrade: setup-build $(RELEASES:%=$(CACHE)/ferry-%-debug)
 .PHONY: test-upgrade-from
 test-upgrade-from:
 	FERRY_RELEASE=$(FROM) FERRY_RELEASED="$(CACHE)/ferry-$(FROM)-debug" \
-	  scripts/dev test --locked --test main a_released_cluster -- --ignored
+	  scripts/dev test --locked --workspace --test main a_released_cluster -- --ignored
 
 # A release, as ferry-COMMIT-debug or ferry-COMMIT-release.
 $(CACHE)/ferry-%: PROFILE = $(lastword $(subst -, ,$*))
