@@ -33,6 +33,8 @@ const RULES: &str = "
     batched_field: seats
     lift: {fields: {row: row, seat: seat, price: price}}
     share: {show: show}
+    entry_key: [row, seat]
+    on_duplicate_key: next_batch
     window: {max_entries: 16}
     on_error: {atomic: true}
     reply: {subresponse_field: places, wrap: place, fill: {log_index: log_index}, match: {key: {row: row, seat: seat}, inferred: true}}
@@ -46,6 +48,7 @@ const RULES: &str = "
     read: true
     reply: {subresponse_field: prices}
 ";
+const OWN_KEY: &str = "    entry_key: [row, seat]\n    on_duplicate_key: next_batch\n";
 const ROWS: [&str; 3] = ["a", "b", "c"];
 
 /// How the batch methods differ from the single ones.
@@ -203,7 +206,7 @@ async fn a_wrong_answer_to_a_draft_counts() {
 
 #[tokio::test]
 async fn a_key_is_narrowed_to_the_fields_that_a_batch_distinguishes() {
-    let (rules, out) = verified(Quirk::StoresOneSeatARow).await;
+    let (rules, out) = verified_from(&RULES.replace(OWN_KEY, ""), Quirk::StoresOneSeatARow).await;
     assert_eq!(
         rules[0]["reply"]["match"]["key"],
         json!({"row": "row"}),
