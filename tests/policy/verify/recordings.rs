@@ -62,6 +62,7 @@ enum Quirk {
     ReplacesShow,
     IsNotAtomic,
     PricesUnknownShows,
+    IsNamedPut,
 }
 
 #[derive(Default)]
@@ -161,7 +162,12 @@ async fn verified_from(rules: &str, quirk: Quirk) -> (Value, String) {
         }
         _ => "",
     };
-    desk.write("t.proto", &[PROTO, undo].concat());
+    let named = |text: &str| match quirk {
+        Quirk::IsNamedPut => text.replace("SetSeat", "PutSeat"),
+        _ => text.to_owned(),
+    };
+    let rules = named(rules);
+    desk.write("t.proto", &(named(PROTO) + undo));
     let theatre = Arc::new(Mutex::new(Theatre::default()));
     let answer = move |method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage| {
         let Some(fields) = theatre.lock().unwrap().answer(quirk, method, &json!(asked)) else {
@@ -176,7 +182,7 @@ async fn verified_from(rules: &str, quirk: Quirk) -> (Value, String) {
         "policy.yaml",
         &format!("version: 2\nupstream: http://{address}\ndescriptors: [t.proto]\nmethods:{rules}"),
     );
-    desk.write("samples.jsonl", &samples());
+    desk.write("samples.jsonl", &named(&samples()));
     let out = desk.succeeds(&format!("{VERIFY} --write")).await.out;
     let mut policy: Value = serde_yaml::from_str(&desk.read("policy.yaml")).unwrap();
     (policy["methods"].take(), out)
@@ -360,5 +366,21 @@ async fn a_batch_gets_no_more_keys_than_a_trial_had() {
         let (rules, out) = verified_from(draft, Quirk::None).await;
         assert_eq!(rules[0]["mode"], "enforce", "{out}");
         assert_eq!(rules[0]["window"]["max_entries"], size, "{out}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_owner_widens_the_key_of_a_batch_that_fails_whole() {
+    let by_key = RULES.replace(OWN_KEY, "");
+    let by_position = by_key.replace("{key: {row: row, seat: seat}, inferred: true}", "position");
+    for (draft, quirk) in [(by_key, Quirk::None), (by_position, Quirk::IsNamedPut)] {
+        let (rules, out) = verified_from(&draft, quirk).await;
+        assert_eq!(rules[0]["mode"], "observe", "{out}");
+        for line in OWN_KEY.lines() {
+            assert!(out.contains(line.trim()), "{out}");
+        }
+        let written = serde_yaml::to_string(&rules).unwrap();
+        let (rules, out) = verified_from(&format!("\n{written}"), quirk).await;
+        assert_eq!(rules[0]["mode"], "observe", "a second run: {out}");
     }
 }

@@ -108,7 +108,7 @@ impl Inquiry<'_, '_> {
     }
 
     /// Whether the reply has a status for each entry, some entry failed, and none failed its batch.
-    fn gives_own_statuses(&self) -> bool {
+    pub(super) fn gives_own_statuses(&self) -> bool {
         let rules = self.rule().plan.rules();
         let has_statuses = !rules.statuses.is_empty() || !rules.status_lists.is_empty();
         let paths = rules

@@ -139,6 +139,7 @@ impl Case<'_> {
             }
             inquiry.whose_part(matches);
             inquiry.key_twice();
+            inquiry.related_keys();
             inquiry.atomicity();
             inquiry.empty_key();
             inquiry.largest_batch();
@@ -410,6 +411,46 @@ impl Inquiry<'_, '_> {
         }
         if self.rule().plan.keys() != KeyUse::Distinct {
             self.propose(why, need, settings);
+        }
+    }
+
+    /// May writes share a batch if their keys agree in part, like two holds on one wallet? A server that
+    /// refuses a batch as a whole may check all entries first, so only the owner can widen its key.
+    fn related_keys(&mut self) {
+        if self.case.baseline.is_read()
+            || self.is_enforced()
+            || self.case.is_preset
+            || self.gives_own_statuses()
+        {
+            return;
+        }
+        let mut fields = self.guessed_key();
+        if fields.len() < 2 {
+            return;
+        }
+        fields.sort_unstable();
+        let fields = fields.join(", ");
+        self.doubt(format!(
+            "writes whose keys agree only in part would share a batch, and might not see each other; write `entry_key: [{fields}]` and `on_duplicate_key: next_batch`, but if such writes draw on one balance or limit, keep only the fields that they have in common"
+        ));
+        // Once written, the key would pass for the user's own.
+        self.conclusion
+            .settings
+            .retain(|it| ![MATCH, "entry_key", "on_duplicate_key"].contains(&it.path));
+    }
+
+    /// The fields of the key that keeps writes apart, unless the policy had that key before.
+    fn guessed_key(&self) -> Vec<&str> {
+        let is_guessed = |path| self.conclusion.settings.iter().any(|it| it.path == path);
+        let plan = &self.rule().plan;
+        match (self.has("on_duplicate_key"), &plan.rules().matching) {
+            (true, _) if is_guessed("entry_key") => {
+                plan.entry_key().iter().map(String::as_str).collect()
+            }
+            (false, Matching::Key(pairs)) if is_guessed(MATCH) => {
+                pairs.iter().map(|pair| pair.entry.name.as_str()).collect()
+            }
+            _ => Vec::new(),
         }
     }
 
