@@ -4,9 +4,9 @@
 //! may come from a new release of the service. The old plan would then give wrong answers, so that one
 //! rule stops merging, and the policy loads.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
-use prost_reflect::DescriptorPool;
+use prost_reflect::{DescriptorPool, MessageDescriptor, MethodDescriptor};
 
 use super::{Checked, Descriptors, check, descriptors::Renames};
 use crate::{
@@ -33,8 +33,17 @@ impl Running<'_> {
     /// after a start in a rollout, the old release may appear last, and its plan would drop the new fields.
     fn newest_for(&self, file: &MethodFile) -> &DescriptorPool {
         let adds_to = |one: &DescriptorPool, other: &DescriptorPool| {
-            let (one, other) = (self.reply_fields(file, one), self.reply_fields(file, other));
-            one.len() > other.len() && one.is_superset(&other)
+            let fields = |side| [one, other].map(|release| self.fields(file, release, side));
+            let [replies, other_replies] = fields(MethodDescriptor::output);
+            let [requests, other_requests] = fields(MethodDescriptor::input);
+            // An unknown field of a request does no harm, but a renumbered one does.
+            replies.len() > other_replies.len()
+                && other_replies
+                    .iter()
+                    .all(|(name, number)| replies.get(name) == Some(number))
+                && other_requests
+                    .iter()
+                    .all(|(name, number)| requests.get(name).is_none_or(|own| own == number))
         };
         self.releases
             .iter()
@@ -42,17 +51,25 @@ impl Running<'_> {
             .expect("reflection has given a release")
     }
 
-    /// The names and numbers of the fields in the replies of `file`. An unknown field of a request does no harm.
-    fn reply_fields(&self, file: &MethodFile, release: &DescriptorPool) -> HashSet<(String, u32)> {
+    /// The numbers of the fields in the requests or the replies of `file`, by their full names.
+    fn fields(
+        &self,
+        file: &MethodFile,
+        release: &DescriptorPool,
+        side: fn(&MethodDescriptor) -> MessageDescriptor,
+    ) -> HashMap<String, u32> {
         let descriptors = self.files.with(release.clone());
         let methods = std::iter::once(&file.selector)
             .chain(&file.form.call)
             .filter_map(|name| descriptors.method(&name.value).ok());
-        let mut messages = Vec::from_iter(methods.map(|method| method.output()));
-        let mut fields = HashSet::new();
+        let mut messages = Vec::from_iter(methods.map(|method| side(&method)));
+        let mut fields = HashMap::new();
         while let Some(message) = messages.pop() {
             for field in message.fields() {
-                if fields.insert((field.full_name().to_owned(), field.number())) {
+                if fields
+                    .insert(field.full_name().to_owned(), field.number())
+                    .is_none()
+                {
                     messages.extend(field.kind().as_message().cloned());
                 }
             }

@@ -267,7 +267,8 @@ async fn a_release_with_fewer_fields_makes_the_plan_if_it_has_a_new_one() {
     ];
     let renumbered = [["text = 2; string host = 3;", "text = 4;"]];
     let reused = [["text = 2; string host = 3;", "text = 3;"]];
-    for new in [&added[..], &renumbered, &reused] {
+    let in_request = [[" string host = 3;", ""], ["Key keys = 1", "Key keys = 4"]];
+    for new in [&added[..], &renumbered, &reused, &in_request] {
         let plan = Arc::clone(&Proxy::start(&[], new).await.live.policy().methods[0].plan);
         let proxy = Proxy::start(&[], &[unused]).await;
         assert!(!proxy.live.policy().methods[0].plan.is_like(&plan));
