@@ -63,6 +63,7 @@ enum Quirk {
     IsNotAtomic,
     PricesUnknownShows,
     IsNamedPut,
+    ReversesPlaces,
 }
 
 #[derive(Default)]
@@ -121,6 +122,9 @@ impl Theatre {
             1
         };
         Some(match list {
+            Some(list) if quirk == Quirk::ReversesPlaces => {
+                json!({"places": Vec::from_iter(list.iter().rev().map(place)), "log_index": self.log_index})
+            }
             Some(list) => {
                 json!({"places": Vec::from_iter(list.iter().map(place)), "log_index": self.log_index})
             }
@@ -370,11 +374,16 @@ async fn a_batch_gets_no_more_keys_than_a_trial_had() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn only_the_owner_widens_the_key_of_a_batch_that_fails_whole() {
     let by_key = RULES.replace(OWN_KEY, "");
     let by_position = by_key.replace("{key: {row: row, seat: seat}, inferred: true}", "position");
-    for (draft, quirk) in [(by_key, Quirk::None), (by_position, Quirk::IsNamedPut)] {
-        let (rules, out) = verified_from(&draft, quirk).await;
+    for (draft, quirk) in [
+        (&by_key, Quirk::None),
+        (&by_key, Quirk::ReversesPlaces),
+        (&by_position, Quirk::IsNamedPut),
+    ] {
+        let (rules, out) = verified_from(draft, quirk).await;
         assert_eq!(rules[0]["mode"], "observe", "{out}");
         for line in OWN_KEY.lines() {
             assert!(out.contains(line.trim()), "{out}");

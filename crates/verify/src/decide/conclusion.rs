@@ -414,29 +414,33 @@ impl Inquiry<'_, '_> {
         }
     }
 
-    /// May writes share a batch if their keys agree in part, like two holds on one wallet? A server that
-    /// refuses a batch as a whole may check all entries first, so only the owner can widen its key.
+    /// May writes share a batch if their keys agree in part, like two holds on one wallet?
     fn related_keys(&mut self) {
-        if self.case.baseline.is_read()
+        if let Some(question) = self.question_of_wide_key() {
+            self.doubt(question);
+            // Once written, the key would pass for the user's own.
+            self.conclusion
+                .settings
+                .retain(|it| ![MATCH, "entry_key", "on_duplicate_key"].contains(&it.path));
+        }
+    }
+
+    /// A server that refuses a batch as a whole may check all entries first, so only the owner can widen its key.
+    pub(super) fn question_of_wide_key(&self) -> Option<String> {
+        let mut fields = self.guessed_key();
+        if fields.len() < 2
+            || self.case.baseline.is_read()
             || self.is_enforced()
             || self.case.is_preset
             || self.gives_own_statuses()
         {
-            return;
-        }
-        let mut fields = self.guessed_key();
-        if fields.len() < 2 {
-            return;
+            return None;
         }
         fields.sort_unstable();
         let fields = fields.join(", ");
-        self.doubt(format!(
-            "writes whose keys agree only in part would share a batch, and might not see each other; write `entry_key: [{fields}]` and `on_duplicate_key: next_batch`, but if such writes draw on one balance or limit, keep only the fields that they have in common"
-        ));
-        // Once written, the key would pass for the user's own.
-        self.conclusion
-            .settings
-            .retain(|it| ![MATCH, "entry_key", "on_duplicate_key"].contains(&it.path));
+        Some(format!(
+            "writes whose keys agree only in part would share a batch, and might not see each other. If they draw on one balance or limit, set entry_key to the fields that they have in common; otherwise write `entry_key: [{fields}]`. Then add `on_duplicate_key: next_batch`"
+        ))
     }
 
     /// The fields of the key that keeps writes apart, unless the policy had that key before.

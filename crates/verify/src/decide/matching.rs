@@ -100,9 +100,12 @@ impl<'d> Inquiry<'_, 'd> {
                 let matching = lines(&settings[..1]);
                 self.propose(why, need, settings);
                 if is_open && self.fails_aliases() {
-                    let why = format!(
+                    let mut why = format!(
                         "its parts do not line up with its entries, so a call that uses an alias of a key would be applied and then fail; if keys have no aliases, write {matching} and verify again"
                     );
+                    if let Some(question) = self.question_of_wide_key() {
+                        why = format!("{why}. Also, {question}");
+                    }
                     if is_right {
                         self.doubt(why);
                     } else {
