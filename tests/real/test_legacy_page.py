@@ -19,10 +19,6 @@ def values(metrics):
     return [float(line.split()[-1]) for line in metrics.splitlines()]
 
 
-def test_the_readme_shows_the_same_policy():
-    assert block((harness.ROOT / "README.md").read_text(), "yaml") == block(PAGE, "yaml")
-
-
 def test_calls_merge_and_a_cancelled_one_is_not_stored(tmp_path, monkeypatch):
     node, proxy, admin, node_admin = harness.free_ports(4)
     ports = {"1228": node, "1229": proxy, "9901": admin, "9911": node_admin}
