@@ -52,7 +52,7 @@ def test_calls_merge_and_a_cancelled_one_is_not_stored(tmp_path, monkeypatch):
             stack.enter_context(harness.HttpReady(line.split(), tmp_path, port, ready))
         said = [run(line) for line in lines]
 
-    first, bench, proposals, _, calm, _, loaded, _, _, _, left, stayed, cancelled = said
+    first, bench, proposals, _, calm, _, loaded, _, _, _, left, stayed, cancelled, _ = said
     assert first.strip() == "{}"
     assert re.search(r"success +\W +1000\b", bench)
     assert 10 < values(proposals)[0] < 500
@@ -60,3 +60,4 @@ def test_calls_merge_and_a_cancelled_one_is_not_stored(tmp_path, monkeypatch):
     assert len(values(calm)) == len(values(loaded)) == 3 and values(loaded)[-1] > 0
     assert left == "" and '"session": "aGk="' in stayed
     assert values(cancelled) == [1]
+    assert (tmp_path / "policy.yaml").read_text() == block(page, "yaml")
