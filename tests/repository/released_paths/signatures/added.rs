@@ -1,4 +1,4 @@
-//! The items that release 1a4f3e68 added, in the notation of the parent module.
+//! The items that the releases 1a4f3e68 and 79242617 added, in the notation of the parent module.
 //!
 //! With them, the lists also cover the releases 1712c2e0, 760e0fb8, 00a74c69 and 0986ff6d: every
 //! item that those added is `#[doc(hidden)]`.
@@ -11,7 +11,7 @@ use super::*;
 
 items! {
     ferry::accept::route {Guarded}
-    ferry::batch {Batched Builder}
+    ferry::batch {Batched Builder WithCause}
     ferry::health {Endpoints}
     ferry::proto::cluster {HashReply MarkReply Marker StateHash}
     ferry::proto::cluster::replicas_client {ReplicasClient}
@@ -20,6 +20,7 @@ items! {
 }
 
 structs! {
+    [E] [] batch::WithCause<E> => batch::WithCause {0: batch::BatchError<E>};
     [] [] cluster::HashReply => cluster::HashReply {event: Option<cluster::hash_reply::Event>};
     [] [] cluster::MarkReply => cluster::MarkReply {};
     [] [] cluster::Marker => cluster::Marker {group: u32, token: Bytes};
@@ -50,6 +51,8 @@ aliases! {
 }
 
 traits! {
+    [Clone + Eq + Error + Send + Sync + Unpin] batch::WithCause<u8>;
+    [Error + Send + Sync] batch::WithCause<Arc<tower::BoxError>>;
     [Debug + Default + Send + Sync + Unpin] batch::Builder<u8>;
     [Clone + Debug + Send + Sync + Unpin] batch::Batched<u8, u16, u32>;
     [tower::Service<u8, Response = u16, Error = batch::BatchError<Arc<u32>>,
