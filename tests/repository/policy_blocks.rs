@@ -75,7 +75,8 @@ fn example_proto(block: &str) -> String {
 /// `block` with all that it lacks of a policy.
 fn completed(block: &str) -> String {
     if block.starts_with("version:") {
-        return block.to_owned();
+        // No server runs here, so a file has the definitions that it would reflect.
+        return block.replace("descriptors: reflection", "descriptors: [orders.proto]");
     }
     let mut policy = "version: 2\ndescriptors: [orders.proto]\n".to_owned();
     if !block.starts_with("upstream:") {
