@@ -1,9 +1,10 @@
-//! Tries every command that the README tells a newcomer to type.
+//! Tries every command that the README tells a newcomer to type, and those that start ferry
+//! on the page for etcd.
 //!
 //! A command that ends by itself is run as printed. `ferry proxy` runs on free ports and
 //! in front of a stand-in, until it has shown its page and is stopped. The `make` commands
-//! take minutes, so CI runs them itself. A
-//! command of any other kind fails the test, so that none is added untried.
+//! take minutes, so CI runs them itself. A README command of any other kind fails the test,
+//! so that none is added untried.
 
 use std::{fs, process::Stdio};
 
@@ -45,7 +46,7 @@ async fn succeeds(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {told}");
 }
 
-/// Runs the README's sidecar. It must say where it listens, show its page and its policy
+/// Runs the sidecar for etcd. It must say where it listens, show its page and its policy
 /// there, and end well when it is told to.
 async fn serve(flags: &[&str]) {
     // A copy of its policy at the same relative path, so that no real service is called.
@@ -86,16 +87,26 @@ async fn serve(flags: &[&str]) {
 }
 
 #[tokio::test]
+async fn the_etcd_page_starts_ferry() {
+    let check = ["check", "policies/etcd.yaml"];
+    let proxy = ["proxy", "--policy", "policies/etcd.yaml"];
+    let printed = format!("$ ferry {}\n$ ferry {}\n", check.join(" "), proxy.join(" "));
+    assert!(read("docs/etcd.md").contains(&printed));
+    run(FERRY, &check).await;
+    serve(&proxy).await;
+}
+
+#[tokio::test]
 async fn every_command_of_the_readme_is_one_that_works() {
     let commands = commands();
     assert!(commands.len() >= 4, "{commands:?}");
     let readme = read("README.md");
     let (_, section) = readme.split_once("A first session\n").unwrap();
-    let first_session = section.split("```").nth(1).unwrap();
+    let first_session = section.split("\n## ").next().unwrap();
     for command in commands {
         let words: Vec<_> = command.split_whitespace().collect();
         match words.as_slice() {
-            // tests/real/test_first_session.py runs that section, since it needs grpcurl.
+            // tests/real/test_first_session.py runs that section, since it needs curl.
             _ if first_session.contains(&format!("$ {command}\n")) => {}
             ["ferry", "proxy", ..] => serve(&words[1..]).await,
             ["ferry", "check", ..] => run(FERRY, &words[1..]).await,
