@@ -166,9 +166,13 @@ fn the_manual_shows_what_is_written() {
     let blocks: Vec<_> = blocks
         .map(|rest| rest.split_once("```").unwrap().0)
         .collect();
-    let written = split(&blocks[0].replace("127.0.0.1", "0.0.0.0")).gateway;
+    let written = split(blocks[0]).gateway;
     let tree = |yaml| serde_yaml::from_str::<serde_json::Value>(yaml).unwrap();
-    assert_eq!(tree(&written.text), tree(blocks[1]));
+    let (mut expected, added) = (tree(blocks[0]), tree(blocks[1]));
+    expected["metadata"] = added["metadata"].clone();
+    let methods = expected["methods"].as_array_mut().unwrap();
+    methods.extend_from_slice(added["methods"].as_array().unwrap());
+    assert_eq!(tree(&written.text), expected);
 }
 
 #[test]
