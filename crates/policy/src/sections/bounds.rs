@@ -22,7 +22,7 @@ pub(super) static WINDOW: Keys = Keys::new(&[
         .help("The most bytes in a batch."),
     key("linger", Time("50us", "10s"))
         .default("2ms")
-        .unset("none with the algorithm little; with the others, {} and close is adaptive")
+        .unset("none (algorithm little) or {} (others)")
         .example("5ms")
         .help("How long the first entry of a batch waits for others. A full batch leaves sooner, as does \
              one whose call has used a quarter of its timeout. The limit may hold a batch longer. \

@@ -30,7 +30,7 @@ pub(super) static METADATA: Keys = Keys::new(&[
         .help(
             "Keys that do not affect batching and are never sent with a batch. A name may end in \
              *. The list may include client_certificate, and :authority, which makes all calls use \
-             the endpoint's name.",
+             the endpoint's name. Never list an idempotency key: retries would be applied twice.",
         ),
     key("call_ids", Texts).example("[x-order-ref]").help(
         "Keys that only name a call, beside x-request-id and the other usual ones. They keep no \

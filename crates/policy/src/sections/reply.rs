@@ -81,9 +81,13 @@ pub(super) static REPLY: Keys = Keys::new(&[
     // What gRPC clients accept by default, for replies that each caller gets as a whole.
     key("max_bytes", Size("1KiB", "64MiB"))
         .default("4MiB")
-        .unset("{}; if the reply is split, {} for each call, from 64MiB to 512MiB")
+        .unset("{}, or more for a split reply")
         .example("16MiB")
-        .help("The largest reply to a batch that ferry takes from a remote upstream."),
+        .help(
+            "The largest reply to a batch that ferry takes from a remote upstream. If the reply is \
+             split among its callers, the default is 4MiB for each call, but at least 64MiB and at \
+             most 512MiB in total.",
+        ),
 ]);
 
 static MATCH: Keys = Keys::new(&[
