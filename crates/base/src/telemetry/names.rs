@@ -74,9 +74,7 @@ names! {
     LIMIT_MIN = "ferry_limit_min", "The lower bound of the limit, in batches in flight.";
     LIMIT_MAX = "ferry_limit_max", "The upper bound of the limit, in batches in flight.";
     IN_FLIGHT = "ferry_in_flight",
-        "Batches that hold a permit. Calls that cannot merge, calls near their deadline, scouts, \
-         hung batches and those sent before the limit fell can take it above ferry_limit, up to \
-         ferry_limit_max.";
+        "Batches that hold a permit. This can exceed ferry_limit, up to ferry_limit_max.";
     QUEUED_ENTRIES = "ferry_queued_entries", "Entries that wait in windows or at a barrier.";
     QUEUED_BYTES = "ferry_queued_bytes",
         "Bytes of the messages that wait in windows or at a barrier.";
@@ -97,7 +95,7 @@ names! {
          the algorithm little, for methods used in the last minute.";
     BUILD_INFO = "ferry_build_info", "1; its label is the version of ferry.";
     UPSTREAM_UP = "ferry_upstream_up",
-        "1 while an upstream endpoint is considered reachable.";
+        "1 while an upstream endpoint is reachable, even if its health check says NOT_SERVING.";
     CERTIFICATE_EXPIRY = "ferry_certificate_expiry_timestamp_seconds",
         "The earliest expiry in a certificate file in use, as Unix time.";
     READY = "ferry_ready", "1 while ferry can serve calls, as /ready reports.";
