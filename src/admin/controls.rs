@@ -21,7 +21,7 @@ use axum::{
 use ferry_base::telemetry::log;
 use ferry_policy as policy;
 use ferry_policy::{Mode, ReloadCause, ReloadablePolicy};
-use ferry_proxy::telemetry::SeparatingKey;
+use ferry_proxy::telemetry::{SeparatingKey, UnsentReport};
 use tokio::sync::Notify;
 
 use super::{
@@ -38,6 +38,8 @@ pub(crate) struct Controls {
     pub(crate) listeners: Vec<String>,
     /// The metadata keys that have kept calls apart.
     pub(crate) separating: Box<dyn Fn() -> Vec<SeparatingKey> + Send + Sync>,
+    /// The calls that have ended unsent behind the limit.
+    pub(crate) unsent: Box<dyn Fn() -> Vec<UnsentReport> + Send + Sync>,
     /// What was counted of the calls of a path.
     pub(crate) counts: Box<dyn Fn(&str) -> MethodCounts + Send + Sync>,
 }

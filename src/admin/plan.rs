@@ -14,7 +14,7 @@ use ferry_layers::batch::{NotMerging, Reasons};
 use ferry_policy::{self as policy, Mode};
 use ferry_proxy::{
     learned::MethodKnowledge,
-    telemetry::{Forecast, LingerForecast, ObservedCounts, SeparatingKey, reasons},
+    telemetry::{Forecast, LingerForecast, ObservedCounts, SeparatingKey, UnsentReport, reasons},
 };
 use serde::{Serialize, Serializer};
 
@@ -152,6 +152,8 @@ struct Plans {
     /// Methods that are forwarded until the upstream's descriptors have been read.
     pending: Vec<String>,
     separating_keys: Vec<SeparatingKey>,
+    /// The methods whose calls have ended unsent behind the limit.
+    unsent: Vec<UnsentReport>,
 }
 
 impl Plans {
@@ -163,6 +165,13 @@ impl Plans {
                 .map(|error| format!("refused: {error}\n")),
         );
         let mut parts = vec![head];
+        if !self.unsent.is_empty() {
+            let lines = self.unsent.iter().map(|report| format!("  {report}\n"));
+            parts.push(format!(
+                "Unsent calls since the start\n{}",
+                lines.collect::<String>()
+            ));
+        }
         parts.extend(self.methods.iter().map(MethodPlan::text));
         let route = |it: &Route| format!("{}\n  route      {}\n", it.methods.join("\n"), it.route);
         parts.extend(self.routes.iter().map(route));
@@ -217,6 +226,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
             .collect(),
         pending: policy.reflection().pending.clone(),
         separating_keys,
+        unsent: (controls.unsent)(),
     }
 }
 

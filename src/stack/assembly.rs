@@ -8,11 +8,12 @@
 use std::{
     collections::HashMap,
     num::NonZeroU32,
-    sync::{Arc, Mutex, atomic::AtomicUsize},
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicUsize},
 };
 
 use ferry_layers::{
     batch::{BatchLayer, NotMerging, Queue, Timeout},
+    clock::now,
     limit::{LimitLayer, LimitView},
     lock::lock,
     wire::KeyUse,
@@ -35,7 +36,7 @@ use ferry_proxy::{
     },
     telemetry::{
         ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics, ObservedMetrics, Recent,
-        SeparatingKey, SeparatingKeys, Traces,
+        SeparatingKey, SeparatingKeys, Traces, UnsentCalls, UnsentReport,
     },
 };
 use prometheus::IntCounterVec;
@@ -73,6 +74,7 @@ pub(super) struct Assembly {
     recent: Arc<Recent>,
     traces: Mutex<Option<Exporter>>,
     separating: Mutex<Arc<SeparatingKeys>>,
+    unsent: Mutex<UnsentCalls>,
 }
 
 /// What sends spans, and where to.
@@ -121,6 +123,7 @@ impl Assembly {
             recent: Arc::clone(metrics.recent()),
             traces: Mutex::default(),
             separating: Mutex::new(Arc::new(SeparatingKeys::new(policy.metadata.clone()))),
+            unsent: Mutex::default(),
         })
     }
 
@@ -301,6 +304,29 @@ impl Assembly {
     /// The metadata keys that have kept calls apart under the present rules.
     pub(super) fn separating_keys(&self) -> Vec<SeparatingKey> {
         lock(&self.separating).found()
+    }
+
+    /// The calls that have ended unsent behind a limit since the start.
+    pub(super) fn unsent(&self) -> Vec<UnsentReport> {
+        self.collect_unsent().totals(now())
+    }
+
+    /// Logs the warnings about such calls that are due.
+    pub(super) fn warn_of_unsent(&self) {
+        let warnings = self.collect_unsent().warnings(now());
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    fn collect_unsent(&self) -> MutexGuard<'_, UnsentCalls> {
+        let mut unsent = lock(&self.unsent);
+        for lane in &self.lanes {
+            if let Some(queue) = &*lock(&lane.queue) {
+                unsent.collect(now(), queue, &lane.limit.view());
+            }
+        }
+        unsent
     }
 
     /// What was counted of the calls of `path`.

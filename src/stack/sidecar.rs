@@ -6,7 +6,11 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwap;
 use ferry_base::{telemetry::CertificateExpiry, transport::ServerTls};
 use ferry_policy::{Guards, Policy, ReloadablePolicy, Source};
-use ferry_proxy::{accept::request::Dispatcher, pipeline::WaitForReady, telemetry::Metrics};
+use ferry_proxy::{
+    accept::request::Dispatcher,
+    pipeline::WaitForReady,
+    telemetry::{Metrics, UnsentCalls},
+};
 use tokio::sync::Notify;
 
 use super::{StackError, assembly::Assembly, open_files, reflection::keep_reflected};
@@ -112,12 +116,17 @@ impl Sidecar {
                 .collect()
         })?;
         let watched = Arc::clone(&live);
+        let reported = Arc::downgrade(&assembly);
         Ok(Self {
             assembly,
             live,
             dispatcher: in_force.clone(),
             watch: tokio::spawn(async move {
-                tokio::join!(watched.watch(), keep_reflected(&watched, &in_force));
+                tokio::join!(
+                    watched.watch(),
+                    keep_reflected(&watched, &in_force),
+                    keep_warning_of_unsent(&reported)
+                );
             }),
         })
     }
@@ -140,12 +149,24 @@ impl Sidecar {
     /// What the admin pages can see of the sidecar, and do to it.
     pub(super) fn controls(&self, drain_asked: Arc<Notify>, listeners: Vec<String>) -> Controls {
         let (assembly, watched) = (Arc::clone(&self.assembly), Arc::clone(&self.assembly));
+        let reported = Arc::clone(&self.assembly);
         Controls {
             live: Arc::clone(&self.live),
             drain_asked,
             listeners,
             separating: Box::new(move || watched.separating_keys()),
+            unsent: Box::new(move || reported.unsent()),
             counts: Box::new(move |path| assembly.counts(path)),
         }
+    }
+}
+
+async fn keep_warning_of_unsent(assembly: &Weak<Assembly>) {
+    loop {
+        tokio::time::sleep(UnsentCalls::POLL_EVERY).await;
+        let Some(assembly) = assembly.upgrade() else {
+            return;
+        };
+        assembly.warn_of_unsent();
     }
 }

@@ -13,3 +13,4 @@ mod scrape;
 mod socket_handover;
 mod start_and_drain;
 mod traces;
+mod unsent;

@@ -60,7 +60,11 @@ pub use admit::reservation::Reservation;
 #[doc(hidden)]
 pub use admit::shed::Refusals;
 #[doc(hidden)]
-pub use admit::{bypass::Skip, waiter::Waiter};
+pub use admit::{
+    bypass::Skip,
+    unsent::{Unsent, UnsentOfKind},
+    waiter::Waiter,
+};
 pub use builder::{Batched, Builder};
 pub use callers::Callers;
 #[doc(hidden)]

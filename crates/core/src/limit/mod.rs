@@ -11,6 +11,7 @@ mod aimd;
 pub(crate) mod ask;
 mod bound_by;
 mod class;
+mod diagnosis;
 mod fixed;
 mod gradient2;
 mod limiter;
@@ -29,6 +30,8 @@ mod vegas;
 #[doc(hidden)]
 pub use bound_by::BoundBy;
 pub(crate) use class::BatchSize;
+#[doc(hidden)]
+pub use diagnosis::{Bottleneck, Diagnosis, Latencies};
 pub(crate) use limiter::ClassIndex;
 pub use limiter::{Algorithm, LimitSettings};
 #[doc(hidden)]

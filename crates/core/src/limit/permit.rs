@@ -327,6 +327,7 @@ impl Permit {
             return;
         };
         let mut state = shared.lock();
+        state.limiter.note_reply(now, &sent, outcome);
         state.limiter.answered(now, sent, outcome);
         state.wake_first();
     }

@@ -21,6 +21,7 @@ use tokio::time::Sleep;
 use tower::{Layer, Service};
 
 use super::{
+    diagnosis::Diagnosis,
     limiter::{LimitSettings, Limiter},
     pace::{self, Pace},
     permit::{Permit, SharedLimiter},
@@ -290,6 +291,14 @@ impl LimitView {
     #[must_use]
     pub fn slowdown(&self) -> f64 {
         lock(&self.0).with(|limiter| limiter.rule().slowdown())
+    }
+
+    /// The limit of the `kind` of call with this number, in this `class` if that is one of its own.
+    /// `is_unmerged` says that its calls never share a batch.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn diagnose(&self, kind: u64, class: usize, is_unmerged: bool) -> Diagnosis {
+        lock(&self.0).with(|limiter| Diagnosis::of(limiter, now(), kind, class, is_unmerged))
     }
 
     /// The pace of each kind of call that is in use, by its number. Empty unless the rule paces batches.

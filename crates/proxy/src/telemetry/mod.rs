@@ -18,6 +18,7 @@ mod recent;
 mod sent;
 mod separating_keys;
 mod traces;
+mod unsent;
 
 pub use breakers::BreakerMetrics;
 pub use endpoints::EndpointMetrics;
@@ -29,3 +30,5 @@ pub use recent::{Recent, RecentBatch};
 pub use sent::Sent;
 pub use separating_keys::{SeparatingKey, SeparatingKeys};
 pub use traces::{BatchSpan, Traces, TracesError};
+#[doc(hidden)]
+pub use unsent::{UnsentCalls, UnsentReport};

@@ -6,4 +6,5 @@ pub(super) mod leavers;
 pub(super) mod queue;
 pub(super) mod reservation;
 pub(super) mod shed;
+pub(super) mod unsent;
 pub(super) mod waiter;

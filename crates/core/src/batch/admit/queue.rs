@@ -18,6 +18,7 @@ use crate::batch::{
     admit::bypass::{Bypass, Skip},
     admit::flows::{Flows, Share},
     admit::leavers::Leavers,
+    admit::unsent::{UnsentCounter, UnsentOfKind},
     admit::waiter::Waiter,
     schedule::merging::{Latest, NotMerging, Reasons},
     wakeup::Wakeup,
@@ -60,6 +61,8 @@ pub struct Queue {
     pub(crate) bypasses: Box<[Arc<Bypass>]>,
     /// Whether calls are refused on arrival for the wait that the pace predicts.
     predicts: AtomicBool,
+    /// Whether a window is due, and the limit has denied a permit.
+    is_denied: AtomicBool,
 }
 
 /// Shared by all services that queue for one upstream. After a reload the windows of the old
@@ -103,6 +106,7 @@ struct KindState {
     /// Nanoseconds for which the callers of the latest batch wait in all; 0 if they have no
     /// deadline, or if the latest sealing left nobody.
     patience: AtomicU64,
+    unsent: UnsentCounter,
 }
 
 impl SharedCounts {
@@ -147,6 +151,7 @@ impl Queue {
             refused: AtomicBool::new(false),
             bypasses,
             predicts: AtomicBool::new(true),
+            is_denied: AtomicBool::new(false),
         }
     }
 
@@ -180,6 +185,25 @@ impl Queue {
     /// calls. So calls are then shed only once they have waited.
     pub(crate) fn set_predicts(&self, predicts: bool) {
         self.predicts.store(predicts, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_denied(&self, is_denied: bool) {
+        self.is_denied.store(is_denied, Ordering::Relaxed);
+    }
+
+    pub(crate) fn unsent(&self, kind: usize) -> &UnsentCounter {
+        &self.kinds[kind].unsent
+    }
+
+    /// The calls that have ended unsent behind the limit since this was last asked, in all queues
+    /// that are counted together.
+    #[doc(hidden)]
+    pub fn take_unsent(&self) -> Vec<UnsentOfKind> {
+        let kinds = self.shared.kinds();
+        kinds
+            .iter()
+            .filter_map(|(name, kind)| kind.unsent.take(name, kind.number))
+            .collect()
     }
 
     /// The name of every kind that there has been, by the number that the limit knows it by.
@@ -389,6 +413,10 @@ impl Queue {
             return Ok(max_wait);
         };
         self.turned_away();
+        // A linger, a barrier or an outage can fill the queue too. Only the limit makes a predicted wait.
+        if refused.0 != ShedReason::QueueBytes || self.is_denied.load(Ordering::Relaxed) {
+            self.unsent(kind).on_shed_on_arrival();
+        }
         Err(refused)
     }
 

@@ -17,7 +17,7 @@ use std::{
 };
 
 use crate::batch::{
-    Close, Held, LatencyEstimate, PartitionLimit, Sealed, Weight, Window, WindowSettings,
+    Close, Held, LatencyEstimate, PartitionLimit, Sealed, Unsent, Weight, Window, WindowSettings,
     admit::flows::FLOWS,
     admit::queue::Queue,
     admit::shed::Refusals,
@@ -189,6 +189,8 @@ pub(crate) struct Scheduler<K, T> {
     candidates: Vec<Candidate<K>>,
     /// Since when there has been a candidate without a break.
     due_since: Option<Instant>,
+    /// How often the limit has granted none of the permits that were asked for.
+    denials: u64,
     is_draining: bool,
     refusals: Refusals,
     /// Whether the last batch came from a busy window (`turns.rs`).
@@ -213,6 +215,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             classes: BTreeMap::new(),
             candidates: Vec::new(),
             due_since: None,
+            denials: 0,
             is_draining: false,
             refusals: Refusals::default(),
             after_busy: false,
@@ -284,6 +287,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
     /// The limit granted none of them.
     pub(crate) fn on_denied(&mut self) {
+        self.denials += 1;
+        self.queue.set_denied(true);
         let mut longest = None;
         for candidate in &self.candidates {
             let class = self.classes.entry(candidate.class).or_default();
@@ -348,6 +353,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         window.bound(constraints);
         let share = constraints.rule.and_then(|size| size.share);
         let is_spread = share.is_some_and(|share| window.is_spread(share));
+        let longest_wait = now.saturating_duration_since(window.oldest().unwrap_or(now));
         window.seal_into(
             sealed,
             now,
@@ -362,6 +368,13 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         let method = rules.kind(&partition);
         self.queue.dequeued(method, waited - window.waits());
         self.queue.sealed(method, sealed);
+        let dropped = Unsent {
+            shed: sealed.doomed.len() as u64,
+            expired: sealed.expired.len() as u64,
+            cancelled: sealed.cancelled.len() as u64,
+        };
+        let unsent = window.settle_hold(dropped, longest_wait, self.denials);
+        self.queue.unsent(method).add(number, unsent);
         let why_not = match sealed.entries.len() {
             2.. => None,
             _ if class.discipline.sends_at_once() => Some(NotMerging::NoQueue),

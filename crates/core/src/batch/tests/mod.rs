@@ -11,6 +11,7 @@ mod patient;
 mod scouts;
 mod shared_limit;
 mod stages;
+mod unsent;
 
 use std::{
     collections::BTreeMap,

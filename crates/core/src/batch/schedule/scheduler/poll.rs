@@ -89,6 +89,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             self.due_since.get_or_insert(now);
         } else {
             self.due_since = None;
+            self.queue.set_denied(false);
             // No window waits for a permit, so what is queued counts as free to leave.
             self.queue.set_spacing(None);
         }
@@ -135,6 +136,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                     .then(|| self.queue.longest_wait(kind, rules.max_wait(partition))),
             };
             let due = class.discipline.due(window, &moment, &mut next.timer);
+            window.note_hold(due, self.denials);
             method.contents.add(window.contents());
             if window.has_hot_key() {
                 method.hot.push(window.id);

@@ -4,7 +4,7 @@ use std::{hash::Hash, time::Instant};
 
 use super::{Next, Scheduler, Windowing};
 use crate::batch::{
-    Caller, Held,
+    Caller, Held, Unsent,
     settings::{after, earlier},
 };
 
@@ -33,10 +33,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let Some(oldest) = window.oldest() else {
                 return;
             };
-            let class = self
-                .classes
-                .entry(self.limit.class_of(window.id))
-                .or_default();
+            let number = self.limit.class_of(window.id);
+            let class = self.classes.entry(number).or_default();
             let method = rules.kind(partition);
             let is_patient = self.queue.is_patient(method);
             let waited = window.waits();
@@ -78,6 +76,10 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             );
             if !gone.is_empty() {
                 self.queue.dequeued(method, waited - window.waits());
+                let dropped = count(now, &gone, |entry| rules.caller(entry, now));
+                let longest_wait = now.saturating_duration_since(oldest);
+                let unsent = window.settle_hold(dropped, longest_wait, self.denials);
+                self.queue.unsent(method).add(number, unsent);
                 next.overdue.push((partition.clone(), gone));
             }
         });
@@ -85,4 +87,19 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             self.windows.taken();
         }
     }
+}
+
+/// Counts the calls that are `gone` by what their callers see.
+fn count<T>(now: Instant, gone: &[Held<T>], caller: impl Fn(&T) -> Caller) -> Unsent {
+    let mut calls = Unsent::default();
+    for held in gone {
+        if held.deadline.is_some_and(|deadline| deadline <= now) {
+            calls.expired += 1;
+        } else if caller(&held.entry) == Caller::Left {
+            calls.cancelled += 1;
+        } else {
+            calls.shed += 1;
+        }
+    }
+    calls
 }

@@ -1,0 +1,77 @@
+//! Counts the calls that ended unsent while the limit held them back. Only such calls write here.
+
+use std::{
+    ops::AddAssign,
+    sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+};
+
+/// Calls that ended while they waited for a permit or for the rule's pace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unsent {
+    /// Calls that were rejected.
+    pub shed: u64,
+    /// Calls whose deadline passed.
+    pub expired: u64,
+    /// Calls whose caller left.
+    pub cancelled: u64,
+}
+
+impl AddAssign for Unsent {
+    fn add_assign(&mut self, more: Self) {
+        self.shed += more.shed;
+        self.expired += more.expired;
+        self.cancelled += more.cancelled;
+    }
+}
+
+/// The unsent calls of one kind.
+#[derive(Debug)]
+pub struct UnsentOfKind {
+    /// The kind's name.
+    pub name: String,
+    /// The number that the limit knows it by.
+    pub number: u64,
+    /// The limit's class of the last call that left a window unsent.
+    pub class: usize,
+    /// The calls since they were last taken.
+    pub calls: Unsent,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct UnsentCounter {
+    shed: AtomicU64,
+    expired: AtomicU64,
+    cancelled: AtomicU64,
+    class: AtomicUsize,
+}
+
+impl UnsentCounter {
+    pub(crate) fn on_shed_on_arrival(&self) {
+        self.shed.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn add(&self, class: usize, calls: Unsent) {
+        if calls == Unsent::default() {
+            return;
+        }
+        self.class.store(class, Relaxed);
+        self.shed.fetch_add(calls.shed, Relaxed);
+        self.expired.fetch_add(calls.expired, Relaxed);
+        self.cancelled.fetch_add(calls.cancelled, Relaxed);
+    }
+
+    /// Resets the counts, and returns them unless all are zero.
+    pub(super) fn take(&self, name: &str, number: u64) -> Option<UnsentOfKind> {
+        let calls = Unsent {
+            shed: self.shed.swap(0, Relaxed),
+            expired: self.expired.swap(0, Relaxed),
+            cancelled: self.cancelled.swap(0, Relaxed),
+        };
+        (calls != Unsent::default()).then(|| UnsentOfKind {
+            name: name.to_owned(),
+            number,
+            class: self.class.load(Relaxed),
+            calls,
+        })
+    }
+}

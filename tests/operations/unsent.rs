@@ -1,0 +1,54 @@
+//! The log and `/plan` report the calls that fail behind the limit.
+
+use serde_json::Value;
+
+use crate::support::{
+    admin,
+    client::{CREATE, Line, grpc, old_form, with},
+    process::Sidecar,
+    served::{ANY, one_at_a_time, policy_file},
+    upstream::Upstream,
+};
+
+async fn unsent(sidecar: &Sidecar) -> Value {
+    let (_, plan) = admin::fetch(sidecar.admin, "/plan").await.unwrap();
+    serde_json::from_str::<Value>(&plan).unwrap()["unsent"].take()
+}
+
+/// A call expires while another holds the only permit. Returns its report after a reload.
+async fn report_under(more: &str) -> Value {
+    let upstream = Upstream::holding().await;
+    let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address)) + more;
+    let sidecar = Sidecar::with_policy(&policy).await;
+    let line = Line::open(sidecar.address).await;
+    let _first = line.send(grpc(CREATE), old_form("first", b"s")).await;
+    upstream.until_batches(1).await;
+    assert_eq!(unsent(&sidecar).await, Value::Array(Vec::new()));
+    let hasty = with(CREATE, &[("grpc-timeout", "500m")]);
+    line.ask(hasty, old_form("hasty", b"s")).await;
+    upstream.answer_all();
+
+    let words = "behind ferry's limit: 0 shed, 1 expired, 0 cancelled";
+    sidecar.until_said(words).await;
+    assert_eq!(admin::post(sidecar.admin, "/reload", "").await.0, 200);
+    let (_, text) = admin::fetch(sidecar.admin, "/plan?format=text")
+        .await
+        .unwrap();
+    assert!(text.contains(words), "{text}");
+    let report = unsent(&sidecar).await[0].take();
+    assert_eq!(report["method"], CREATE[1..]);
+    assert_eq!(report["expired"], 1);
+    assert_eq!(report["limit"], 1);
+    report
+}
+
+#[tokio::test]
+async fn a_batched_call_is_reported() {
+    assert_eq!(report_under("").await["limited"], false);
+}
+
+#[tokio::test]
+async fn a_limited_call_is_reported() {
+    let limited = format!("    mode: off\nlimited: [{}]\n", &CREATE[1..]);
+    assert_eq!(report_under(&limited).await["limited"], true);
+}
