@@ -81,7 +81,7 @@ groups:
         for: 3m
         labels: {severity: ticket}
         annotations:
-          summary: "ferry on {{ $labels.instance }} refuses calls for load ({{ $labels.reason }})"
+          summary: "ferry on {{ $labels.instance }} sheds calls ({{ $labels.reason }})"
           cure: "docs/reference/alerts.md#ferryshedding"
       # Callers are locked out, and no other alert sees those who never get in.
       - alert: FerryRefusesConnections

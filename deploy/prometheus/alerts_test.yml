@@ -295,7 +295,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, reason: queue_wait}
             exp_annotations:
-              summary: "ferry on a refuses calls for load (queue_wait)"
+              summary: "ferry on a sheds calls (queue_wait)"
               cure: "docs/reference/alerts.md#ferryshedding"
       - eval_time: 15m
         alertname: FerryRefusesConnections
@@ -475,5 +475,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, reason: memory}
             exp_annotations:
-              summary: "ferry on a refuses calls for load (memory)"
+              summary: "ferry on a sheds calls (memory)"
               cure: "docs/reference/alerts.md#ferryshedding"
