@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::latency::{FEW_IN_FLIGHT, Latency};
+use super::{FEW_IN_FLIGHT, QueueSigns};
 use crate::limit::{Outcome, Sample};
 
 /// The requests in flight are a mean over about this number of seconds.
@@ -44,21 +44,27 @@ pub(super) struct Slowdown {
 }
 
 impl Slowdown {
-    /// Learns from a sample that `latency` has seen. Returns the new least latency, if the upstream has become
-    /// slower. One below `slow` may be that of large batches, and waiting for it costs callers little.
-    pub(super) fn learn(&mut self, sample: &Sample, latency: &Latency, slow: f64) -> Option<f64> {
+    /// Returns the new least latency, if the upstream has become slower than `least`.
+    /// One below `slow` may be that of large batches, and waiting for it costs callers little.
+    pub(super) fn learn(
+        &mut self,
+        sample: &Sample,
+        least: f64,
+        queue: QueueSigns,
+        slow: f64,
+    ) -> Option<f64> {
         if sample.outcome != Outcome::Success {
             return None;
         }
         self.count(sample);
         // A scout that straddled the change can make the further delay look like the cost of entries.
-        let is_delayed = latency.queued() > SLOWED_OF_LEAST * latency.least()?
-            || self.streak.is_some() && !latency.is_prompt(sample.rtt().as_secs_f64());
+        let is_delayed =
+            queue.delay > SLOWED_OF_LEAST * least || self.streak.is_some() && !queue.is_prompt;
         if is_delayed && sample.in_flight <= FEW_IN_FLIGHT {
-            return self.on_delayed(sample, latency.is_parallel(), slow);
+            return self.on_delayed(sample, queue.is_parallel, slow);
         }
         self.streak = None;
-        if latency.flat_replies() >= CARRIED_REPLIES {
+        if queue.flat_replies >= CARRIED_REPLIES {
             self.carried = self.in_flight;
         }
         None
