@@ -1,0 +1,126 @@
+//! Passes a finished batch to the estimators, in the order in which they depend on each other. PURE.
+
+use std::time::Duration;
+
+use super::{GAIN, Little, Phase, SLOW, narrowing::Narrowing, silence::Finding};
+use crate::limit::{Outcome, Sample};
+
+/// With cheap entries, a reply that takes this fraction of the timeout shows that scatter is not harmless.
+const NEAR_DEADLINE_OF_TIMEOUT: f64 = 0.3;
+/// Congestion is over once the latency has stayed below the target for this long.
+const CALM: Duration = Duration::from_secs(10);
+/// The factor on the limit for each batch that is given up while the upstream answers nobody.
+const UNANSWERED_DECREASE: f64 = 0.5;
+/// Narrowing counts a batch as queued if its latency and the standing one exceed these multiples of the
+/// least. The estimated queue would not do, since scatter and the cost of entries hide a shared CPU.
+const QUEUED_OF_LEAST: f64 = 3.0;
+const STANDING_OF_LEAST: f64 = 1.5;
+
+impl Little {
+    /// Learns from a finished batch.
+    pub(super) fn on_sample(&mut self, sample: &Sample) {
+        if self.tuning.heeds_refusals {
+            self.ceiling.learn(sample, self.latency.is_queueing());
+        }
+        let finding = self.learn_silence(sample);
+        if finding == Finding::Poll || !self.latency.is_shown_by(sample) {
+            // A batch that was given up may still have outlasted its scout.
+            if sample.outcome == Outcome::TimedOut
+                && sample.entries > 1
+                && !self.latency.is_prompt(sample.rtt().as_secs_f64())
+            {
+                self.learn_entry_cost(sample);
+            }
+            return;
+        }
+        self.timeout.learn(sample, self.latency.least());
+        let in_flight = f64::from(sample.in_flight);
+        let is_capped = sample.waited() && self.limit >= self.most();
+        self.capped += GAIN * (f64::from(is_capped) - self.capped);
+        self.growth.learn(
+            sample,
+            self.latency.least(),
+            self.timeout.seconds(),
+            self.entry_cost.call_entries(),
+        );
+        self.learn_entry_cost(sample);
+
+        let rtt = sample.rtt().as_secs_f64();
+        let is_slow = rtt > NEAR_DEADLINE_OF_TIMEOUT * self.timeout.seconds();
+        if self.claims.has_cheap_entries() && (is_slow || self.phase == Phase::Cold) {
+            self.latency.distrust_scatter(sample.now);
+        }
+        let may_show_parallel = !self.group_commit.is_testing();
+        let unloaded = rtt
+            - self
+                .latency
+                .learn(sample, self.per_entry(), may_show_parallel);
+        // Where entries may be costly, scouts find a group commit.
+        if self.claims.has_cheap_entries() || self.group_commit.is_declared() {
+            self.group_commit.learn(sample, self.timeout.seconds());
+        }
+        let target = self.target(unloaded);
+        self.learn_phase(sample, unloaded + self.latency.queued() > target);
+        match finding {
+            Finding::Unanswered => self.limit = self.bounds.clamp(self.limit * UNANSWERED_DECREASE),
+            Finding::Refuted { limit } => {
+                self.limit = self.limit.max(limit);
+                self.phase = Phase::Clear;
+                self.latency.forget_queue();
+            }
+            Finding::Nothing | Finding::Poll => self.learn_limit(sample, target),
+        }
+        self.bdp += GAIN * (in_flight * unloaded / rtt - self.bdp);
+        let has_queued = self.least_if_quick().is_some_and(|least| {
+            rtt > QUEUED_OF_LEAST * least && self.latency.standing() >= STANDING_OF_LEAST * least
+        });
+        self.narrowing.learn(
+            sample,
+            has_queued && self.tuning.narrows,
+            self.is_costly(),
+            self.timeout.seconds(),
+        );
+        self.learn_slowdown(sample);
+    }
+
+    fn learn_entry_cost(&mut self, sample: &Sample) {
+        let was_free = self.per_entry() == 0.0;
+        self.entry_cost.learn(sample, self.latency.typical());
+        self.entry_cost
+            .learn_bound(sample, self.latency.least().unwrap_or(0.0));
+        self.check_profile(sample);
+        if was_free && self.per_entry() > 0.0 {
+            // What looked like a queue was the work on entries.
+            self.latency.forget_queue();
+            self.phase = Phase::Clear;
+        }
+    }
+
+    fn learn_slowdown(&mut self, sample: &Sample) {
+        let slow = self.common_target().min(SLOW);
+        if self.latency.learn_slowdown(sample, slow) {
+            // Both were measured against the old latency.
+            self.entry_cost.forget_pairs();
+            self.narrowing = Narrowing::default();
+        }
+    }
+
+    fn learn_silence(&mut self, sample: &Sample) -> Finding {
+        if !self.tuning.heeds_silence {
+            return Finding::Nothing;
+        }
+        self.silence
+            .learn(sample, &self.latency, self.limit, self.is_congested())
+    }
+
+    fn learn_phase(&mut self, sample: &Sample, is_above_target: bool) {
+        self.phase = match self.phase {
+            _ if is_above_target || sample.outcome == Outcome::TimedOut => {
+                Phase::Congested(sample.now)
+            }
+            // Opening would send the whole backlog at once.
+            Phase::Congested(at) if sample.now < at + CALM || sample.is_pressed() => self.phase,
+            Phase::Cold | Phase::Clear | Phase::Congested(_) => Phase::Clear,
+        };
+    }
+}

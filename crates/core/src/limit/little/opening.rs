@@ -1,0 +1,39 @@
+//! The higher limits for batches that gain nothing by waiting. PURE.
+
+use super::{FLAT_REPLIES, Little, silence::WITNESSES};
+use crate::limit::{Profile, Rule as _};
+
+/// The factor on the limit for full batches, while an upstream with costly entries has spare workers.
+const SPREAD: f64 = 3.0;
+
+impl Little {
+    /// The limit for a full batch.
+    pub(super) fn full_limit(&self) -> f64 {
+        let is_futile = self.is_costly() && self.full_entries() == 1;
+        if is_futile && self.latency.is_parallel() {
+            return self.unmerged_limit();
+        }
+        if self.has_spare_workers() && self.per_entry() > 0.0 && self.narrowing.width().is_none() {
+            return self.unmerged_limit().min(self.limit() * SPREAD);
+        }
+        self.limit()
+    }
+
+    /// The limit for calls that cannot merge.
+    pub(super) fn unmerged_limit(&self) -> f64 {
+        if self.is_congested() && self.silence.is_in_doubt() && !self.claims.has_cheap_entries() {
+            return self.limit().max(WITNESSES.into()).min(self.most());
+        }
+        // A server with cheap entries may carry its load only in batches.
+        if self.is_congested() || self.claims.has_cheap_entries() || !self.tuning.opens {
+            return self.free_limit();
+        }
+        if self.is_flat_for(FLAT_REPLIES) {
+            return self.most();
+        }
+        // All workers but one also get a request that waits for them.
+        let opening = |profile: Profile| 2.0 * f64::from(profile.concurrency()) - 1.0;
+        let opening = self.claims.profile().map_or(f64::MAX, opening);
+        opening.max(self.free_limit()).min(self.most())
+    }
+}

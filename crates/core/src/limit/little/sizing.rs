@@ -1,0 +1,105 @@
+//! How many entries a batch may hold. PURE.
+
+use std::time::Duration;
+
+use super::{GAIN, Little, Phase};
+use crate::limit::BoundBy;
+
+/// A batch's entries may add this fraction to the least latency. While requests queue they may add
+/// a multiple of the queueing delay, up to a multiple of the fixed cost that merging saves.
+pub(super) const ENTRIES_OF_LEAST: f64 = 0.12;
+const ENTRIES_OF_QUEUE: f64 = 2.0;
+const ENTRIES_OF_FIXED: f64 = 3.0;
+/// Before a quick upstream that bound is higher, up to a time in seconds.
+const QUICK_ENTRIES_OF_FIXED: f64 = 12.0;
+const QUICK_ENTRIES: f64 = 0.03;
+/// Without a queue, entries may add this time in seconds if merging saves half as much.
+const UNNOTICED: f64 = 0.004;
+/// Merging is futile if a further call adds this fraction of what one takes.
+const FUTILE_OF_LEAST: f64 = 0.6;
+
+/// Entries that a profile counts as free may take this multiple of the target latency by the scouts' measure,
+/// so that a burst does not leave as one batch.
+const FREE_ENTRIES_OF_TARGET: f64 = 3.0;
+
+impl Little {
+    /// Seconds that each further entry adds to a batch.
+    pub(super) fn per_entry(&self) -> f64 {
+        if self.claims.has_free_entries() {
+            0.0
+        } else {
+            self.entry_cost.seconds()
+        }
+    }
+
+    /// Seconds that each further call adds to a batch.
+    pub(super) fn per_call(&self) -> f64 {
+        self.per_entry() * self.entry_cost.call_entries()
+    }
+
+    /// Whether merging seems to save the upstream nothing.
+    pub(super) fn is_costly(&self) -> bool {
+        self.latency
+            .least()
+            .is_some_and(|least| self.per_call() >= FUTILE_OF_LEAST * least)
+    }
+
+    /// The entries at which a batch is full.
+    pub(super) fn full_entries(&self) -> u32 {
+        let (per_entry, least) = (self.per_entry(), self.latency.least().unwrap_or(0.0));
+        if per_entry == 0.0 {
+            return u32::MAX;
+        }
+        if let Some(entries) = self.narrowing.full_entries() {
+            return entries;
+        }
+        let fixed = (least - self.per_call()).max(0.0);
+        let if_quick = (QUICK_ENTRIES_OF_FIXED * fixed).min(QUICK_ENTRIES);
+        let worthwhile = (ENTRIES_OF_FIXED * fixed).max(if_quick);
+        let if_queued = (ENTRIES_OF_QUEUE * self.latency.queued()).max(self.capped * worthwhile);
+        let always = (ENTRIES_OF_LEAST * least).max(UNNOTICED.min(2.0 * fixed));
+        let budget = always + if_queued.min(worthwhile);
+        ((budget / per_entry) as u32).saturating_add(1)
+    }
+
+    /// The most entries of a batch whose callers wait for `timeout`, and the reason.
+    pub(super) fn largest_batch(&self, timeout: Option<Duration>) -> (u32, BoundBy) {
+        if self.claims.has_cheap_entries() && !self.doubts_profile() {
+            return (u32::MAX, BoundBy::Nothing);
+        }
+        let entry_cost = &self.entry_cost;
+        if self.phase == Phase::Cold {
+            return (1, BoundBy::FirstCall);
+        }
+        let mut most = self.full_entries();
+        let unexpected = self.unexpected_per_entry();
+        if unexpected > 0.0 {
+            let further = FREE_ENTRIES_OF_TARGET * self.common_target() / unexpected;
+            most = (further.ceil() as u32).saturating_add(entry_cost.call_entries() as u32);
+        }
+        if entry_cost.is_stale() && (self.is_congested() || self.capped > GAIN) {
+            // Without a merged batch, no scout could find that entries have become cheap.
+            most = most.max(2 * entry_cost.call_entries() as u32);
+        }
+        if self.tuning.bounds_growth && !self.claims.has_cheap_entries() {
+            let timeout = timeout.map_or(f64::MAX, |timeout| timeout.as_secs_f64());
+            let is_probe = entry_cost.needs_probe() && self.scout_from().is_some();
+            let least = self.latency.least();
+            let in_time = self.growth.most(
+                least,
+                timeout.min(self.timeout.seconds()),
+                entry_cost.call_entries(),
+                is_probe,
+            );
+            if in_time < most {
+                return (in_time, BoundBy::Growth);
+            }
+        }
+        (
+            most,
+            self.narrowing
+                .width()
+                .map_or(BoundBy::EntryCost, |_| BoundBy::Share),
+        )
+    }
+}

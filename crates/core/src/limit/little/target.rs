@@ -1,0 +1,44 @@
+//! The target latency: how slow replies may become before the limit stops rising. PURE.
+
+use super::Little;
+
+/// The target latency as a fraction of the timeout, and its bound in seconds. Before a quick upstream it is
+/// at most a multiple of the unloaded latency plus a slack in seconds, which spares its other clients a long queue.
+const TARGET_OF_TIMEOUT: f64 = 0.08;
+const MAX_TARGET: f64 = 0.25;
+const TARGET_OF_UNLOADED: f64 = 3.0;
+const TARGET_SLACK: f64 = 0.03;
+/// A slow upstream gets a higher target, up to this fraction of the timeout, or this multiple of the
+/// least latency if that is more.
+pub(super) const MAX_TARGET_OF_TIMEOUT: f64 = 0.4;
+const MIN_TARGET_OF_LEAST: f64 = 1.3;
+
+impl Little {
+    pub(super) fn common_target(&self) -> f64 {
+        (TARGET_OF_TIMEOUT * self.timeout.seconds()).min(MAX_TARGET)
+    }
+
+    /// The latency up to which a batch that takes `unloaded` by itself may queue. Proxies with like
+    /// calls have about the same target, and so get about equal shares.
+    pub(super) fn target(&self, unloaded: f64) -> f64 {
+        if !self.tuning.has_target {
+            return f64::MAX;
+        }
+        let Some(least) = self.latency.least() else {
+            return 2.0 * unloaded;
+        };
+        let modest = self
+            .common_target()
+            .min(TARGET_OF_UNLOADED * unloaded + TARGET_SLACK);
+        // One waiting request for each worker keeps a slow upstream busy.
+        let one_call = self.latency.unloaded().unwrap_or(least).min(unloaded);
+        // A flooded core that answers all requests together looks parallel too, but no scout passes there.
+        if self.has_spare_workers() && (!self.is_congested() || self.per_entry() > 0.0) {
+            return modest.max(unloaded + one_call);
+        }
+        // Scatter may be other proxies' queue, so it must not bring replies near their deadline.
+        let busy = MIN_TARGET_OF_LEAST * least + unloaded - one_call;
+        let in_time = (MAX_TARGET_OF_TIMEOUT * self.timeout.seconds()).max(busy);
+        modest.max(in_time.min(unloaded + one_call))
+    }
+}
