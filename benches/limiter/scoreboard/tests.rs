@@ -3,6 +3,7 @@
 mod pipelines;
 mod rows;
 mod settings;
+mod shortcuts;
 mod slowdown;
 mod upstreams;
 

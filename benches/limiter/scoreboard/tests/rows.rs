@@ -13,6 +13,7 @@ fn most_of_many_seeds_are_good_and_few_collapse() {
         (Row::Added, 12),
         (Row::Shared, 12),
         (Row::Unmerged, 12),
+        (Row::MixedOverloaded, 13),
     ] {
         let drawn = draw(row, 1..21, 1);
         let score = score(&drawn, Some(&|| anchors::limiter("little")), 1);
@@ -29,6 +30,14 @@ fn few_healthy_loads_are_harmed() {
     let drawn = draw(Row::Healthy, 1..101, 1);
     let score = score(&drawn, Some(&|| anchors::limiter("little")), 1);
     assert!(score.good >= 92 && score.collapsed <= 2, "{score:#?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn few_healthy_loads_with_real_traffic_are_harmed() {
+    let drawn = draw(Row::MixedHealthy, 1..101, 1);
+    let score = score(&drawn, Some(&|| anchors::limiter("little")), 1);
+    assert!(score.good >= 85 && score.collapsed <= 4, "{score:#?}");
 }
 
 #[test]

@@ -11,7 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Profile, rule::Outcome};
+use super::{
+    Profile,
+    rule::{Outcome, Sample},
+};
 
 /// The classes of one method. The first is the slowest, and has every partition of which nothing is known.
 const TIERS: usize = 4;
@@ -27,6 +30,8 @@ const FAR_APART: u32 = 6;
 /// second, so that a partition near the threshold seldom moves.
 const REPLIES: u32 = 4;
 const MAX_REPLIES: u32 = 256;
+/// After a reply that did the work, this number of shortcuts say nothing about their partition.
+const SHORTCUTS_LEFT_OUT: u32 = 16;
 /// For how long a quota error, or a success, says something about its partition.
 const RECENT: Duration = Duration::from_secs(1);
 
@@ -143,6 +148,8 @@ struct Seen {
     before: [Sum; TIERS],
     needed: u32,
     last: Instant,
+    /// The number of further shortcuts that are left out.
+    left_out: u32,
 }
 
 /// The partitions of one method.
@@ -200,6 +207,32 @@ impl Tiers {
         method.latest[tier] = [rtt, method.latest[tier][0]];
         outcome
     }
+
+    /// Learns from a success that skipped the work. A partition that gets no others is a quicker kind of call.
+    pub(super) fn learn_shortcut(
+        &mut self,
+        (id, class): (PartitionId, usize),
+        sample: &Sample,
+        may_have_queued: bool,
+    ) {
+        let left_out = self.seen_mut(id).map_or(0, |seen| seen.left_out);
+        if left_out == 0 {
+            self.learn(
+                (id, class),
+                sample.now,
+                sample.rtt(),
+                sample.outcome,
+                may_have_queued,
+            );
+        }
+        if let Some(seen) = self.seen_mut(id) {
+            seen.left_out = left_out.saturating_sub(1);
+        }
+    }
+
+    fn seen_mut(&mut self, id: PartitionId) -> Option<&mut Seen> {
+        self.methods.get_mut(&id.first_class())?.seen.get_mut(&id)
+    }
 }
 
 impl Method {
@@ -226,8 +259,10 @@ impl Method {
             before: sums,
             needed: REPLIES,
             last: now,
+            left_out: 0,
         });
         seen.last = now;
+        seen.left_out = SHORTCUTS_LEFT_OUT;
         let mut next = tier;
         if seen.tier.is_none() && is_far_apart {
             next = quicker;

@@ -192,8 +192,9 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
         outcome: Outcome,
     ) {
         self.limiter.answered(now, sent, outcome);
-        if outcome == Outcome::Success {
-            finished.rtt = Some(now.saturating_duration_since(finished.sent));
+        let rtt = now.saturating_duration_since(finished.sent);
+        if outcome == Outcome::Success && rtt >= sent.shortcut_below {
+            finished.rtt = Some(rtt);
         }
         self.scheduler.finish(now, rules, &finished);
     }

@@ -95,6 +95,34 @@ impl EntryCost {
         self.scouted = 0;
     }
 
+    /// Forgets all measurements, and sends the first scouts again. Pairs in flight still count.
+    pub(super) fn restart(&mut self) {
+        self.all = Extra::default();
+        self.forget_bound();
+        self.scouts = 0;
+        self.scouted = 0;
+    }
+
+    /// A pair measures nothing if one of the two skipped the work, so the next batch gets a scout.
+    pub(super) fn on_shortcut(&mut self, sample: &Sample) {
+        if self
+            .unanswered
+            .take_if(|sent| *sent == sample.sent)
+            .is_some()
+        {
+            self.scouts = self.scouts.saturating_sub(1);
+        }
+        let has_it = |pair: &[Timed; 2]| pair.iter().any(|timed| timed.sent == sample.sent);
+        if let Some(place) = self.pairs.iter().position(has_it) {
+            self.pairs.remove(place);
+            self.scouted = 0;
+            if !self.is_known() {
+                // A first measurement is worth a scout even in a possible crowd.
+                self.batches = SCOUT_EVERY;
+            }
+        }
+    }
+
     pub(super) const fn forget_bound(&mut self) {
         self.bound = None;
     }

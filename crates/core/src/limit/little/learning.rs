@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{GAIN, Little, Phase, SLOW, narrowing::Narrowing, silence::Finding};
-use crate::limit::{Outcome, Sample};
+use super::{GAIN, Little, Phase, SLOW, least::Beliefs, narrowing::Narrowing, silence::Finding};
+use crate::limit::{Outcome, Sample, state::Verdict};
 
 /// With cheap entries, a reply that takes this fraction of the timeout shows that scatter is not harmless.
 const NEAR_DEADLINE_OF_TIMEOUT: f64 = 0.3;
@@ -17,11 +17,37 @@ const QUEUED_OF_LEAST: f64 = 3.0;
 const STANDING_OF_LEAST: f64 = 1.5;
 
 impl Little {
-    /// Learns from a finished batch.
-    pub(super) fn on_sample(&mut self, sample: &Sample) {
-        if self.tuning.heeds_refusals {
-            self.ceiling.learn(sample, self.latency.is_queueing());
+    /// Has the least latency judge a finished batch, and acts on its verdict.
+    pub(super) fn on_reply(&mut self, sample: &Sample) -> Verdict {
+        if !self.tuning.finds_shortcuts {
+            return Verdict::Work;
         }
+        let beliefs = Beliefs {
+            has_free_entries: self.claims.has_free_entries(),
+            is_congested: self.is_congested(),
+            is_serial: self.latency.is_serial(),
+            timeout: self.timeout.seconds(),
+        };
+        let verdict = self.latency.least.judge(sample, beliefs);
+        match verdict {
+            Verdict::Work => {}
+            Verdict::Shortcut => {
+                self.learn_ceiling(sample);
+                self.entry_cost.on_shortcut(sample);
+            }
+            Verdict::FirstWork => {
+                self.latency.keep_only_least();
+                self.entry_cost.restart();
+                self.narrowing = Narrowing::default();
+                self.phase = Phase::Clear;
+            }
+        }
+        verdict
+    }
+
+    /// Learns from a finished batch that was no shortcut.
+    pub(super) fn on_sample(&mut self, sample: &Sample) {
+        self.learn_ceiling(sample);
         let finding = self.learn_silence(sample);
         if finding == Finding::Poll || !self.latency.is_shown_by(sample) {
             // A batch that was given up may still have outlasted its scout.
@@ -81,6 +107,12 @@ impl Little {
             self.timeout.seconds(),
         );
         self.learn_slowdown(sample);
+    }
+
+    fn learn_ceiling(&mut self, sample: &Sample) {
+        if self.tuning.heeds_refusals {
+            self.ceiling.learn(sample, self.latency.is_queueing());
+        }
     }
 
     fn learn_entry_cost(&mut self, sample: &Sample) {

@@ -1,23 +1,55 @@
 //! The least latency: the time that the upstream's work takes without a queue. Only this file changes it.
 //! All times are in seconds. PURE.
 //!
-//! | replies | are | so the least latency |
-//! |---|---|---|
-//! | two quicker successes in a row | the work | falls to the slower one |
-//! | two that ran side by side, with few in flight | the work | rises by up to 3 % |
-//! | slower for a long time, after a past that rules out a crowd | a slowdown | rises to their mean |
+//! The quickest reply is not that time: caches, validators and pings skip the work and its queue. Such a reply
+//! is a *shortcut*, and no estimator of latency learns from it.
+//!
+//! | replies | are | so the least latency | file |
+//! |---|---|---|---|
+//! | far quicker than the least latency | shortcuts | stays | |
+//! | such successes, and hardly any other | the work, which has become quicker | falls to them | `shortcuts.rs` |
+//! | two somewhat quicker successes in a row | the work | falls to the slower one | |
+//! | two that ran side by side, with few in flight | the work | rises by up to 3 % | |
+//! | slow, overtaken by far quicker ones, with none in between | the work | rises to them | `gap.rs` |
+//! | many times slower for some round trips, with few in flight | the work | rises to them | `jump.rs` |
+//! | slower for a long time, after a past that rules out a crowd | a slowdown | rises to them | `slowdown.rs` |
 
 use std::time::Duration;
 
-use self::slowdown::Slowdown;
-use crate::limit::{Profile, Sample};
+use self::{gap::Gap, jump::Jump, shortcuts::Shortcuts, slowdown::Slowdown};
+use crate::limit::{Outcome, Profile, Sample, state::Verdict};
 
+mod gap;
+mod jump;
+mod shortcuts;
 mod slowdown;
 
+/// A shortcut takes less than this fraction of the least latency. Scatter covers smaller differences.
+const SHORTCUT_OF_LEAST: f64 = 0.25;
+/// A latency is far above another beyond this multiple, plus the noise of timers. After a rise by that much,
+/// the quicker one is well within the bound for shortcuts.
+const FAR_ABOVE: f64 = 5.0;
+const TIMER_NOISE: f64 = 0.005;
+/// A batch may take this multiple of the time that its calls would take one after another.
+const ENTRIES_MARGIN: f64 = 2.0;
 /// Parallel replies raise the least latency by at most this fraction in a round trip.
 const GRADUAL_RISE: f64 = 0.03;
 /// This number of batches in flight cannot be the cause of a long queue.
 const FEW_IN_FLIGHT: u32 = 3;
+
+fn is_far_above(slow: f64, quick: f64) -> bool {
+    slow > FAR_ABOVE * quick + TIMER_NOISE
+}
+
+/// What the rule believes when a reply comes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Beliefs {
+    pub(super) has_free_entries: bool,
+    pub(super) is_congested: bool,
+    pub(super) is_serial: bool,
+    /// How long callers wait.
+    pub(super) timeout: f64,
+}
 
 /// What the replies up to the latest one show of a queue, if the least latency is right.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +67,13 @@ pub(super) struct QueueSigns {
 pub(super) struct LeastLatency {
     seconds: Option<f64>,
     last_success: f64,
+    /// The latency of the latest success that was left out.
+    last_shortcut: f64,
+    /// The entries of the smallest batch that did the work.
+    fewest_entries: Option<u32>,
+    shortcuts: Shortcuts,
+    gap: Gap,
+    jump: Jump,
     slowdown: Slowdown,
 }
 
@@ -46,6 +85,83 @@ impl LeastLatency {
     /// The latency of the latest success; 0 before the first.
     pub(super) const fn last_success(&self) -> f64 {
         self.last_success
+    }
+
+    /// The latency below which a batch of `entries` has skipped the work; 0 before the first success.
+    pub(super) fn shortcut_below(&self, entries: u32) -> f64 {
+        let (Some(least), Some(fewest)) = (self.seconds, self.fewest_entries) else {
+            return 0.0;
+        };
+        // A smaller batch than any before may be quick for its size.
+        let size = (f64::from(entries) / f64::from(fewest)).min(1.0);
+        SHORTCUT_OF_LEAST * size * least
+    }
+
+    pub(super) fn are_shortcuts_common(&self) -> bool {
+        self.shortcuts.are_common()
+    }
+
+    /// Decides whether a reply measures the work. No estimator has seen it yet.
+    pub(super) fn judge(&mut self, sample: &Sample, beliefs: Beliefs) -> Verdict {
+        let is_quick = sample.rtt().as_secs_f64() < self.shortcut_below(sample.entries);
+        if is_quick && self.shortcuts.may_include(sample) {
+            self.judge_quick(sample, beliefs)
+        } else {
+            self.judge_other(sample, beliefs)
+        }
+    }
+
+    fn judge_quick(&mut self, sample: &Sample, beliefs: Beliefs) -> Verdict {
+        let is_success = sample.outcome == Outcome::Success;
+        if self
+            .shortcuts
+            .on_quick(sample, beliefs.is_congested || beliefs.is_serial)
+        {
+            if is_success {
+                self.last_shortcut = sample.rtt().as_secs_f64();
+            }
+            return Verdict::Shortcut;
+        }
+        if is_success {
+            self.move_to(
+                sample.rtt().as_secs_f64().max(self.last_shortcut),
+                Shortcuts::default(),
+            );
+        }
+        Verdict::Work
+    }
+
+    fn judge_other(&mut self, sample: &Sample, beliefs: Beliefs) -> Verdict {
+        let fewest = self.fewest_entries.unwrap_or(u32::MAX).min(sample.entries);
+        let calls = f64::from(sample.entries) / f64::from(fewest.max(1));
+        self.shortcuts.on_other(sample, calls >= 2.0);
+        let least = match (self.seconds, self.fewest_entries) {
+            (Some(least), Some(_)) => least,
+            _ => sample.rtt().as_secs_f64(),
+        };
+        match sample.outcome {
+            Outcome::Success => self.fewest_entries = Some(fewest),
+            Outcome::TimedOut => {}
+            Outcome::Failed | Outcome::Exhausted | Outcome::Unavailable => return Verdict::Work,
+        }
+        let costly_calls = if beliefs.has_free_entries { 1.0 } else { calls };
+        if let Some(work) = self.gap.learn(sample, least, beliefs.timeout) {
+            self.move_to(work, Shortcuts::after_overtaking());
+        } else if let Some(work) = self.jump.learn(sample, least, costly_calls) {
+            self.seconds = Some(work);
+        } else {
+            return Verdict::Work;
+        }
+        self.slowdown = Slowdown::default();
+        Verdict::FirstWork
+    }
+
+    /// Another kind of reply is the work from now on.
+    fn move_to(&mut self, seconds: f64, shortcuts: Shortcuts) {
+        self.seconds = Some(seconds);
+        self.shortcuts = shortcuts;
+        self.gap.clear();
+        self.jump.clear();
     }
 
     /// Assumes a profile's `latency` until the first success.

@@ -1,0 +1,138 @@
+//! Finds the work among the latest replies, where shortcuts have set the least latency. All times are in
+//! seconds. PURE.
+//!
+//! A queue has every length, and keeps its order. Shortcuts instead overtake the work, and leave a gap in the
+//! latencies. But so does quick work beside a few slow calls. The slow replies therefore count as the work only
+//! if they are the most, if they queue, or if one of the very first requests was among them.
+
+use std::{collections::VecDeque, time::Instant};
+
+use super::{ENTRIES_MARGIN, is_far_above};
+use crate::limit::{Outcome, Sample};
+
+/// The number of latest successes that are compared.
+const REPLIES: usize = 32;
+/// The slow ones are the most if they are this number, of which the second number were overtaken.
+const MOST_REPLIES: usize = 21;
+const MIN_OVERTAKEN: usize = 3;
+/// A request is among the first if it was sent before this number of replies had come. Waiting for more
+/// evidence would let a starting fleet flood a serial server.
+const FIRST_REPLIES: u32 = 8;
+/// Shortcuts are within this time of the least latency. A wider spread is a queue of their own.
+const MAX_SPREAD: f64 = 0.05;
+/// Slow replies queue if this number came in order, and their latency has grown by this factor, to this
+/// fraction of the timeout.
+const QUEUED_REPLIES: u32 = 3;
+const QUEUED_GROWTH: f64 = 2.5;
+const QUEUED_OF_TIMEOUT: f64 = 0.2;
+
+#[derive(Clone, Copy, Debug)]
+struct Reply {
+    sent: Instant,
+    rtt: f64,
+    entries: f64,
+    is_overtaken: bool,
+}
+
+impl Reply {
+    /// Whether it was sent after `slow`, and was far quicker than their sizes explain.
+    fn has_overtaken(&self, slow: &Self) -> bool {
+        self.sent > slow.sent
+            && is_far_above(slow.rtt, self.rtt)
+            && slow.rtt / slow.entries > ENTRIES_MARGIN * self.rtt / self.entries
+    }
+}
+
+/// Overtaken replies in a row, of which each was sent while the one before was in flight.
+#[derive(Clone, Copy, Debug)]
+struct Line {
+    last_sent: Instant,
+    last_ended: Instant,
+    replies: u32,
+    least: f64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Gap {
+    latest: VecDeque<Reply>,
+    line: Option<Line>,
+    /// The first replies: their number so far, and when the last of them came.
+    first_replies: u32,
+    first_until: Option<Instant>,
+}
+
+impl Gap {
+    /// Forgets the replies that were compared with an earlier least latency.
+    pub(super) fn clear(&mut self) {
+        self.latest.clear();
+        self.line = None;
+    }
+
+    /// Learns from a success or a timeout. Returns the latency of the work, if `least` is a shortcut's.
+    pub(super) fn learn(&mut self, sample: &Sample, least: f64, timeout: f64) -> Option<f64> {
+        let mut reply = Reply {
+            sent: sample.sent,
+            rtt: sample.rtt().as_secs_f64(),
+            entries: sample.entries.into(),
+            is_overtaken: false,
+        };
+        reply.is_overtaken = is_far_above(reply.rtt, least)
+            && self.latest.iter().any(|other| other.has_overtaken(&reply));
+        let is_success = sample.outcome == Outcome::Success;
+        if is_success {
+            self.remember(reply, sample.now);
+        }
+        if !reply.is_overtaken {
+            return None;
+        }
+        let line = self.extend_line(sample);
+        let queued_from = (QUEUED_GROWTH * line.least).max(QUEUED_OF_TIMEOUT * timeout);
+        let does_queue = line.replies >= QUEUED_REPLIES && reply.rtt > queued_from;
+        let slow = self.above_gap(least, reply.rtt)?;
+        let work = slow.first().map_or(reply.rtt, |reply| reply.rtt);
+        if does_queue {
+            return Some(work.min(line.least));
+        }
+        let overtaken = slow.iter().filter(|reply| reply.is_overtaken).count();
+        let are_most = slow.len() >= MOST_REPLIES && overtaken >= MIN_OVERTAKEN;
+        let is_among_first = Some(sample.sent) <= self.first_until;
+        (is_success && (are_most || is_among_first)).then_some(work)
+    }
+
+    fn remember(&mut self, reply: Reply, now: Instant) {
+        self.latest.truncate(REPLIES - 1);
+        self.latest.push_front(reply);
+        if self.first_replies < FIRST_REPLIES {
+            self.first_replies += 1;
+            self.first_until = Some(now);
+        }
+    }
+
+    fn extend_line(&mut self, sample: &Sample) -> Line {
+        let mut line = Line {
+            last_sent: sample.sent,
+            last_ended: sample.now,
+            replies: 1,
+            least: sample.rtt().as_secs_f64(),
+        };
+        if let Some(before) = self.line
+            && (before.last_sent..before.last_ended).contains(&sample.sent)
+        {
+            line.replies = before.replies.saturating_add(1);
+            line.least = line.least.min(before.least);
+        }
+        *self.line.insert(line)
+    }
+
+    /// The successes above the highest gap between `least` and `slow`, quickest first. `None` without a gap.
+    fn above_gap(&self, least: f64, slow: f64) -> Option<Vec<Reply>> {
+        let mut sorted = Vec::from(self.latest.clone());
+        sorted.sort_unstable_by(|one, other| one.rtt.total_cmp(&other.rtt));
+        let quick = sorted.partition_point(|reply| reply.rtt < least + MAX_SPREAD);
+        let first_slow = (1..=quick).rev().find(|&place| {
+            let above = sorted.get(place).map_or(slow, |reply| reply.rtt.min(slow));
+            is_far_above(above, sorted[place - 1].rtt.max(least))
+        })?;
+        Some(sorted.split_off(first_slow))
+    }
+}

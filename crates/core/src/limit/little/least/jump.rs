@@ -1,0 +1,172 @@
+//! Finds the work where shortcuts have set the least latency and then stopped, as after a ping or a flushed
+//! cache. All times are in seconds. PURE.
+//!
+//! The supposed queue takes the limit down to 1, where nothing overtakes, so this needs only latencies. A fleet's
+//! queue can look the same. The jump therefore has to be larger than most of those, and outlast a pause.
+//! And it has to be a step: a queue builds up, overshoots, and settles once the fleet is at its floor.
+
+use std::time::Instant;
+
+use super::{ENTRIES_MARGIN, FEW_IN_FLIGHT, is_far_above};
+use crate::limit::{Outcome, Sample};
+
+/// A jump is at least this multiple of the least latency.
+const OF_LEAST: f64 = 18.0;
+
+/// What else slow replies must show to refute a least latency.
+struct Proof {
+    /// Their least mean latency.
+    seconds: f64,
+    round_trips: u32,
+}
+
+const AGAINST_MANY: Proof = Proof {
+    seconds: 0.085,
+    round_trips: 4,
+};
+/// Against a least latency that rests on at most [`FEW_REPLIES`].
+const AGAINST_FEW: Proof = Proof {
+    seconds: 0.02,
+    round_trips: 2,
+};
+const FEW_REPLIES: u32 = 2;
+/// The mean covers about this number of replies.
+const MEAN_REPLIES: u32 = 8;
+/// The least latency rises to the quickest of them, but at least to this fraction of their mean.
+const MIN_RISE_OF_MEAN: f64 = 0.4;
+/// Latencies whose peak is this multiple of their least are a queue, unless they merely scatter.
+const PEAK_OF_LEAST: f64 = 1.5;
+/// They scatter if they reverse their direction, by this factor: this number of times, and in this share of the replies.
+const REVERSAL: f64 = 1.15;
+const MIN_REVERSALS: f64 = 3.0;
+const REVERSED_SHARE: f64 = 0.15;
+
+/// Successes in a row that were far slower than the least latency.
+#[derive(Debug)]
+struct Streak {
+    /// The first one: when it came, and its latency.
+    began: Instant,
+    first: f64,
+    replies: u32,
+    least: f64,
+    mean: f64,
+    last: f64,
+    last_sent: Instant,
+    /// The highest latency of a reply in order that neither a pause nor the size of a batch explains.
+    peak: f64,
+    is_falling: bool,
+    reversals: f64,
+    /// The round trips for which they have been slow enough. The replies after one pause are a single one.
+    round_trips: u32,
+    round_began: Instant,
+    /// Whether one was slower than its size and this proxy's other batches can explain.
+    is_unexplained: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Jump {
+    /// The number of successes near the least latency.
+    confirmations: u32,
+    streak: Option<Streak>,
+}
+
+impl Jump {
+    pub(super) const fn clear(&mut self) {
+        self.streak = None;
+    }
+
+    /// Learns from a success or a timeout that may cost as much as this number of single `calls`. Returns the
+    /// latency of the work, if `least` is a shortcut's.
+    pub(super) fn learn(&mut self, sample: &Sample, least: f64, calls: f64) -> Option<f64> {
+        if let Some(streak) = &mut self.streak {
+            streak.learn_peak(sample, calls);
+        }
+        if sample.outcome != Outcome::Success {
+            return None;
+        }
+        let rtt = sample.rtt().as_secs_f64();
+        if !is_far_above(rtt, least) {
+            self.confirmations = self.confirmations.saturating_add(1);
+            self.streak = None;
+            return None;
+        }
+        let proof = if self.confirmations <= FEW_REPLIES {
+            AGAINST_FEW
+        } else {
+            AGAINST_MANY
+        };
+        let far = (OF_LEAST * least).max(proof.seconds);
+        let streak = self.streak.get_or_insert_with(|| Streak::new(sample));
+        streak.is_unexplained |=
+            sample.in_flight <= FEW_IN_FLIGHT && rtt > far.max(ENTRIES_MARGIN * calls * least);
+        streak.add(sample, far);
+        if streak.round_trips < proof.round_trips || !streak.is_unexplained || streak.is_queue() {
+            return None;
+        }
+        let streak = self.streak.take()?;
+        Some(streak.least.max(MIN_RISE_OF_MEAN * streak.mean.min(rtt)))
+    }
+}
+
+impl Streak {
+    fn new(first: &Sample) -> Self {
+        let rtt = first.rtt().as_secs_f64();
+        Self {
+            began: first.now,
+            first: rtt,
+            replies: 0,
+            least: rtt,
+            mean: rtt,
+            last: rtt,
+            last_sent: first.sent,
+            peak: 0.0,
+            is_falling: false,
+            reversals: 0.0,
+            round_trips: 0,
+            round_began: first.sent,
+            is_unexplained: false,
+        }
+    }
+
+    fn learn_peak(&mut self, sample: &Sample, calls: f64) {
+        let rtt = sample.rtt().as_secs_f64();
+        // In a pause the first request waits longest, and in a growing queue the last.
+        let may_be_pause = sample.sent < self.began && rtt <= self.first;
+        let is_overtaken = sample.sent < self.last_sent;
+        if !may_be_pause && !is_overtaken {
+            self.peak = self.peak.max(rtt / calls);
+        }
+    }
+
+    fn is_queue(&self) -> bool {
+        let scatters =
+            self.reversals >= MIN_REVERSALS.max(REVERSED_SHARE * f64::from(self.replies));
+        self.peak > PEAK_OF_LEAST * self.least && !scatters
+    }
+
+    /// Replies are slow enough above `far`.
+    fn add(&mut self, sample: &Sample, far: f64) {
+        let rtt = sample.rtt().as_secs_f64();
+        self.replies = self.replies.saturating_add(1);
+        self.mean += (rtt - self.mean) / f64::from(self.replies.min(MEAN_REPLIES));
+        self.least = self.least.min(rtt);
+        let step = if self.is_falling {
+            rtt / self.last
+        } else {
+            self.last / rtt
+        };
+        if step > REVERSAL {
+            self.is_falling = !self.is_falling;
+            self.reversals += 1.0;
+        }
+        self.last = rtt;
+        self.last_sent = self.last_sent.max(sample.sent);
+        if self.mean < far {
+            self.round_trips = 0;
+            self.is_unexplained = false;
+        } else if rtt > far && sample.sent >= self.round_began {
+            self.round_trips = self.round_trips.saturating_add(1);
+            self.round_began = sample.now;
+        }
+    }
+}
