@@ -84,6 +84,7 @@ struct Handed {
     /// Callers who had left before the batch was handed over.
     ghosts: AtomicUsize,
     hung: Hung,
+    shortcut_below: OnceLock<Duration>,
     /// Set once all callers have left.
     abandoned: SetOnce<()>,
     /// What is dropped only once the callers have been answered.
@@ -139,6 +140,13 @@ impl HandedOver {
     #[doc(hidden)]
     pub fn on_hung(&self) {
         self.0.hung.set();
+    }
+
+    /// The latency below which the limit takes the reply for one that skipped the upstream's work.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shortcut_below(&self) -> Duration {
+        self.0.shortcut_below.get().copied().unwrap_or_default()
     }
 
     /// Whether the batch was handed over more than once: then the time to its answer covers
@@ -258,6 +266,10 @@ impl<Req> Load for Batch<Req> {
 
     fn hung(&self) -> Option<Hung> {
         Some(self.handed_over.0.hung.clone())
+    }
+
+    fn set_shortcut_below(&self, latency: Duration) {
+        _ = self.handed_over.0.shortcut_below.set(latency);
     }
 }
 

@@ -159,11 +159,12 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
         }
     }
 
-    /// How long the upstream took, if that shows how long batches take. An error may come at
-    /// once, and so does not measure the work. Nor does the time of a batch that was sent
+    /// How long the upstream took, if that shows how long batches take. An error or a cache hit may
+    /// come at once, and so does not measure the work. Nor does the time of a batch that was sent
     /// again, or the time in which there was no connection to send it on.
     fn rtt(&self, measures_work: bool, answered: Instant) -> Option<Duration> {
-        let measures = measures_work && !self.handed_over.was_resent();
+        let is_shortcut = answered - self.sent < self.handed_over.shortcut_below();
+        let measures = measures_work && !is_shortcut && !self.handed_over.was_resent();
         measures.then(|| answered - self.handed_over.at().unwrap_or(self.sent))
     }
 }

@@ -320,6 +320,13 @@ impl Permit {
         }
     }
 
+    /// The latency below which the reply has skipped the upstream's work.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shortcut_below(&self) -> Duration {
+        self.sent.map_or(Duration::ZERO, |sent| sent.shortcut_below)
+    }
+
     /// The batch was answered: the limiter learns from it.
     #[doc(hidden)]
     pub fn answered(mut self, now: Instant, outcome: Outcome) {

@@ -13,6 +13,7 @@ use std::{
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
+    time::Duration,
     time::Instant,
 };
 
@@ -65,6 +66,10 @@ pub trait Load {
     fn hung(&self) -> Option<Hung> {
         None
     }
+
+    /// It leaves now. A reply that is quicker than `_latency` has skipped the upstream's work.
+    #[doc(hidden)]
+    fn set_shortcut_below(&self, _latency: Duration) {}
 }
 
 /// Set by a call that goes on, but gives up its permit.
@@ -400,6 +405,7 @@ where
         let permit = self.waiter.granted.take();
         let mut permit = permit.expect("tower: a service is called after it was ready");
         permit.sent(now(), &request);
+        request.set_shortcut_below(permit.shortcut_below());
         Limited {
             hung: request.hung(),
             answer: self.below.call(request),

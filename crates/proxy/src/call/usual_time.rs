@@ -28,9 +28,14 @@ struct Latencies {
 pub(crate) struct UsualTime(Mutex<Latencies>);
 
 impl UsualTime {
-    pub(crate) fn on_answer(&self, took: Duration) {
+    /// By the limit's verdict, an answer that is quicker than `shortcut_below` has skipped the work.
+    pub(crate) fn on_answer(&self, took: Duration, shortcut_below: Duration) {
+        if took < shortcut_below {
+            return;
+        }
         self.add_to_mean(took);
         let least = &mut lock(&self.0).least;
+        least.take_if(|least| *least < shortcut_below);
         *least = Some(least.map_or(took, |least| took.min(least + least / RISE)));
     }
 
@@ -52,5 +57,21 @@ impl UsualTime {
     /// Whether a call that was given up after this time counts as a timeout.
     pub(crate) fn is_outlasted(&self, waited: Duration) -> bool {
         waited > lock(&self.0).least.unwrap_or(FIRST_GUESS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_hits_do_not_turn_cancellations_into_timeouts() {
+        let (usual, ms) = (UsualTime::default(), Duration::from_millis(1));
+        usual.on_answer(ms, Duration::ZERO);
+        for took in [400, 1] {
+            usual.on_answer(took * ms, 100 * ms);
+        }
+        assert!(!usual.is_outlasted(300 * ms));
+        assert!(usual.is_outlasted(500 * ms));
     }
 }

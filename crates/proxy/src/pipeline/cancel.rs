@@ -28,7 +28,7 @@ impl UsualTime {
         };
         let took = now() - began;
         if let Some(answer) = answer {
-            return answer.inspect(|_| self.on_answer(took));
+            return answer.inspect(|_| self.on_answer(took, batch.handed_over.shortcut_below()));
         }
         let cancelled = Status::cancelled("all callers of the batch have left");
         if batch.handed_over.at().is_none() {

@@ -32,7 +32,7 @@ use tower::ServiceBuilder;
 
 use super::{
     caller::Caller,
-    turn::{End, Holder, Turn, result_of},
+    turn::{End, Grant, Holder, Turn},
 };
 use crate::{call::ByStatus, pipeline::Partition, upstream::RemoteClient};
 
@@ -71,7 +71,7 @@ pub(crate) struct Ticket {
     bytes: usize,
     deadline: Option<Instant>,
     /// Gives the caller its turn, and with it the way to report the upstream's status.
-    turn: Mutex<Option<oneshot::Sender<oneshot::Sender<End>>>>,
+    turn: Mutex<Option<oneshot::Sender<Grant>>>,
 }
 
 impl Ticket {
@@ -279,9 +279,9 @@ impl Admission {
             if let Poll::Ready(ended) = answer.poll_unpin(cx) {
                 return Poll::Ready(Err(ended.err().unwrap_or(BatchError::Unanswered)));
             }
-            if let Poll::Ready(Ok(status)) = granted.poll_unpin(cx) {
+            if let Poll::Ready(Ok(grant)) = granted.poll_unpin(cx) {
                 let waiter = answer.take_waiter();
-                return Poll::Ready(Ok((Holder::Ticket(status, Box::new(answer)), waiter)));
+                return Poll::Ready(Ok((Holder::Ticket(grant, Box::new(answer)), waiter)));
             }
             waits = Some(answer);
             Poll::Pending
@@ -299,21 +299,20 @@ impl Drop for CountOnDrop<'_> {
 
 /// Gives the ticket's caller its turn, and ends when that is over.
 fn hold_permit(batch: &Batch<Ticket>) -> impl Future<Output = Result<Vec<()>, Status>> + use<> {
-    let (status, answered) = oneshot::channel();
+    let (end, answered) = oneshot::channel();
     if let Some(turn) = lock(&batch.requests[0].turn).take() {
-        _ = turn.send(status);
+        _ = turn.send(Grant {
+            end,
+            shortcut_below: batch.handed_over.shortcut_below(),
+        });
     }
     let handed_over = batch.handed_over.clone();
     async move {
-        let code = match answered.await {
-            Ok(End::Status(code)) => code,
-            Ok(End::Hung) => {
-                handed_over.on_hung();
-                Code::DeadlineExceeded
-            }
-            Err(_) => Code::Cancelled,
-        };
-        result_of(code).map(|()| vec![()])
+        let end = answered.await.unwrap_or(End::Status(Code::Cancelled));
+        if matches!(end, End::Hung) {
+            handed_over.on_hung();
+        }
+        end.result().map(|()| vec![()])
     }
 }
 

@@ -28,34 +28,52 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(super) enum End {
     Status(Code),
+    /// An error that came too soon for the upstream to have done the work.
+    Rejected(Code),
     /// The call goes on without it.
     Hung,
+}
+
+impl End {
+    /// What the limit learns. An error after the work measures it as OK does, so that a method which only
+    /// fails has a limit too.
+    pub(super) fn result(self) -> Result<(), Status> {
+        match self {
+            Self::Status(code) if !Topic::of(code).is_transient() => Ok(()),
+            Self::Status(code) | Self::Rejected(code) => Err(Status::new(code, "")),
+            Self::Hung => Err(Status::deadline_exceeded("")),
+        }
+    }
+}
+
+/// What the batch of a ticket gives its call.
+#[derive(Debug)]
+pub(super) struct Grant {
+    pub(super) end: oneshot::Sender<End>,
+    pub(super) shortcut_below: Duration,
 }
 
 pub(super) enum Holder {
     Own(Permit),
     /// The ticket's batch holds it until it is told of the call's end.
-    Ticket(oneshot::Sender<End>, Box<Answer<(), Status>>),
+    Ticket(Grant, Box<Answer<(), Status>>),
 }
 
 impl Holder {
-    fn release(self, end: End) {
-        match (self, end) {
-            (Self::Own(permit), End::Status(code)) => {
-                permit.answered(now(), ByStatus.classify(&result_of(code)))
-            }
-            (Self::Own(permit), End::Hung) => permit.hung(now()),
-            (Self::Ticket(batch, _waits), end) => _ = batch.send(end),
+    fn shortcut_below(&self) -> Duration {
+        match self {
+            Self::Own(permit) => permit.shortcut_below(),
+            Self::Ticket(grant, _) => grant.shortcut_below,
         }
     }
-}
 
-/// What the limit learns from a call's status. NOT_FOUND and its like measure the work as OK does.
-pub(super) fn result_of(code: Code) -> Result<(), Status> {
-    if Topic::of(code).is_transient() {
-        return Err(Status::new(code, ""));
+    fn release(self, end: End) {
+        match (self, end) {
+            (Self::Own(permit), End::Hung) => permit.hung(now()),
+            (Self::Own(permit), end) => permit.answered(now(), ByStatus.classify(&end.result())),
+            (Self::Ticket(grant, _waits), end) => _ = grant.end.send(end),
+        }
     }
-    Ok(())
 }
 
 /// A call's permit. Dropping it means that the caller has left.
@@ -132,13 +150,25 @@ impl Turn {
         if let Some(waiter) = self.waiter.take() {
             waiter.answered();
         }
-        if let (Code::Ok, Some(sent)) = (code, &self.sent) {
-            sent.usual.on_answer(now() - sent.at);
+        let mut end = End::Status(code);
+        if let Some(sent) = &self.sent {
+            let took = now() - sent.at;
+            let shortcut_below = self
+                .holder
+                .as_ref()
+                .map_or(Duration::ZERO, Holder::shortcut_below);
+            match Topic::of(code) {
+                Topic::Success => sent.usual.on_answer(took, shortcut_below),
+                // To look for one record may be the call's whole work, so the limit judges it like OK.
+                Topic::Record => {}
+                _ if took < shortcut_below => end = End::Rejected(code),
+                _ => {}
+            }
         }
         // At its deadline a call ends here, perhaps not upstream.
         let has_expired = Topic::of(code) == Topic::Time && self.is_past_deadline();
         if !has_expired && let Some(holder) = self.holder.take() {
-            holder.release(End::Status(code));
+            holder.release(end);
         }
     }
 
@@ -180,6 +210,25 @@ mod tests {
 
     use super::*;
 
+    /// Makes a call that gets `code` after `millis`. Returns the bound for shortcuts with which it left.
+    async fn call(limit: &LimitLayer, millis: u64, code: Code) -> Duration {
+        let holder = Holder::Own(limit.try_unmerged(&Single(())).unwrap());
+        let bound = holder.shortcut_below();
+        let mut turn = Turn::new(holder, None, None, Duration::MAX).sent(&Arc::default());
+        sleep(Duration::from_millis(millis)).await;
+        turn.on_status(code);
+        bound
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_errors_after_the_work_measure_it() {
+        let limit = LimitLayer::new(LimitSettings::default());
+        call(&limit, 400, Code::FailedPrecondition).await;
+        for _ in 0..500 {
+            assert_eq!(call(&limit, 1, Code::Internal).await.as_millis(), 100);
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_caller_who_leaves_frees_the_permit_after_the_usual_time() {
         let (limit, second) = (
@@ -187,7 +236,7 @@ mod tests {
             Duration::from_secs(1),
         );
         let usual = Arc::new(UsualTime::default());
-        usual.on_answer(3 * second);
+        usual.on_answer(3 * second, Duration::ZERO);
         let holder = Holder::Own(limit.try_unmerged(&Single(())).unwrap());
         drop(Turn::new(holder, None, None, 10 * second).sent(&usual));
         for in_flight in [1, 0] {
