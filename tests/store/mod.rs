@@ -9,6 +9,7 @@ mod crash;
 mod drill;
 mod failover;
 mod fleet;
+mod foreign_files;
 mod groups;
 mod hot_writes;
 mod linearizable;

@@ -22,6 +22,7 @@ use super::{
     server::RaftServer,
 };
 use crate::{
+    disk::database::number_in,
     group::{GroupSettings, Groups, OpenError},
     network::{CONNECTION_WINDOW, PeerIdentity, Peers, WINDOW, secured},
 };
@@ -119,7 +120,7 @@ impl Member {
         groups.peers = Some(peers.clone());
         let groups = Groups::open(groups, registry).await?;
         let incoming = data_dir.join(INCOMING);
-        let listening = match empty(&incoming) {
+        let listening = match prepare_incoming(&incoming) {
             Err(source) => Err(unusable(&incoming, source)),
             Ok(()) if peer_identity.id().is_none() && has_members(&groups).await => {
                 Err(unusable(&data_dir, peer_identity.missing_error()))
@@ -294,14 +295,19 @@ fn pause_after_errors<S>(
     })
 }
 
-/// Creates an empty folder, or empties the old one: what was in it was still being
-/// received when the process ended.
-fn empty(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
+/// Creates the folder, and removes the snapshots that were still being received when the process
+/// ended. Any other file is somebody else's.
+fn prepare_incoming(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let number = number_in(&name.to_string_lossy(), "incoming-", ".new");
+        if number.is_some() && entry.file_type()?.is_file() {
+            fs::remove_file(entry.path())?;
+        }
     }
-    fs::create_dir_all(folder)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -173,7 +173,8 @@ impl Directory {
             }
             None => {
                 // A group without a header is what an interrupted restore leaves.
-                if path.join(LOG).exists() || group_home(path, 0).exists() {
+                let has_group = (0..identity.groups).any(|group| group_home(path, group).exists());
+                if path.join(LOG).exists() || has_group {
                     return Err(DirectoryFault::NoHeader.at(path));
                 }
                 let header = Header::new(identity, Layout::Begun);

@@ -61,6 +61,13 @@ const CURRENT: &str = "CURRENT";
 const SNAPSHOT: &str = "snapshot";
 const STATE_PREFIX: &str = "state-";
 const CHECKPOINT_PREFIX: &str = "saving-";
+/// The files in a group's directory that are written and then renamed.
+const TEMPORARY_FILES: [&str; 4] = [
+    "CURRENT.new",
+    "FENCE.new",
+    "snapshot.new",
+    "snapshot.installed.new",
+];
 
 /// The state of one group.
 pub(crate) struct StateStore {
@@ -109,16 +116,16 @@ impl StateStore {
     pub(crate) fn open(home: &Path) -> io::Result<Self> {
         fs::create_dir_all(home)?;
         let current = match current(home) {
-            Ok(number) => name(number),
+            Ok(number) => number,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 refuse_states(home)?;
                 database::write_atomically(&home.join(CURRENT), name(1).as_bytes())?;
-                name(1)
+                1
             }
             Err(error) => return Err(error),
         };
-        remove_leftovers(home, &current)?;
-        let db = open_database(&home.join(current))?;
+        remove_leftovers(home, current)?;
+        let db = open_database(&home.join(name(current)))?;
         let position = Position::read(&db, &db.snapshot())?;
         let state = Self {
             home: home.to_owned(),
@@ -362,21 +369,26 @@ fn open_database(path: &Path) -> io::Result<DB> {
 }
 
 /// Removes what a crash left behind: states, checkpoints and temporary files
-/// that are not in use.
-fn remove_leftovers(home: &Path, current: &str) -> io::Result<()> {
+/// that are not in use. Similar names, such as an operator's `state-1.bak`, stay.
+fn remove_leftovers(home: &Path, current: u64) -> io::Result<()> {
     for entry in fs::read_dir(home)? {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        let is_old = name.starts_with(STATE_PREFIX) && name != current;
-        if is_old || name.starts_with(CHECKPOINT_PREFIX) {
+        let number = |prefix, suffix| database::number_in(&name, prefix, suffix);
+        let is_unused_state =
+            number(STATE_PREFIX, "").is_some_and(|state| state < current || state - current == 1);
+        // RocksDB builds a checkpoint under the second name.
+        let is_checkpoint =
+            number(CHECKPOINT_PREFIX, "").is_some() || number(CHECKPOINT_PREFIX, ".tmp").is_some();
+        if (is_unused_state || is_checkpoint) && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             // A late reader of a closed group may be removing it at the same
             // time.
             match fs::remove_dir_all(entry.path()) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
-        } else if name.ends_with(".new") {
+        } else if TEMPORARY_FILES.contains(&&*name) {
             fs::remove_file(entry.path())?;
         }
     }
