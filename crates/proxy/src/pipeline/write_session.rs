@@ -1,6 +1,7 @@
 //! Gives the attempts of a batch an identity, by which ferry's own store applies it once.
 
 use std::{
+    iter,
     ops::Range,
     sync::{Arc, Mutex},
 };
@@ -18,13 +19,25 @@ use crate::call::{Call, Identity};
 /// The sessions that carry no batch now, each with its next number. They outlive reloads.
 static IDLE: Mutex<Vec<(u128, u64)>> = Mutex::new(Vec::new());
 
+/// How far a session's numbers may be ahead of the clock, in microseconds. Large batches and small
+/// corrections stay below it, and it is far less than the hour after which nodes may ignore an id.
+const AHEAD_MAX_MICROS: u64 = 60_000_000;
+
+/// Takes an idle session, and discards those from before the clock was set back. Their numbers
+/// cannot follow it: the store would take lower ones for repeats, and skip the writes.
+fn take_idle(idle: &mut Vec<(u128, u64)>, now_micros: u64) -> Option<(u128, u64)> {
+    iter::from_fn(|| idle.pop())
+        .find(|(_, next)| next.saturating_sub(now_micros) <= AHEAD_MAX_MICROS)
+}
+
 /// A session, for as long as one batch may be sent again.
 pub(super) struct WriteSession(WriteId);
 
 impl WriteSession {
     /// Takes a session, and numbers for so many `calls`; `None` without a source of randomness.
     pub(super) fn begin(calls: usize) -> Option<Self> {
-        let idle = lock(&IDLE).pop();
+        let now_micros = micros_of_day();
+        let idle = take_idle(&mut lock(&IDLE), now_micros);
         let (session, next) = match idle {
             Some(idle) => idle,
             None => (
@@ -32,7 +45,7 @@ impl WriteSession {
                 0,
             ),
         };
-        let start = next.max(micros_of_day());
+        let start = next.max(now_micros);
         let calls = start..start + calls as u64;
         Some(Self(WriteId { session, calls }))
     }
@@ -59,5 +72,27 @@ impl WriteSession {
 impl Drop for WriteSession {
     fn drop(&mut self) {
         lock(&IDLE).push((self.0.session, self.0.calls.end));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sessions_from_the_future_are_discarded() {
+        const HOUR: u64 = 3_600_000_000;
+        let now = 100 * HOUR;
+        let mut idle = vec![
+            (1, now + HOUR / 2),
+            (2, now - HOUR),
+            (3, now + 500),
+            (4, now + 2 * HOUR),
+            (5, u64::MAX),
+        ];
+        assert_eq!(take_idle(&mut idle, now), Some((3, now + 500)));
+        assert_eq!(take_idle(&mut idle, now), Some((2, now - HOUR)));
+        assert_eq!(take_idle(&mut idle, now), None);
+        assert!(idle.is_empty());
     }
 }
