@@ -17,3 +17,4 @@ mod lone_node;
 mod operator;
 mod upgrade;
 mod upkeep;
+mod write_ids;

@@ -14,9 +14,10 @@ mod read_consistency;
 mod reclaim;
 mod runtime;
 mod settings;
+mod write_ids;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashSet},
     fmt,
     future::Future,
     io,
@@ -24,13 +25,9 @@ use std::{
     time::Duration,
 };
 
-use ferry_base::{
-    command::{Command, CommandError, WRITE_ID, WriteId},
-    time_of_day::micros_of_day,
-};
+use ferry_base::command::{Command, CommandError};
 use ferry_layers::lock::lock;
 use futures_util::future::{Either, ready};
-use http::HeaderMap;
 use openraft::{
     BasicNode, Raft, ServerState,
     async_runtime::watch::WatchReceiver as _,
@@ -93,6 +90,8 @@ struct Shared {
     divergence: Divergence,
     /// Held while this node, as the leader, changes the members.
     changing: tokio::sync::Mutex<()>,
+    /// The write sessions that this node has admitted although they were far ahead of its clock.
+    future_sessions: Mutex<HashSet<u128>>,
     state: Arc<StateStore>,
     storage: Arc<SharedStorage>,
     closing: Mutex<Option<Closing>>,
@@ -145,6 +144,7 @@ impl Group {
             fence,
             divergence,
             changing: tokio::sync::Mutex::default(),
+            future_sessions: Mutex::default(),
             raft,
             identity: settings.identity.clone(),
             proposals,
@@ -194,19 +194,6 @@ impl Group {
             .route
             .as_ref()
             .is_some_and(|route| route.leader_watch().upholds_waived_lease())
-    }
-
-    /// The id that a call with these `headers` gives its write, if this group can use it.
-    pub fn write_id(&self, headers: &HeaderMap) -> Option<WriteId> {
-        let told = headers.get(WRITE_ID).filter(|_| self.takes_write_ids())?;
-        WriteId::parse(told.as_bytes(), micros_of_day())
-    }
-
-    /// Whether all members know commands with an id. They do if one has been applied.
-    pub(super) fn takes_write_ids(&self) -> bool {
-        let route = self.0.route.as_ref();
-        route.is_none_or(|route| route.agreement.is_reached())
-            || !self.0.state.write_sessions().is_empty()
     }
 
     /// Proposes at this node what another one has sent it as the leader.

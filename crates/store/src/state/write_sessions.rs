@@ -66,6 +66,15 @@ impl WriteSessions {
         self.ends.is_empty()
     }
 
+    /// Whether at least `count` sessions have reached the number `from`.
+    pub(crate) fn has_sessions_from(&self, from: u64, count: usize) -> bool {
+        self.by_age.range((from, 0)..).take(count).count() == count
+    }
+
+    pub(crate) fn is_superseded(&self, id: &WriteId) -> bool {
+        self.verdict(id) == Verdict::Superseded
+    }
+
     pub(super) fn verdict(&self, id: &WriteId) -> Verdict {
         match self.ends.get(&id.session) {
             Some(end) if id.calls.start < *end => Verdict::Superseded,
