@@ -33,7 +33,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     group::{Group, Groups},
-    leadership::{FenceAt, was_removed},
+    leadership::{FenceAt, removal, was_removed},
     network::{PeerIdentity, fences_of, protocol, wire},
     snapshot::SnapshotFile,
     state_machine::{self, StateMachine},
@@ -126,10 +126,7 @@ impl RaftServer {
         group.fence().admit_candidate(&request.vote, last)?;
         // It would lose anyway, but nothing else tells a removed node why.
         if was_removed(&group.raft().metrics().borrow_watched(), node, last) {
-            return Err(Status::failed_precondition(format!(
-                "node {node} was removed from this cluster; stop it, or add it again with `ferry \
-                 cluster add`"
-            )));
+            return Err(removal(node));
         }
         Ok((group.raft(), request))
     }
@@ -369,10 +366,17 @@ impl raft_server::Raft for RaftServer {
         &self,
         request: Request<ReadIndexRequest>,
     ) -> Result<Response<ReadIndexReply>, Status> {
+        let caller = PeerIdentity::caller(&request);
         let request = request.into_inner();
         let group = self.group(request.group)?;
         let at = group.read_index().await;
         let at = at.map_err(|error| Status::unavailable(error.to_string()))?;
+        // It would wait for an entry that nobody sends it. Only a confirmed leader can be sure of that.
+        if let Some(node) = caller
+            && !group.has_member(node)
+        {
+            return Err(removal(node));
+        }
         Ok(Response::new(ReadIndexReply {
             at: Some(wire::log_id(&at)),
         }))

@@ -351,6 +351,10 @@ impl Group {
         MembershipState::of(&self.raft().metrics().borrow_watched())
     }
 
+    pub(crate) fn has_member(&self, node: u64) -> bool {
+        self.address(node).is_some()
+    }
+
     fn address(&self, node: u64) -> Option<String> {
         let metrics = self.raft().metrics();
         let now = metrics.borrow_watched();

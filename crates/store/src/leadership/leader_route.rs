@@ -28,7 +28,7 @@ use openraft::{
 };
 use tonic::Status;
 
-use super::{fence::Fence, leader_watch::LeaderWatch};
+use super::{fence::Fence, leader_watch::LeaderWatch, membership_state::is_removal};
 use crate::{
     network::{Agreement, Peers, Traffic, never_sent, transport_error, wire},
     state_machine::StateMachine,
@@ -41,6 +41,9 @@ const ATTEMPTS_MAX: usize = 3;
 
 /// Why a write is refused while nobody leads.
 pub(crate) const NO_LEADER: &str = "the Raft group has no leader";
+
+/// Why a removed node refuses a linearizable read.
+const REMOVED: &str = "this node was removed from the cluster, so call another";
 
 /// Why a linearizable read cannot be served now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -249,6 +252,15 @@ impl LeaderRoute {
     /// Waits until this node has applied every write that any node acknowledged before
     /// now. Returns a committed log entry that none of them comes after.
     pub(crate) async fn linearize(&self) -> Result<LogId, ReadError> {
+        // A removed node gets no more of the log, so its reads would wait until they time out.
+        tokio::select! {
+            biased;
+            () = self.leader_watch.removed() => Err(ReadError::Unconfirmed(REMOVED.into())),
+            applied = self.apply_read_index() => applied,
+        }
+    }
+
+    async fn apply_read_index(&self) -> Result<LogId, ReadError> {
         let timeout = self.peers.request_timeout();
         let at = match self.live_leader() {
             Leader::Unknown => return Err(ReadError::NoLeader),
@@ -294,6 +306,9 @@ impl LeaderRoute {
         timeout: Duration,
     ) -> Result<LogId, ReadError> {
         let unconfirmed = |status: Status| {
+            if is_removal(&status, self.peers.identity().node()) {
+                return ReadError::Unconfirmed(REMOVED.into());
+            }
             self.peers.on_refused(address, &status);
             if never_sent(&status) {
                 self.leader_watch.on_uncalled(node, address);

@@ -12,6 +12,7 @@
 //! times within that timeout, and kept for callers that ask in between.
 
 mod crash;
+mod removal;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,6 +66,11 @@ pub(crate) enum LeaderError {
         "does not include this node, which was removed from the cluster or is still being added"
     )]
     NotMember,
+    #[error(
+        "does not include this node, which was removed from the cluster; stop it, or add it again \
+         with `ferry cluster add`"
+    )]
+    Removed,
     #[error("has no leader")]
     NoLeader,
     #[error("has no leader: this node leads it, but no majority has answered it for {0:?}")]
@@ -98,6 +104,8 @@ struct Shared {
     /// The leader that a call from here did not reach, and since when.
     uncalled: Mutex<Option<(u64, Instant)>>,
     loss: watch::Sender<LeaderLoss>,
+    /// Whether a member has reported this node's removal, and no leader was heard since.
+    is_removed: watch::Sender<bool>,
     upholds_waived_lease: AtomicBool,
     /// Whether the group is about to stop. Held while its core is asked.
     has_ended: tokio::sync::Mutex<bool>,
@@ -123,11 +131,13 @@ impl LeaderWatch {
             uncommitted: Mutex::default(),
             uncalled: Mutex::default(),
             loss: watch::Sender::default(),
+            is_removed: watch::Sender::default(),
             upholds_waived_lease: AtomicBool::default(),
             has_ended: tokio::sync::Mutex::default(),
         }));
         tokio::spawn(leader_watch.clone().run(group, metrics));
         tokio::spawn(leader_watch.clone().replace_crashed(group, fence));
+        tokio::spawn(leader_watch.clone().detect_removal(group));
         leader_watch
     }
 
@@ -157,6 +167,15 @@ impl LeaderWatch {
 
     /// The node that leads the group with a majority behind it.
     pub(crate) fn leader(&self) -> Result<u64, LeaderError> {
+        match self.leader_in_touch() {
+            Err(stopped @ LeaderError::Stopped(_)) => Err(stopped),
+            _ if *self.0.is_removed.borrow() => Err(LeaderError::Removed),
+            leader => leader,
+        }
+    }
+
+    /// The same, judged only by this node's own log and the heartbeats.
+    fn leader_in_touch(&self) -> Result<u64, LeaderError> {
         let metrics = self.0.raft.metrics();
         let now = metrics.borrow_watched();
         if let Err(fault) = &now.running_state {
@@ -286,9 +305,11 @@ impl LeaderWatch {
             let role = raft.metrics().borrow_watched().state;
             metrics.set_leadership(role, leader.as_ref().ok().copied());
             let node = *self.0.raft.node_id();
+            // A removed node, too, must stop sending writes to a leader that it no longer hears.
+            let in_touch = self.leader_in_touch();
             self.0
                 .loss
-                .send_if_modified(|loss| loss.observe(node, &leader, election_max));
+                .send_if_modified(|loss| loss.observe(node, &in_touch, election_max));
             let loss = *self.0.loss.borrow();
             if loss.lost_leader() == Some(node) && loss.releases() > releases {
                 self.resign();

@@ -8,6 +8,7 @@ use openraft::{
     errors::RaftError, metrics::RaftMetrics, raft::VoteRequest,
 };
 use tokio::time::Instant;
+use tonic::Status;
 
 use crate::{
     state_machine::StateMachine,
@@ -139,6 +140,20 @@ pub(crate) fn is_committed(now: &RaftMetrics<Types>) -> bool {
 pub(crate) fn was_removed(now: &RaftMetrics<Types>, node: u64, last: Option<LogId>) -> bool {
     let members = &now.membership_config;
     is_committed(now) && members.membership().get_node(&node).is_none() && last < *members.log_id()
+}
+
+/// The refusal of a removed node's call. Its text is part of the protocol, since older nodes send
+/// nothing else that distinguishes it.
+pub(crate) fn removal(node: u64) -> Status {
+    Status::failed_precondition(format!(
+        "node {node} was removed from this cluster; stop it, or add it again with `ferry cluster add`"
+    ))
+}
+
+/// Whether `status` is the [`removal`] of `node`.
+pub(super) fn is_removal(status: &Status, node: u64) -> bool {
+    let removal = removal(node);
+    status.code() == removal.code() && status.message() == removal.message()
 }
 
 /// Whether a node is this leader, or has answered it within the time `lately`.

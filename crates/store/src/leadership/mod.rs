@@ -16,5 +16,5 @@ pub(crate) use leader_route::{Leader, LeaderRoute, NO_LEADER};
 pub(crate) use leader_watch::LeaderWatch;
 pub(crate) use membership_state::{
     CAUGHT_UP_ENTRIES, MemberRole, MembershipState, end_term, has_caught_up, is_committed,
-    is_responsive, lag, leads, transfer_targets, was_removed,
+    is_responsive, lag, leads, removal, transfer_targets, was_removed,
 };

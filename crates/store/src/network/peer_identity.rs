@@ -179,6 +179,11 @@ impl PeerIdentity {
         request
     }
 
+    /// The node that has attached its identity to `request`.
+    pub(crate) fn caller<T>(request: &Request<T>) -> Option<u64> {
+        request.metadata().get(FROM)?.to_str().ok()?.parse().ok()
+    }
+
     /// Checks that a call with these headers comes from a node that may make it.
     pub(crate) fn admit(&self, headers: &HeaderMap, allowed: AllowedPeers) -> Result<(), Status> {
         self.check(headers, allowed)

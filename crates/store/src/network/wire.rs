@@ -88,7 +88,7 @@ pub(super) fn read_vote(vote: Option<VoteState>) -> Result<Vote, Status> {
     })
 }
 
-pub(super) fn vote_request(group: u32, request: &RaftVoteRequest<Types>) -> VoteRequest {
+pub(crate) fn vote_request(group: u32, request: &RaftVoteRequest<Types>) -> VoteRequest {
     VoteRequest {
         group,
         vote: Some(vote(&request.vote)),

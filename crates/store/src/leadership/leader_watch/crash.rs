@@ -14,14 +14,14 @@ use tokio::time::{sleep, timeout};
 use super::{Heard, LeaderWatch};
 use crate::{leadership::Fence, types::Vote};
 
-/// The silence after which the leader's port is probed.
-const MISSED_HEARTBEATS: u32 = 2;
+/// The silence after which the leader's port is probed, and the node asks whether it was removed.
+pub(super) const MISSED_HEARTBEATS: u32 = 2;
 
 /// This node's vote, and when it was last confirmed.
 #[derive(Clone, Copy, PartialEq)]
-struct Contact {
+pub(super) struct Contact {
     vote: Vote,
-    heard: Option<Heard>,
+    pub(super) heard: Option<Heard>,
 }
 
 impl LeaderWatch {
@@ -78,7 +78,7 @@ impl LeaderWatch {
     }
 
     /// `None` once the group has stopped.
-    async fn contact(&self) -> Option<Contact> {
+    pub(super) async fn contact(&self) -> Option<Contact> {
         loop {
             let asked = self.0.raft.with_raft_state(|state| Contact {
                 vote: *state.vote_ref(),
