@@ -14,6 +14,7 @@ mod groups;
 mod hot_writes;
 mod linearizable;
 mod lone_node;
+mod membership;
 mod operator;
 mod upgrade;
 mod upkeep;

@@ -3,10 +3,14 @@
 
 use std::{
     path::Path,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use ferry_base::telemetry::names;
+use ferry_layers::lock::lock;
 use openraft::ServerState;
 use prometheus::{
     Gauge, Histogram, HistogramOpts, IntCounter, IntGauge, IntGaugeVec, Opts, PullingGauge,
@@ -84,6 +88,11 @@ pub struct RaftMetrics {
     pub(crate) apply_seconds: Histogram,
     has_leader: IntGauge,
     leader: Gauge,
+    /// The last node that was seen to lead, also while none does.
+    last_leader: Mutex<Option<u64>>,
+    leader_changes: IntCounter,
+    voters: IntGauge,
+    learners: IntGauge,
     roles: [IntGauge; ROLES.len()],
     pub(crate) silent_members: IntGauge,
     /// Entries that were proposed although their caller had already left.
@@ -120,6 +129,10 @@ impl RaftMetrics {
             apply_seconds: histogram(names::RAFT_APPLY_BATCH_SECONDS)?,
             has_leader: gauge(names::RAFT_HAS_LEADER)?,
             leader: keep(registry, Gauge::with_opts(opts(names::RAFT_LEADER))?)?,
+            last_leader: Mutex::default(),
+            leader_changes: counter(names::RAFT_LEADER_CHANGES)?,
+            voters: gauge(names::RAFT_VOTERS)?,
+            learners: gauge(names::RAFT_LEARNERS)?,
             roles: ROLES.map(|role| roles.with_label_values(&[role_name(role)])),
             silent_members: gauge(names::RAFT_SILENT_MEMBERS)?,
             apply_lag: gauge(names::RAFT_APPLY_LAG)?,
@@ -136,6 +149,19 @@ impl RaftMetrics {
         for (gauge, labelled) in self.roles.iter().zip(ROLES) {
             gauge.set(i64::from(labelled == role));
         }
+        if let Some(leader) = leader {
+            let before = lock(&self.last_leader).replace(leader);
+            if before.is_some_and(|before| before != leader) {
+                self.leader_changes.inc();
+            }
+        }
+    }
+
+    /// Records how many members the group has.
+    pub(crate) fn set_members(&self, voters: usize, learners: usize) {
+        self.voters.set(i64::try_from(voters).unwrap_or(i64::MAX));
+        self.learners
+            .set(i64::try_from(learners).unwrap_or(i64::MAX));
     }
 
     /// Records that log entries up to `index` are committed.
@@ -177,6 +203,16 @@ mod tests {
         RaftMetrics::register(&registry, 0).unwrap();
         RaftMetrics::register(&registry, 1).unwrap();
         assert!(RaftMetrics::register(&registry, 0).is_err());
+    }
+
+    #[test]
+    fn only_another_leader_is_a_change() {
+        let metrics = RaftMetrics::register(&Registry::new(), 0).unwrap();
+        let counts = [Some(1), None, Some(1), None, Some(2), Some(1)].map(|leader| {
+            metrics.set_leadership(ServerState::Follower, leader);
+            metrics.leader_changes.get()
+        });
+        assert_eq!(counts, [0, 0, 0, 0, 1, 2]);
     }
 
     #[test]

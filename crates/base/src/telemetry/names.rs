@@ -152,6 +152,12 @@ names! {
     RAFT_SILENT_MEMBERS = "ferry_raft_silent_members",
         "Members that have not answered within election.max, or accept no log entries; always 0 \
          unless this node leads the group.";
+    RAFT_VOTERS = "ferry_raft_voters",
+        "Voters of the group, as this node knows them; 0 while this node is not a member.";
+    RAFT_LEARNERS = "ferry_raft_learners",
+        "Members that were added and not yet promoted; 0 while this node is not a member.";
+    RAFT_LEADER_CHANGES = "ferry_raft_leader_changes_total",
+        "Changes of leader that this node has seen. The first leader after its start is not counted.";
     RAFT_APPLY_LAG = "ferry_raft_apply_lag", "Log entries committed and not yet applied.";
     RAFT_PROPOSALS_PER_SYNC = "ferry_raft_proposals_per_sync",
         "Log entries, of all groups, made durable by one sync.";

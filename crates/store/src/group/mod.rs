@@ -482,6 +482,7 @@ async fn start(
             return Err(settings.raft_error(&reason));
         }
         metrics.set_leadership(ServerState::Leader, Some(node));
+        metrics.set_members(1, 0);
     }
     let proposals = Proposals::start(raft.clone(), metrics, settings.pipeline);
     let reclaimer = Reclaimer::new(raft.clone(), log_store, Arc::clone(&state));

@@ -304,6 +304,7 @@ impl LeaderWatch {
             let leader = self.leader();
             let role = raft.metrics().borrow_watched().state;
             metrics.set_leadership(role, leader.as_ref().ok().copied());
+            self.record_members(&metrics, &leader);
             let node = *self.0.raft.node_id();
             // A removed node, too, must stop sending writes to a leader that it no longer hears.
             let in_touch = self.leader_in_touch();
@@ -360,6 +361,19 @@ impl LeaderWatch {
         }
         metrics.set_leadership(ServerState::Shutdown, None);
         metrics.silent_members.set(0);
+    }
+
+    fn record_members(&self, metrics: &RaftMetrics, leader: &Result<u64, LeaderError>) {
+        // The members that such a node knows are out of date.
+        if matches!(leader, Err(LeaderError::Removed | LeaderError::NotMember)) {
+            metrics.set_members(0, 0);
+            return;
+        }
+        let core = self.0.raft.metrics();
+        let now = core.borrow_watched();
+        let members = now.membership_config.membership();
+        let voters = members.voter_ids().count();
+        metrics.set_members(voters, members.nodes().count() - voters);
     }
 
     /// Looks whether this node applies what is committed, and whether its log is committed.
