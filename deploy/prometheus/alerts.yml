@@ -162,6 +162,15 @@ groups:
         annotations:
           summary: "members of group {{ $labels.group }} that do not answer their leader, {{ $labels.instance }}: {{ $value }}"
           cure: "docs/reference/alerts.md#ferrynodesilent"
+      # Every member reports the learners, so neither a new leader nor a learner that is not
+      # scraped hides them.
+      - alert: FerryLearnerNotPromoted
+        expr: max without (instance, pod) (ferry_raft_learners) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "members of group {{ $labels.group }} that were added and not promoted: {{ $value }}"
+          cure: "docs/reference/alerts.md#ferrylearnernotpromoted"
       # A compaction or a snapshot writes a copy of the live data, which needs room too.
       - alert: FerryDiskLow
         expr: >-

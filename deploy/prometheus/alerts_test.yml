@@ -477,3 +477,21 @@ tests:
             exp_annotations:
               summary: "ferry on a sheds calls (memory)"
               cure: "docs/reference/alerts.md#ferryshedding"
+  - name: a learner alerts once for its group, unless it is promoted in time
+    interval: 1m
+    input_series:
+      - series: 'ferry_raft_learners{instance="a", group="0"}'
+        values: '1x20'
+      - series: 'ferry_raft_learners{instance="b", group="0"}'
+        values: '1x20'
+      - series: 'ferry_raft_learners{instance="a", group="1"}'
+        values: '1x10 0x9'
+    alert_rule_test:
+      - {eval_time: 10m, alertname: FerryLearnerNotPromoted}
+      - eval_time: 16m
+        alertname: FerryLearnerNotPromoted
+        exp_alerts:
+          - exp_labels: {severity: ticket, group: "0"}
+            exp_annotations:
+              summary: "members of group 0 that were added and not promoted: 1"
+              cure: "docs/reference/alerts.md#ferrylearnernotpromoted"
