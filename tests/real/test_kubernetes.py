@@ -1,13 +1,16 @@
 """The chart and the manual's pod under load, in a new namespace of the cluster KUBE_CONTEXT."""
 
 import base64
+import contextlib
 import json
 import os
 import random
 import re
 import subprocess
+import threading
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import harness
 import pytest
@@ -98,19 +101,25 @@ def assert_no_call_failed(name):
     assert "100.000 %" in kubectl("logs", "--follow", name, "--container=app")
 
 
-@pytest.fixture(scope="module", autouse=True)
-def orders():
+@contextlib.contextmanager
+def namespace():
     kubectl("create", "namespace", NAMESPACE)
     try:
         kubectl("label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
         while "default" not in kubectl("get", "serviceaccounts", "--output=name"):
             time.sleep(1)
+        yield
+    finally:
+        kubectl("delete", "namespace", NAMESPACE, "--wait=false")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def orders():
+    with namespace():
         kubectl("create", "service", "clusterip", "orders", "--tcp=50051")
         start("orders", ["example", "--listen=0.0.0.0:50051"])
         assert upgrade(manual()[0]["data"]["policy.yaml"], "3m")
         yield
-    finally:
-        kubectl("delete", "namespace", NAMESPACE, "--wait=false")
 
 
 def test_the_manuals_pod_runs_beside_the_chart():
@@ -365,3 +374,91 @@ def test_the_manuals_command_removes_only_old_snapshots(release):
 
     helm("rollback", release, "1")
     assert policies[0] in snapshots(release)
+
+
+@pytest.fixture
+def nodes(monkeypatch):
+    """Three nodes in a namespace of their own, so that they have the manual's names."""
+    monkeypatch.setitem(globals(), "NAMESPACE", f"{NAMESPACE}-{uuid.uuid4().hex[:8]}")
+    values = values_for(harness.shipped("cluster").read_text())
+    values["cluster"] = {
+        "enabled": True,
+        "podSpec": {"affinity": {}},
+        "resources": {"requests": {"cpu": "100m"}},
+    }
+    with namespace():
+        helm("install", "ferry", CHART, "--values=-", ONE_POD, "--wait", values=values)
+        yield
+
+
+def follow(heading):
+    """Runs the commands under a heading of the manual, and expects the output that it shows."""
+    page = (harness.ROOT / "docs/kubernetes.md").read_text()
+    section = page.split(f"### {heading}\n")[1].split("\n#")[0]
+    steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", section, re.MULTILINE)
+    assert steps
+    for command, shown in steps:
+        script = f"""
+            kubectl() {{ command kubectl --context={CONTEXT} --namespace={NAMESPACE} "$@"; }}
+            helm() {{ command helm --kube-context={CONTEXT} --namespace={NAMESPACE} "$@"; }}
+            {command}"""
+        shell = ["sh", "-c", script]
+        output = subprocess.check_output(shell, cwd=harness.ROOT, text=True, timeout=600)
+        print(f"$ {command}\n{output}")
+        assert shown in output
+
+
+@contextlib.contextmanager
+def no_write_fails():
+    """Writes through the gateway for as long as the block runs."""
+    done = threading.Event()
+    bench = ["bench", "create-session", "--address=127.0.0.1:1229", "--rate=10", "--duration=5s"]
+
+    def write():
+        while not done.is_set():
+            report = kubectl("exec", "deployment/ferry-gateway", "--", "/usr/bin/ferry", *bench)
+            assert "100.000 %" in report, report
+
+    with ThreadPoolExecutor() as pool:
+        writes = pool.submit(write)
+        try:
+            yield
+        finally:
+            done.set()
+        writes.result()
+
+
+def assert_the_check_finds_a_node_out():
+    until(lambda: items("statefulsets")[0]["status"].get("readyReplicas") == 2)
+    with pytest.raises(subprocess.CalledProcessError, match="rollout status"):
+        follow("Upgrading the nodes")
+
+
+def test_a_lost_volume_is_replaced_and_no_write_fails(nodes):
+    with no_write_fails():
+        kubectl("delete", "pvc", "data-ferry-0", "--wait=false")
+        kubectl("delete", "pod", "ferry-0")
+        assert_the_check_finds_a_node_out()
+        follow("Replacing a lost volume")
+        follow("Upgrading the nodes")
+
+
+def test_an_upgrade_repairs_a_node_and_no_write_fails(nodes):
+    with no_write_fails():
+        # The node stays out until its pod is replaced, since this image is not a valid name.
+        kubectl("set", "image", "pod/ferry-0", "ferry=INVALID")
+        assert_the_check_finds_a_node_out()
+        follow("When the upgrade is the repair")
+        follow("Upgrading the nodes")
+    limits = "--output=jsonpath={.items[*].spec..limits.memory}"
+    assert kubectl("get", "pods", "--selector=app=ferry", limits) == "3Gi 3Gi 3Gi"
+    # The patches leave no field conflict behind.
+    helm("upgrade", "ferry", CHART, "--reuse-values")
+
+
+def test_a_stuck_upgrade_of_the_nodes_rolls_back_and_no_write_fails(nodes):
+    with no_write_fails():
+        helm("upgrade", "ferry", CHART, "--reuse-values", "--set=cluster.config.unknown=1")
+        assert_the_check_finds_a_node_out()
+        helm("rollback", "ferry", "--wait")
+        follow("Upgrading the nodes")
