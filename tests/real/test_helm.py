@@ -316,6 +316,25 @@ def test_each_node_has_its_file_and_the_gateway_calls_them(render, tmp_path):
         assert f"{pod}.ferry-peers:1328" in shown
 
 
+def test_a_clusters_notes_give_the_manuals_readiness_check(render, tmp_path):
+    # `helm template` omits the notes, so an object carries them.
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    (chart / "templates/notes.yaml").write_text(
+        "kind: Notes\nmetadata: {name: notes}\n"
+        'text: {{ include "ferry/templates/NOTES.txt" . | toJson }}'
+    )
+
+    def notes(*flags):
+        return render("--namespace=shop", *flags, chart=chart)["Notes", "notes"]["text"]
+
+    check = "rollout status statefulset/ferry --timeout=10s\n"
+    shown = notes("--set=cluster.enabled=true")
+    assert "only while all nodes are ready" in shown
+    assert f"kubectl -n shop {check}" in shown
+    assert f"kubectl {check}" in (harness.ROOT / "docs/kubernetes.md").read_text()
+    assert "nodes" not in notes()
+
+
 def test_a_parent_chart_gets_a_sidecar_on_loopback(render, tmp_path):
     parent = shutil.copytree(VALUES / "parent", tmp_path / "parent")
     shutil.copytree(CHART, parent / "charts/ferry")

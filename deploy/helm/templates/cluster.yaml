@@ -125,7 +125,7 @@ metadata: {{- $metadata }}
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ $cluster.replicas }}
-  # Founding needs all nodes at once. An update still replaces one pod at a time.
+  # Founding needs all nodes at once. An update replaces one pod at a time, even if another is out.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{ $pods }}
