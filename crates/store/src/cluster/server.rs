@@ -203,7 +203,7 @@ impl raft_server::Raft for RaftServer {
         for group in self.groups.all() {
             founded.push(group.raft().is_initialized().await.map_err(stopped)?);
         }
-        Ok(protocol::announce(Response::new(GreetReply {
+        Ok(protocol::announce(self.groups.with_pipeline(GreetReply {
             founded,
             node: self.identity.node(),
             cluster_id: self.identity.id().unwrap_or_default(),

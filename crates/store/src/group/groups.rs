@@ -5,6 +5,8 @@
 //! key's group is a stable hash of the key ([`ferry_layers::wire::group_of`]) over the number
 //! of groups, which never changes.
 
+mod pipelines;
+
 use std::{
     io,
     num::NonZeroU32,

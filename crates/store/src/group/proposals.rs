@@ -63,6 +63,11 @@ impl Proposals {
         }
     }
 
+    /// Whether waiting proposals share a sync.
+    pub(crate) const fn is_pipelined(&self) -> bool {
+        self.serial.is_none()
+    }
+
     /// Puts a proposal at the end of the line, and returns at once.
     pub(crate) fn submit(&self, proposal: Proposal) {
         // A core that has ended drops whatever it is sent, which leaves the

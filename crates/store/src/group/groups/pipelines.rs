@@ -1,0 +1,73 @@
+//! Whether this node and the other members share their syncs among proposals.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ferry_base::proto::raft::GreetRequest;
+use futures_util::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tonic::{Response, metadata::MetadataValue};
+
+use super::Groups;
+use crate::network::{Peers, Traffic};
+
+/// The metadata in which a greeted node says whether it is pipelined. Older nodes send none.
+const KEY: &str = "ferry-pipelined";
+/// How long a member may take to answer. `ferry init` waits longer than this for all of them.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Groups {
+    /// Whether waiting proposals share a sync at this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_pipelined(&self) -> bool {
+        self.all()
+            .iter()
+            .all(|group| group.0.proposals.is_pipelined())
+    }
+
+    /// The same for each member, learners included; `None` for one that does not say. It is empty
+    /// while this node is not ready, since its list of members may then be out of date.
+    #[doc(hidden)]
+    pub async fn pipelined_members(&self) -> Vec<Option<bool>> {
+        let Some(route) = self.at(0).leader_route() else {
+            return vec![Some(self.is_pipelined())];
+        };
+        if !self.is_ready() {
+            return Vec::new();
+        }
+        let mut others = BTreeMap::new();
+        for group in self.all() {
+            let members = group
+                .raft()
+                .metrics()
+                .borrow_watched()
+                .membership_config
+                .clone();
+            others.extend(members.nodes().map(|(id, node)| (*id, node.addr.clone())));
+        }
+        others.remove(&self.at(0).identity().node);
+        let asked = others
+            .iter()
+            .map(|(id, address)| ask(route.peers(), *id, address));
+        let mut answers = join_all(asked).await;
+        answers.push(Some(self.is_pipelined()));
+        answers
+    }
+
+    /// This node's answer to a greeting, which says whether it is pipelined.
+    pub(crate) fn with_pipeline<T>(&self, reply: T) -> Response<T> {
+        let value = if self.is_pipelined() { "true" } else { "false" };
+        let mut greeting = Response::new(reply);
+        greeting
+            .metadata_mut()
+            .insert(KEY, MetadataValue::from_static(value));
+        greeting
+    }
+}
+
+async fn ask(peers: &Peers, node: u64, address: &str) -> Option<bool> {
+    let mut client = peers.client(address, Traffic::Control).ok()?;
+    let greeting = client.greet(peers.identity().attach(GreetRequest {}, Some(node)));
+    let answer = tokio::time::timeout(TIMEOUT, greeting).await.ok()?.ok()?;
+    answer.metadata().get(KEY)?.to_str().ok()?.parse().ok()
+}
