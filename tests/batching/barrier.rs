@@ -24,6 +24,10 @@ message Done {}
 
 /// A sidecar that may have four batches in flight, so that no call here waits for a permit.
 async fn served(upstream: &Upstream) -> (Served, TempDir) {
+    served_with(upstream, str::to_owned).await
+}
+
+async fn served_with(upstream: &Upstream, edit: fn(&str) -> String) -> (Served, TempDir) {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let proto = home.path().join("sessions.proto");
     fs::write(&proto, PROTO).expect("it is writable");
@@ -41,7 +45,7 @@ async fn served(upstream: &Upstream) -> (Served, TempDir) {
          - selector: test.Sessions/Remove\n    batched_field: sessions\n    \
          entry_key: [client_id]\n    barrier: [meta.service.mqtt.MqttService/CreateSession]\n"
     );
-    (Served::by(&policy).await, home)
+    (Served::by(&edit(&policy)).await, home)
 }
 
 fn seen(upstream: &Upstream) -> Vec<String> {
@@ -114,4 +118,29 @@ async fn a_call_waits_for_an_earlier_one_that_came_under_the_policy_before_its_o
         acknowledged(call).await;
     }
     assert_eq!(seen(&upstream)[2..], ["CreateSession a"]);
+}
+
+#[tokio::test]
+async fn waiting_writes_of_one_key_keep_their_order() {
+    let upstream = Upstream::holding().await;
+    let (served, _home) =
+        served_with(&upstream, |policy| policy.replace("max: 4}", "max: 1}")).await;
+    let line = served.line().await;
+    let mut calls = vec![line.send(grpc(REMOVE), batch_form(&[("a", b"s")])).await];
+    upstream.until_batches(1).await;
+    let names = Vec::from_iter((0..20).map(|n| n.to_string()));
+    for (queued, name) in (1..).zip(&names) {
+        let sessions = batch_form(&[("a", b"s"), (name, b"s")]);
+        calls.push(line.send(grpc(CREATE), sessions).await);
+        served.until_queued(2 * queued).await;
+    }
+    upstream.answer_all();
+    for call in calls {
+        acknowledged(call).await;
+    }
+    let clients = upstream
+        .batches()
+        .into_iter()
+        .flat_map(|batch| batch.clients);
+    assert_eq!(Vec::from_iter(clients.filter(|name| name != "a")), names);
 }

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use ferry_base::command::{Applied, Command, Kind};
 use ferry_layers::{batch::Batch, clock::now};
 use ferry_proxy::{
-    call::{BatchMethod, BatchReply, Batches, Call, from_upstream},
+    call::{BatchMethod, BatchReply, Batches, Call, from_upstream, receipt},
     pipeline::{BatchTimeout, Pruned},
 };
 use ferry_store::{Groups, expired};
@@ -42,6 +42,7 @@ pub(crate) fn embedded_batches(
     Batches::new(service_fn(move |batch: Batch<Call>| {
         let group = groups.at(batch.requests[0].group).clone();
         let methods = Arc::clone(&methods);
+        let earns_receipt = earns_receipt(&groups, &batch.requests[0]);
         // Merging happens when the future is polled, in the batch's own task: the
         // worker that seals windows has the next batch to attend to.
         async move {
@@ -71,12 +72,24 @@ pub(crate) fn embedded_batches(
                 }
             });
             let reply = reply.await?;
+            if earns_receipt && id.is_some() {
+                receipt::give(&batch.requests[0]);
+            }
             Ok::<_, Status>(match &pruned {
                 Some(pruned) => pruned.expand_reply(&batch, reply),
                 None => reply,
             })
         }
     }))
+}
+
+/// Whether `call` asks for a receipt, and its write id counts in all groups: it may have been split among them.
+fn earns_receipt(groups: &Groups, call: &Call) -> bool {
+    call.identity.as_deref().is_some_and(|identity| {
+        let mut groups = groups.all().iter();
+        receipt::is_asked(Some(identity))
+            && groups.all(|group| group.write_id(&identity.headers).is_some())
+    })
 }
 
 fn command(header: &[u8], method: &BatchMethod, batch: &Batch<Call>) -> Command {

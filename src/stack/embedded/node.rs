@@ -7,7 +7,7 @@ use ferry_base::command::WRITE_ID;
 use ferry_policy::{Guards, Listen, MetadataRules, NodeAdmin, OtherMetadata, Policy};
 use ferry_proxy::{
     accept::request::Dispatcher,
-    call::CallRecords,
+    call::{CallRecords, receipt},
     forward::Forwarder,
     pipeline::{Direct, Sharded},
     route::router::Router,
@@ -55,7 +55,7 @@ impl Stack {
             router: Router::new(methods.iter().map(|method| &*method.path).zip(0..)),
             methods: assembly::dispatch_methods(&methods, &counters),
             // No two calls share a proposal here, so metadata need not keep them apart.
-            metadata: MetadataRules::new(&[WRITE_ID], &["*"], OtherMetadata::Alone),
+            metadata: MetadataRules::new(&[WRITE_ID, receipt::KEY], &["*"], OtherMetadata::Alone),
             shed: policy.shed,
             explain: policy.telemetry.explain,
             traced: false,

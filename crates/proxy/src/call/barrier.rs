@@ -12,6 +12,9 @@
 //! them in between. A generation is waited for as a whole, and ends only after those before
 //! it. So however many calls are under way, a new one waits for one guard per key and
 //! method.
+//!
+//! Waiting calls wake in any order. So a write that waits also holds a place in the line of its
+//! own method and key, and later writes wait until it has joined a window.
 
 use std::{
     collections::HashMap,
@@ -32,6 +35,8 @@ pub struct BarrierRule {
     own: u64,
     awaited: bool,
     awaits: Vec<u64>,
+    /// Stands for the method's waiting calls, as if they were of a method of their own.
+    line: Option<u64>,
 }
 
 impl BarrierRule {
@@ -45,7 +50,15 @@ impl BarrierRule {
             own: hash(path),
             awaited,
             awaits: awaits.into_iter().map(hash).collect(),
+            line: Some(!hash(path)),
         }
+    }
+
+    /// The same for reads, which may overtake each other.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_reads(self) -> Self {
+        Self { line: None, ..self }
     }
 }
 
@@ -54,7 +67,14 @@ impl BarrierRule {
 /// It is held until all clones are dropped.
 #[derive(Clone, Debug)]
 pub struct BarrierGuard {
-    _own: Arc<[Arc<Generation>]>,
+    own: Arc<Mutex<Vec<Arc<Generation>>>>,
+}
+
+impl BarrierGuard {
+    /// Ends it for all clones, once no copy of the call can take effect any more.
+    pub(crate) fn release(&self) {
+        lock(&self.own).clear();
+    }
 }
 
 /// Calls of one method and key that are waited for as a whole. They are over when this is
@@ -94,21 +114,30 @@ impl Latest {
 
 /// The earlier calls that a call has to wait for.
 #[derive(Debug)]
-pub struct EarlierCalls(Vec<watch::Receiver<()>>);
+pub struct EarlierCalls {
+    ends: Vec<watch::Receiver<()>>,
+    /// The call's place in the line of each of its keys.
+    places: Vec<Arc<Generation>>,
+}
 
 impl EarlierCalls {
     /// Whether there are no earlier calls to wait for.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.ends.is_empty()
     }
 
     /// Waits until all earlier calls are over, or until `deadline`.
     ///
     /// Returns whether they are over.
-    pub async fn finished(self, deadline: Option<Instant>) -> bool {
+    pub async fn finished(mut self, deadline: Option<Instant>) -> bool {
+        self.wait(deadline).await
+    }
+
+    /// The same, but the call keeps its place in the line until this is dropped.
+    pub(crate) async fn wait(&mut self, deadline: Option<Instant>) -> bool {
         let all = async {
-            for mut end in self.0 {
+            for end in &mut self.ends {
                 // Nothing is ever sent: an error means that the generation is over.
                 while end.changed().await.is_ok() {}
             }
@@ -141,10 +170,14 @@ impl Barriers {
     /// wait for.
     pub fn enter(&self, rule: &BarrierRule, keys: &[u64]) -> (Option<BarrierGuard>, EarlierCalls) {
         let mut generations = lock(&self.0);
-        let mut earlier = Vec::new();
+        let mut earlier = EarlierCalls {
+            ends: Vec::new(),
+            places: Vec::new(),
+        };
         for method_key in rule
             .awaits
             .iter()
+            .chain(&rule.line)
             .flat_map(|method| keys.iter().map(|key| (*method, *key)))
         {
             if let Some(last) = generations.held.get_mut(&method_key)
@@ -152,26 +185,33 @@ impl Barriers {
             {
                 last.awaited = true;
                 let ends = generation.ends.get_or_init(watch::Sender::default);
-                earlier.push(ends.subscribe());
+                earlier.ends.push(ends.subscribe());
             }
         }
-        if !rule.awaited {
-            return (None, EarlierCalls(earlier));
+        if !earlier.is_empty()
+            && let Some(line) = rule.line
+        {
+            earlier.places = generations.join_all(line, keys);
         }
-        let own = keys.iter().map(|key| generations.join((rule.own, *key)));
-        let own = own.collect();
-        generations.registered += keys.len();
+        let guard = rule.awaited.then(|| BarrierGuard {
+            own: Arc::new(Mutex::new(generations.join_all(rule.own, keys))),
+        });
         // Rare enough to cost each call little, frequent enough that finished calls never
         // make up most of the map.
         if generations.registered > generations.held.len() / 2 + 1_024 {
             generations.registered = 0;
             generations.held.retain(|_, last| last.is_under_way());
         }
-        (Some(BarrierGuard { _own: own }), EarlierCalls(earlier))
+        (guard, earlier)
     }
 }
 
 impl Generations {
+    fn join_all(&mut self, method: u64, keys: &[u64]) -> Vec<Arc<Generation>> {
+        self.registered += keys.len();
+        keys.iter().map(|key| self.join((method, *key))).collect()
+    }
+
     /// The generation that a call joins if it comes to `method_key` now.
     fn join(&mut self, method_key: MethodKey) -> Arc<Generation> {
         let last = self.held.get(&method_key);
@@ -326,7 +366,7 @@ mod tests {
             let rule = if n / 2 % 2 == 0 { &set } else { &delete };
             let (guard, earlier) = barriers.enter(rule, &[7]);
             guards.push(guard);
-            awaited += earlier.0.len();
+            awaited += earlier.ends.len();
         }
         assert!(awaited <= guards.len(), "{awaited}");
     }

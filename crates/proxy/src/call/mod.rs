@@ -10,6 +10,7 @@ mod identities;
 pub mod inflate;
 mod log_id;
 pub(crate) mod own_metadata;
+pub mod receipt;
 mod record;
 mod reply;
 pub(crate) mod rpc_status;

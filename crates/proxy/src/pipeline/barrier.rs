@@ -71,7 +71,7 @@ impl Submit for BarrierWait {
             Ok(reservation) => reservation,
             Err(refused) => return Either::Right(ready(Err(refused)).boxed()),
         };
-        let (guard, earlier) = self.barriers.enter(rule, call.piece.key_hashes());
+        let (guard, mut earlier) = self.barriers.enter(rule, call.piece.key_hashes());
         call.barrier_guard = guard;
         if earlier.is_empty() {
             drop(reservation);
@@ -82,15 +82,16 @@ impl Submit for BarrierWait {
             let deadline = call
                 .deadline
                 .filter(|deadline| *deadline <= reservation.until());
-            let is_over = earlier
-                .finished(deadline.or(Some(reservation.until())))
-                .await;
+            let is_over = earlier.wait(deadline.or(Some(reservation.until()))).await;
             // A call whose deadline has passed is told so by the windows.
             if !is_over && deadline.is_none() {
                 return Err(reservation.shed());
             }
             drop(reservation);
-            below.submit(call).await
+            let answer = below.submit(call);
+            // Only now may the next call of this method and key follow.
+            drop(earlier);
+            answer.await
         };
         Either::Right(waits.boxed())
     }

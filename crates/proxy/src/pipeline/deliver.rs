@@ -164,6 +164,9 @@ impl Delivery<'_> {
             Err(Unread::TooLarge(bytes)) => return Err(self.too_large(bytes)),
         };
         let is_shared = self.batch.requests.len() > 1;
+        if failure.is_none() {
+            call::receipt::redeem(&self.batch.requests, &mut metadata);
+        }
         self.keep_own(&mut metadata);
         let Some(mut status) = failure else {
             self.learn(message.len());

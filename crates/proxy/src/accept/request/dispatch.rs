@@ -34,7 +34,7 @@ use crate::{
     breaker::{Event, Scope},
     call::{
         AccessLine, AccessLog, Call, CallRecord, CallRecords, Cause, EXPLAIN, Failure, Identity,
-        LogId, Submit, as_direct, explained, fingerprint, joined_ids, scope_of,
+        LogId, Submit, as_direct, explained, fingerprint, joined_ids, receipt, scope_of,
         status::{self, ShedAnswer},
     },
     clients::{ClientConnection, header_bytes},
@@ -399,6 +399,11 @@ impl<S: Submit> Dispatcher<S> {
             access.as_deref(),
             call.head.extensions.get().copied(),
         );
+        // A call to the embedded store has no record by default, but a receipt travels in one.
+        let record = record.or_else(|| {
+            receipt::is_asked(caller.identity.as_deref())
+                .then(|| Arc::new(CallRecord::unasked(Vec::new(), None, false)))
+        });
         if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {
             line.on_batch(Arc::clone(record));
         }

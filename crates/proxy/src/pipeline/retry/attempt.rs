@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::{Below, Recovering};
 use crate::{
-    call::{BatchReply, Call, CallRecord, Cause, Failure, Unbatched},
+    call::{BatchReply, Call, CallRecord, Cause, Failure, Unbatched, receipt},
     pipeline::{
         prune::{expand_reply, still_waiting, subset},
         recover::Effect,
@@ -79,6 +79,7 @@ impl<S: Below> Recovering<S> {
         }
         if let Some(session) = &self.session {
             session.mark(&mut attempt, places);
+            receipt::ask(&mut Arc::make_mut(&mut attempt.requests)[0]);
         }
         // In a task of its own it keeps its permit, even if nobody awaits its answer any more.
         let sent = tokio::spawn(below.call(attempt));
