@@ -192,7 +192,7 @@ impl Assembly {
                 .service(upstream);
             lane.limit.retune(policy.limit);
             lane.limit
-                .expect_group_commit(resolved.upstream.group_commit);
+                .expect_group_commit(resolved.upstream.group_commit || lanes.has_group_commit);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             // Only endpoints admit single calls, and they have one lane.
             if matches!(policy.upstream, Upstream::Remote { .. }) {
@@ -514,8 +514,11 @@ fn barrier_rules(methods: &[&MethodState]) -> Vec<Option<BarrierRule>> {
         let mut others = methods.iter();
         let awaited = others.any(|other| other.barrier.contains(&method.path));
         let awaits = method.barrier.iter().map(String::as_str);
-        (awaited || !method.barrier.is_empty())
-            .then(|| BarrierRule::new(&method.path, awaited, awaits))
+        let mut rule = BarrierRule::new(&method.path, awaited, awaits);
+        if method.plan.rules().read {
+            rule = rule.for_reads();
+        }
+        (awaited || !method.barrier.is_empty()).then_some(rule)
     };
     methods.iter().map(rule).collect()
 }

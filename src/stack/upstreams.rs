@@ -28,6 +28,8 @@ pub(super) struct Lanes {
     pub(super) keys: Vec<GroupKey>,
     /// Whether they lead to another upstream than those of the policy before.
     pub(super) lead_elsewhere: bool,
+    /// Whether they lead to groups that were opened with a pipeline, whatever the policy says.
+    pub(super) has_group_commit: bool,
 }
 
 impl Lanes {
@@ -36,6 +38,7 @@ impl Lanes {
             services: vec![service],
             keys: Vec::new(),
             lead_elsewhere: false,
+            has_group_commit: false,
         }
     }
 }

@@ -41,6 +41,7 @@ pub(in crate::stack) fn lanes(
         services: vec![upstream; groups.all().len()],
         keys,
         lead_elsewhere: false,
+        has_group_commit: groups.is_pipelined(),
     };
     // The service has to take whatever the dispatcher would have read, also of calls that are
     // not batched and of methods that are off.
