@@ -7,6 +7,7 @@ mod embedded;
 pub(crate) mod error;
 mod evidence;
 pub(crate) mod open_files;
+pub(crate) mod pipelines;
 mod readiness;
 mod reflection;
 mod sidecar;

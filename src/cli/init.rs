@@ -1,6 +1,7 @@
 //! `ferry init`: writes a first policy for a service, from its descriptors.
 
 mod advice;
+mod commits;
 mod compact;
 mod folders;
 mod output;
@@ -20,6 +21,7 @@ use clap::builder::PossibleValuesParser;
 use ferry_policy::{AddressOverrides, Descriptors, Inferred, Policy, Source};
 
 use self::{
+    commits::Commits,
     output::Drafted,
     presets::{OWN_STORE, OWN_STORE_SYMBOL, PRESETS, Preset},
 };
@@ -170,7 +172,7 @@ impl Init {
         }
         let named = self.preset.as_deref().and_then(Preset::named);
         let own_store = self.own_store(&bare, &endpoint, served.as_deref()).await?;
-        let preset = named.or(own_store);
+        let preset = named.or(own_store.and(Preset::named(OWN_STORE)));
         if let Some(preset) = preset.or_else(|| Preset::find(&described, is_served)) {
             let infer = |enforce, is_its: bool| {
                 let is_wanted = |name: &str| is_served(name) && preset.has(name) == is_its;
@@ -187,6 +189,9 @@ impl Init {
             let descriptors = (preset.is_recipe() || !others.is_empty()).then_some(&*descriptors);
             let endpoint = self.upstream.as_ref().map(|_| quoted(&endpoint));
             let mut text = preset.policy(self.enforce, endpoint.as_deref(), &upstream, descriptors);
+            if let Some(commits) = own_store {
+                text = commits.fit(&text);
+            }
             if !others.is_empty() {
                 text +=
                     "\n  # The preset ends here. These are inferred from names and types alone.\n";
@@ -199,6 +204,7 @@ impl Init {
                 Ok(_) => {
                     let mut report = unpaired(&added);
                     report.extend(self.about_preset(preset, others.len()));
+                    report.extend(own_store.map(|commits| commits.note().to_owned()));
                     return self.deliver(Drafted {
                         text,
                         reflected,
@@ -229,22 +235,21 @@ impl Init {
         })
     }
 
-    /// The preset for ferry's own store, if the upstream is that. Fails if it was asked for, and is not.
+    /// How the upstream commits, if it is ferry's own store. Fails if that store's preset was asked for, and it is not.
     async fn own_store(
         &self,
         bare: &Policy,
         endpoint: &str,
         served: Option<&[String]>,
-    ) -> Result<Option<&'static Preset>> {
+    ) -> Result<Option<Commits>> {
         let preset = Preset::named(OWN_STORE).expect("it is shipped");
         let is_named = self.upstream.is_some() && self.preset.as_deref() == Some(OWN_STORE);
         if !is_named && !served.into_iter().flatten().any(|name| preset.has(name)) {
             return Ok(None);
         }
         let headers = service::headers(&self.header);
-        let is_own = service::client(bare)?
-            .describes(OWN_STORE_SYMBOL, &headers)
-            .await;
+        let client = service::client(bare)?;
+        let is_own = client.describes(OWN_STORE_SYMBOL, &headers).await;
         if is_named && !is_own {
             bail!(
                 "{endpoint} does not answer as ferry's own store, and the retries of the preset \
@@ -252,7 +257,10 @@ impl Init {
                  use --preset robustmq"
             );
         }
-        Ok(is_own.then_some(preset))
+        if !is_own {
+            return Ok(None);
+        }
+        Ok(Some(Commits::ask(&client, headers).await))
     }
 
     /// The descriptors and the services of the upstream of the `bare` policy.

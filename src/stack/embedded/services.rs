@@ -10,10 +10,12 @@ use ferry_base::proto::{
         mqtt_service_server::{self, MqttService as _, MqttServiceServer},
     },
 };
-use ferry_store::meta::MetaService;
+use ferry_store::{Groups, meta::MetaService};
 use tonic::{codec::CompressionEncoding, server::Grpc, service::Routes};
 use tonic_prost::ProstCodec;
 use tower::service_fn;
+
+use crate::stack::pipelines::{self, Pipelines};
 
 pub(super) const ENCODINGS: [CompressionEncoding; 2] =
     [CompressionEncoding::Gzip, CompressionEncoding::Deflate];
@@ -56,6 +58,7 @@ pub(super) fn routes(service: &MetaService, bound: usize) -> Routes {
         meta = meta.accept_compressed(encoding);
     }
     let router = super::reflection::add_to(Routes::new(mqtt).add_service(meta).into_axum_router());
+    let router = add_pipelines(router, service.groups().clone());
 
     // The generated server knows only the batch form, and the proxy lifts only calls of an enforced rule.
     let service = service.clone();
@@ -71,4 +74,27 @@ pub(super) fn routes(service: &MetaService, bound: usize) -> Routes {
     });
     let path = format!("/{}/CreateSession", mqtt_service_server::SERVICE_NAME);
     Routes::from(router.route_service(&path, any_form)).prepare()
+}
+
+/// Adds the method that `ferry init` calls. Reflection leaves it out, since it is not for clients.
+fn add_pipelines(router: axum::Router, groups: Groups) -> axum::Router {
+    let describe = service_fn(move |_: tonic::Request<()>| {
+        let groups = groups.clone();
+        async move {
+            let members = groups.pipelined_members().await;
+            let count = |wanted: bool| members.iter().filter(|said| **said == Some(wanted)).count();
+            Ok::<_, tonic::Status>(tonic::Response::new(Pipelines {
+                groups: groups.count().get(),
+                members: members.len() as u64,
+                pipelined: count(true) as u64,
+                serial: count(false) as u64,
+            }))
+        }
+    });
+    let service = service_fn(move |request: axum::extract::Request| {
+        let describe = describe.clone();
+        let mut grpc = Grpc::new(ProstCodec::default());
+        async move { Ok::<_, Infallible>(grpc.unary(describe, request).await) }
+    });
+    router.route_service(pipelines::PATH, service)
 }
