@@ -7,6 +7,8 @@
 mod batch_method;
 mod inherit;
 
+use ferry_layers::limit::Algorithm;
+
 use crate::{
     Descriptors, Faults, Method, Mode, Policy, Source,
     sections::upstream::replace_endpoints,
@@ -43,6 +45,13 @@ impl Tiers {
             sidecar: root.clone(),
             changes: Vec::new(),
         };
+        if policy.limit.max == 1
+            && policy.limit.algorithm == Algorithm::Little
+            && policy.methods.iter().any(Method::has_write_ids)
+        {
+            // That permit protects a serial node. Methods that took turns in both tiers would wait twice.
+            tiers.sidecar.entry("upstream").remove(&["limit"]);
+        }
         let mut at_gateway = items.clone();
         let inherited: Vec<_> = policy
             .methods
