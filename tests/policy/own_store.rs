@@ -1,5 +1,10 @@
 //! Policies for legacy clients of ferry's own store: those of `ferry init`, and those written by hand.
 
+#[cfg(feature = "store")]
+mod barriers;
+#[cfg(feature = "store")]
+mod pipelines;
+
 use std::{path::Path, process::Output};
 
 use futures_util::future::join_all;

@@ -1,0 +1,117 @@
+//! The barriers that the store's policies show as comments keep the writes of one key in order.
+
+use ferry::proto::mqtt::DeleteSessionRequest;
+use futures_util::future::join_all;
+use tonic::Code;
+
+use crate::support::{
+    client::{CREATE, Call, DELETE, Line, acknowledged, frame, grpc, old_form, with},
+    nodes::Nodes,
+    process::Sidecar,
+    served::patient,
+    slow_disk::SlowDisk,
+    until,
+};
+
+const RECEIPT: &str = "ferry-write-receipt";
+const PAIRS: usize = 10;
+
+fn with_barriers(shipped: &str) -> String {
+    assert_eq!(shipped.matches("# barrier: ").count(), 6);
+    patient(shipped).replace("# barrier: ", "barrier: ")
+}
+
+/// Sends a create and a delete for each key, in both orders. Only the sessions `kept` must remain.
+async fn send_pairs(line: &Line, prefix: &str) -> Vec<Call> {
+    let delete = |client: &str| {
+        frame(&DeleteSessionRequest {
+            client_id: client.into(),
+            ..DeleteSessionRequest::default()
+        })
+    };
+    let mut calls = Vec::new();
+    for pair in 0..PAIRS {
+        let [gone, kept] = ["gone", "kept"].map(|fate| format!("{prefix}/{fate}/{pair}"));
+        for (path, request) in [
+            (CREATE, old_form(&gone, b"gone")),
+            (DELETE, delete(&gone)),
+            (DELETE, delete(&kept)),
+            (CREATE, old_form(&kept, b"kept")),
+        ] {
+            calls.push(line.send(grpc(path), request).await);
+            // ferry answers this itself, after it has read the call.
+            line.ask(grpc(CREATE), old_form("", b"invalid")).await;
+        }
+    }
+    calls
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn pairs_keep_their_order_on_a_slow_disk() {
+    let home = tempfile::tempdir().unwrap();
+    let disk = SlowDisk::new(home.path());
+    let variables = disk.variables();
+    let variables = Vec::from_iter(variables.iter().map(|(name, value)| (&**name, &**value)));
+    let policy = with_barriers(include_str!("../../../policies/embedded.yaml"));
+    let store = Sidecar::with_variables(&policy, &variables).await;
+    let line = Line::open(store.address).await;
+    disk.slow();
+    join_all(send_pairs(&line, "a").await.into_iter().map(acknowledged)).await;
+    assert_eq!(line.list("").await, ["kept"; PAIRS]);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn pairs_keep_their_order_past_a_frozen_leader() {
+    let nodes = Nodes::three_hasty().await;
+    // An attempt at the frozen node outlasts `max_wait`, so only a receipt can release its barriers.
+    let policy = with_barriers(&nodes.policy([1, 2, 3]))
+        .replace("keep_alive: 3s", "keep_alive: 100s")
+        .replace("batch_timeout: 10s", "batch_timeout: 100s")
+        .replace("algorithm: little, min: 1,", "algorithm: fixed,");
+    let sidecar = Sidecar::with_policy(&policy).await;
+    let line = Line::open(sidecar.address).await;
+    // Until one write with an id is applied, a node honours ids only if it has reached all members.
+    let id = [("ferry-write-id", "ab-10-11"), (RECEIPT, "1")];
+    let node = nodes.line(1).await;
+    until("the nodes honour write ids", async || {
+        let answer = node
+            .ask(with(CREATE, &id), old_form("a/kept/0", b"kept"))
+            .await;
+        answer.trailers.contains_key(RECEIPT)
+    })
+    .await;
+    join_all(send_pairs(&line, "a").await.into_iter().map(acknowledged)).await;
+
+    let leader = nodes.leader(1).await;
+    nodes.signal(leader, "STOP").await;
+    for call in send_pairs(&line, "b").await {
+        let answer = call.answer().await.unwrap();
+        assert_eq!(answer.status().code(), Code::Ok, "{}", answer.status());
+        assert!(!answer.trailers.contains_key(RECEIPT));
+    }
+    nodes.signal(leader, "CONT").await;
+    nodes.until_level(&[1, 2, 3]).await;
+    assert_eq!(line.list_soon(&[], "").await, ["kept"; 2 * PAIRS]);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_node_gives_a_receipt_only_for_an_id_that_it_honours() {
+    let mut nodes = Nodes::new();
+    nodes.hasty = true;
+    nodes.found(&[1]).await;
+    let line = nodes.line(1).await;
+    let has_receipt = async |metadata: &[(&str, &str)]| {
+        let answer = line.ask(with(CREATE, metadata), old_form("a", b"s")).await;
+        assert_eq!(answer.status().code(), Code::Ok);
+        answer.trailers.contains_key(RECEIPT)
+    };
+    let (id, ask) = (("ferry-write-id", "ab-10-11"), (RECEIPT, "1"));
+    until("it gives one", async || has_receipt(&[id, ask]).await).await;
+    assert!(!has_receipt(&[id]).await);
+    assert!(!has_receipt(&[ask]).await);
+    let malformed = ("ferry-write-id", "ab");
+    assert!(!has_receipt(&[malformed, ask]).await);
+}
