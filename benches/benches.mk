@@ -46,6 +46,10 @@ bench-store: setup-build $(CACHE)/ferry-$(RELEASE)-release
 	$(if $(FERRY),FERRY_BUILD="$(FERRY)") FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-release" \
 	  FERRY_PLOT="$(CACHE)/store.svg" $(SUITE) store $(BENCH_ARGS)
 
+bench-mix: $(if $(FERRY),,setup-build) $(REAL)-etcd/.done
+	$(if $(FERRY),,scripts/dev build $(CARGO_FLAGS))
+	$(call in-python,etcd,mix) $(BENCH_ARGS)
+
 bench-guards:
 	scripts/dev test $(CARGO_FLAGS) --test main what_each_attack_costs_other_callers -- --ignored --nocapture
 
