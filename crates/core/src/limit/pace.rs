@@ -83,7 +83,7 @@ mod tests {
     fn a_slowdown_shows_only_at_its_method() {
         let mut limiter = Limiter::new(LimitSettings::default());
         let mut now = Instant::now();
-        serve(&mut limiter, &mut now, 1, 2);
+        serve(&mut limiter, &mut now, 1, 10);
         serve(&mut limiter, &mut now, 1, 100);
         serve(&mut limiter, &mut now, 2, 2);
         let paces = by_method(&limiter, now);
