@@ -103,6 +103,10 @@ long_polls:
   loads:
     polls: {limited: true, callers: 50, fixed_ms: 4000, deadline_s: 10}
     quick: {limited: true, rate: 100, fixed_ms: 10}
+mostly_long_polls:
+  loads:
+    polls: {limited: true, callers: 100, fixed_ms: 4000, deadline_s: 10}
+    quick: {limited: true, rate: 10, fixed_ms: 10}
 tenant_over_quota:
   upstream: {net_ms: 20}
   loads:

@@ -120,3 +120,24 @@ fn a_server_that_has_become_quicker_is_followed() {
     )[0];
     assert!(seen.failed == 0.0 && seen.p50_ms < 25.0, "{seen}");
 }
+
+#[test]
+fn a_jump_does_not_release_the_backlog() {
+    let load = "rate: 150, deadline_s: 1, limited: true";
+    let seen = seen(&format!(
+        "{{seconds: 20, upstream: {{workers: 2, finishes: true}}, loads: [{{{load}, fixed_ms: 3, from_s: 15}}, \
+         {{{load}, fixed_ms: 3, until_s: 5}}, {{{load}, fixed_ms: 200, from_s: 5, until_s: 12}}]}}"
+    ))[0];
+    assert_eq!(seen.failed, 0.0, "{seen}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_storm_of_cheap_entries_is_no_jump() {
+    let load = "fixed_ms: 10, deadline_s: 0.5, untold: true";
+    let seen = seen(&format!(
+        "{{seconds: 30, ferries: 50, cheap_entries: true, upstream: {{workers: 2, finishes: true, jitter: 0.4}}, \
+         loads: [{{{load}, rate: 500, from_s: 8}}, {{{load}, rate: 67, until_s: 8}}]}}"
+    ))[0];
+    assert!(seen.failed < 0.07, "{seen}");
+}

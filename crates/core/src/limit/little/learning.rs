@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use super::{GAIN, Little, Phase, SLOW, least::Beliefs, narrowing::Narrowing, silence::Finding};
+use super::{
+    GAIN, Little, Phase, SLOW,
+    least::{Beliefs, Rise, Workers},
+    narrowing::Narrowing,
+    silence::Finding,
+};
 use crate::limit::{Outcome, Sample, state::Verdict};
 
 /// With cheap entries, a reply that takes this fraction of the timeout shows that scatter is not harmless.
@@ -34,12 +39,22 @@ impl Little {
             Verdict::Shortcut => {
                 self.learn_ceiling(sample);
                 self.entry_cost.on_shortcut(sample);
+                // Slow work raises the limit only slowly, and it must cover what is in flight when the opening ends.
+                if self.latency.is_parallel() && !self.is_congested() {
+                    self.limit = self
+                        .bounds
+                        .clamp(self.limit.max(f64::from(sample.in_flight + 1)));
+                }
             }
             Verdict::FirstWork => {
                 self.latency.keep_only_least();
                 self.entry_cost.restart();
                 self.narrowing = Narrowing::default();
-                self.phase = Phase::Clear;
+                // Any other jump may be a few workers that have become slow, and opening would send them the whole backlog.
+                if let Some(Rise::Gap | Rise::Jump(Workers::Many)) = self.latency.least.last_rise()
+                {
+                    self.phase = Phase::Clear;
+                }
             }
         }
         verdict

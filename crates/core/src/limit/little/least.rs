@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use self::{gap::Gap, jump::Jump, shortcuts::Shortcuts, slowdown::Slowdown};
-use crate::limit::{Outcome, Profile, Sample, state::Verdict};
+use crate::limit::{Outcome, Patience, Profile, Sample, state::Verdict};
 
 mod gap;
 mod jump;
@@ -26,10 +26,14 @@ mod slowdown;
 
 /// A shortcut takes less than this fraction of the least latency. Scatter covers smaller differences.
 const SHORTCUT_OF_LEAST: f64 = 0.25;
+/// The same for an error. Leaving one out hides no quicker server, so the margin is smaller.
+const REJECTION_OF_LEAST: f64 = 0.75;
 /// A latency is far above another beyond this multiple, plus the noise of timers. After a rise by that much,
 /// the quicker one is well within the bound for shortcuts.
 const FAR_ABOVE: f64 = 5.0;
 const TIMER_NOISE: f64 = 0.005;
+/// A reply is another kind of call from this fraction of the quick callers' timeout.
+const POLL_OF_TIMEOUT: f64 = 0.7;
 /// A batch may take this multiple of the time that its calls would take one after another.
 const ENTRIES_MARGIN: f64 = 2.0;
 /// Parallel replies raise the least latency by at most this fraction in a round trip.
@@ -39,6 +43,23 @@ const FEW_IN_FLIGHT: u32 = 3;
 
 fn is_far_above(slow: f64, quick: f64) -> bool {
     slow > FAR_ABOVE * quick + TIMER_NOISE
+}
+
+/// What showed that the least latency was a shortcut's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rise {
+    Gap,
+    Jump(Workers),
+}
+
+/// What the replies of a jump showed of the upstream's workers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Workers {
+    Unknown,
+    /// One reply overtook another.
+    Several,
+    /// Many requests in flight took about the same time.
+    Many,
 }
 
 /// What the rule believes when a reply comes.
@@ -75,6 +96,9 @@ pub(super) struct LeastLatency {
     gap: Gap,
     jump: Jump,
     slowdown: Slowdown,
+    last_rise: Option<Rise>,
+    /// The callers of the latest reply near the least latency.
+    quick_callers: Option<Patience>,
 }
 
 impl LeastLatency {
@@ -97,13 +121,21 @@ impl LeastLatency {
         SHORTCUT_OF_LEAST * size * least
     }
 
+    pub(super) const fn last_rise(&self) -> Option<Rise> {
+        self.last_rise
+    }
+
     pub(super) fn are_shortcuts_common(&self) -> bool {
         self.shortcuts.are_common()
     }
 
     /// Decides whether a reply measures the work. No estimator has seen it yet.
     pub(super) fn judge(&mut self, sample: &Sample, beliefs: Beliefs) -> Verdict {
-        let is_quick = sample.rtt().as_secs_f64() < self.shortcut_below(sample.entries);
+        let bound = match (sample.outcome, self.seconds) {
+            (Outcome::Failed, Some(least)) => REJECTION_OF_LEAST * least,
+            _ => self.shortcut_below(sample.entries),
+        };
+        let is_quick = sample.rtt().as_secs_f64() < bound;
         if is_quick && self.shortcuts.may_include(sample) {
             self.judge_quick(sample, beliefs)
         } else {
@@ -144,16 +176,37 @@ impl LeastLatency {
             Outcome::TimedOut => {}
             Outcome::Failed | Outcome::Exhausted | Outcome::Unavailable => return Verdict::Work,
         }
-        let costly_calls = if beliefs.has_free_entries { 1.0 } else { calls };
-        if let Some(work) = self.gap.learn(sample, least, beliefs.timeout) {
+        if self.is_other_kind(sample, least) {
+            return Verdict::Work;
+        }
+        if let Some(work) = self.gap.learn(sample, least, beliefs) {
             self.move_to(work, Shortcuts::after_overtaking());
-        } else if let Some(work) = self.jump.learn(sample, least, costly_calls) {
+            self.last_rise = Some(Rise::Gap);
+        } else if let Some((work, workers)) =
+            self.jump
+                .learn(sample, least, calls, beliefs.has_free_entries)
+        {
             self.seconds = Some(work);
+            self.last_rise = Some(Rise::Jump(workers));
         } else {
             return Verdict::Work;
         }
         self.slowdown = Slowdown::default();
         Verdict::FirstWork
+    }
+
+    /// Whether a success took about as long as the quick callers beside it would wait, as a long poll does.
+    /// If that counted as the work, they would all be shed as too late.
+    fn is_other_kind(&mut self, sample: &Sample, least: f64) -> bool {
+        if sample.outcome != Outcome::Success {
+            return false;
+        }
+        if !is_far_above(sample.rtt().as_secs_f64(), least) {
+            self.quick_callers = sample.patience;
+        }
+        self.quick_callers.is_some_and(|quick| {
+            quick.since > sample.sent && quick.length().mul_f64(POLL_OF_TIMEOUT) < sample.rtt()
+        })
     }
 
     /// Another kind of reply is the work from now on.

@@ -7,7 +7,7 @@
 
 use std::{collections::VecDeque, time::Instant};
 
-use super::{ENTRIES_MARGIN, is_far_above};
+use super::{Beliefs, ENTRIES_MARGIN, is_far_above};
 use crate::limit::{Outcome, Sample};
 
 /// The number of latest successes that are compared.
@@ -69,7 +69,7 @@ impl Gap {
     }
 
     /// Learns from a success or a timeout. Returns the latency of the work, if `least` is a shortcut's.
-    pub(super) fn learn(&mut self, sample: &Sample, least: f64, timeout: f64) -> Option<f64> {
+    pub(super) fn learn(&mut self, sample: &Sample, least: f64, beliefs: Beliefs) -> Option<f64> {
         let mut reply = Reply {
             sent: sample.sent,
             rtt: sample.rtt().as_secs_f64(),
@@ -86,7 +86,7 @@ impl Gap {
             return None;
         }
         let line = self.extend_line(sample);
-        let queued_from = (QUEUED_GROWTH * line.least).max(QUEUED_OF_TIMEOUT * timeout);
+        let queued_from = (QUEUED_GROWTH * line.least).max(QUEUED_OF_TIMEOUT * beliefs.timeout);
         let does_queue = line.replies >= QUEUED_REPLIES && reply.rtt > queued_from;
         let slow = self.above_gap(least, reply.rtt)?;
         let work = slow.first().map_or(reply.rtt, |reply| reply.rtt);
@@ -95,7 +95,8 @@ impl Gap {
         }
         let overtaken = slow.iter().filter(|reply| reply.is_overtaken).count();
         let are_most = slow.len() >= MOST_REPLIES && overtaken >= MIN_OVERTAKEN;
-        let is_among_first = Some(sample.sent) <= self.first_until;
+        // With free entries no scouts leave, so once every batch holds a miss, nothing could undo a wrong rise.
+        let is_among_first = Some(sample.sent) <= self.first_until && !beliefs.has_free_entries;
         (is_success && (are_most || is_among_first)).then_some(work)
     }
 

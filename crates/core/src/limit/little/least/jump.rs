@@ -7,7 +7,7 @@
 
 use std::time::Instant;
 
-use super::{ENTRIES_MARGIN, FEW_IN_FLIGHT, is_far_above};
+use super::{ENTRIES_MARGIN, FEW_IN_FLIGHT, Workers, is_far_above};
 use crate::limit::{Outcome, Sample};
 
 /// A jump is at least this multiple of the least latency.
@@ -30,6 +30,8 @@ const AGAINST_FEW: Proof = Proof {
     round_trips: 2,
 };
 const FEW_REPLIES: u32 = 2;
+/// This number of requests in flight that take about the same time show parallel workers.
+const PARALLEL_IN_FLIGHT: u32 = 8;
 /// The mean covers about this number of replies.
 const MEAN_REPLIES: u32 = 8;
 /// The least latency rises to the quickest of them, but at least to this fraction of their mean.
@@ -54,6 +56,8 @@ struct Streak {
     last_sent: Instant,
     /// The highest latency of a reply in order that neither a pause nor the size of a batch explains.
     peak: f64,
+    /// Whether such a request was given up, well above the mean.
+    has_timed_out: bool,
     is_falling: bool,
     reversals: f64,
     /// The round trips for which they have been slow enough. The replies after one pause are a single one.
@@ -61,6 +65,9 @@ struct Streak {
     round_began: Instant,
     /// Whether one was slower than its size and this proxy's other batches can explain.
     is_unexplained: bool,
+    /// The most batches that were in flight without a queue, in the first round trip.
+    carried: u32,
+    was_reordered: bool,
 }
 
 #[derive(Debug, Default)]
@@ -75,9 +82,16 @@ impl Jump {
         self.streak = None;
     }
 
-    /// Learns from a success or a timeout that may cost as much as this number of single `calls`. Returns the
+    /// Learns from a success or a timeout of this number of `calls`. Returns the
     /// latency of the work, if `least` is a shortcut's.
-    pub(super) fn learn(&mut self, sample: &Sample, least: f64, calls: f64) -> Option<f64> {
+    pub(super) fn learn(
+        &mut self,
+        sample: &Sample,
+        least: f64,
+        calls: f64,
+        has_free_entries: bool,
+    ) -> Option<(f64, Workers)> {
+        let calls = if has_free_entries { 1.0 } else { calls };
         if let Some(streak) = &mut self.streak {
             streak.learn_peak(sample, calls);
         }
@@ -100,11 +114,21 @@ impl Jump {
         streak.is_unexplained |=
             sample.in_flight <= FEW_IN_FLIGHT && rtt > far.max(ENTRIES_MARGIN * calls * least);
         streak.add(sample, far);
-        if streak.round_trips < proof.round_trips || !streak.is_unexplained || streak.is_queue() {
+        if streak.round_trips < proof.round_trips
+            || !streak.is_unexplained
+            || streak.is_queue(has_free_entries)
+        {
+            return None;
+        }
+        // One batch in flight carries any number of free entries, and a fleet may depend on that.
+        let gains_little =
+            has_free_entries && streak.carried <= FEW_IN_FLIGHT && !sample.is_pressed();
+        if gains_little && self.confirmations > FEW_REPLIES {
             return None;
         }
         let streak = self.streak.take()?;
-        Some(streak.least.max(MIN_RISE_OF_MEAN * streak.mean.min(rtt)))
+        let work = streak.least.max(MIN_RISE_OF_MEAN * streak.mean.min(rtt));
+        Some((work, streak.workers()))
     }
 }
 
@@ -120,11 +144,24 @@ impl Streak {
             last: rtt,
             last_sent: first.sent,
             peak: 0.0,
+            has_timed_out: false,
             is_falling: false,
             reversals: 0.0,
             round_trips: 0,
             round_began: first.sent,
             is_unexplained: false,
+            carried: 0,
+            was_reordered: false,
+        }
+    }
+
+    const fn workers(&self) -> Workers {
+        if self.carried >= PARALLEL_IN_FLIGHT {
+            Workers::Many
+        } else if self.was_reordered {
+            Workers::Several
+        } else {
+            Workers::Unknown
         }
     }
 
@@ -135,13 +172,17 @@ impl Streak {
         let is_overtaken = sample.sent < self.last_sent;
         if !may_be_pause && !is_overtaken {
             self.peak = self.peak.max(rtt / calls);
+            self.has_timed_out |=
+                sample.outcome == Outcome::TimedOut && rtt / calls > PEAK_OF_LEAST * self.mean;
         }
     }
 
-    fn is_queue(&self) -> bool {
+    /// Where entries are free, a limit that is too low costs little, so scatter is no excuse.
+    fn is_queue(&self, has_free_entries: bool) -> bool {
         let scatters =
             self.reversals >= MIN_REVERSALS.max(REVERSED_SHARE * f64::from(self.replies));
-        self.peak > PEAK_OF_LEAST * self.least && !scatters
+        self.peak > PEAK_OF_LEAST * self.least
+            && (!scatters || has_free_entries || self.has_timed_out)
     }
 
     /// Replies are slow enough above `far`.
@@ -160,6 +201,10 @@ impl Streak {
             self.reversals += 1.0;
         }
         self.last = rtt;
+        self.was_reordered |= sample.sent < self.last_sent;
+        if rtt < PEAK_OF_LEAST * self.least && sample.sent < self.began {
+            self.carried = self.carried.max(sample.in_flight);
+        }
         self.last_sent = self.last_sent.max(sample.sent);
         if self.mean < far {
             self.round_trips = 0;

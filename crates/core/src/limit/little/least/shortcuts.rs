@@ -19,6 +19,8 @@ const MAX_SHORT_RUN: u32 = 8;
 const COMMON_SHARE: f64 = 0.25;
 /// Above this share, the slow calls are the exceptions, and must not set the pace of the others.
 const PREVAILING_SHARE: f64 = 0.75;
+/// The share that is assumed once shortcuts have overtaken the work. Paced batches would hide a high one.
+const FIRST_SHARE: f64 = 0.3;
 /// The weight of the newest call in that share.
 const SHARE_GAIN: f64 = 0.05;
 
@@ -40,6 +42,7 @@ impl Shortcuts {
     pub(super) fn after_overtaking() -> Self {
         Self {
             has_overtaken: true,
+            share: FIRST_SHARE,
             ..Self::default()
         }
     }
@@ -94,6 +97,8 @@ impl Shortcuts {
         if !self.has_overtaken {
             return self.successes < self.worked.clamp(MIN_SHORT_RUN, MAX_SHORT_RUN);
         }
-        self.successes < LONG_RUN && (does_work_queue || self.share < PREVAILING_SHARE)
+        // If the quick replies are delayed too, they may be the ones that load the upstream.
+        let passes_queue = does_work_queue && sample.rtt() < INSTANT;
+        self.successes < LONG_RUN && (passes_queue || self.share < PREVAILING_SHARE)
     }
 }
