@@ -1,9 +1,13 @@
 //! ferry knows whether its own store shares its syncs: in the same process, and in `ferry init`.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use serde_json::Value;
-use tokio::process::Command;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, copy},
+    net::{TcpListener, TcpStream},
+    process::Command,
+};
 
 use crate::support::{
     admin,
@@ -50,6 +54,37 @@ async fn init_fits_a_lone_node() {
         nodes.found(&[1]).await;
         assert_eq!(keys(nodes.address(1)).await, expected, "{settings}");
     }
+}
+
+/// An address that reaches `node` with a delay of 40 ms.
+async fn far_from(node: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((caller, _)) = listener.accept().await {
+            let (mut requests, mut to_caller) = caller.into_split();
+            let (mut replies, mut to_node) = TcpStream::connect(node).await.unwrap().into_split();
+            tokio::spawn(async move { copy(&mut replies, &mut to_caller).await });
+            tokio::spawn(async move {
+                let mut bytes = [0; 4096];
+                while let Ok(length @ 1..) = requests.read(&mut bytes).await {
+                    tokio::time::sleep(Duration::from_millis(40)).await;
+                    _ = to_node.write_all(&bytes[..length]).await;
+                }
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_distant_serial_node_keeps_its_permits() {
+    let mut nodes = Nodes::new();
+    nodes.hasty = true;
+    nodes.settings = SERIAL.into();
+    nodes.found(&[1]).await;
+    assert_eq!(keys(far_from(nodes.address(1)).await).await, NEITHER);
 }
 
 #[tokio::test]
