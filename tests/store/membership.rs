@@ -70,6 +70,11 @@ async fn a_removed_leader_says_so_and_the_change_is_counted() {
     let nodes = cluster().await;
     let leader = nodes.leader(1).await;
     let [other, _] = Nodes::other_than(leader);
+    // A node's first leader is no change.
+    until("both groups report their first leader", async || {
+        admin::metric(nodes.admin(other), names::RAFT_HAS_LEADER, "").await == 2.0
+    })
+    .await;
     nodes.change(other, "remove", leader).await;
     assert_removed(&nodes, leader).await;
     until("the change is counted", async || {
