@@ -9,6 +9,7 @@ import subprocess
 import harness
 import pytest
 import yaml
+from google.protobuf import descriptor_pb2
 
 CHART = harness.ROOT / "deploy/helm"
 VALUES = harness.ROOT / "tests/helm"
@@ -241,16 +242,28 @@ def test_old_pods_keep_their_policy_beside_large_descriptors(render, large_set):
     assert volume_files(upgraded, pod_of=old) == volume_files(old)
 
 
-def random_set(folder, size, prefix=""):
-    (folder / "set").write_bytes(base64.b64encode(random.Random(size).randbytes(size)))
-    return f"--set-file={prefix}descriptors.sets.random={folder}/set"
+def descriptor_set(size):
+    """A set of about `size` bytes, nearly all in a comment that gzip shrinks to about half."""
+    files = descriptor_pb2.FileDescriptorSet()
+    comment = random.Random(size).randbytes(size // 2).hex()
+    files.file.add(name="shop.proto").source_code_info.location.add(leading_comments=comment)
+    return files.SerializeToString()
+
+
+def set_flag(folder, content, prefix=""):
+    (folder / "set").write_bytes(base64.b64encode(content))
+    return f"--set-file={prefix}descriptors.sets.shop={folder}/set"
+
+
+def plain_set(folder, size, prefix=""):
+    return set_flag(folder, descriptor_set(size), prefix)
 
 
 def test_old_pods_keep_descriptors_that_fit_a_release(render, tmp_path):
-    flag = random_set(tmp_path, 185_000)
+    flag = plain_set(tmp_path, 185_000)
     old = render(flag)
     assert volume_files(render(flag, "--no-hooks")) == volume_files(old)
-    upgraded = hooks(old) | render(random_set(tmp_path, 160_000))
+    upgraded = hooks(old) | render(plain_set(tmp_path, 160_000))
     assert volume_files(upgraded, pod_of=old) == volume_files(old)
 
 
@@ -258,16 +271,16 @@ def test_a_snapshot_leaves_room_for_the_rest_of_the_release(render, tmp_path):
     def copies(*flags, chart=CHART):
         return sum("binaryData" in one for one in render(*flags, chart=chart).values())
 
-    assert copies(random_set(tmp_path, 190_000)) == 1
+    assert copies(plain_set(tmp_path, 190_000)) == 1
     annotation = f"--set=gateway.podAnnotations.note={'x' * 30_000}"
-    assert copies(random_set(tmp_path, 185_000), annotation) == 1
+    assert copies(plain_set(tmp_path, 185_000), annotation) == 1
 
     parent = shutil.copytree(VALUES / "parent", tmp_path / "parent")
     shutil.rmtree(parent / "templates")
     shutil.copytree(CHART, parent / "charts/ferry")
     gateway = "--set=ferry.gateway.enabled=true,ferry.sidecar.enabled=false"
-    assert copies(random_set(tmp_path, 150_000, "ferry."), gateway, chart=parent) == 3
-    assert copies(random_set(tmp_path, 160_000, "ferry."), gateway, chart=parent) == 1
+    assert copies(plain_set(tmp_path, 150_000, "ferry."), gateway, chart=parent) == 3
+    assert copies(plain_set(tmp_path, 160_000, "ferry."), gateway, chart=parent) == 1
 
 
 def test_equal_files_share_a_snapshot(render):
