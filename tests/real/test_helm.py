@@ -1,6 +1,7 @@
 """Renders the Helm chart, and has ferry read each pod's arguments and files."""
 
 import base64
+import gzip
 import json
 import random
 import shutil
@@ -281,6 +282,22 @@ def test_a_snapshot_leaves_room_for_the_rest_of_the_release(render, tmp_path):
     gateway = "--set=ferry.gateway.enabled=true,ferry.sidecar.enabled=false"
     assert copies(plain_set(tmp_path, 150_000, "ferry."), gateway, chart=parent) == 3
     assert copies(plain_set(tmp_path, 160_000, "ferry."), gateway, chart=parent) == 1
+
+
+@pytest.mark.parametrize(
+    ("size", "is_gzipped", "copies"),
+    [(185_000, False, 3), (250_000, True, 3), (280_000, True, 1), (320_000, True, 1)],
+)
+def test_a_release_has_room_for_reused_values(render, tmp_path, size, is_gzipped, copies):
+    content = gzip.compress(descriptor_set(size)) if is_gzipped else descriptor_set(size)
+    objects = list(render(set_flag(tmp_path, content)).values())
+    assert sum("binaryData" in one for one in objects) == copies
+
+    # Helm stores reused values both as the release's own and as the chart's defaults.
+    values = base64.b64encode(content).decode()
+    chart = [base64.b64encode(path.read_bytes()).decode() for path in CHART.rglob("*.*")]
+    release = json.dumps([chart, values, values, objects]).encode()
+    assert len(base64.b64encode(gzip.compress(release))) <= 1 << 20
 
 
 def test_equal_files_share_a_snapshot(render):

@@ -8,20 +8,35 @@ Empty if the pods mount NAME-policy instead, as volumes in podSpec do, which can
 {{- end }}
 
 {{/* Takes the fields of a ConfigMap. Returns about the most bytes that they add to a release, which
-Helm compresses and encodes in base64. Random text takes up to an eighth more than its length. */}}
+Helm compresses and encodes in base64. Random text takes up to an eighth more than its length.
+A plain descriptor set shrinks by more than a fifth, and a gzipped one not at all. */}}
 {{- define "ferry.storedBytes" -}}
-{{ add (toJson .binaryData | len) (div (mul (toJson .data | len) 9) 8) }}
+{{- $bytes := add (toJson .binaryData | len) (div (mul (toJson .data | len) 9) 8) -}}
+{{- range .binaryData -}}
+  {{- $set := b64dec . -}}
+  {{- if and (hasPrefix "\n" $set) (contains ".proto" $set) -}}
+    {{- $bytes = sub $bytes (div (len .) 5) -}}
+  {{- end -}}
+{{- end -}}
+{{ $bytes }}
 {{- end }}
 
-{{/* Takes the root context and the fields of NAME-policy. Not empty if Helm's 1 MiB holds those, and
-the files three more times: in the values, the snapshot and its copy. Other values count twice, and
-48 KiB are left for the chart and for overhead. docs/dev/helm.md has the measurements. */}}
+{{/* Takes the root context and the fields of NAME-policy. Not empty if Helm's 1 MiB holds those twice,
+since --reuse-values stores the old values too, and the files in the values, the snapshot and its
+copy. Other values count three times, and 48 KiB are left for the chart (docs/dev/helm.md). */}}
 {{- define "ferry.fitsRelease" -}}
 {{- $values := (first .).Values -}}
 {{- $files := include "ferry.storedBytes" (include "ferry.files" $values | fromYaml) -}}
 {{- $others := include "ferry.storedBytes" (dict "data" (omit $values "policy" "descriptors")) -}}
-{{- $bytes := add (mul 3 $files) (include "ferry.storedBytes" (last .)) (mul 2 $others) -}}
+{{- $bytes := add (mul 3 $files) (mul 2 (include "ferry.storedBytes" (last .))) (mul 3 $others) -}}
 {{- if le $bytes (mul 976 1024) }}true{{ end -}}
+{{- end }}
+
+{{/* Takes the same. Not empty if those fields fit, or the new files in their place would save nothing. */}}
+{{- define "ferry.canKeep" -}}
+{{- $new := include "ferry.storedBytes" (include "ferry.files" (first .).Values | fromYaml) -}}
+{{- $old := include "ferry.storedBytes" (last .) -}}
+{{- if or (le (int $old) (int $new)) (include "ferry.fitsRelease" .) }}true{{ end -}}
 {{- end }}
 
 {{/* Not empty if the descriptors are too large for a snapshot. Files of up to 200 KiB never are.

@@ -25,7 +25,7 @@ files until an upgrade finds none of those pods. */}}
 {{- end }}
 {{- if not $live }}
 {{ include "ferry.files" .Values }}
-{{- else if or (include "ferry.hasLargeFiles" .) (not (include "ferry.fitsRelease" (list . $live))) }}
+{{- else if or (include "ferry.hasLargeFiles" .) (not (include "ferry.canKeep" (list . $live))) }}
 {{- /* The new pods take their descriptors from here, or the release has no room for the old ones. */}}
 {{ include "ferry.files" (dict "policy" (get $live.data "policy.yaml") "descriptors" .Values.descriptors) }}
 {{- else }}
