@@ -61,6 +61,18 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
         );
         lines.push(("errors", what));
     }
+    for count in &rules.known.counts {
+        let expected = if count.is_of_failures {
+            "0"
+        } else {
+            "the number of entries"
+        };
+        let what = format!(
+            "no caller gets {}; the reply is in doubt unless it is {expected}",
+            count.at.name
+        );
+        lines.push(("count", what));
+    }
     if rules.read && !rules.merges_equal {
         let once = match rules.table {
             None if rules.deduplicates() => "equal entries are sent once; ",

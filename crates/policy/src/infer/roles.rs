@@ -56,6 +56,16 @@ pub(super) fn doubts(
             "ferry would drop the batch's {fields} (enforce it if that says nothing about the calls' results)"
         )
     });
+    let counts = plan.rules().known.counts.iter();
+    doubt(
+        counts.map(|count| count.at.name.clone()).collect(),
+        |fields| {
+            format!(
+                "all calls of a batch would fail unless its {fields} shows that every entry succeeded (list it \
+             under reply.drop if it reports no failures)"
+            )
+        },
+    );
     doubt(Unaccounted::lost(plan), |fields| {
         format!(
             "callers would not get {fields} (fill it with reply.fill, or add it to reply.lacks if they do not read that)"

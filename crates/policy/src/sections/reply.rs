@@ -1,6 +1,7 @@
 //! The `reply` key: how a reply is split and matched with its entries, and where it reports errors.
 
 use ferry_layers::wire::{Expected, rules::Missing};
+use prost_reflect::MessageDescriptor;
 
 use super::{
     columns::{self, ColumnsFile},
@@ -61,6 +62,13 @@ pub(super) static REPLY: Keys = Keys::new(&[
         .help(
             "The fields of the caller's reply that callers may go without. If a batch cannot supply \
              any other, as after a release of the service, the method stops merging.",
+        ),
+    key("drop", Codes)
+        .unset("only times, log positions and counts")
+        .example("[served_by]")
+        .help(
+            "Fields of a batch reply without parts that the caller's reply does not have, by name or \
+             number. ferry removes them, and ignores their values unless errors or require names them.",
         ),
     key("status_field", Text).example("status").help(
         "The status of a single entry: a field of its part, a dot for the part itself, or a list \
@@ -199,6 +207,9 @@ pub(crate) struct ReplyFile {
     pub(crate) wrap: Option<At<String>>,
     pub(crate) fill: Vec<(At<String>, At<String>)>,
     pub(crate) lacks: Option<Vec<String>>,
+    pub(crate) drop: Vec<At<String>>,
+    /// The batch method's reply in each release that a running proxy knows.
+    pub(crate) in_releases: Vec<MessageDescriptor>,
     /// The rule is stopped, and its other keys here do not apply.
     pub(crate) is_passed_whole: bool,
     pub(crate) status: Option<At<String>>,
@@ -293,6 +304,8 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> ReplyFile {
         lacks: reply
             .texts("lacks", found)
             .map(|names| names.into_iter().map(|name| name.value).collect()),
+        drop: reply.codes("drop", found).unwrap_or_default(),
+        in_releases: Vec::new(),
         is_passed_whole: false,
         status: reply.text("status_field", found),
         status_type: status(&reply, found),

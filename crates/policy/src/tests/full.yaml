@@ -62,6 +62,7 @@ methods:
       unwrap: response_put
       fill: {header: header}
       lacks: []
+      drop: []
       require: [{field: succeeded, is: true, else: INTERNAL}]
       max_bytes: 32MiB
     on_error:

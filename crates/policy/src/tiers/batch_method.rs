@@ -45,6 +45,12 @@ pub(super) fn rule(
     if method.plan.rules().generated_id.is_some() {
         return Err("every sidecar generates the same ids for reply.match".to_owned());
     }
+    if let Some(count) = method.plan.rules().known.counts.first() {
+        return Err(format!(
+            "every sidecar needs the {} of its own batch",
+            count.at.name
+        ));
+    }
     let layout = Layout {
         wrap: method.plan.wrap().ok_or("it has no call")?,
         lifted: item.get("lift").and_then(|lift| lift.get("fields")),
@@ -113,7 +119,7 @@ pub(super) fn rule(
 
 /// Removes the keys that turn a part into a single call's answer. That is the sidecar's work.
 fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescriptor) {
-    reply.remove(&["unwrap", "wrap", "fill", "lacks"]);
+    reply.remove(&["unwrap", "wrap", "fill", "lacks", "drop"]);
     if method.plan.rules().missing != Some(Missing::Alone) {
         reply.remove(&["missing"]);
     }

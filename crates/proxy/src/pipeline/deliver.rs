@@ -412,6 +412,7 @@ impl Delivery<'_> {
         let is_copied = !has_parts(self.method)
             && rules.errors.is_empty()
             && !rules.has_call_id()
+            && rules.known.counts.is_empty()
             && (reply.is_empty() || rules.known.copied.is_empty());
         if self.sending.unchanged.is_some()
             || plan.reply().require.is_empty() && (is_copied || self.is_direct())

@@ -166,6 +166,21 @@ pub struct KnownFields {
     pub copied: Vec<(Path, Vec<u32>)>,
     /// Callers read that copy as another type, in which any other number may mean something else.
     pub is_copy_retyped: bool,
+    /// The top-level fields that are removed from such a copy.
+    pub dropped: Vec<u32>,
+    /// Those of them that count entries.
+    pub counts: Vec<Count>,
+}
+
+/// A number of entries in a batch's reply that no caller gets. It must show that all have succeeded.
+#[derive(Clone, Debug)]
+pub struct Count {
+    /// Where the reply has it.
+    pub at: Path,
+    /// It must be 0, and not the number of entries.
+    pub is_of_failures: bool,
+    /// Its absence does not mean 0: the field is optional, or a running release lacks it.
+    pub may_be_absent: bool,
 }
 
 /// What may differ between a batched answer and a single one.

@@ -37,6 +37,19 @@ pub enum Doubt {
          callers' values; update them"
     )]
     UnknownList(u32),
+    /// Some entries may have failed, and nothing says which.
+    #[error(
+        "the reply to a batch of {entries} has {name} = {value}, so an entry may have failed; if that \
+         field reports no failures, write under reply: drop: [{name}]"
+    )]
+    Count {
+        /// The field that counts entries.
+        name: String,
+        /// Its value.
+        value: i64,
+        /// The number of the batch's entries.
+        entries: i64,
+    },
     /// A row may belong to another caller.
     #[error("a reply does not have one row for each row of its request")]
     Rows,
@@ -51,6 +64,7 @@ impl Doubt {
         match self {
             Self::UnknownField(_) | Self::UnknownList(_) => "descriptors",
             Self::More(_) => "window.max_entries",
+            Self::Count { .. } => "reply.drop",
             Self::Rows => "unbatchable_if",
             Self::Repeated | Self::Unasked | Self::Reordered(_) | Self::Unmatched(_) => {
                 "reply.match"

@@ -221,7 +221,16 @@ impl Plan {
             return Ok(table.split(reply, pieces, failed.map(|failed| failed.rule), doubt));
         }
         let Some(shape) = &self.reply.split else {
-            return Ok(Divided::Same(reply.clone()));
+            // An error that callers get explains any count.
+            if failed.is_none()
+                && let Some(count) = self.wrong_count(reply, pieces)?
+            {
+                let failure =
+                    Failure::Unmatched(format!("the call may have taken effect: {count}"));
+                *doubt = Some(count);
+                return Ok(Divided::Each(vec![Err(failure); pieces.len()]));
+            }
+            return Ok(Divided::Same(self.without_dropped_fields(reply)?));
         };
         let mut out = BytesMut::with_capacity(2 * reply.len());
         let holder = self.rules.parts_holder.as_ref();

@@ -51,6 +51,36 @@ impl Fit {
         })
     }
 
+    /// The fields of a `batch` reply, beside the `dropped` ones, that keep it from being copied as `reply`.
+    /// A copy is not renumbered.
+    pub(super) fn misfits(
+        batch: &MessageDescriptor,
+        reply: &MessageDescriptor,
+        dropped: &[u32],
+    ) -> Vec<FieldDescriptor> {
+        let fits = |field: &FieldDescriptor| {
+            dropped.contains(&field.number()) || Self::number(field, reply) == Some(field.number())
+        };
+        batch.fields().filter(|field| !fits(field)).collect()
+    }
+
+    /// The fields of `reply` that such a copy lacks; `None` if it cannot stand for `reply`.
+    pub(super) fn lacks_of_copy(
+        batch: &MessageDescriptor,
+        reply: &MessageDescriptor,
+        dropped: &[u32],
+    ) -> Option<Vec<String>> {
+        if same(batch, reply) {
+            return Some(Vec::new());
+        }
+        let lacks = reply.fields().filter(|field| {
+            dropped.contains(&field.number()) || batch.get_field(field.number()).is_none()
+        });
+        Self::misfits(batch, reply, dropped)
+            .is_empty()
+            .then(|| lacks.map(|field| field.name().to_owned()).collect())
+    }
+
     /// The number under which callers know `field` in their `reply`, if they do.
     pub(super) fn number(field: &FieldDescriptor, reply: &MessageDescriptor) -> Option<u32> {
         let known = reply.get_field_by_name(field.name())?;

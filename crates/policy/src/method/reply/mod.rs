@@ -1,6 +1,7 @@
 //! Resolves the `reply` key, from names to field numbers: how a batch's reply is split among
 //! its callers.
 
+mod dropped;
 mod envelope;
 mod fit;
 mod matching;
@@ -64,6 +65,12 @@ pub(super) fn check(
         has_default_bound: file.max_bytes.is_none(),
         ..Rules::default()
     };
+    if !is_same && file.subresponse.is_none() && rules.table.is_none() {
+        dropped::resolve(file, method, form, &mut rules.known);
+    } else if let Some(name) = file.drop.first() {
+        let what = "is for a rule with call whose reply has no parts or rows; leave the key out";
+        return found.add(name.at, format!("{path}.reply.drop: {what}"));
+    }
     let root = Place::root(Kind::Message(reply.clone()));
     let mut holder = root.clone();
     let mut refusals = Vec::new();
@@ -104,20 +111,28 @@ pub(super) fn check(
                 let what = "the reply is streamed: name its parts with subresponse_field";
                 return found.add(at, format!("{path}.reply: {what}"));
             }
-            // A copy goes to callers as it came, so its fields must have their numbers.
-            let fit = Fit::of(&reply, &method.output(), &[]);
-            let Some(fit) = fit
-                .ok()
-                .filter(|fit| fit.renumber.iter().flatten().all(|(from, to)| from == to))
-            else {
-                return found.add(at, unsplit(path, method, target));
+            let dropped = &rules.known.dropped;
+            let Some(lacks) = Fit::lacks_of_copy(&reply, &method.output(), dropped) else {
+                return found.add(at, unsplit(whole, method, target, &rules));
             };
+            // A copy without any of the caller's fields is likely a mistake in the rule.
+            if !lacks.is_empty()
+                && lacks.len() == method.output().fields().len()
+                && file.lacks.is_none()
+            {
+                let what = format!(
+                    "{}. If callers need no field, write under reply: lacks: [{}]",
+                    unsplit(whole, method, target, &rules),
+                    lacks.join(", ")
+                );
+                return found.add(at, what);
+            }
             if whole.form.tensors.is_none() && file.columns.is_none() {
                 let remedy = "name the field of its parts with reply.subresponse_field, or write reply: \
                               {replicate: true} if that is right";
-                no_list_for_all((path, at), file, &reply, &[], remedy, found)?;
+                no_list_for_all((path, at), file, &reply, dropped, remedy, found)?;
             }
-            (None, fit.lacks, Vec::new())
+            (None, lacks, Vec::new())
         }
     };
     let own = method.output();
@@ -141,6 +156,9 @@ pub(super) fn check(
         filled: split.as_ref().map_or(&[], |split| &split.fill),
     };
     statuses::errors(whole, &envelope, &mut rules, found)?;
+    for error in &mut rules.errors {
+        error.is_copied &= !rules.known.dropped.contains(&error.numbers[0]);
+    }
     let (mut for_all, mut unread_of_reply) = (Vec::new(), Vec::new());
     let fields = match rules.stream {
         Some(Stream::Parts) => Vec::new(),
@@ -157,6 +175,13 @@ pub(super) fn check(
         let has_rule = envelope::has_rule(field, &rules);
         let mut rows = rules.table.iter().flat_map(|table| &table.reply);
         if is_list && has_rule || rows.any(|(own, _)| *own == field.steps[0].number()) {
+            continue;
+        }
+        if rules.known.dropped.contains(&field.steps[0].number()) {
+            let is_count = rules.known.counts.iter().any(|count| count.at.name == name);
+            if !(is_required || has_rule || is_count) {
+                unread_of_reply.push(name);
+            }
             continue;
         }
         match (
@@ -176,6 +201,7 @@ pub(super) fn check(
         }
     }
     let mut levels = envelope.known_fields();
+    levels[0].1.extend(&rules.known.dropped);
     rules.known.is_copy_retyped = envelope.is_copied && reply.full_name() != own.full_name();
     if !envelope.is_copied {
         levels.truncate(holder.steps.len());
@@ -235,22 +261,33 @@ fn warn(file: &MethodFile, reply: &MessageDescriptor, rules: &mut Rules) {
     }
 }
 
-fn unsplit(path: &str, method: &MethodDescriptor, target: &MethodDescriptor) -> String {
+fn unsplit(
+    file: &MethodFile,
+    method: &MethodDescriptor,
+    target: &MethodDescriptor,
+    rules: &Rules,
+) -> String {
+    let path = &file.path;
     let remedy = match target.output().fields().any(|field| field.is_list()) {
         true => "name the field of its parts with reply.subresponse_field",
         false => "it has no part for each entry",
     };
-    let differing = target
-        .output()
-        .fields()
-        .find(|field| Fit::number(field, &method.output()) != Some(field.number()))
-        .map_or_else(String::new, |field| {
-            format!(
-                "; to be copied, the callers' reply would need {} as field {}",
-                field.name(),
-                field.number()
-            )
-        });
+    let misfits = Fit::misfits(&target.output(), &method.output(), &rules.known.dropped);
+    let mut differing = misfits.first().map_or_else(String::new, |field| {
+        format!(
+            "; to be copied, the callers' reply would need {} as field {}",
+            field.name(),
+            field.number()
+        )
+    });
+    if !misfits.is_empty() && rules.table.is_none() {
+        let written = file.form.reply.drop.iter().map(|name| &*name.value);
+        let names = Vec::from_iter(written.chain(misfits.iter().map(FieldDescriptor::name)));
+        differing += &format!(
+            ". To discard what reports no failure, write under reply: drop: [{}]",
+            names.join(", ")
+        );
+    }
     format!(
         "{path}.reply: {} answers {}, and callers of {} get {}: {remedy}{differing}",
         target.name(),

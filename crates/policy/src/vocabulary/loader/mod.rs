@@ -4,11 +4,12 @@
 //! released policies do: one more word can turn a field into a status, and fail calls after an upgrade.
 
 mod fields;
+mod numbers;
 mod silence;
 mod statuses;
 
 pub use self::fields::is_key_name;
-pub(crate) use self::{fields::*, silence::*, statuses::*};
+pub(crate) use self::{fields::*, numbers::*, silence::*, statuses::*};
 
 pub(crate) fn snake_case(name: &str) -> String {
     words(name).join("_")

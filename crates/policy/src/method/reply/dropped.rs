@@ -1,0 +1,98 @@
+//! Decides which fields ferry removes from a batch's reply that callers get as another type.
+
+use ferry_layers::wire::rules::{Count, KnownFields};
+use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
+
+use super::fit::Fit;
+use crate::{
+    method::{
+        descriptors::{Place, is_choice, same, single},
+        request::form::Form,
+    },
+    sections::ReplyFile,
+    vocabulary::loader::{self, Counted},
+};
+
+/// Adds to `known` the fields under `reply.drop`, and the times, log positions and counts that the reply
+/// of `method` has no field for.
+pub(super) fn resolve(
+    file: &ReplyFile,
+    method: &MethodDescriptor,
+    form: &Form,
+    known: &mut KnownFields,
+) {
+    let (reply, own) = (form.target.output(), method.output());
+    if same(&reply, &own) {
+        return;
+    }
+    // An unknown name is no error: the policy has to fit the releases before the field, too.
+    let written = file.drop.iter().filter_map(|name| {
+        let named = reply.get_field_by_name(&name.value);
+        named.map_or_else(|| name.value.parse().ok(), |field| Some(field.number()))
+    });
+    known.dropped.extend(written.filter(|number| {
+        let field = reply.get_field(*number);
+        field.is_none_or(|field| Fit::number(&field, &own) != Some(*number))
+    }));
+
+    let mut counts = Vec::new();
+    for field in reply.fields() {
+        if known.dropped.contains(&field.number())
+            || own.get_field_by_name(field.name()).is_some()
+            || !single(&field)
+            || is_choice(&field)
+        {
+            continue;
+        }
+        match loader::counted(field.name(), method.name(), form.batched.name()) {
+            Some(counted) if can_count(&field.kind()) => counts.push((field, counted)),
+            _ if is_time_or_position(&field) => known.dropped.push(field.number()),
+            _ => {}
+        }
+    }
+    // `created` and `updated` may divide the entries between them, or each count all.
+    let of_successes = counts
+        .iter()
+        .filter(|(_, counted)| *counted == Counted::Successes);
+    if of_successes.count() > 1 {
+        counts.retain(|(_, counted)| *counted != Counted::Successes);
+    }
+    let root = Place::root(Kind::Message(reply));
+    for (field, counted) in counts {
+        let mut releases = file.in_releases.iter();
+        let is_in_all = releases.all(|reply| reply.get_field(field.number()).is_some());
+        known.dropped.push(field.number());
+        known.counts.push(Count {
+            at: root.child(&field).path(),
+            is_of_failures: counted == Counted::Failures,
+            may_be_absent: field.supports_presence() || !is_in_all,
+        });
+    }
+}
+
+/// Whether `kind` is an integer that is not in zigzag encoding, which plans do not decode.
+const fn can_count(kind: &Kind) -> bool {
+    matches!(
+        kind,
+        Kind::Int32
+            | Kind::Int64
+            | Kind::Uint32
+            | Kind::Uint64
+            | Kind::Fixed32
+            | Kind::Fixed64
+            | Kind::Sfixed32
+            | Kind::Sfixed64
+    )
+}
+
+fn is_time_or_position(field: &FieldDescriptor) -> bool {
+    !loader::may_report_failure(field.name())
+        && match field.kind() {
+            Kind::Bool | Kind::Enum(_) | Kind::String | Kind::Bytes => false,
+            Kind::Message(message) => matches!(
+                message.full_name(),
+                "google.protobuf.Timestamp" | "google.protobuf.Duration"
+            ),
+            _ => loader::is_time_or_position(field.name()),
+        }
+}
