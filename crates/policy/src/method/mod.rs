@@ -24,7 +24,7 @@ use self::{
     request::{
         barrier, call_id, columns,
         form::{self, Form},
-        lift, sort,
+        lift, retired, sort,
     },
 };
 use crate::{
@@ -82,11 +82,12 @@ pub(crate) fn check_all(
 
 /// Checks one method.
 fn check(
-    file: MethodFile,
+    mut file: MethodFile,
     descriptors: &Descriptors,
     embedded: bool,
     found: &mut Found,
 ) -> Option<Checked> {
+    let warnings = retired::remove(&mut file, descriptors);
     let selector = &file.selector;
     let mut called = std::iter::once(selector).chain(&file.form.call);
     if called.any(|name| descriptors.may_lack(&name.value)) {
@@ -129,7 +130,7 @@ fn check(
         let what = "the embedded group batches only writes; leave the key out";
         return found.add(at, format!("{}.read: {what}", file.path));
     }
-    let plan = plan(&file, &method, &form, (descriptors, write), found)?;
+    let plan = plan(&file, &method, &form, (descriptors, write), warnings, found)?;
     let key_types = barrier::key_types(&file, &form);
     let is_split = file.form.reply.is_passed_whole
         || plan.reply().split.is_some()
@@ -161,6 +162,7 @@ fn plan(
     method: &MethodDescriptor,
     form: &Form,
     (descriptors, write): (&Descriptors, Option<Write>),
+    warnings: Vec<String>,
     found: &mut Found,
 ) -> Option<Plan> {
     let whole = form.whole();
@@ -307,6 +309,7 @@ fn plan(
     });
     alone_if.extend(condition.filter(|condition| !alone_if.contains(condition)));
     let (mut reply, mut rules) = reply?;
+    rules.warnings.extend(warnings);
     rules.entry_numbers = Place::root(form.batched.kind()).number_wire();
     rules.lifts_element = lifts_element;
     rules.takes_both_forms = takes_both_forms;

@@ -6,5 +6,6 @@ pub(super) mod columns;
 mod entry;
 pub(super) mod form;
 pub(super) mod lift;
+pub(super) mod retired;
 mod share;
 pub(super) mod sort;
