@@ -12,7 +12,7 @@ from . import kinds, report
 from .choices import draw_service
 from .obstacles import with_obstacle
 from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, draw_kind, draw_limit
-from .releases import with_release
+from .releases import ROLLOUT_RELEASES, with_release
 from .trial import Case, run_case
 
 # A case spends much of its time waiting for a linger or a stall.
@@ -54,6 +54,7 @@ def parse_arguments():
     )
     add("--limit", type=names_from(LIMITS), default=LIMITS, help=f"likewise: {','.join(LIMITS)}")
     add("--release", action="store_true", help="replace each service by a new release in mid-run")
+    add("--rollout", action="store_true", help="instead, give one replica a release and roll back")
     add("--jobs", type=int, default=JOBS_PER_CORE * os.cpu_count(), help="seeds to run at once")
     add("--json", type=Path, metavar="FILE", help="write a line for each seed")
     add("--no-shrink", action="store_true", help="name new kinds by all odd choices; no reruns")
@@ -68,9 +69,11 @@ def draw_case(seed, arguments):
     service = draw_service(seed)
     if policy == "advised":
         service = with_obstacle(seed, service)
-    if arguments.release:
+    if arguments.rollout:
+        service = with_release(seed, service, ROLLOUT_RELEASES)
+    elif arguments.release:
         service = with_release(seed, service)
-    return Case(seed, policy, draw_limit(seed, arguments.limit), service)
+    return Case(seed, policy, draw_limit(seed, arguments.limit), service, arguments.rollout)
 
 
 def kinds_of(verdict, found):
@@ -103,6 +106,9 @@ def check(verdicts, known, pool):
     if expects_merging and not any(verdict.is_merged for verdict in verdicts):
         print("\nno service merged any calls, so the run proves nothing")
         return False
+    if all(verdict.case.is_rollout and verdict.has_resumed is None for verdict in verdicts):
+        print("\nno service got a canary, so the run proves nothing")
+        return False
     return not new
 
 
@@ -124,6 +130,8 @@ def run(arguments, pool):
 
     report.print_kinds(rows, known)
     report.print_counts(rows)
+    if arguments.rollout:
+        report.print_rollouts(rows)
     for verdict in verdicts:
         if verdict.error or len(verdicts) == 1:
             report.print_case(verdict)

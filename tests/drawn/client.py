@@ -10,6 +10,7 @@ from .load import Burst
 from .model import Entry
 from .obstacles import client_headers
 from .proto import as_dict
+from .schema import Schema
 from .server import CALL_ID, MARK, Exchange
 
 CHANNEL_OPTIONS = [
@@ -45,9 +46,9 @@ class Observation:
 
 
 class Client:
-    def __init__(self, channel, server):
+    def __init__(self, channel, server, schema: Schema | None = None):
         self.server = server
-        self.schema = server.schema
+        self.schema = schema or server.schema
         called = self.schema.called
         self.method = channel.unary_unary(
             f"/{called.selector}",

@@ -13,7 +13,8 @@ def describe_fault(fault, judge):
     observation = fault.observation
     lines = [f"In a {observation.burst.phase} burst, {(WRONG | FAILED)[fault.symptom]}."]
     for answer in fault.answers:
-        direct = judge.direct(dict(observation.before), answer.entries)
+        release = judge.releases_of(answer, observation)[-1]
+        direct = judge.direct(dict(observation.before), answer.entries, release)
         lines.append(f"call        {json.dumps(as_dict(judge.schema.request(answer.entries)))}")
         lines.append(f"  got       {outcome(answer)}")
         lines.append(f"  directly  {outcome(direct)}" + " (if first)" * (len(fault.answers) > 1))

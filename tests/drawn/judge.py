@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from .client import Answer, Observation
 from .model import EntryRefusal, Model, Refusal, key_of
 from .proto import as_dict
-from .schema import VOLATILE
+from .schema import VOLATILE, Schema
 
 WRONG = {
     "stray-change": "a record changed that no call named",
@@ -22,6 +22,10 @@ FAILED = {
     "shared-error": "a valid call failed after another call's entry made its batch fail",
     "batch-refused": "a valid call failed after the server refused its batch as such",
     "proxy-error": "a valid call failed, although the server refused no request that held it",
+}
+STOPPED = {
+    "needless-stop": "calls stopped merging for a change that no caller can see",
+    "lasting-stop": "calls did not merge again after the rollback",
 }
 
 
@@ -95,10 +99,11 @@ class Judge:
             if not calls and (is_stored or demand < Demand.RECORDS):
                 return True
             for call, rest in picks(calls):
-                draft = dict(store)
-                is_explained = self.agrees(call, self.direct(draft, call.entries), demand)
-                if is_explained and search(draft, rest, doubtful_entries):
-                    return True
+                for release in self.releases_of(call, observation):
+                    draft = dict(store)
+                    direct = self.direct(draft, call.entries, release)
+                    if self.agrees(call, direct, demand) and search(draft, rest, doubtful_entries):
+                        return True
             for entry, rest in picks(doubtful_entries):
                 draft = dict(store)
                 with contextlib.suppress(Refusal):
@@ -109,13 +114,21 @@ class Judge:
 
         return search(observation.before, calls, doubtful_entries)
 
-    def direct(self, store, entries):
-        """The answer to a direct call, which is applied to `store`."""
+    def releases_of(self, answer: Answer, observation: Observation) -> list[Schema]:
+        """The releases that got an entry of the call, or else the client's own."""
+        releases = [exchange.schema for exchange in exchanges_with([answer], observation)]
+        return list(dict.fromkeys(filter(None, releases))) or [self.schema]
+
+    def direct(self, store, entries, release: Schema | None = None):
+        """The answer of `release` to a direct call, which is applied to `store`."""
+        release = release or self.schema
         try:
-            result = self.model.call_directly(store, entries)
+            result = Model(release.service).call_directly(store, entries)
         except Refusal as refusal:
             return Answer(entries, refusal.code, message=str(refusal))
-        return Answer(entries, "OK", as_dict(self.schema.reply(self.schema.called, result)))
+        sent = release.reply(release.called, result).SerializeToString()
+        reply = self.schema.classes[self.schema.called.reply].FromString(sent)
+        return Answer(entries, "OK", as_dict(reply))
 
     def agrees(self, answer, direct, demand):
         if answer.is_ok != direct.is_ok:
@@ -175,6 +188,19 @@ def is_applied_twice(group, observation):
         version_of(observation.after, key) - version_of(observation.before, key) > count
         for key, count in writes.items()
     )
+
+
+def applied_but_failed(fault: Fault) -> int:
+    """The number of the fault's entries that the records show, although their calls failed."""
+    before, after = fault.observation.before, fault.observation.after
+    applied = Counter({key: version_of(after, key) - version_of(before, key) for key in fault.keys})
+    for key in before.keys() - after.keys():
+        applied[key] = 1
+    acknowledged = Counter()
+    failed = Counter()
+    for answer in fault.answers:
+        (acknowledged if answer.is_ok else failed).update(map(key_of, answer.entries))
+    return ((applied - acknowledged) & failed).total()
 
 
 def version_of(store, key):

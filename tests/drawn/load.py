@@ -28,6 +28,7 @@ class Burst:
     phase: str
     calls: list[tuple[Entry, ...]]
     stall_seconds: float = 0
+    troubles: tuple[str, ...] = ()
 
 
 def troubles_of(service: Service) -> tuple[str, ...]:
@@ -51,6 +52,10 @@ class Load:
         self.call_count = 0
         self.store_bystanders()
         self.bursts = self.draw_bursts()
+
+    @property
+    def valid_burst(self) -> Burst:
+        return next(burst for burst in reversed(self.bursts) if not burst.troubles)
 
     def store_bystanders(self):
         """Records that no call names."""
@@ -87,7 +92,7 @@ class Load:
                 self.records[key_of(calls[place][-1])] = Record("deleted;", 1, is_deleted=True)
             else:
                 calls[place] = (*calls[place][:-1], self.spoiled(calls[place][-1]))
-        return Burst(phase, calls)
+        return Burst(phase, calls, troubles=troubles)
 
     def valid_call(self, phase):
         service = self.service

@@ -35,6 +35,8 @@ class Setting:
     notes: list[str]
     run_client: Callable[[str], Awaitable[None]]
     has_reflection: bool = False
+    # The addresses of further replicas, which only the proxy calls.
+    other_replicas: tuple[str, ...] = ()
     advice_faults: list[str] = field(default_factory=list)
 
 
@@ -155,6 +157,9 @@ async def write_policy(kind, limit, setting):
         return None
     if setting.has_reflection:
         policy["descriptors"] = "reflection"
+    if setting.other_replicas:
+        addresses = (setting.upstream, *setting.other_replicas)
+        policy["upstream"]["endpoints"] = [f"http://{address}" for address in addresses]
     if limit != "default":
         policy["upstream"]["limit"] = {"algorithm": "fixed", "max": 1}
     if limit == "window":
@@ -246,7 +251,7 @@ def request_keys(schema):
     if schema.scope_name and service.nesting == "flat":
         keys["share"] = {schema.scope_name: schema.scope_name}
     if service.entries == "fields":
-        keys["lift"] = {"fields": {name: name for name in schema.entry_names}}
+        keys["lift"] = {"fields": {field.name: field.name for field in schema.entry_fields()}}
     elif not service.has_message_entries:
         keys["lift"] = {"fields": {schema.id_name: schema.list_name}}
     return keys

@@ -14,6 +14,8 @@ from .server import HOST
 
 LISTENING = re.compile(rb"listening on (\S+?),.*?admin\D*[\d.]+:(\d+)")
 RECORDING = re.compile(rb"listening on ([\d.]+:\d+)")
+POLL_SECONDS = 0.5
+RELOADS = "ferry_policy_reloads_total"
 
 
 @dataclass(frozen=True)

@@ -5,6 +5,8 @@ import json
 import textwrap
 from collections import defaultdict
 
+from .judge import STOPPED
+
 COUNTS = ("doubled", "wrong", "failed", "merged", "safe")
 
 
@@ -23,6 +25,8 @@ def row_of(verdict, kinds):
         "failed": verdict.has_failed,
         "merged": verdict.is_merged,
         "merged_after_release": verdict.is_merged_after_release,
+        "resumed": verdict.has_resumed,
+        "applied_but_failed": verdict.applied_but_failed,
         "symptoms": sorted(verdict.symptoms),
         "kinds": sorted(map(str, kinds)),
         "failed_writes": {
@@ -51,6 +55,26 @@ def print_counts(rows):
         print(policy.ljust(12) + "".join(str(count).rjust(12) for count in counts))
 
 
+def print_rollouts(rows: list[dict]) -> None:
+    """Counts the services that got a canary. The last column counts their writes."""
+    rows = [row for row in rows if row["resumed"] is not None]
+    columns = {
+        "services": lambda row: 1,
+        "wrong": lambda row: row["wrong"],
+        "failed": lambda row: row["failed"],
+        "needless stop": lambda row: "needless-stop" in row["symptoms"],
+        "resumed": lambda row: row["resumed"],
+        "applied but failed": lambda row: row["applied_but_failed"],
+    }
+    groups = defaultdict(list)
+    for row in rows:
+        groups[row["choices"]["release"]].append(row)
+    print("release".ljust(16), *columns, sep="  ")
+    for release, group in [*sorted(groups.items()), ("all", rows)]:
+        cells = [str(sum(map(count, group))).rjust(len(title)) for title, count in columns.items()]
+        print(release.ljust(16), *cells, sep="  ")
+
+
 def print_kinds(rows, known):
     seeds = defaultdict(list)
     for row in rows:
@@ -68,7 +92,7 @@ def print_case(verdict):
     print(f"\n=== seed {case.seed}: {service.operation}, {', '.join(service.odd())}")
     flags = f"--policy {case.policy} --limit {case.limit}"
     if case.has_release:
-        flags += " --release"
+        flags += " --rollout" if case.is_rollout else " --release"
     print(f"repeat: make drawn SEEDS={case.seed} DRAWN_ARGS='{flags}'")
     sections = {
         "drawn.proto": verdict.proto,
@@ -98,10 +122,12 @@ MEASURES = {
     "failed": lambda row: row["failed"],
     "failed writes, keys permuted": lambda row: row["failed_writes"]["permuted"] > 0,
     "failed writes, others": lambda row: row["failed_writes"]["unpermuted"] > 0,
+    "applied but failed": lambda row: row.get("applied_but_failed", 0) > 0,
+    "stopped": lambda row: any(symptom in STOPPED for symptom in row["symptoms"]),
     "safe, not merged": lambda row: row["safe"] and not row["merged"],
     "did not run": lambda row: row["error"] is not None,
 }
-MUST_NOT_RISE = ("doubled", "wrong", "failed writes, others", "did not run")
+MUST_NOT_RISE = ("doubled", "wrong", "failed writes, others", "stopped", "did not run")
 
 
 def print_new_seeds(rows):

@@ -5,9 +5,10 @@ import itertools
 import grpc
 
 from . import companions, proto
+from .choices import Service
 from .model import CAP, NEWER_THAN, Entry, Result
 from .proto import Field, Method
-from .releases import RELEASES, Release, new_values
+from .releases import Release, new_values, release_of
 
 PARTICIPLES = {
     "get": "retrieved",
@@ -34,9 +35,11 @@ REPLY_ENVELOPE = "data"
 
 
 class Schema:
-    def __init__(self, service, has_companions=False):
+    def __init__(self, service, has_companions=False, next_release: Release | None = None):
         self.service = service
-        self.release = RELEASES.get(service.release, Release())
+        self.release = release_of(service)
+        self.next_release = next_release or Release()
+        self.batch_extras = (*self.next_release.retired_batch, *self.release.batch)
         self.verb = service.operation.capitalize()
         if service.replaces_list and service.operation == "upsert":
             # SetItems hints at what it does. Only a trial finds that out about UpdateItems.
@@ -51,9 +54,17 @@ class Schema:
         self.called = self.single or self.batch
         self.companions = companions.declare(self) if has_companions else []
         methods = [method for method in (self.single, self.batch, *self.companions) if method]
+        if self.release.adds_method:
+            methods.append(
+                Method("Ping", self.declare("PingRequest", []), self.declare("Pong", []))
+            )
         self.text = proto.render(methods, self.messages)
         self.pool = proto.pool_of(methods, self.messages)
         self.classes = proto.classes_of(self.pool)
+
+    @classmethod
+    def before_release(cls, service: Service, has_companions: bool = False) -> "Schema":
+        return cls(service.without("release"), has_companions, release_of(service))
 
     def name_fields(self):
         service = self.service
@@ -105,6 +116,9 @@ class Schema:
     def scope_fields(self):
         return [Field("string", self.scope_name)] if self.scope_name else []
 
+    def entry_fields(self) -> list[Field]:
+        return [*self.fields(self.entry_names), *self.next_release.retired_request]
+
     def item_fields(self) -> list[Field]:
         fields = self.fields(self.item_names)
         if self.service.answers == "random":
@@ -124,7 +138,7 @@ class Schema:
         if service.entries == "record":
             request = self.declare_item()
         else:
-            fields = self.scope_fields() + self.fields(self.entry_names)
+            fields = self.scope_fields() + self.entry_fields()
             request = self.declare(f"{name}Request", fields)
         added = self.release.single
         has_own_type = service.single_reply == "own_type" or self.release.separates_replies(service)
@@ -144,7 +158,7 @@ class Schema:
         has_prefix = self.service.is_pair and not self.service.replaces_list
         name = f"Batch{self.verb}Items" if has_prefix else f"{self.verb}Items"
         request = self.declare(f"{name}Request", self.batch_request_fields())
-        reply_fields = [*self.batch_reply_fields(), *self.release.batch]
+        reply_fields = [*self.batch_reply_fields(), *self.batch_extras]
         has_own_type = reply_fields or self.service.single_reply == "own_type"
         reply = self.declare(f"{name}Response" if has_own_type else "Done", reply_fields)
         return Method(name, request, reply)
@@ -155,7 +169,7 @@ class Schema:
         if self.service.entries == "record":
             return self.declare_item()
         if self.service.entries == "fields":
-            return self.declare("ItemEntry", self.fields(self.entry_names))
+            return self.declare("ItemEntry", self.entry_fields())
         return self.id_type()
 
     def declare_part(self):
@@ -245,7 +259,7 @@ class Schema:
             values = self.single_reply_values(result)
         else:
             values = self.batch_reply_values(result)
-        added = self.release.single if method is self.single else self.release.batch
+        added = self.release.single if method is self.single else self.batch_extras
         return self.classes[method.reply](**values, **new_values(added, result))
 
     def single_reply_values(self, result):

@@ -9,8 +9,10 @@ import grpc
 from grpc_reflection.v1alpha import reflection
 
 from . import companions, obstacles
-from .model import Entry, Model, Part, Refusal
+from .model import Entry, Part, Refusal
 from .proto import PACKAGE, SERVICE
+from .replica import Replica
+from .schema import Schema
 
 HOST = "127.0.0.1"
 # No policy lists this method, and the gate does not hold it.
@@ -27,12 +29,13 @@ class Exchange:
     entries: list[Entry]
     parts: list[Part] | None = None
     refusal: Refusal | None = None
+    # The release of the replica that answered.
+    schema: Schema | None = None
 
 
 class Server:
     def __init__(self, schema, records):
         self.schema = schema
-        self.model = Model(schema.service)
         self.gate = asyncio.Event()
         self.gate.set()
         self.has_request = asyncio.Event()
@@ -44,16 +47,19 @@ class Server:
         self.exchanges = []
 
     @contextlib.asynccontextmanager
-    async def serving(self, address=f"{HOST}:0", has_reflection=False):
-        """Yields the server's address."""
-        schema = self.schema
+    async def serving(
+        self, address=f"{HOST}:0", has_reflection=False, schema: Schema | None = None
+    ):
+        """Yields a replica, by default of the server's own release. All share the records."""
+        schema = schema or self.schema
+        replica = Replica(schema)
         methods = [schema.called]
         if schema.service.is_pair and schema.service.batch_method != "absent":
             methods.append(schema.batch)
-        handlers = {method.name: self.handler(method) for method in methods}
+        handlers = {method.name: self.handler(replica, method) for method in methods}
         handlers |= {method.name: self.companion(method) for method in schema.companions}
         _, harness, mark = MARK.split("/")
-        marks = {mark: grpc.unary_unary_rpc_method_handler(answer_mark)}
+        marks = {mark: grpc.unary_unary_rpc_method_handler(replica.answer_mark)}
         server = grpc.aio.server(
             handlers=[
                 grpc.method_handlers_generic_handler(f"{PACKAGE}.{SERVICE}", handlers),
@@ -62,33 +68,36 @@ class Server:
             options=[("grpc.so_reuseport", 0)],
         )
         if has_reflection:
-            reflection.enable_server_reflection([f"{PACKAGE}.{SERVICE}"], server, schema.pool)
+            reflection.enable_server_reflection([f"{PACKAGE}.{SERVICE}"], server, replica)
         port = server.add_insecure_port(address)
+        replica.address = f"{HOST}:{port}"
         await server.start()
         try:
-            yield f"{HOST}:{port}"
+            yield replica
         finally:
             await server.stop(None)
 
-    def handler(self, method):
+    def handler(self, replica: Replica, method):
+        schema = replica.schema
+
         async def handle(request, context):
             self.has_request.set()
             await self.gate.wait()
-            exchange = Exchange(method.name, self.schema.entries_in(method, request))
+            exchange = Exchange(method.name, schema.entries_in(method, request), schema=schema)
             self.exchanges.append(exchange)
             try:
                 self.check_call_id(context)
                 self.check_obstacle(context, [entry.text for entry in exchange.entries])
-                result = self.run(method, exchange.entries)
+                result = replica.run(method, self.store, exchange.entries)
             except Refusal as refusal:
                 exchange.refusal = refusal
                 context.set_code(grpc.StatusCode[refusal.code])
                 context.set_details(str(refusal))
                 return b""
             exchange.parts = result.parts
-            return self.schema.reply(method, result).SerializeToString()
+            return schema.reply(method, result).SerializeToString()
 
-        parse = self.schema.classes[method.request].FromString
+        parse = schema.classes[method.request].FromString
         return grpc.unary_unary_rpc_method_handler(handle, parse)
 
     def companion(self, method):
@@ -105,11 +114,6 @@ class Server:
         parse = self.schema.classes[method.request].FromString
         return grpc.unary_unary_rpc_method_handler(handle, parse)
 
-    def run(self, method, entries):
-        if method is self.schema.single:
-            return self.model.single(self.store, entries[0])
-        return self.model.batch(self.store, entries)
-
     def check_obstacle(self, context: grpc.aio.ServicerContext, texts: list[str]) -> None:
         if self.schema.service.obstacle != "none":
             obstacles.check_request(self.schema.service, dict(context.invocation_metadata()), texts)
@@ -120,7 +124,3 @@ class Server:
         call_id = dict(context.invocation_metadata()).get(CALL_ID)
         if call_id is not None and not ULID.fullmatch(call_id):
             raise Refusal("INVALID_ARGUMENT", f"{CALL_ID} is not a ULID")
-
-
-async def answer_mark(request, context):
-    return b""

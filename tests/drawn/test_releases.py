@@ -6,7 +6,7 @@ from .choices import draw_service
 from .load import Load
 from .model import Model
 from .proto import as_dict
-from .releases import RELEASES, with_release
+from .releases import ROLLOUT_RELEASES, with_release
 from .schema import Schema
 
 
@@ -16,13 +16,13 @@ def reply_to(schema, load):
     return schema.reply(schema.called, result)
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", ROLLOUT_RELEASES)
 def test_old_clients_see_no_change(release):
-    services = [with_release(seed, draw_service(seed)) for seed in range(200)]
+    services = [with_release(seed, draw_service(seed), ROLLOUT_RELEASES) for seed in range(200)]
     services = [service for service in services if service.release == release]
     assert services
     for service in services:
-        old, new = Schema(service.without("release")), Schema(service)
+        old, new = Schema.before_release(service), Schema(service)
         assert old.text != new.text
         load = Load(0, service, has_warm_up=False)
         expected = reply_to(old, load)

@@ -15,7 +15,8 @@ from .client import CHANNEL_OPTIONS, Client
 from .describe import describe_fault
 from .load import Burst, Load
 from .policies import KINDS_WITHOUT_GUESS, PROTO_FILE, VERIFYING, Setting, write_policy
-from .proxy import Proxy, proxying
+from .proxy import POLL_SECONDS, RELOADS, Proxy, proxying
+from .rollout import REPLICAS, Deployment, Rollout
 from .schema import Schema
 from .server import MARK, Server
 
@@ -23,8 +24,6 @@ from .server import MARK, Server
 TIMEOUT_SECONDS = 120
 # An owner who follows advice runs `verify` about this often.
 ADVISED_VERIFY_RUNS = 3
-POLL_SECONDS = 0.5
-RELOADS = "ferry_policy_reloads_total"
 
 
 @dataclass(frozen=True)
@@ -33,6 +32,8 @@ class Case:
     policy: str
     limit: str
     service: Service
+    # Whether the release comes to one replica first, and is rolled back.
+    is_rollout: bool = False
 
     @property
     def has_release(self) -> bool:
@@ -49,6 +50,10 @@ class Verdict:
     is_merged: bool = False
     released_proto: str | None = None
     is_merged_after_release: bool = False
+    # None without a rollback.
+    has_resumed: bool | None = None
+    # Written entries whose calls got an error that they do not get directly.
+    applied_but_failed: int = 0
     # For each symptom, a description of the first calls that showed it.
     symptoms: dict[str, str] = field(default_factory=dict)
     # Failed writes, by whether the parts of their batch permuted its entries' keys.
@@ -98,9 +103,11 @@ def event_loop():
 
 
 def run_case(case):
-    schema = Schema(case.service.without("release"), has_companions=case.policy in VERIFYING)
+    schema = Schema.before_release(case.service, has_companions=case.policy in VERIFYING)
     verdict = Verdict(case, schema.text)
     timeout = TIMEOUT_SECONDS * (2 if case.has_release else 1)
+    if case.is_rollout:
+        timeout *= 2
     if case.policy == "advised":
         timeout *= ADVISED_VERIFY_RUNS
     try:
@@ -120,12 +127,21 @@ async def observe(case, schema, verdict):
     async with contextlib.AsyncExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ferry-drawn-")))
         (home / PROTO_FILE).write_text(schema.text)
-        deployment = await stack.enter_async_context(contextlib.AsyncExitStack())
-        serving = server.serving(has_reflection=case.has_release)
-        upstream = await deployment.enter_async_context(serving)
+        deployment = Deployment(server, has_reflection=case.has_release)
+        stack.push_async_callback(deployment.stop)
+        for _ in range(REPLICAS if case.is_rollout else 1):
+            await deployment.start(schema)
+        upstream, *others = deployment.addresses
         client = RecordedClient(server, load)
         setting = Setting(
-            case.seed, schema, upstream, home, verdict.notes, client.run, case.has_release
+            case.seed,
+            schema,
+            upstream,
+            home,
+            verdict.notes,
+            client.run,
+            case.has_release,
+            tuple(others),
         )
         verdict.policy = await write_policy(case.policy, case.limit, setting)
         verdict.error = "\n".join(setting.advice_faults) or None
@@ -138,21 +154,40 @@ async def observe(case, schema, verdict):
             while case.has_release and not await proxy.is_ready():
                 await asyncio.sleep(POLL_SECONDS)
         address = proxy.address if proxy else upstream
-        verdict.is_merged = await run_load(address, server, load.bursts, verdict)
+        verdict.is_merged = await run_load(address, server, schema, load.bursts, verdict)
         if not case.has_release:
             return
 
-        server = Server(Schema(case.service, bool(schema.companions)), load.records)
-        verdict.released_proto = server.schema.text
+        released = Schema(case.service, bool(schema.companions))
+        verdict.released_proto = released.text
+        if case.is_rollout:
+            # A fault that the service has in any case would be blamed on the release.
+            if proxy and not verdict.symptoms:
+                await run_rollout(deployment, proxy, released, load, verdict)
+            return
+
+        server.reset(load.records)
         reloads = await proxy.metric(RELOADS) if proxy else 0
-        await deployment.aclose()
-        await deployment.enter_async_context(server.serving(upstream, has_reflection=True))
+        await deployment.replace(upstream, released)
         if proxy:
             await wait_for_reload(proxy, reloads)
             if case.service.release == "renamed" and await proxy.metric("ferry_rule_stopped"):
                 raise RuntimeError(f"a rename stopped a rule:\n{await proxy.get('/plan')}")
         bursts = [replace(burst, phase="post-release") for burst in load.bursts]
-        verdict.is_merged_after_release = await run_load(address, server, bursts, verdict)
+        verdict.is_merged_after_release = await run_load(address, server, released, bursts, verdict)
+
+
+async def run_rollout(
+    deployment: Deployment, proxy: Proxy, released: Schema, load: Load, verdict: Verdict
+) -> None:
+    async with grpc.aio.insecure_channel(proxy.address, CHANNEL_OPTIONS) as channel:
+        client = Client(channel, deployment.server, released)
+        rollout = Rollout(deployment, proxy, client, load, verdict.case.limit != "window")
+        await rollout.run()
+    assess(rollout.observations, released, verdict)
+    verdict.symptoms |= rollout.stops
+    verdict.is_merged_after_release = rollout.is_merged_beside_canary
+    verdict.has_resumed = rollout.has_resumed
 
 
 async def wait_for_reload(proxy: Proxy, earlier_reloads: float) -> None:
@@ -165,12 +200,14 @@ async def wait_for_reload(proxy: Proxy, earlier_reloads: float) -> None:
             await asyncio.sleep(POLL_SECONDS)
 
 
-async def run_load(address: str, server: Server, bursts: list[Burst], verdict: Verdict) -> bool:
+async def run_load(
+    address: str, server: Server, schema: Schema, bursts: list[Burst], verdict: Verdict
+) -> bool:
     """Adds the bursts' faults to the verdict, and returns whether any calls were merged."""
     async with grpc.aio.insecure_channel(address, CHANNEL_OPTIONS) as channel:
-        client = Client(channel, server)
+        client = Client(channel, server, schema)
         observations = await client.run(bursts, fills_permit=verdict.case.limit != "window")
-    assess(observations, server.schema, verdict)
+    assess(observations, schema, verdict)
     return any(map(judge.has_merged, observations))
 
 
@@ -179,6 +216,7 @@ def assess(observations, schema, verdict):
     referee = judge.Judge(schema)
     for observation in observations:
         for fault in referee.faults(observation):
+            verdict.applied_but_failed += judge.applied_but_failed(fault)
             if fault.symptom not in verdict.symptoms:
                 verdict.symptoms[fault.symptom] = describe_fault(fault, referee)
             if fault.symptom not in judge.FAILED or service.is_read:
