@@ -63,7 +63,7 @@ pub(super) struct Assembly {
     retries: IntCounterVec,
     validation_failures: IntCounterVec,
     limited_calls: IntCounterVec,
-    evidence: Evidence,
+    pub(super) evidence: Evidence,
     readiness: Arc<Readiness>,
     /// The services that the policy in force knows, for those who watch their health.
     services: health::Services,

@@ -86,6 +86,14 @@ impl Evidence {
         lock(&self.known).knowledge.get(path).cloned()
     }
 
+    /// Whether a method is suspended because a reply had a field that the descriptors lack.
+    pub(super) fn has_lost_field(&self) -> bool {
+        lock(&self.known)
+            .knowledge
+            .values()
+            .any(|method| method.has_lost_field())
+    }
+
     /// Ends all suspensions, and keeps what is proved.
     pub(super) fn resume(&self) {
         lock(&self.known)

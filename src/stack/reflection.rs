@@ -4,16 +4,24 @@ use std::{sync::Weak, time::Duration};
 
 use arc_swap::ArcSwap;
 use ferry_policy::{Policy, ReloadablePolicy};
-use ferry_proxy::{accept::request::Dispatcher, pipeline::WaitForReady};
+use ferry_proxy::{
+    accept::request::Dispatcher,
+    pipeline::WaitForReady,
+    upstream::{ReflectionError, RemoteClient},
+};
+use http::HeaderMap;
 use tokio::time::{Instant, sleep};
 
-/// How often a failed attempt is repeated, and a change of the upstream noticed.
+/// How often a failed attempt is repeated, a missing release searched for, and a change of the upstream noticed.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// How often the descriptors are read again. Until then, calls with new fields are not batched.
 const REFRESH_EVERY: Duration = Duration::from_secs(60);
 /// The same while a rule is stopped or a rollout is under way. It is also the longest gap between the reads
 /// that new connections cause: that gap doubles, so that a fleet whose connections churn asks seldom.
 const HURRIED_EVERY: Duration = Duration::from_secs(10);
+/// How long ferry searches for the release that has sent an unknown field. Unless that release is known,
+/// its rollback cannot end the suspension.
+const SEARCH_FOR: Duration = Duration::from_secs(30);
 
 /// When the descriptors are read next. PURE.
 #[derive(Debug)]
@@ -55,10 +63,14 @@ impl Schedule {
 pub(super) async fn keep_reflected(
     live: &ReloadablePolicy,
     dispatcher: &Weak<ArcSwap<Dispatcher<WaitForReady>>>,
+    has_lost_field: impl Fn() -> bool,
 ) {
     let mut schedule = Schedule::AT_ONCE;
+    // New connections to known addresses must not delay the read of a restarted replica.
+    let mut for_addresses = Schedule::AT_ONCE;
     let mut upstream = live.policy().upstream.clone();
     let mut last_error = None;
+    let mut lost_field_at = None;
     loop {
         let policy = live.policy();
         let reflection = policy.reflection();
@@ -71,20 +83,30 @@ pub(super) async fn keep_reflected(
                 .upgrade()
                 .and_then(|now| now.load().forward.client())
         {
-            let asked = client.reflected_connections();
-            if schedule.is_due(
-                Instant::now(),
-                asked.contains(&false),
-                live.expects_release(),
-            ) {
-                match client.reflect(&reflection.headers).await {
-                    Ok(set) => {
-                        live.reflect(set, asked.len()).await;
+            if live.follow_rules().await {
+                client.forget_surveys();
+                schedule = Schedule::AT_ONCE;
+            }
+            let now = Instant::now();
+            lost_field_at = has_lost_field().then_some(lost_field_at.unwrap_or(now));
+            let is_search = live.misses_release(now.into_std())
+                || lost_field_at.is_some_and(|at| now < at + SEARCH_FOR);
+            let is_address_due = client.has_new_address() && for_addresses.is_due(now, true, false);
+            let has_new_connection = client.reflected_connections().contains(&false);
+            if is_search
+                || is_address_due
+                || schedule.is_due(now, has_new_connection, live.expects_release())
+            {
+                if client.has_new_address() {
+                    for_addresses.on_read(now);
+                }
+                match read(live, &client, &reflection.headers, is_search).await {
+                    Ok(()) => {
                         schedule.on_read(Instant::now());
                         last_error = None;
                     }
                     Err(error) => {
-                        warn(&policy, error.to_string(), &mut last_error);
+                        warn(&live.policy(), error.to_string(), &mut last_error);
                         schedule = Schedule::AT_ONCE;
                     }
                 }
@@ -92,6 +114,26 @@ pub(super) async fn keep_reflected(
         }
         sleep(RETRY_EVERY).await;
     }
+}
+
+/// Judges the policy by each answer to one survey. Fails if any of its reads does.
+async fn read(
+    live: &ReloadablePolicy,
+    client: &RemoteClient,
+    headers: &HeaderMap,
+    is_search: bool,
+) -> Result<(), ReflectionError> {
+    let mut outcome = Ok(());
+    for answer in client.survey(headers, is_search).await {
+        match answer {
+            Ok((set, from)) => {
+                let now = Instant::now().into_std();
+                live.reflect(now, set, from, client.vantages()).await;
+            }
+            Err(error) => outcome = Err(error),
+        }
+    }
+    outcome
 }
 
 fn warn(policy: &Policy, error: String, last: &mut Option<String>) {

@@ -122,9 +122,13 @@ impl Sidecar {
             live,
             dispatcher: in_force.clone(),
             watch: tokio::spawn(async move {
+                let has_lost_field = || {
+                    let assembly = reported.upgrade();
+                    assembly.is_some_and(|assembly| assembly.evidence.has_lost_field())
+                };
                 tokio::join!(
                     watched.watch(),
-                    keep_reflected(&watched, &in_force),
+                    keep_reflected(&watched, &in_force, has_lost_field),
                     keep_warning_of_unsent(&reported)
                 );
             }),

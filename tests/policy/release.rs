@@ -17,7 +17,7 @@ use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
 use tokio::net::TcpListener;
-use tonic::{Status, body::Body};
+use tonic::{Code, Status, body::Body};
 use tower::ServiceExt as _;
 
 use crate::support::{
@@ -44,6 +44,7 @@ fn descriptor_set(is_new: bool) -> Vec<u8> {
         ""
     };
     let zone = if is_new { "string zone = 2;" } else { "" };
+    let success = if is_new { "bool success = 2;" } else { "" };
     let folder = tempfile::tempdir().unwrap();
     let proto = format!(
         "syntax = 'proto3'; package t; message Key {{ string id = 1; }} \
@@ -51,7 +52,8 @@ fn descriptor_set(is_new: bool) -> Vec<u8> {
          message Saved {{ {leases} }} \
          message Row {{ string id = 1; {zone} }} message Item {{ string id = 1; }} \
          message Part {{ string id = 1; {zone} }} message Items {{ repeated Part keys = 1; }} \
-         service S {{ rpc Save(Keys) returns (Saved); \
+         message Mark {{ string id = 1; {success} }} message Marks {{ repeated Mark keys = 1; }} \
+         service S {{ rpc Save(Keys) returns (Saved); rpc MarkAll(Keys) returns (Marks); \
            rpc Add(Key) returns (Row); rpc AddAll(Keys) returns (Keys); \
            rpc Put(Key) returns (Item); rpc PutAll(Keys) returns (Items); }}"
     );
@@ -86,6 +88,7 @@ impl Replicas {
     ) -> Result<Response<Body>, Infallible> {
         // Add and Put are only in the descriptors.
         let echoes = request.uri().path().ends_with("All");
+        let is_mark = request.uri().path() == "/t.S/MarkAll";
         if request.uri().path() != "/t.S/Save" && !echoes {
             let set = descriptor_set(is_new);
             let reflection = tonic_reflection::server::Builder::configure();
@@ -97,6 +100,10 @@ impl Replicas {
         }
         self.requests.fetch_add(1, SeqCst);
         let keys = messages(request.collect().await.unwrap().to_bytes()).remove(0);
+        if is_new && is_mark {
+            let succeeded = [10, 5, 10, 1, b'a', 16, 1];
+            return Ok(upstream::reply(Some(&succeeded[..]), &Status::ok("")).map(Body::new));
+        }
         let leases = if is_new || echoes { &keys[..] } else { &[] };
         Ok(upstream::reply(Some(leases), &Status::ok("")).map(Body::new))
     }
@@ -180,4 +187,38 @@ async fn a_stopped_rule_still_serves_callers_whose_own_method_is_absent() {
     })
     .await;
     call_both().await;
+}
+
+#[tokio::test]
+async fn a_legacy_write_has_an_unknown_outcome_if_the_releases_read_its_reply_differently() {
+    let replicas = Arc::new(Replicas::default());
+    let address = Arc::clone(&replicas).serve().await;
+    let ferry = Sidecar::with_policy(&policies::newest(&format!(
+        "upstream: {{endpoints: [http://{address}], connections: {{max_age: 1s}}}}\n\
+         descriptors: reflection\n\
+         methods: [{{selector: t.S/MarkAll, batched_field: keys, lift: {{from: Old, fields: {{id: id}}}}, \
+         reply: {{subresponse_field: keys}}}}]"
+    )))
+    .await;
+    ferry.until_said("t.S/MarkAll: batching").await;
+    replicas.is_rolling.store(true, SeqCst);
+    ferry.until_said("disagree on what shows a failure").await;
+    let line = Line::open(ferry.address).await;
+    let ask = async |request: &[u8]| {
+        let answer = line.ask(grpc("/t.S/MarkAll"), framed(request)).await;
+        assert_eq!(replicas.requests.swap(0, SeqCst), 1);
+        answer.status()
+    };
+    for code in [Code::Ok, Code::Unknown] {
+        until("the other release answers", async || {
+            assert_eq!(ask(&[10, 3, 10, 1, b'a']).await.code(), Code::Ok);
+            let legacy = ask(&[18, 1, b'a']).await;
+            assert!(
+                legacy.code() == Code::Ok || legacy.message().contains("may have taken effect"),
+                "{legacy}"
+            );
+            legacy.code() == code
+        })
+        .await;
+    }
 }

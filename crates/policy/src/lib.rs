@@ -48,10 +48,11 @@ pub use {
         infer, infer_some, is_output_only, without_stale_remarks,
     },
     method::{Descriptors, ReplyErrors},
+    reload::Vantage,
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},
     sections::{
-        Compression, Defaults, Layout, Limited, Pooling, Role, Stop, UpstreamSpec,
+        Compression, Defaults, Layout, Limited, Pooling, Rivals, Role, Stop, UpstreamSpec,
         application_baggage, default_audit,
     },
     services::{Check, OnFailure, kserve},

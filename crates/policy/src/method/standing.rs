@@ -4,13 +4,19 @@
 //! may come from a new release of the service. The old plan would then give wrong answers, so that one
 //! rule stops merging, and the policy loads.
 
-use std::collections::{BTreeMap, HashMap};
+mod rivals;
 
-use prost_reflect::{DescriptorPool, MessageDescriptor, MethodDescriptor};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
-use super::{Checked, Descriptors, check, descriptors::Renames};
+use ferry_layers::wire::Plan;
+use prost_reflect::{DescriptorPool, Kind, MessageDescriptor, MethodDescriptor};
+
+use super::{Checked, Descriptors, check, descriptors::Renames, request::retired};
 use crate::{
-    sections::{Limited, MethodFile, Mode, Standing, Stop},
+    sections::{Limited, MethodFile, Mode, Rivals, Roots, Standing, StatusFile, Stop},
     yaml::Found,
 };
 
@@ -51,13 +57,13 @@ impl Running<'_> {
             .expect("reflection has given a release")
     }
 
-    /// The numbers of the fields in the requests or the replies of `file`, by their full names.
+    /// The numbers of the fields and enum values in the requests or the replies of `file`, by their full names.
     fn fields(
         &self,
         file: &MethodFile,
         release: &DescriptorPool,
         side: fn(&MethodDescriptor) -> MessageDescriptor,
-    ) -> HashMap<String, u32> {
+    ) -> HashMap<String, i64> {
         let descriptors = self.files.with(release.clone());
         let methods = std::iter::once(&file.selector)
             .chain(&file.form.call)
@@ -66,8 +72,13 @@ impl Running<'_> {
         let mut fields = HashMap::new();
         while let Some(message) = messages.pop() {
             for field in message.fields() {
+                if let Kind::Enum(kind) = field.kind() {
+                    for value in kind.values() {
+                        fields.insert(value.full_name().to_owned(), value.number().into());
+                    }
+                }
                 if fields
-                    .insert(field.full_name().to_owned(), field.number())
+                    .insert(field.full_name().to_owned(), field.number().into())
                     .is_none()
                 {
                     messages.extend(field.kind().as_message().cloned());
@@ -104,6 +115,8 @@ impl Judge<'_> {
             is_enforced: file.mode == Mode::Enforce,
             written: file.form.reply.lacks.clone(),
             passes_reply_whole: false,
+            roots: roots(&file),
+            rivals: Rivals::default(),
             ..before.cloned().unwrap_or_default()
         };
         let checked = if let Some(running) = &self.running {
@@ -129,6 +142,15 @@ impl Judge<'_> {
     }
 }
 
+fn roots(file: &MethodFile) -> Roots {
+    let legacy_form = file.lift.as_ref().and_then(|lift| lift.from.as_ref());
+    Roots {
+        selector: file.selector.value.clone(),
+        call: file.form.call.as_ref().map(|name| name.value.clone()),
+        legacy_form: legacy_form.map(|name| name.value.clone()),
+    }
+}
+
 /// The stop for the fields that callers would lose beside the `accepted` ones. `None` accepts all.
 fn unaccepted((method, _): &Checked, accepted: Option<&[String]>) -> Option<Stop> {
     let accepted = accepted?;
@@ -141,8 +163,8 @@ fn unaccepted((method, _): &Checked, accepted: Option<&[String]>) -> Option<Stop
     );
     (!fields.is_empty()).then(|| Stop {
         fields,
-        errors: Vec::new(),
         lacks: lacks.clone(),
+        ..Stop::default()
     })
 }
 
@@ -203,17 +225,26 @@ impl<'a> Rule<'a> {
                     return found.add(self.file.selector.at, what);
                 }
                 standing.stop = Some(stop);
-                return self.for_single_calls(standing);
+                let checked = self.for_single_calls(standing)?;
+                standing.rivals = self.rivals(&checked.0.plan, self.running.releases.iter());
+                return Some(checked);
             }
         };
         // The rule may have just got the newest names.
         self.earlier = Some(fit.pool.clone());
-        standing.stop = self
+        let mut others = self
             .running
             .releases
             .iter()
-            .filter(|pool| *pool != self.newest)
-            .find_map(|pool| self.fit(pool).err());
+            .filter(|pool| *pool != self.newest);
+        standing.rivals = self.rivals(&fit.checked.0.plan, others.clone());
+        standing.stop = others.find_map(|pool| self.fit(pool).err());
+        if standing.stop.is_none() && !standing.rivals.plans.is_empty() {
+            standing.stop = Some(Stop {
+                is_disputed: true,
+                ..Stop::default()
+            });
+        }
         if self
             .file
             .lift
@@ -252,6 +283,10 @@ impl<'a> Rule<'a> {
     }
 
     fn fit(&self, pool: &DescriptorPool) -> Result<Fit, Stop> {
+        let with_retired = self.earlier.as_ref().and_then(|earlier| {
+            retired::restore(self.file, &self.running.files.with(earlier.clone()), pool)
+        });
+        let pool = with_retired.as_ref().unwrap_or(pool);
         let stop = match self.fit_exactly(pool) {
             Ok(fit) => return Ok(fit),
             Err(stop) => stop,
@@ -287,11 +322,26 @@ impl<'a> Rule<'a> {
         })
     }
 
-    fn compile(&self, file: MethodFile, pool: &DescriptorPool) -> Result<Checked, Stop> {
+    fn compile(&self, mut file: MethodFile, pool: &DescriptorPool) -> Result<Checked, Stop> {
         let mut descriptors = self.running.files.with(pool.clone());
         if let Some(first) = &self.with_legacy_form {
             descriptors = descriptors.with(first.clone());
         }
+        let batch_reply = |release: &DescriptorPool| {
+            let descriptors = self.running.files.with(release.clone());
+            Some(
+                descriptors
+                    .method(&self.file.form.call.as_ref()?.value)
+                    .ok()?
+                    .output(),
+            )
+        };
+        file.form.reply.in_releases = self
+            .running
+            .releases
+            .iter()
+            .filter_map(batch_reply)
+            .collect();
         let mut found = Found::default();
         let checked = check(file, &descriptors, false, &mut found);
         found.finish("", checked).map_err(|all| {
@@ -302,9 +352,8 @@ impl<'a> Rule<'a> {
                 .iter()
                 .map(|fault| fault.what.replacen(&place, "", 1));
             Stop {
-                fields: Vec::new(),
                 errors: errors.collect(),
-                lacks: Vec::new(),
+                ..Stop::default()
             }
         })
     }
@@ -334,15 +383,53 @@ impl<'a> Rule<'a> {
         Renames::find(pairs)
     }
 
-    /// A plan that keeps as much as can be kept of the rule: the conversion of a legacy form, its checks,
-    /// its barrier and its retries.
-    fn for_single_calls(&self, standing: &mut Standing) -> Option<Checked> {
+    fn rivals(&self, plan: &Plan, releases: impl Iterator<Item = &'a DescriptorPool>) -> Rivals {
+        rivals::of(
+            plan,
+            releases.filter_map(|pool| self.reader_of(pool)).collect(),
+        )
+    }
+
+    /// A plan that finds the failures in the replies of this release, even if the rule does not fit it.
+    fn reader_of(&self, pool: &DescriptorPool) -> Option<Arc<Plan>> {
+        let plan_of = |file: &MethodFile| {
+            let lenient = Rule {
+                file,
+                accepted: None,
+                running: self.running,
+                newest: self.newest,
+                earlier: self.earlier.clone(),
+                with_legacy_form: self.with_legacy_form.clone(),
+            };
+            Some(lenient.fit(pool).ok()?.checked.0.plan)
+        };
+        let mut file = self.unmerged();
+        plan_of(self.file).or_else(|| plan_of(&file)).or_else(|| {
+            // The release may lack the status that the rule names.
+            let reply = &mut file.form.reply;
+            reply.status = None;
+            reply.status_type = StatusFile::default();
+            reply.errors.clear();
+            reply.require.clear();
+            plan_of(&file)
+        })
+    }
+
+    /// The rule without what only merged calls need.
+    fn unmerged(&self) -> MethodFile {
         let mut file = self.file.clone();
         file.form.audit = None;
         if file.form.call.is_none() {
             // All of the reply to a batch of one is its caller's.
             file.form.reply.replicate = Some(file.selector.at);
         }
+        file
+    }
+
+    /// A plan that keeps as much as can be kept of the rule: the conversion of a legacy form, its checks,
+    /// its barrier and its retries.
+    fn for_single_calls(&self, standing: &mut Standing) -> Option<Checked> {
+        let mut file = self.unmerged();
         let mut pools = std::iter::once(self.newest).chain(&self.earlier);
         if let Some(checked) = pools.find_map(|pool| self.compile(file.clone(), pool).ok()) {
             return Some(checked);

@@ -6,6 +6,7 @@
 //! it was accepted: a swap replaces the dispatcher for the next call, never the one that a
 //! call has already passed.
 
+mod identity;
 mod releases;
 mod restart_only;
 
@@ -14,7 +15,7 @@ use std::{
     fmt,
     path::Path,
     sync::{Arc, Mutex},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use arc_swap::ArcSwap;
@@ -22,10 +23,11 @@ use ferry_layers::lock::lock;
 use prometheus::{IntCounterVec, IntGauge};
 
 use self::releases::Releases;
+pub use self::releases::Vantage;
 use crate::{
     describe::stops,
     load::{Reloading, Source},
-    sections::{Mode, Policy},
+    sections::{Mode, Policy, Roots},
     yaml::{Faults, FileStamp, is_settled, spelling},
 };
 
@@ -154,14 +156,19 @@ impl ReloadablePolicy {
         self.note(cause, outcome)
     }
 
-    /// Judges the policy in force by the descriptor `set` that one of the upstream's `connections` has given.
+    /// Judges the policy in force by the descriptor `set` that a read `from` there has given, while these
+    /// connections are `open`.
     #[doc(hidden)]
-    pub async fn reflect(&self, set: Arc<[u8]>, connections: usize) {
+    pub async fn reflect(&self, now: Instant, set: Arc<[u8]>, from: Vantage, open: Vec<Vantage>) {
+        // The rules are known only once the first read has loaded them.
+        if lock(&self.releases).rules().is_empty() {
+            self.follow_rules().await;
+        }
         let _turn = self.turn.lock().await;
-        let has_stops = self.policy().stops().next().is_some();
-        let before = lock(&self.releases).counting();
-        lock(&self.releases).on_read(set, connections, has_stops);
-        if before == lock(&self.releases).counting() {
+        let before = lock(&self.releases).identities();
+        self.change_releases(move |releases| releases.on_read(now, set, from, &open))
+            .await;
+        if before == lock(&self.releases).identities() {
             return;
         }
         tracing::info!("the upstream's descriptors were read, so the policy is loaded again");
@@ -172,14 +179,49 @@ impl ReloadablePolicy {
         }
     }
 
-    /// Whether a rule is stopped or the upstream runs several releases, so that its descriptors may change soon.
+    /// Tells releases apart by the rules that are now in force. Returns whether they read other descriptors
+    /// than the earlier rules, so that each replica must be asked again.
+    #[doc(hidden)]
+    pub async fn follow_rules(&self) -> bool {
+        let _turn = self.turn.lock().await;
+        let policy = self.policy();
+        let standings = policy.extensions().standings.values();
+        let rules: Vec<Roots> = standings.map(|standing| standing.roots.clone()).collect();
+        if lock(&self.releases).rules() == rules {
+            return false;
+        }
+        let had_rules = !lock(&self.releases).rules().is_empty();
+        self.change_releases(|releases| releases.set_rules(rules))
+            .await;
+        had_rules
+    }
+
+    /// A large set takes long to decode, so no thread that serves calls does that. The caller has the turn.
+    async fn change_releases(&self, change: impl FnOnce(&mut Releases) + Send + 'static) {
+        let mut releases = lock(&self.releases).clone();
+        let changed = tokio::task::spawn_blocking(move || {
+            change(&mut releases);
+            releases
+        });
+        if let Ok(changed) = changed.await {
+            *lock(&self.releases) = changed;
+        }
+    }
+
+    /// Whether one of the upstream's releases may be gone, so that only frequent reads can tell.
+    #[doc(hidden)]
+    pub fn misses_release(&self, now: Instant) -> bool {
+        lock(&self.releases).is_one_missing(now)
+    }
+
+    /// Whether the descriptors may change soon: a rule is stopped or refused, or several releases run.
     #[doc(hidden)]
     pub fn expects_release(&self) -> bool {
         let is_stopped = self
             .policy()
             .enforced_rules()
             .any(|(_, stop)| stop.is_some());
-        is_stopped || lock(&self.releases).counting().len() > 1
+        is_stopped || self.was_refused() || lock(&self.releases).sets().len() > 1
     }
 
     /// The file may have an unrelated mistake, which must not keep a refuted plan in force.
@@ -197,7 +239,7 @@ impl ReloadablePolicy {
             let what = "ferry was started without a policy file; start it with --policy FILE";
             return Err(vec![what.to_owned()]);
         };
-        let mut other_sets = lock(&self.releases).counting();
+        let mut other_sets = lock(&self.releases).sets();
         source.reflected = other_sets.pop();
         source.reloading = Some(Reloading {
             in_force: self.policy(),

@@ -1,68 +1,212 @@
 //! The releases of the upstream that may be running, as its reflection has shown them. PURE.
 //!
-//! During a rollout, each read gets the descriptors of one replica. So a release counts until it has been
-//! absent from many reads, and an old replica's answer does not displace the newest.
+//! Each read gets the descriptors of one replica. An address may be a balancer, which picks a replica for
+//! each connection or for each call. So one read of another release never shows that a release is gone.
 
-use std::sync::Arc;
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-/// A release is gone once this number of reads in a row have missed it, and one on each connection.
-const GONE_AFTER_READS: usize = 12;
-/// The most that are kept. Some servers order their descriptors differently in each process.
-const MAX_RELEASES: usize = 4;
+use super::identity::Identity;
+use crate::sections::Roots;
+
+/// How long reads must miss a release at an address, once the connections that showed it have closed.
+const GONE_IF_CLOSED: Duration = Duration::from_secs(20);
+/// The same if they are open and show another. A canary may get only a small share of their calls.
+const GONE_IF_OPEN: Duration = Duration::from_secs(90);
+/// How long they may miss it there before ferry searches for it.
+const SEARCH_AFTER: Duration = Duration::from_secs(20);
+/// The most that are kept. Beyond that, the one that has been silent for longest goes.
+const MAX_RELEASES: usize = 8;
+
+/// Where the upstream is asked for its descriptors.
+#[derive(Clone, Debug, Default)]
+pub struct Vantage {
+    /// `None` if it is not known.
+    pub address: Option<String>,
+    /// A number that no other connection has; `None` if it is not known.
+    pub connection: Option<u64>,
+}
+
+/// What one address has shown of one release.
+#[derive(Clone, Debug, Default)]
+struct Sighting {
+    /// The open connections that have shown it, and whether each did at its latest read.
+    connections: BTreeMap<u64, bool>,
+    /// Since when the address has shown only others, or has had no connection.
+    missed_since: Option<Instant>,
+}
+
+impl Sighting {
+    fn forget_closed(&mut self, now: Instant, open: &[Vantage]) {
+        let had_connections = !self.connections.is_empty();
+        self.connections
+            .retain(|own, _| open.iter().any(|open| open.connection == Some(*own)));
+        if had_connections && self.connections.is_empty() && self.missed_since.is_some() {
+            // The search among the other connections begins only now.
+            self.missed_since = Some(now);
+        }
+    }
+
+    fn on_miss(&mut self, now: Instant, connection: Option<u64>) {
+        self.missed_since.get_or_insert(now);
+        if let Some(shows) = connection.and_then(|asked| self.connections.get_mut(&asked)) {
+            *shows = false;
+        }
+    }
+
+    fn is_missed_for(&self, now: Instant, time: Duration) -> bool {
+        self.missed_since.is_some_and(|since| now >= since + time)
+    }
+
+    fn has_lapsed(&self, now: Instant) -> bool {
+        if self.connections.is_empty() {
+            return self.is_missed_for(now, GONE_IF_CLOSED);
+        }
+        self.connections.values().all(|shows| !shows) && self.is_missed_for(now, GONE_IF_OPEN)
+    }
+}
 
 #[derive(Clone, Debug)]
 struct Release {
+    identity: Identity,
+    /// The latest, since a new rule may need a method that the identity does not cover.
     set: Arc<[u8]>,
-    /// The reads since it last answered.
-    missed: usize,
-    /// Whether rules must fit it. If not, it is kept only to be recognised as old.
-    counts: bool,
+    last_seen: Option<Instant>,
+    /// By address.
+    sightings: BTreeMap<Option<String>, Sighting>,
 }
 
-/// In the order in which they appeared.
+impl Release {
+    const fn new(identity: Identity, set: Arc<[u8]>) -> Self {
+        Self {
+            identity,
+            set,
+            last_seen: None,
+            sightings: BTreeMap::new(),
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
-pub(super) struct Releases(Vec<Release>);
+pub(super) struct Releases {
+    /// In the order in which they appeared.
+    running: Vec<Release>,
+    /// What their identities cover.
+    rules: Vec<Roots>,
+}
 
 impl Releases {
+    /// With the `set` that was read before the start, if any.
     pub(super) fn of(set: Option<Arc<[u8]>>) -> Self {
-        let mut releases = Self::default();
-        if let Some(set) = set {
-            releases.on_read(set, 1, false);
+        let first = set.map(|set| Release {
+            sightings: [(None, Sighting::default())].into(),
+            ..Release::new(Identity::default(), set)
+        });
+        Self {
+            running: Vec::from_iter(first),
+            rules: Vec::new(),
         }
-        releases
     }
 
-    /// One of the upstream's `connections` has given this `set`. If the policy `has_stops`, the releases that
-    /// may have caused them go on counting beside a new one.
-    pub(super) fn on_read(&mut self, set: Arc<[u8]>, connections: usize, has_stops: bool) {
-        let is_new = self.0.iter().all(|release| release.set != set);
-        for release in &mut self.0 {
-            if release.set == set {
-                release.missed = 0;
-                release.counts = true;
-            } else {
-                release.missed += 1;
-                // Descriptors grow with each release, so a smaller set may be an old replica's.
-                release.counts &= !is_new || has_stops || release.set.len() > set.len();
+    pub(super) fn rules(&self) -> &[Roots] {
+        &self.rules
+    }
+
+    /// Tells releases apart by these `rules` from now on. It decodes their sets.
+    pub(super) fn set_rules(&mut self, rules: Vec<Roots>) {
+        for release in &mut self.running {
+            release.identity = Identity::of(&release.set, &rules);
+            if !self.rules.is_empty() {
+                // Its replicas may differ in what only the new rules read.
+                for sighting in release.sightings.values_mut() {
+                    *sighting = Sighting::default();
+                }
             }
         }
-        self.0
-            .retain(|release| release.missed < GONE_AFTER_READS.max(connections));
-        if is_new {
-            self.0.push(Release {
-                set,
-                missed: 0,
-                counts: true,
-            });
+        self.rules = rules;
+    }
+
+    /// A read `from` there has given this `set`, while these connections are `open`. It may decode the set.
+    pub(super) fn on_read(
+        &mut self,
+        now: Instant,
+        set: Arc<[u8]>,
+        from: Vantage,
+        open: &[Vantage],
+    ) {
+        for (address, sighting) in self
+            .running
+            .iter_mut()
+            .flat_map(|release| &mut release.sightings)
+        {
+            sighting.forget_closed(now, open);
+            if *address == from.address || open.iter().all(|open| open.address != *address) {
+                sighting.on_miss(now, from.connection);
+            }
         }
-        if self.0.len() > MAX_RELEASES {
-            self.0.remove(0);
+        let shown = self.release_of(&set);
+        shown.set = set;
+        shown.last_seen = Some(now);
+        let sighting = shown.sightings.entry(from.address).or_default();
+        sighting.missed_since = None;
+        if let Some(connection) = from.connection {
+            sighting.connections.insert(connection, true);
         }
+        self.running.retain_mut(|release| {
+            release
+                .sightings
+                .retain(|_, sighting| !sighting.has_lapsed(now));
+            !release.sightings.is_empty()
+        });
+        if self.running.len() > MAX_RELEASES
+            && let Some(silent) =
+                (0..MAX_RELEASES).min_by_key(|place| self.running[*place].last_seen)
+        {
+            self.running.remove(silent);
+        }
+    }
+
+    /// Adds that release if it is new.
+    fn release_of(&mut self, set: &Arc<[u8]>) -> &mut Release {
+        let identity = match self.running.iter().find(|release| release.set == *set) {
+            Some(release) => release.identity,
+            None => Identity::of(set, &self.rules),
+        };
+        let known = self
+            .running
+            .iter()
+            .position(|release| release.identity == identity);
+        let place = known.unwrap_or(self.running.len());
+        if known.is_none() {
+            self.running.push(Release::new(identity, Arc::clone(set)));
+        }
+        &mut self.running[place]
+    }
+
+    /// Whether one of several releases may be gone, so that only frequent reads can tell.
+    pub(super) fn is_one_missing(&self, now: Instant) -> bool {
+        let is_stale = |sighting: &Sighting| {
+            sighting.connections.is_empty() || sighting.is_missed_for(now, SEARCH_AFTER)
+        };
+        let is_missing = |release: &Release| release.sightings.values().all(is_stale);
+        self.running.len() > 1 && self.running.iter().any(is_missing)
+    }
+
+    pub(super) fn identities(&self) -> Vec<Identity> {
+        self.running
+            .iter()
+            .map(|release| release.identity)
+            .collect()
     }
 
     /// The descriptor sets that rules must fit, in the order in which they appeared.
-    pub(super) fn counting(&self) -> Vec<Arc<[u8]>> {
-        let counting = self.0.iter().filter(|release| release.counts);
-        counting.map(|release| Arc::clone(&release.set)).collect()
+    pub(super) fn sets(&self) -> Vec<Arc<[u8]>> {
+        self.running
+            .iter()
+            .map(|release| Arc::clone(&release.set))
+            .collect()
     }
 }

@@ -1,13 +1,14 @@
 //! Why a rule in force does not merge although its mode says so, and what a load remembers of each rule.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
+use ferry_layers::wire::Plan;
 use prost_reflect::DescriptorPool;
 
 use super::{Mode, Policy};
 
 /// A rule and the upstream's descriptors disagree. Each load decides that anew.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stop {
     /// The fields of the caller's reply that a batch cannot supply, and that are not accepted.
@@ -16,6 +17,8 @@ pub struct Stop {
     pub errors: Vec<String>,
     /// All fields that a batch cannot supply.
     pub(crate) lacks: Vec<String>,
+    /// The rule fits each running release, but they disagree on what shows a failure.
+    pub(crate) is_disputed: bool,
 }
 
 impl Stop {
@@ -27,6 +30,12 @@ impl Stop {
 
 impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_disputed {
+            return f.write_str(
+                "the upstream's running releases disagree on what shows a failure in the batch's reply. \
+                 Finish the rollout, or roll it back",
+            );
+        }
         if self.is_refuted() {
             return write!(
                 f,
@@ -45,10 +54,41 @@ impl fmt::Display for Stop {
     }
 }
 
+/// The names by which a rule refers to the descriptors.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Roots {
+    pub(crate) selector: String,
+    pub(crate) call: Option<String>,
+    pub(crate) legacy_form: Option<String>,
+}
+
+/// How the replies of the upstream's running releases differ from what a rule's plan expects.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Rivals {
+    /// The plans of the releases that show failures differently.
+    pub plans: Vec<Arc<Plan>>,
+    /// The fields that the plan would withhold as unknown, each by its level in the reply and its number.
+    pub(crate) unknown_fields: BTreeSet<(usize, u32)>,
+}
+
+impl PartialEq for Rivals {
+    fn eq(&self, other: &Self) -> bool {
+        let mut pairs = self.plans.iter().zip(&other.plans);
+        self.unknown_fields == other.unknown_fields
+            && self.plans.len() == other.plans.len()
+            && pairs.all(|(own, other)| own.is_like(other))
+    }
+}
+
+impl Eq for Rivals {}
+
 /// How a rule relates to the upstream's descriptors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
     pub(crate) stop: Option<Stop>,
+    pub(crate) roots: Roots,
+    pub(crate) rivals: Rivals,
     /// Whether the file has `mode: enforce`. A refuted rule may have no [`Method`](super::Method).
     pub(crate) is_enforced: bool,
     /// Whether it is stopped, and no known release tells how to convert its replies.
@@ -70,6 +110,12 @@ impl Policy {
     #[doc(hidden)]
     pub fn stop(&self, path: &str) -> Option<&Stop> {
         self.extensions().standings.get(path)?.stop.as_ref()
+    }
+
+    /// How the running releases differ from the plan of the method at `path`.
+    #[doc(hidden)]
+    pub fn rivals(&self, path: &str) -> Option<&Rivals> {
+        Some(&self.extensions().standings.get(path)?.rivals)
     }
 
     /// Whether the plan of the method at `path` can turn a batch's reply into the caller's. A stopped rule

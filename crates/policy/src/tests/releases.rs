@@ -1,11 +1,18 @@
 //! A running policy whose upstream gets new releases.
 
-use std::{fs, sync::Arc};
+use std::{
+    cell::Cell,
+    fs,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use prometheus::{IntCounterVec, IntGauge, Opts};
 use prost::Message as _;
 
-use crate::{AddressOverrides, ReloadCause, ReloadablePolicy, Source, states, summary, warnings};
+use crate::{
+    AddressOverrides, ReloadCause, ReloadablePolicy, Source, Vantage, states, summary, warnings,
+};
 
 const PROTO: &str = "syntax = 'proto3'; package t;
     message Key { string id = 1; }
@@ -31,6 +38,8 @@ methods:
 const GET: &str = "/t.S/Get";
 const SAVE: &str = "/t.S/Save";
 
+const BETWEEN_READS: Duration = Duration::from_millis(8_500);
+
 type Edit = [&'static str; 2];
 const OWN_ZONE: Edit = ["message Row {", "message Row { string zone = 9;"];
 const BATCH_ZONE: Edit = ["message Parts {", "message Parts { string zone = 9;"];
@@ -41,6 +50,18 @@ const LEASES: Edit = [
 const RENAME: Edit = ["Part parts", "Part results"];
 const NO_BATCH_METHOD: Edit = ["rpc GetAll", "rpc Other"];
 const ACCEPT_HOST: Edit = ["reply: {", "reply: {lacks: [host], "];
+const SUCCESS: Edit = ["message Part {", "message Part { bool success = 8;"];
+
+/// An address, and a connection to it.
+type Link = (&'static str, u64);
+const FIRST: Link = ("a", 0);
+
+fn vantage(&(address, connection): &Link) -> Vantage {
+    Vantage {
+        address: Some(address.into()),
+        connection: Some(connection),
+    }
+}
 
 fn edited(text: &str, edits: &[Edit]) -> String {
     edits.iter().fold(text.to_owned(), |text, [from, to]| {
@@ -59,6 +80,7 @@ fn descriptor_set(edits: &[Edit]) -> Arc<[u8]> {
 struct Proxy {
     live: ReloadablePolicy,
     file: tempfile::NamedTempFile,
+    now: Cell<Instant>,
 }
 
 impl Proxy {
@@ -76,13 +98,33 @@ impl Proxy {
             Box::new(|_| Ok(())),
             metrics,
         );
-        let proxy = Self { live, file };
+        let now = Cell::new(tokio::time::Instant::now().into_std());
+        let proxy = Self { live, file, now };
         proxy.reads(service).await;
         proxy
     }
 
     async fn reads(&self, service: &[Edit]) {
-        self.live.reflect(descriptor_set(service), 1).await;
+        self.reads_on(service, &[FIRST]).await;
+    }
+
+    /// A moment later, the first of the `open` connections is asked.
+    async fn reads_on(&self, service: &[Edit], open: &[Link]) {
+        self.gets(descriptor_set(service), open).await;
+    }
+
+    async fn gets(&self, set: Arc<[u8]>, open: &[Link]) {
+        self.now.set(self.now.get() + BETWEEN_READS);
+        let from = vantage(&open[0]);
+        let open = open.iter().map(vantage).collect();
+        self.live.reflect(self.now.get(), set, from, open).await;
+    }
+
+    /// The same for half a minute.
+    async fn keeps_reading(&self, service: &[Edit], open: &[Link]) {
+        for _ in 0..4 {
+            self.reads_on(service, open).await;
+        }
     }
 
     async fn accepts(&self, policy: &[Edit]) -> bool {
@@ -216,7 +258,7 @@ async fn incomplete_or_broken_descriptors_stop_nothing() {
     let proxy = Proxy::start(&[], &[]).await;
     proxy.reads(&[["service S", "service Health"]]).await;
     assert!(proxy.stopped().is_empty());
-    proxy.live.reflect(Arc::from(&b"broken"[..]), 1).await;
+    proxy.gets(Arc::from(&b"broken"[..]), &[FIRST]).await;
     assert!(proxy.stopped().is_empty());
     assert_eq!(proxy.live.policy().methods.len(), 2);
 }
@@ -275,4 +317,128 @@ async fn a_release_with_fewer_fields_makes_the_plan_if_it_has_a_new_one() {
         proxy.reads(new).await;
         assert!(proxy.live.policy().methods[0].plan.is_like(&plan));
     }
+}
+
+#[tokio::test]
+async fn releases_that_show_failures_differently_stop_a_rule_until_one_is_gone() {
+    for status in [
+        SUCCESS,
+        ["message Part {", "message Part { string error = 8;"],
+        ["message Parts {", "message Parts { bool success = 8;"],
+        [
+            "message Parts {",
+            "message Parts { repeated int32 failed_indexes = 8;",
+        ],
+    ] {
+        for [first, second] in [[&[][..], &[status]], [&[status], &[]]] {
+            let proxy = Proxy::start(&[], first).await;
+            proxy.reads_on(second, &[("b", 1), FIRST]).await;
+            assert!(proxy.accepts(&[ACCEPT_HOST]).await);
+            assert_eq!(proxy.stopped(), [GET], "{status:?}");
+            assert!(proxy.says("disagree on what shows a failure"));
+            assert!(proxy.live.refusal().is_empty());
+            proxy.keeps_reading(first, &[("b", 2), FIRST]).await;
+            assert!(proxy.stopped().is_empty(), "{status:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_status_or_a_further_failure_code_stops_nothing() {
+    let code = [
+        "message Part {",
+        "enum Code { OK = 0; FAILED = 1; } message Part { Code code = 8;",
+    ];
+    for edits in [
+        [SUCCESS, ["bool success", "bool ok"]],
+        [code, ["FAILED = 1;", "FAILED = 1; NOT_FOUND = 2;"]],
+    ] {
+        for [first, second] in [[&edits[..1], &edits], [&edits, &edits[..1]]] {
+            let proxy = Proxy::start(&[], first).await;
+            proxy.reads(second).await;
+            assert!(proxy.live.expects_release());
+            assert!(proxy.stopped().is_empty(), "{second:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_release_without_the_named_status_has_its_own_verdict() {
+    let named = ["reply: {", "reply: {status_field: success, "];
+    let proxy = Proxy::start(&[named], &[SUCCESS]).await;
+    proxy.reads(&[]).await;
+    assert_eq!(proxy.stopped(), [GET]);
+    assert_eq!(proxy.live.policy().rivals(GET).unwrap().plans.len(), 1);
+}
+
+#[tokio::test]
+async fn what_no_rule_reads_makes_no_release_but_a_new_rule_may_use_it() {
+    let proxy = Proxy::start(&[], &[]).await;
+    for unread in [
+        ["package t;", "package t; option java_package = 'p';"],
+        ["message Row", "/* A row. */ message Unused {} message Row"],
+        ["host = 3", "host = 3 [deprecated = true]"],
+        [
+            "string text = 2; string host = 3;",
+            "string host = 3; string text = 2;",
+        ],
+        ["service S {", "service S { rpc Drop(Keys) returns (Saved);"],
+    ] {
+        proxy.reads(&[unread]).await;
+        assert!(!proxy.live.expects_release(), "{unread:?}");
+    }
+    assert_eq!(proxy.live.recent().len(), 1);
+    let rule = [
+        "methods:",
+        "methods:\n  - {selector: t.S/Drop, batched_field: keys}",
+    ];
+    assert!(proxy.accepts(&[rule]).await);
+    assert!(proxy.stopped().is_empty());
+    assert!(proxy.live.follow_rules().await);
+    assert!(!proxy.live.follow_rules().await);
+}
+
+#[tokio::test]
+async fn a_stop_lasts_as_long_as_a_connection_shows_its_release() {
+    // The canary has an address of its own, which then vanishes, or it is behind a balancer.
+    for canary in [("b", 1), ("a", 1)] {
+        let proxy = Proxy::start(&[], &[]).await;
+        proxy.reads_on(&[LEASES], &[canary, FIRST]).await;
+        for _ in 0..4 {
+            proxy.keeps_reading(&[], &[FIRST, canary]).await;
+        }
+        proxy.reads(&[]).await;
+        assert_eq!(proxy.stopped(), [SAVE]);
+        assert!(proxy.live.misses_release(proxy.now.get()));
+        proxy.keeps_reading(&[], &[FIRST]).await;
+        assert!(proxy.stopped().is_empty());
+        assert!(!proxy.live.misses_release(proxy.now.get()));
+    }
+}
+
+#[tokio::test]
+async fn a_stop_outlasts_a_reconnection() {
+    let proxy = Proxy::start(&[], &[]).await;
+    proxy.reads_on(&[LEASES], &[("b", 1), FIRST]).await;
+    proxy.keeps_reading(&[], &[FIRST, ("b", 2)]).await;
+    assert_eq!(proxy.stopped(), [SAVE]);
+}
+
+#[tokio::test]
+async fn a_field_that_the_plan_lacks_goes_with_its_release() {
+    let took = ["message Parts {", "message Parts { int32 took_ms = 2;"];
+    let proxy = Proxy::start(&[], &[took]).await;
+    let unknown = || {
+        proxy
+            .live
+            .policy()
+            .rivals(GET)
+            .unwrap()
+            .unknown_fields
+            .len()
+    };
+    proxy.reads(&[BATCH_ZONE]).await;
+    assert_eq!(unknown(), 1);
+    proxy.keeps_reading(&[BATCH_ZONE], &[("a", 1)]).await;
+    assert_eq!(unknown(), 0);
 }

@@ -97,6 +97,12 @@ impl Breaker {
             .with(|ledger, now| matches!(ledger.widest(now), Some((Level::Method, _))))
     }
 
+    /// The cause of its widest suspension.
+    pub(crate) fn cause(&self) -> Option<Trigger> {
+        self.ledger
+            .with(|ledger, now| Some(ledger.widest(now)?.1.evidence.trigger))
+    }
+
     /// Its widest suspension in words, with the upstream's own if the reader `may_see_data`.
     pub(crate) fn describe(&self, may_see_data: bool) -> Option<String> {
         self.ledger.with(|ledger, now| {

@@ -17,6 +17,7 @@ mod resends;
 mod rows;
 mod subject;
 mod trials;
+mod verdicts;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -37,7 +38,7 @@ pub(crate) use self::{
     model::ConfigAnswer,
     passage::{Company, Passage},
 };
-use crate::telemetry::BreakerMetrics;
+use crate::{breaker::Trigger, telemetry::BreakerMetrics};
 
 /// The most models of a method that are known. Calls of further ones do not merge.
 const MAX_MODELS: usize = 1_024;
@@ -133,6 +134,12 @@ impl MethodKnowledge {
     /// Whether some calls of the method may merge now.
     pub fn may_merge(&self) -> bool {
         self.own.may_merge() || lock(&self.models).values().any(|it| it.may_merge())
+    }
+
+    /// Whether merging is suspended because a reply had a field that the descriptors lack.
+    #[doc(hidden)]
+    pub fn has_lost_field(&self) -> bool {
+        self.own.breaker.cause() == Some(Trigger::LostField)
     }
 
     /// The audits so far by their result, if the method has any.

@@ -7,7 +7,7 @@ use ferry_layers::{
     limit::Algorithm,
     wire::{Plan, rules::Guess},
 };
-use ferry_policy::{MethodState, Mode, OnError, Policy, Stop};
+use ferry_policy::{MethodState, Mode, OnError, Policy, Rivals, Stop};
 use prometheus::IntCounter;
 use prost_reflect::MessageDescriptor;
 use tonic::Code;
@@ -26,6 +26,8 @@ pub(crate) struct Subject {
     pub(super) is_fixed: bool,
     /// Why no calls may merge, whatever is learned.
     pub(super) stop: Option<Stop>,
+    /// A suspension for a field that only one of these sends ends with that release.
+    pub(super) rivals: Rivals,
     /// Whether a reply of the batch method can be turned into that of the caller's own.
     pub(super) can_convert: bool,
     /// What else the evidence depends on.
@@ -52,6 +54,7 @@ impl Subject {
             guess,
             is_fixed,
             stop: policy.stop(&method.path).cloned(),
+            rivals: policy.rivals(&method.path).cloned().unwrap_or_default(),
             can_convert: policy.converts_replies(&method.path),
             target: method.target.clone(),
             on_error: method.on_error.clone(),
@@ -71,6 +74,7 @@ impl Subject {
             && audited[0] == audited[1]
             && self.guess == other.guess
             && self.stop == other.stop
+            && self.rivals == other.rivals
             && self.can_convert == other.can_convert
             && (&self.target, &self.on_error) == (&other.target, &other.on_error)
             && self.is_observed == other.is_observed

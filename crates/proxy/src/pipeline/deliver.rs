@@ -408,6 +408,15 @@ impl Delivery<'_> {
     /// Splits `reply`. If its stream `ended` with an error, callers without a part get that.
     fn split(&self, reply: &Bytes, ended: Option<&Status>) -> Result<BatchReply, Status> {
         let (plan, calls) = (&self.method.plan, &self.batch.requests);
+        if let (Some(knowledge), [call]) = (self.knowledge(), &calls[..])
+            && knowledge.is_disputed(reply, &call.piece, ended.is_none())
+        {
+            let status = Status::unknown(format!(
+                "the upstream's running releases disagree on whether its reply shows a failure{MAY_BE_APPLIED}"
+            ));
+            let cause = Cause::Unmatched { is_in_doubt: true };
+            return Ok(self.for_all(BatchError::Upstream(cause.of(status))));
+        }
         let rules = plan.rules();
         let is_copied = !has_parts(self.method)
             && rules.errors.is_empty()

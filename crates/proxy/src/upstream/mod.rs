@@ -12,6 +12,7 @@ mod repeat;
 mod replay;
 #[cfg(test)]
 pub(crate) mod stub;
+mod survey;
 
 pub use body::ReplyBody;
 pub(crate) use body::RequestBody;

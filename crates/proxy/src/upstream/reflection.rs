@@ -10,7 +10,6 @@ use std::{
 use ferry_layers::lock::lock;
 use http::HeaderMap;
 use prost::Message as _;
-use tokio::time::Instant;
 use tonic::Code;
 use tonic_reflection::pb::v1::{
     ServerReflectionRequest, ServerReflectionResponse,
@@ -18,7 +17,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_response::MessageResponse as Answer,
 };
 
-use super::{RemoteClient, origin::Origin};
+use super::{RemoteClient, origin::Origin, survey::Candidate};
 
 /// The fields of a `FileDescriptorProto` that lead to further files. Decoded, the others can take a
 /// hundred times their size.
@@ -79,16 +78,16 @@ impl RemoteClient {
         &self,
         headers: &HeaderMap,
     ) -> Result<(Arc<[u8]>, Vec<String>), ReflectionError> {
-        // All questions go to one replica, and the connections take turns: each may lead to another release.
-        let connections = self.latest().connections().into_iter();
-        let next = connections.min_by_key(|(_, connection)| *lock(&connection.reflected));
-        let origin = next.map(|(picked, connection)| {
-            *lock(&connection.reflected) = Some(Instant::now());
-            Origin {
-                picked,
-                connection: Arc::downgrade(&connection),
-            }
-        });
+        let origin = self.candidates().first().map(Candidate::take_turn);
+        self.reflect_at(origin, headers).await
+    }
+
+    /// All questions go to the connection of `origin`, so that one replica answers them.
+    pub(super) async fn reflect_at(
+        &self,
+        origin: Option<Origin>,
+        headers: &HeaderMap,
+    ) -> Result<(Arc<[u8]>, Vec<String>), ReflectionError> {
         let replica = Replica {
             client: self,
             origin,

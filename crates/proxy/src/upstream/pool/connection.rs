@@ -10,7 +10,7 @@ use std::{
     pin::{Pin, pin},
     sync::{
         Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::Poll,
 };
@@ -53,9 +53,13 @@ const FIRST_STREAMS: usize = 100;
 /// ferry's own calls take at most one in so many of the streams that the upstream allows.
 const OWN_SHARE: usize = 10;
 
+static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+
 /// A connection that takes calls until it is closed.
 #[derive(Debug)]
 pub(crate) struct Connection {
+    /// No other connection of this process has the same.
+    pub(crate) id: u64,
     calls: SendRequest<Bytes>,
     pub(crate) state: Arc<ConnectionState>,
     /// The paths of the batch methods that have succeeded on it.
@@ -229,6 +233,7 @@ impl Connection {
         driven.connection().on_open();
         tokio::spawn(driven);
         Ok(Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             calls,
             state,
             served: Mutex::default(),

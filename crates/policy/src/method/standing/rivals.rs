@@ -1,0 +1,104 @@
+//! Compares how the plans of two releases read a batch's reply. Names make no difference on the wire.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ferry_layers::wire::{
+    Plan,
+    rules::{Matching, Path, StatusList, StatusRule, Summary},
+};
+
+use crate::sections::Rivals;
+
+/// How the plans of the running `releases` differ from the `plan` in force.
+pub(super) fn of(plan: &Plan, mut releases: Vec<Arc<Plan>>) -> Rivals {
+    let sent = BTreeSet::from_iter(releases.iter().flat_map(|other| known_fields(other)));
+    releases.retain(|other| !reads_failures_of(plan, other));
+    Rivals {
+        plans: releases,
+        unknown_fields: &sent - &known_fields(plan),
+    }
+}
+
+/// The level and the number of each field, in the messages whose unknown fields are withheld.
+fn known_fields(plan: &Plan) -> BTreeSet<(usize, u32)> {
+    let known = &plan.rules().known;
+    let inner = [&known.part, &known.element, &known.reply].map(Option::as_ref);
+    let outer = known.around.iter().chain(&known.copied);
+    let levels = inner
+        .into_iter()
+        .chain(outer.map(|(_, numbers)| Some(numbers)));
+    let mut fields = BTreeSet::new();
+    for (level, numbers) in levels.enumerate() {
+        fields.extend(numbers.into_iter().flatten().map(|number| (level, *number)));
+    }
+    fields
+}
+
+/// Whether `plan` finds the same failures in the `other` release's replies as that release's own plan.
+fn reads_failures_of(plan: &Plan, other: &Plan) -> bool {
+    let (rules, others) = (plan.rules(), other.rules());
+    let is_visible = |summary: &&Summary| summary.fails_calls || summary.in_own_reply.is_some();
+    let [summaries, other_summaries] =
+        [rules, others].map(|rules| Vec::from_iter(rules.summaries.iter().filter(is_visible)));
+    pairwise(&rules.statuses, &others.statuses, reads_status)
+        && pairwise(&rules.status_lists, &others.status_lists, reads_list)
+        && pairwise(&rules.errors, &others.errors, |own, other| {
+            own.is_copied == other.is_copied && reads_status(&own.status, &other.status)
+        })
+        && pairwise(&summaries, &other_summaries, |own, other| {
+            reads_summary(own, other)
+        })
+        && (summaries.is_empty() || pairwise(&rules.part_errors, &others.part_errors, reads_status))
+        && pairwise(
+            &plan.reply().require,
+            &other.reply().require,
+            |own, other| own.number == other.number,
+        )
+}
+
+fn reads_status(own: &StatusRule, other: &StatusRule) -> bool {
+    is_same_path(&own.at, &other.at)
+        && pairwise(&own.codes, &other.codes, is_same_path)
+        && pairwise(own.message.as_slice(), other.message.as_slice(), is_same_path)
+        && BTreeSet::from_iter(&own.ok) == BTreeSet::from_iter(&other.ok)
+        && own.fails == other.fails
+        && pairwise(&own.overruled_by, &other.overruled_by, |own, other| {
+            is_same_path(&own.at, &other.at) && own.ok == other.ok
+        })
+        // A further code for a failure does no harm, since the other release never sends it.
+        && other.mapped.iter().all(|code| own.mapped.contains(code))
+        && own.otherwise == other.otherwise
+}
+
+fn reads_list(own: &StatusList, other: &StatusList) -> bool {
+    let is_matched_alike = match (&own.matching, &other.matching) {
+        (Matching::Position(_), Matching::Position(_)) => true,
+        (Matching::Index(own), Matching::Index(other)) => is_same_path(own, other),
+        (Matching::Key(own), Matching::Key(other)) => pairwise(own, other, |own, other| {
+            is_same_path(&own.part, &other.part)
+        }),
+        _ => false,
+    };
+    is_matched_alike
+        && own.number == other.number
+        && pairwise(own.holder.as_slice(), other.holder.as_slice(), is_same_path)
+        && reads_status(&own.status, &other.status)
+}
+
+fn reads_summary(own: &Summary, other: &Summary) -> bool {
+    own.is_count == other.is_count
+        && own.fails_calls == other.fails_calls
+        && reads_status(&own.error.status, &other.error.status)
+        && pairwise(&own.refusals, &other.refusals, reads_status)
+}
+
+fn is_same_path(own: &Path, other: &Path) -> bool {
+    own.value.wire() == other.value.wire()
+        && pairwise(&own.steps, &other.steps, |own, other| {
+            own.number == other.number
+        })
+}
+
+fn pairwise<T>(own: &[T], other: &[T], holds: impl Fn(&T, &T) -> bool) -> bool {
+    own.len() == other.len() && own.iter().zip(other).all(|(own, other)| holds(own, other))
+}

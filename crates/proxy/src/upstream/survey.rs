@@ -1,0 +1,134 @@
+//! Chooses the connections that are asked for descriptors. Each may lead to another release.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use ferry_layers::lock::lock;
+use ferry_policy::Vantage;
+use futures_util::future::join_all;
+use http::HeaderMap;
+use tokio::time::Instant;
+
+use super::{ReflectionError, RemoteClient, origin::Origin};
+
+/// The most new addresses that one survey asks.
+const MAX_NEW_ADDRESSES: usize = 16;
+/// The most new connections that it asks in search of a release, which may be behind a balancer.
+const MAX_SEARCHED: usize = 8;
+
+/// An open connection.
+pub(super) struct Candidate {
+    origin: Origin,
+    vantage: Vantage,
+    asked: Option<Instant>,
+    /// The latest of that among the open connections to its address.
+    address_asked: Option<Instant>,
+}
+
+impl Candidate {
+    /// Sends it to the end of the line.
+    pub(super) fn take_turn(&self) -> Origin {
+        if let Some(connection) = self.origin.connection.upgrade() {
+            *lock(&connection.reflected) = Some(Instant::now());
+        }
+        self.origin.clone()
+    }
+}
+
+impl RemoteClient {
+    /// In the order of their turns: new connections come first, and the addresses alternate among those.
+    pub(super) fn candidates(&self) -> Vec<Candidate> {
+        let mut by_address = HashMap::new();
+        let mut all = Vec::new();
+        for (picked, connection) in self.latest().connections() {
+            let address = Some(picked.pool.target.to_string());
+            let asked = *lock(&connection.reflected);
+            let latest = by_address.entry(address.clone()).or_insert(asked);
+            *latest = asked.max(*latest);
+            all.push(Candidate {
+                vantage: Vantage {
+                    address,
+                    connection: Some(connection.id),
+                },
+                origin: Origin {
+                    picked,
+                    connection: Arc::downgrade(&connection),
+                },
+                asked,
+                address_asked: None,
+            });
+        }
+        for candidate in &mut all {
+            candidate.address_asked = by_address[&candidate.vantage.address];
+        }
+        all.sort_by_key(|candidate| (candidate.asked, candidate.address_asked));
+        all
+    }
+
+    /// The open connections.
+    #[doc(hidden)]
+    pub fn vantages(&self) -> Vec<Vantage> {
+        let all = self.candidates().into_iter();
+        all.map(|candidate| candidate.vantage).collect()
+    }
+
+    /// Whether an address has only connections that have not been asked, as after a replica's restart.
+    #[doc(hidden)]
+    pub fn has_new_address(&self) -> bool {
+        self.candidates()
+            .iter()
+            .any(|candidate| candidate.address_asked.is_none())
+    }
+
+    /// Makes all connections count as new.
+    #[doc(hidden)]
+    pub fn forget_surveys(&self) {
+        for (_, connection) in self.latest().connections() {
+            *lock(&connection.reflected) = None;
+        }
+    }
+
+    /// Reads the descriptors at each new address, or else on the connection whose turn it is.
+    /// If it `is_search`, it also asks several new connections.
+    #[doc(hidden)]
+    pub async fn survey(
+        &self,
+        headers: &HeaderMap,
+        is_search: bool,
+    ) -> Vec<Result<(Arc<[u8]>, Vantage), ReflectionError>> {
+        let mut addresses = HashSet::new();
+        let mut chosen = Vec::new();
+        for candidate in self.candidates() {
+            let is_new_address = candidate.address_asked.is_none()
+                && addresses.len() < MAX_NEW_ADDRESSES
+                && addresses.insert(candidate.vantage.address.clone());
+            let is_searched = is_search && candidate.asked.is_none() && chosen.len() < MAX_SEARCHED;
+            if is_new_address || is_searched || chosen.is_empty() {
+                chosen.push(self.read_at(candidate, headers));
+            }
+        }
+        if chosen.is_empty() {
+            let read = self.reflect_at(None, headers).await;
+            return vec![read.map(|(set, _)| (set, Vantage::default()))];
+        }
+        join_all(chosen).await
+    }
+
+    async fn read_at(
+        &self,
+        mut candidate: Candidate,
+        headers: &HeaderMap,
+    ) -> Result<(Arc<[u8]>, Vantage), ReflectionError> {
+        let was_ready = candidate.origin.ready().is_some();
+        let (set, _) = self
+            .reflect_at(Some(candidate.take_turn()), headers)
+            .await?;
+        if !was_ready || candidate.origin.ready().is_none() {
+            // Another connection may have taken the questions.
+            candidate.vantage.connection = None;
+        }
+        Ok((set, candidate.vantage))
+    }
+}
