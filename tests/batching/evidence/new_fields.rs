@@ -1,4 +1,4 @@
-//! Replies with fields that ferry's descriptors lack.
+//! Replies with fields that ferry's descriptors or its callers lack.
 
 use super::*;
 
@@ -162,6 +162,30 @@ async fn a_field_that_keeps_its_meaning_stops_nothing() {
                 has_merged(&server.same(&ferry, name, &asked).await),
                 "{name}"
             );
+        }
+    }
+}
+
+#[tokio::test]
+async fn writes_succeed_only_if_a_new_count_covers_them_all() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("counted.proto");
+    let proto = PROTO
+        .replace("returns (All)", "returns (Counted)")
+        .replace("repeated string zones", "string zone")
+        + "message Counted { Header header = 1; int32 saved = 3; }";
+    std::fs::write(&file, proto).unwrap();
+    // With a count of 0, the reply has no bytes.
+    for saved in [CALLERS, 1, 0] {
+        let server = Server::start(&file, move |_, _| Ok(json!({"saved": saved}))).await;
+        let selector = "selector: leases.Leases/Take, batched_field: ids";
+        let ferry = server.behind(&[selector, TAKE]).await;
+        let answers = server.ask(ferry.address, "Take", &keys("k", CALLERS)).await;
+        assert_eq!(server.take_seen().len(), 1);
+        if saved == CALLERS {
+            assert_eq!(answers, vec![Ok(json!({})); CALLERS]);
+        } else {
+            assert!(answers.iter().all(Result::is_err), "{answers:?}");
         }
     }
 }

@@ -28,6 +28,7 @@ mod services;
 mod shapes;
 mod spellings;
 mod tiers;
+mod unseen_changes;
 mod value_keys;
 
 use std::path::Path;

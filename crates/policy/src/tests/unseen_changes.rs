@@ -1,0 +1,267 @@
+//! Changes that no caller can see: retired request fields, and fields that only a batch's reply has.
+
+use std::{fs, sync::Arc};
+
+use bytes::Bytes;
+use ferry_layers::wire::{
+    Scan,
+    rules::{Divided, Doubt, Findings, Trust},
+};
+use prometheus::{IntCounterVec, IntGauge, Opts};
+use prost::Message as _;
+
+use crate::{AddressOverrides, Policy, ReloadablePolicy, Source, Vantage, warnings};
+
+const PROTO: &str = "syntax = 'proto3'; package t;
+    import 'google/protobuf/timestamp.proto';
+    enum Outcome { FINE = 0; }
+    message Touch { string id = 1; string zone = 2; string realm = 3; bool force = 4; }
+    message Session { string zone = 2; string id = 1; }
+    message TouchAll { repeated Session sessions = 1; string realm = 3; }
+    message Done { }
+    message AllDone { }
+    service S { rpc TouchSession(Touch) returns (Done); rpc Batch(TouchAll) returns (AllDone); }";
+const POLICY: &str = "version: 2
+upstream: 127.0.0.1:1
+descriptors: reflection
+methods:
+  - {selector: t.S/TouchSession, call: t.S/Batch, batched_field: sessions, lift: {fields: {id: id, zone: zone}},
+     share: {realm: realm}, unbatchable_if: [{field: force, is: present}], KEYS}
+";
+const PLAIN_CALL: &[u8] = b"\x0a\x01a";
+const CALL_WITH_ZONE: &[u8] = b"\x0a\x01a\x12\x01z";
+const ZONE: &str = "string zone = 2;";
+
+fn with_reply(fields: &str) -> String {
+    PROTO.replace("AllDone {", &format!("AllDone {{ {fields};"))
+}
+
+fn descriptor_set(proto: &str) -> Arc<[u8]> {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("t.proto"), proto).unwrap();
+    let set = protox::compile(["t.proto"], [folder.path()]).unwrap();
+    set.encode_to_vec().into()
+}
+
+/// The policy with these further `keys`, as `ferry check` loads it.
+fn load(proto: &str, keys: &str) -> Result<Policy, String> {
+    Source::new("policy.yaml".into(), AddressOverrides::default())
+        .with_reflected(Some(descriptor_set(proto)))
+        .load(&POLICY.replace("KEYS", keys))
+        .map_err(|faults| faults.to_string())
+}
+
+/// The same in a proxy that has read these `releases`; `None` if its rule is stopped.
+async fn running(releases: &[&str], keys: &str) -> Option<Arc<Policy>> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, POLICY.replace("KEYS", keys)).unwrap();
+    let source = Source::new(file.path().into(), AddressOverrides::default());
+    let metrics = (
+        IntCounterVec::new(Opts::new("reloads", "reloads"), &["result"]).unwrap(),
+        IntGauge::new("refused", "refused").unwrap(),
+    );
+    let live = ReloadablePolicy::new(
+        source.read().unwrap(),
+        Some(source),
+        Box::new(|_| Ok(())),
+        metrics,
+    );
+    let now = tokio::time::Instant::now().into_std();
+    for release in releases {
+        live.reflect(now, descriptor_set(release), Vantage::default(), Vec::new())
+            .await;
+    }
+    let policy = live.policy();
+    let merges = policy.stops().next().is_none();
+    merges.then_some(policy)
+}
+
+fn merges(policy: &Policy, call: &'static [u8]) -> bool {
+    matches!(
+        policy.methods[0].plan.scan(&call.into()),
+        Ok(Scan::Merge(_))
+    )
+}
+
+#[derive(Debug, PartialEq)]
+enum Outcome {
+    Copy(Bytes),
+    InDoubt,
+    Failed,
+}
+
+const EMPTY: Outcome = Outcome::Copy(Bytes::new());
+
+/// What two callers get if their batch has this `reply`.
+fn outcome(policy: &Policy, reply: &'static str) -> Outcome {
+    let plan = &policy.methods[0].plan;
+    let Ok(Scan::Merge(piece)) = plan.scan(&PLAIN_CALL.into()) else {
+        panic!("the call must merge");
+    };
+    let mut findings = Findings::default();
+    let divided = plan.examine(
+        &reply.into(),
+        &[&piece; 2],
+        true,
+        Trust::default(),
+        &mut findings,
+    );
+    let all_fail = matches!(&divided, Ok(Divided::Each(parts)) if parts.iter().all(Result::is_err));
+    match (divided, findings.doubt) {
+        (Ok(Divided::Same(reply)), None) => Outcome::Copy(reply),
+        (_, Some(Doubt::Count { .. })) if all_fail => Outcome::InDoubt,
+        (divided, None) if all_fail || divided.is_err() => Outcome::Failed,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn times_and_log_positions_are_stripped() {
+    for (field, reply) in [
+        ("int32 took_ms", "\x08\x07"),
+        ("uint64 raftIndex", "\x08\x07"),
+        ("sint64 sequence_number", "\x08\x07"),
+        ("float elapsed", "\x0d1234"),
+        ("google.protobuf.Timestamp committed", "\x0a\x02\x08\x07"),
+    ] {
+        let policy = load(&with_reply(&format!("{field} = 1")), "").unwrap();
+        assert_eq!(outcome(&policy, reply), EMPTY, "{field}");
+    }
+}
+
+#[test]
+fn a_stripped_number_does_not_become_the_callers_field() {
+    let proto = with_reply("int32 touched = 1; int32 shard = 2")
+        .replace(" Done {", " Done { int32 ttl = 1; int32 shard = 2;");
+    let policy = load(&proto, "").unwrap();
+    assert_eq!(
+        outcome(&policy, "\x08\x02\x10\x07"),
+        Outcome::Copy("\x10\x07".into())
+    );
+    assert_eq!(policy.methods[0].plan.reply().lacks, ["ttl"]);
+}
+
+#[test]
+fn a_count_must_show_that_all_entries_succeeded() {
+    let of_successes =
+        ["touched", "count", "sessions_saved", "success_count"].map(|name| (name, "\x08\x02"));
+    let of_failures = ["failed", "error_count", "num_skipped"].map(|name| (name, ""));
+    for (name, right) in of_successes.into_iter().chain(of_failures) {
+        let policy = load(&with_reply(&format!("int32 {name} = 1")), "").unwrap();
+        for reply in ["", "\x08\x01", "\x08\x02", "\x08\x03"] {
+            let expected = if reply == right {
+                EMPTY
+            } else {
+                Outcome::InDoubt
+            };
+            assert_eq!(outcome(&policy, reply), expected, "{name}: {reply:?}");
+        }
+    }
+}
+
+#[test]
+fn an_optional_count_may_be_unset_but_not_zero() {
+    let policy = load(&with_reply("optional int32 touched = 1"), "").unwrap();
+    assert_eq!(outcome(&policy, ""), EMPTY);
+    assert_eq!(outcome(&policy, "\x08\x00"), Outcome::InDoubt);
+}
+
+#[tokio::test]
+async fn a_count_may_be_absent_only_while_a_release_lacks_it() {
+    let new = with_reply("int32 touched = 1");
+    for releases in [[PROTO, &new], [&new, PROTO]] {
+        let policy = running(&releases, "").await.unwrap();
+        assert_eq!(outcome(&policy, ""), EMPTY);
+        assert_eq!(outcome(&policy, "\x08\x02"), EMPTY);
+        assert_eq!(outcome(&policy, "\x08\x01"), Outcome::InDoubt);
+    }
+    let policy = running(&[&new], "").await.unwrap();
+    assert_eq!(outcome(&policy, ""), Outcome::InDoubt);
+}
+
+#[test]
+fn only_the_owner_drops_a_field_that_may_report_a_failure() {
+    for field in [
+        "bool touched",
+        "Outcome version",
+        "string served_by",
+        "int32 code",
+        "int32 error",
+        "int32 failed_index",
+        "int32 retry_after_ms",
+        "int64 bytes_written",
+        "int64 total_sessions",
+        "repeated int64 revision",
+    ] {
+        let proto = with_reply(&format!("{field} = 1"));
+        let key = format!("drop: [{}]", field.rsplit(' ').next().unwrap());
+        let error = load(&proto, "").unwrap_err();
+        assert!(error.contains(&key), "{error}");
+        let policy = load(&proto, &format!("reply: {{{key}}}")).unwrap();
+        assert_eq!(outcome(&policy, "\x08\x01"), EMPTY, "{field}");
+    }
+    let error = load(&with_reply("int32 created = 1; int32 updated = 2"), "").unwrap_err();
+    assert!(error.contains("drop: [created, updated]"), "{error}");
+}
+
+#[test]
+fn a_field_can_be_dropped_before_the_descriptors_have_it() {
+    for proto in [PROTO, &with_reply("int32 touched = 1")] {
+        let policy = load(proto, "reply: {drop: [served_by, 1]}").unwrap();
+        assert_eq!(outcome(&policy, "\x08\x01"), EMPTY);
+    }
+}
+
+#[test]
+fn a_dropped_field_still_fails_calls_if_the_rule_reads_it() {
+    for check in [
+        "require: [{field: success, is: true}]",
+        "errors: [{field: success}]",
+    ] {
+        let keys = format!("reply: {{drop: [success], {check}}}");
+        let policy = load(&with_reply("bool success = 1"), &keys).unwrap();
+        assert_eq!(outcome(&policy, "\x08\x01"), EMPTY, "{check}");
+        assert_eq!(outcome(&policy, ""), Outcome::Failed, "{check}");
+    }
+}
+
+#[tokio::test]
+async fn a_running_rule_still_carries_a_retired_field() {
+    for (old, new) in [
+        (ZONE, "reserved 2; reserved 'zone';"),
+        (ZONE, "string region = 9;"),
+        ("string realm = 3;", ""),
+        ("bool force = 4;", ""),
+    ] {
+        let next = PROTO.replace(old, new);
+        let later = next.replace("AllDone {", "AllDone { int64 revision = 1;");
+        let policy = running(&[PROTO, &next, &later], "").await.expect(old);
+        assert!(merges(&policy, CALL_WITH_ZONE), "{old}");
+    }
+}
+
+#[test]
+fn a_fresh_load_warns_of_a_retired_field() {
+    let proto = PROTO.replace(ZONE, "").replace("string realm = 3;", "");
+    let policy = load(&proto, "").unwrap();
+    assert!(merges(&policy, PLAIN_CALL));
+    assert!(!merges(&policy, CALL_WITH_ZONE));
+    let said = warnings(&policy).concat();
+    assert!(
+        said.contains("has zone") && said.contains("has realm"),
+        "{said}"
+    );
+    assert!(load(&PROTO.replace("zone", "zones"), "").is_err());
+}
+
+#[tokio::test]
+async fn a_field_that_one_form_keeps_or_a_key_needs_is_not_retired() {
+    for (next, keys) in [
+        (PROTO.replacen(ZONE, "", 1), ""),
+        (PROTO.replace("{ string zone = 2;", "{"), ""),
+        (PROTO.replace(ZONE, ""), "entry_key: [id, zone]"),
+    ] {
+        assert!(load(&next, keys).is_err(), "{next}");
+        assert!(running(&[PROTO, &next], keys).await.is_none(), "{next}");
+    }
+}
