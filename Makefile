@@ -173,6 +173,8 @@ test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.
 # The first two commands test the judge: with planted faults, and with calls that are not merged.
 # The third forces merging, since batches under the default limit depend on timing.
 # RELEASE_SEEDS merge calls, and cover every kind of release. ADVICE_SEEDS cover every obstacle.
+# ROLLOUT_SEEDS mostly wait for a stop to end, so they all run at once.
+ROLLOUT_SEEDS := 9,17,19,20,62,69,71,126,151,185
 RELEASE_SEEDS := 0,4,7,19,26,27,47,58,66,71,82
 ADVICE_SEEDS := 0..5,6,7,8,10,14,15,16,37,61,129015
 .PHONY: test-drawn
@@ -182,6 +184,7 @@ test-drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds 0..100 --limit permit,window --check
 	$(DRAWN) --seeds 0..30 --limit permit,window --check --policy verified
 	$(DRAWN) --seeds $(RELEASE_SEEDS) --limit permit,window --check --policy verified --release
+	$(DRAWN) --seeds $(ROLLOUT_SEEDS) --limit window --check --policy named --rollout --jobs 10 --no-shrink
 	$(DRAWN) --seeds $(ADVICE_SEEDS) --limit permit,window --check --policy advised
 
 .PHONY: test-scoreboard
