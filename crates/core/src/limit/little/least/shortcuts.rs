@@ -9,6 +9,10 @@ use crate::limit::{Outcome, Sample};
 
 /// A success within this time may be a shortcut although none has overtaken anything, as under light load.
 const INSTANT: Duration = Duration::from_millis(20);
+/// A success beyond this time is no shortcut before this number of replies have done the work. The first
+/// ones may have been the largest calls.
+const SMALL_WORK: Duration = Duration::from_millis(50);
+const FIRST_REPLIES: u32 = 8;
 /// This number of quick replies in a row are no shortcuts.
 const LONG_RUN: u32 = 64;
 /// A shorter run is enough while none has overtaken an older request: as many as have done the work, within
@@ -54,6 +58,7 @@ impl Shortcuts {
     /// Whether a quick reply may have skipped the work. Otherwise the earlier ones probably met a queue.
     pub(super) fn may_include(&self, sample: &Sample) -> bool {
         match sample.outcome {
+            Outcome::Success if self.worked < FIRST_REPLIES && sample.rtt() > SMALL_WORK => false,
             Outcome::Success => {
                 self.has_overtaken || self.overtakes(sample) || sample.rtt() < INSTANT
             }
