@@ -9,11 +9,15 @@ const POLICIES: [(&str, &str); 3] = [
 ];
 
 fn record(yaml: &str) -> Record {
+    record_with_seed(yaml, 1)
+}
+
+fn record_with_seed(yaml: &str, seed: u64) -> Record {
     let path = Path::Sidecars {
         limiter: &|| anchors::limiter("little"),
         max_wait: None,
     };
-    fleet::run(&serde_yaml::from_str(yaml).unwrap(), path, 1)
+    fleet::run(&serde_yaml::from_str(yaml).unwrap(), path, seed)
 }
 
 /// Under each policy, the calls between these seconds fare about as they do directly.
@@ -45,6 +49,15 @@ fn cache_hits_do_not_shed_the_misses() {
             );
         }
     }
+}
+
+#[test]
+fn scouts_that_hit_the_cache_do_not_hide_costly_entries() {
+    let yaml = "{seconds: 15, shortcuts: {quick_ms: 1, hits: 0.6}, \
+                loads: [{rate: 15, entry_ms: 400, jitter: 0.2}]}";
+    let calls = (1..=80).flat_map(|seed| record_with_seed(yaml, seed).calls.remove(0));
+    let seen = Seen::of(&calls.collect::<Vec<_>>(), 0.0, 15.0);
+    assert!(seen.failed < 0.15, "{seen}");
 }
 
 #[test]

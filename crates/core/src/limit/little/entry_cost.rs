@@ -104,7 +104,16 @@ impl EntryCost {
     }
 
     /// A pair measures nothing if one of the two skipped the work, so the next batch gets a scout.
-    pub(super) fn on_shortcut(&mut self, sample: &Sample) {
+    ///
+    /// Batches of costly entries would grow until a scout misses the cache. So where no queue has shown, the
+    /// usual time of a single `call` stands in for the scout's.
+    pub(super) fn on_shortcut(&mut self, sample: &Sample, call: Option<f64>) {
+        // Its own scout may be yet to leave.
+        if let [_, Some(latest)] = &mut self.latest
+            && latest.sent == sample.sent
+        {
+            latest.entries = 0;
+        }
         if self
             .unanswered
             .take_if(|sent| *sent == sample.sent)
@@ -114,7 +123,12 @@ impl EntryCost {
         }
         let has_it = |pair: &[Timed; 2]| pair.iter().any(|timed| timed.sent == sample.sent);
         if let Some(place) = self.pairs.iter().position(has_it) {
-            self.pairs.remove(place);
+            let [batch, scout] = &mut self.pairs[place];
+            if call.is_some() && batch.rtt.is_none() && scout.entries == sample.entries {
+                scout.rtt = call;
+            } else {
+                self.pairs.remove(place);
+            }
             self.scouted = 0;
             if !self.is_known() {
                 // A first measurement is worth a scout even in a possible crowd.

@@ -38,7 +38,9 @@ impl Little {
             Verdict::Work => {}
             Verdict::Shortcut => {
                 self.learn_ceiling(sample);
-                self.entry_cost.on_shortcut(sample);
+                let may_queue = self.latency.is_serial() || self.latency.is_queueing();
+                let call = (!may_queue).then(|| self.latency.typical());
+                self.entry_cost.on_shortcut(sample, call);
                 // Slow work raises the limit only slowly, and it must cover what is in flight when the opening ends.
                 if self.latency.is_parallel() && !self.is_congested() {
                     self.limit = self
