@@ -179,7 +179,9 @@ async fn a_new_reply_field_stops_a_rule_until_it_is_filled_or_accepted() {
     ] {
         let proxy = Proxy::start(&[], &[]).await;
         assert!(proxy.stopped().is_empty());
-        proxy.reads(&[OWN_ZONE, BATCH_ZONE]).await;
+        proxy
+            .keeps_reading(&[OWN_ZONE, BATCH_ZONE], &[("a", 1)])
+            .await;
         assert!(
             proxy
                 .accepts(&[["read: true", "read: true, priority: 1"]])
