@@ -24,6 +24,8 @@ OFFER = re.compile(r"^ *(.*): ferry ((?:verify|record|proxy)\b.*)$", re.MULTILIN
 # "not called" is no reason, since it only asks for a flag.
 REASON = r"(observed:|NOT VERIFIED:|DIFFERENT\n +\S) \S"
 ASKS_FOR_EDIT = re.compile("do what the todo says|edit the samples")
+# A write whose entries fail separately is no transaction, but the answer to this may be yes.
+ASKS_ABOUT_WHOLE_CALL = re.compile(r"If a call of (.+) fails as a whole, even midway")
 
 
 def with_consent(samples: str) -> str:
@@ -87,6 +89,8 @@ class Owner:
         # The latest output of each subcommand.
         self.outputs: dict[str, str] = {}
         self.faults: list[str] = []
+        # The methods for which the owner passes `--atomic`.
+        self.atomic = set(map(short_name, atomic_methods(schema)))
 
     async def follow(self, init: list[str]) -> dict:
         """Returns the final policy. `faults` then says what was wrong with the advice."""
@@ -103,6 +107,7 @@ class Owner:
             history.append(step)
             output = await self.run(command)
             self.check_port(output)
+            self.consider_whole_calls(output)
             command = self.choose(command, output, has_edited=self.edit(output))
         self.check_end()
         return self.policy()
@@ -142,6 +147,13 @@ class Owner:
         self.notes.append("# The owner makes that edit.\n")
         return True
 
+    def consider_whole_calls(self, output: str) -> None:
+        """Says yes if `output` asks whether a failed call stores nothing, and that is so."""
+        name = self.schema.batch.name
+        asked = re.findall(r"\w+", " ".join(ASKS_ABOUT_WHOLE_CALL.findall(output)))
+        if name in asked and not self.schema.service.can_fail_halfway:
+            self.atomic.add(name)
+
     def is_taken_for_write(self) -> bool:
         rule = self.rules().get(self.schema.called.selector)
         return self.schema.service.is_read and rule is not None and not rule.get("read")
@@ -170,13 +182,12 @@ class Owner:
     def filled_in(self, printed: list[str]) -> list[str]:
         """The command with the clients' headers in place of VALUE, and without false promises."""
         headers = client_headers(self.schema.service)
-        atomic = list(map(short_name, atomic_methods(self.schema)))
         command = []
         words = iter(printed)
         for word in words:
             name = word.removesuffix(": VALUE")
             if word == "--atomic":
-                if short_name(method := next(words)) in atomic:
+                if short_name(method := next(words)) in self.atomic:
                     command += [word, method]
             elif word == "--call-id":
                 # A drawn request_id is always a key.
