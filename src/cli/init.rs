@@ -2,7 +2,7 @@
 
 mod advice;
 mod commits;
-mod compact;
+mod document;
 mod folders;
 mod output;
 pub(super) mod presets;
@@ -18,7 +18,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use clap::builder::PossibleValuesParser;
-use ferry_policy::{AddressOverrides, Descriptors, Inferred, Policy, Source};
+use ferry_policy::{AddressOverrides, Descriptors, Drafts, Policy, Source, Style};
 
 use self::{
     commits::Commits,
@@ -33,9 +33,6 @@ use super::{
 
 /// The upstream of a policy for which none was named.
 const PLACEHOLDER: &str = "http://127.0.0.1:50051";
-
-const EQUAL_READS: &str = "  # These declare that they change nothing, so equal calls can become one. Enforce those for which\n  \
-    # the live page forecasts a saving, and remove the others.\n";
 
 /// The flags that say what a policy which exists says itself.
 const FOR_A_FIRST_POLICY: [&str; 13] = [
@@ -176,16 +173,15 @@ impl Init {
         if let Some(preset) = preset.or_else(|| Preset::find(&described, is_served)) {
             let infer = |enforce, is_its: bool| {
                 let is_wanted = |name: &str| is_served(name) && preset.has(name) == is_its;
-                ferry_policy::infer_some(&described, enforce, is_wanted)
+                Drafts::of(&described, enforce, is_wanted)
             };
             // A preset may leave a method of its own service out on purpose, so those are only observed.
             let mut added = infer(false, true);
-            added.retain(|item| !preset.knows(item));
+            added.retain(|selector| !preset.knows(selector));
             let foreign = infer(self.enforce && !preset.is_recipe(), false);
-            added.methods.extend(foreign.methods);
-            added.doubtful.extend(foreign.doubtful);
+            added.rules.extend(foreign.rules);
             added.unpaired.extend(foreign.unpaired);
-            let others = &added.methods;
+            let others = document::items(&added.rules, Style::Explained);
             let descriptors = (preset.is_recipe() || !others.is_empty()).then_some(&*descriptors);
             let endpoint = self.upstream.as_ref().map(|_| quoted(&endpoint));
             let mut text = preset.policy(self.enforce, endpoint.as_deref(), &upstream, descriptors);
@@ -217,14 +213,11 @@ impl Init {
                 Err(faults) => say(format_args!("note: this preset does not fit: {faults}")),
             }
         }
-        let mut inferred = ferry_policy::infer_some(&described, self.enforce, is_served);
+        let mut inferred = Drafts::of(&described, self.enforce, is_served);
         if self.write && !self.batch_methods {
-            compact::drop_batch_methods(&mut inferred);
+            inferred.drop_batch_methods();
         }
-        let mut text = self.policy(&endpoint, &upstream, &descriptors, &inferred);
-        if self.write {
-            text = compact::shortened(&text);
-        }
+        let text = self.policy(&endpoint, &upstream, &descriptors, &inferred);
         let report = self.report(&inferred);
         self.deliver(Drafted {
             text,
@@ -326,52 +319,8 @@ impl Init {
         }
     }
 
-    fn policy(
-        &self,
-        endpoint: &str,
-        upstream: &str,
-        descriptors: &str,
-        inferred: &Inferred,
-    ) -> String {
-        let mode = match self.enforce {
-            true => "Methods in enforce mode are batched, and all others are forwarded.",
-            false => "In observe mode all calls are forwarded, and /plan forecasts the batches.",
-        };
-        let address = match self.upstream {
-            Some(_) => "",
-            None => "  # Replace this with the address of the service.\n",
-        };
-        // The upstream may be another ferry.
-        let port = if endpoint.ends_with(":1229") {
-            1230
-        } else {
-            1229
-        };
-        let text = format!(
-            "# Written by `ferry init`, from names and types alone.\n\
-             # {mode}\n\
-             # `ferry verify --write` tests it at a staging server, and enforces what passes.\n\
-             # Only you can say that a batch of writes is one transaction: `verify` asks, or takes --atomic METHOD.\n\
-             version: 2\n\n\
-             # Point clients here.\n\
-             listen:\n  - address: 127.0.0.1:{port}\n\
-             upstream:\n{address}  endpoints: [{}]\n{upstream}",
-            quoted(endpoint)
-        );
-        let mut items = inferred.methods.clone();
-        if !inferred.equal_reads.is_empty() {
-            items.push(EQUAL_READS.to_owned() + &inferred.equal_reads.concat());
-        }
-        let methods = match items.is_empty() {
-            true => " []\n".to_owned(),
-            false => format!("\n{}", items.join("\n")),
-        };
-        text + &presets::own_authority()
-            + &format!("descriptors: {descriptors}\n\nmethods:{methods}")
-    }
-
     /// What the policy leaves out, and what the user should check.
-    fn report(&self, inferred: &Inferred) -> Vec<String> {
+    fn report(&self, inferred: &Drafts) -> Vec<String> {
         let mut skipped: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (selector, why) in &inferred.skipped {
             let (service, method) = selector.split_once('/').unwrap_or_default();
@@ -382,17 +331,18 @@ impl Init {
             lines.push(format!("skipped {service}/{}: {why}", methods.join(", ")));
         }
         lines.extend(unpaired(inferred));
-        for (selector, why) in &inferred.doubtful {
+        let doubtful = inferred.doubtful();
+        for (selector, why) in &doubtful {
             lines.push(format!("check {selector} before you enforce it: {why}"));
         }
         if let reads @ 1.. = inferred.equal_reads.len() {
             lines.push(format!("{reads} of the skipped methods are reads whose equal calls can merge. The policy observes them."));
         }
-        if self.enforce && inferred.methods.len() > inferred.doubtful.len() {
+        if self.enforce && inferred.rules.len() > doubtful.len() {
             lines.push("Descriptors do not show whether a server reorders results, merges equal keys or answers before it has \
                  stored a batch. Only `ferry verify` can find that.".into());
         }
-        let found = inferred.methods.len();
+        let found = inferred.rules.len();
         if !self.write || found == 0 {
             lines.push(format!(
                 "{found} of {} methods can batch.",
@@ -418,12 +368,13 @@ impl Init {
     }
 }
 
-fn unpaired(inferred: &Inferred) -> Vec<String> {
+fn unpaired(inferred: &Drafts) -> Vec<String> {
     let mut lines = Vec::new();
-    for (selector, item) in &inferred.unpaired {
+    for rule in &inferred.unpaired {
+        let selector = rule.selector();
         lines.push(format!("To batch {selector}, check that the method under `call` keeps the records that its list \
              leaves out. If it does, paste this under `methods`:"));
-        lines.extend(item.lines().map(String::from));
+        lines.extend(rule.yaml(Style::Explained).lines().map(String::from));
     }
     lines
 }

@@ -44,8 +44,9 @@ pub use yaml::{Fault, Faults, FileStamp, Position};
 pub use {
     describe::{KeyRow, key_rows, notice, other_routes, states, summary, unlifted, warnings},
     infer::{
-        Effect, Inferred, Unaccounted, draft_samples, draft_samples_with, has_no_side_effects,
-        infer, infer_some, is_output_only, without_stale_remarks,
+        DraftedRule, Drafts, Effect, Inferred, Style, Unaccounted, draft_samples,
+        draft_samples_with, has_no_side_effects, infer, infer_some, is_output_only,
+        without_stale_remarks,
     },
     method::{Descriptors, ReplyErrors},
     reload::Vantage,

@@ -3,7 +3,7 @@
 use std::{fs::File, io::Write as _, path::Path, process::ExitCode, sync::Arc};
 
 use anyhow::{Context as _, Result, ensure};
-use ferry_policy::{AddressOverrides, Descriptors, Inferred, Method, Policy, Source};
+use ferry_policy::{AddressOverrides, Descriptors, Drafts, Method, Policy, Source};
 use ferry_verify::address_line;
 
 use super::{Init, presets::Preset};
@@ -16,7 +16,7 @@ use crate::cli::{
 pub(super) struct Drafted {
     pub(super) text: String,
     pub(super) reflected: Option<Arc<[u8]>>,
-    pub(super) inferred: Inferred,
+    pub(super) inferred: Drafts,
     /// What the user should know about it.
     pub(super) report: Vec<String>,
     pub(super) preset: Option<&'static Preset>,
@@ -35,7 +35,7 @@ impl Drafted {
         let policy = self.policy()?;
         let descriptors = Descriptors::of(policy.descriptor_files(), self.reflected.as_deref())
             .map_err(anyhow::Error::msg)?;
-        let samples = ferry_policy::draft_samples_with(&policy, &descriptors, &self.inferred);
+        let samples = self.inferred.samples(&policy, &descriptors);
         Ok((policy, samples))
     }
 }

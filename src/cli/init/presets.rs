@@ -6,7 +6,7 @@ const SELECTOR: &str = "  - selector: ";
 /// The line by which a shipped policy offers what a generated one does.
 const AUTHORITY_OFFER: &str =
     "# Behind a proxy that routes by host, add \":authority\" to metadata.ignore.\n";
-const AUTHORITY_COMMENT: &str =
+pub(super) const AUTHORITY_COMMENT: &str =
     "# Ignoring :authority makes the upstream see its own name, as it does in a direct call.\n";
 
 /// The preset for ferry's own store. Its retries are safe only there, since only it knows write ids.
@@ -15,9 +15,7 @@ pub(super) const OWN_STORE: &str = "cluster";
 pub(in crate::cli) const OWN_STORE_SYMBOL: &str = "ferry.raft.v1.Raft";
 
 /// The section that sends the endpoint's name upstream.
-pub(super) fn own_authority() -> String {
-    format!("{AUTHORITY_COMMENT}metadata: {{ignore: [\":authority\"]}}\n")
-}
+pub(super) const OWN_AUTHORITY: &str = "metadata: {ignore: [\":authority\"]}\n";
 
 /// The text of a shipped policy, changed to do that too.
 fn with_own_authority(text: &str) -> String {
@@ -29,7 +27,7 @@ fn with_own_authority(text: &str) -> String {
     } else if after.starts_with("metadata:") {
         after.replacen("\n  ignore: [", "\n  ignore: [\":authority\", ", 1)
     } else {
-        return format!("{before}{}{after}", own_authority());
+        return format!("{before}{AUTHORITY_COMMENT}{OWN_AUTHORITY}{after}");
     };
     format!("{before}{AUTHORITY_COMMENT}{after}")
 }
@@ -124,10 +122,9 @@ impl Preset {
         self.text.contains(&format!("{SELECTOR}{service}/"))
     }
 
-    /// Whether it says something about the method of this inferred `item`, if only in a comment.
-    pub(super) fn knows(&self, item: &str) -> bool {
-        let selector = item.lines().find_map(|line| line.strip_prefix(SELECTOR));
-        let name = selector.and_then(|it| it.rsplit('/').next());
+    /// Whether it says something about the method with this `selector`, if only in a comment.
+    pub(super) fn knows(&self, selector: &str) -> bool {
+        let name = selector.rsplit('/').next();
         let mut words = self.text.split(|letter: char| !letter.is_alphanumeric());
         words.any(|word| Some(word) == name)
     }

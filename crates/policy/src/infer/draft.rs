@@ -1,44 +1,90 @@
 //! One item of `methods` while it is being written.
 
-/// The width at which comments wrap.
-const COLUMNS: usize = 100;
+use std::{fmt, mem};
 
 /// The keys of a method, with comments.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Draft {
-    lines: Vec<Line>,
-    /// Why it needs a person's look before it is enforced.
-    pub(super) doubts: Vec<String>,
+    pub(super) keys: Vec<Key>,
+    /// The comments on the next key.
+    pending: Vec<Comment>,
+    pub(super) doubts: Vec<Doubt>,
 }
 
 #[derive(Clone, Debug)]
-enum Line {
-    Comment(String),
-    Key(&'static str, String),
+pub(super) struct Key {
+    /// It begins with `reply.` if it belongs there.
+    pub(super) path: &'static str,
+    pub(super) value: String,
+    pub(super) comments: Vec<Comment>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Comment {
+    pub(super) text: String,
+    pub(super) in_short: InShort,
+}
+
+/// What becomes of a comment in a short policy.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum InShort {
+    Dropped,
+    Kept,
+    /// This text follows the value instead.
+    Beside(&'static str),
+}
+
+/// Why a draft needs a look before it is enforced.
+#[derive(Clone, Debug)]
+pub(super) enum Doubt {
+    /// A guess that samples can test.
+    Testable(String),
+    /// A question that only a person can answer.
+    ForOwner(String),
+}
+
+impl Doubt {
+    /// How the text of [`Self::Testable`] ends.
+    pub(super) const TESTED_BY_VERIFY: &str = "(`ferry verify` compares both forms)";
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Testable(guess) => write!(f, "{guess} {}", Self::TESTED_BY_VERIFY),
+            Self::ForOwner(question) => f.write_str(question),
+        }
+    }
 }
 
 impl Draft {
-    /// Adds `key`, which begins with `reply.` if it belongs there.
-    pub(super) fn key(mut self, key: &'static str, value: impl Into<String>) -> Self {
-        self.lines.push(Line::Key(key, value.into()));
+    pub(super) fn key(mut self, path: &'static str, value: impl Into<String>) -> Self {
+        self.keys.push(Key {
+            path,
+            value: value.into(),
+            comments: mem::take(&mut self.pending),
+        });
         self
     }
 
-    pub(super) fn value_of(&self, key: &str) -> Option<&str> {
-        self.lines.iter().find_map(|line| match line {
-            Line::Key(own, value) if *own == key => Some(&**value),
-            _ => None,
-        })
+    pub(super) fn value_of(&self, path: &str) -> Option<&str> {
+        let key = self.keys.iter().find(|key| key.path == path)?;
+        Some(&key.value)
     }
 
-    /// Adds a comment on the next key.
-    pub(super) fn comment(mut self, text: impl Into<String>) -> Self {
-        self.lines.push(Line::Comment(text.into()));
+    /// Adds a comment on the next key. A short policy drops it.
+    pub(super) fn comment(self, text: impl Into<String>) -> Self {
+        self.comment_with(text, InShort::Dropped)
+    }
+
+    pub(super) fn comment_with(mut self, text: impl Into<String>, in_short: InShort) -> Self {
+        let text = text.into();
+        self.pending.push(Comment { text, in_short });
         self
     }
 
     pub(super) fn doubt(mut self, text: impl Into<String>) -> Self {
-        self.doubts.push(text.into());
+        self.doubts.push(Doubt::ForOwner(text.into()));
         self
     }
 
@@ -51,7 +97,8 @@ impl Draft {
         let why = "By its name it is a read, so ferry resends calls that a batch did not answer.";
         let next = "ferry guessed from the name that this method changes nothing. If so, remove the next \
                     line, so that identical calls are sent once. If not, remove `read`.";
-        self.comment(why)
+        let short = InShort::Beside("guessed from the name; ferry may resend a read");
+        self.comment_with(why, short)
             .key("read", "true")
             .comment(next)
             .key("deduplicate", "false")
@@ -66,42 +113,4 @@ impl Draft {
             all => self.key("unbatchable_if", format!("[{all}]")),
         }
     }
-
-    /// The item for `selector`, below the `notes` on it.
-    pub(super) fn yaml(&self, selector: &str, mode: &str, notes: &[String]) -> String {
-        let mut own: String = notes.iter().map(|note| comment(note, "  ")).collect();
-        own += &format!("  - selector: {selector}\n    mode: {mode}\n");
-        let (mut reply, mut comments) = (String::new(), Vec::new());
-        for line in &self.lines {
-            let (key, value) = match line {
-                Line::Comment(text) => {
-                    comments.push(text);
-                    continue;
-                }
-                Line::Key(key, value) => (key, value),
-            };
-            let (to, indent, key) = match key.strip_prefix("reply.") {
-                Some(key) => (&mut reply, "      ", key),
-                None => (&mut own, "    ", *key),
-            };
-            to.extend(comments.drain(..).map(|text| comment(text, indent)));
-            *to += &format!("{indent}{key}: {value}\n");
-        }
-        match reply.is_empty() {
-            true => own,
-            false => format!("{own}    reply:\n{reply}"),
-        }
-    }
-}
-
-/// `text` as comment lines.
-fn comment(text: &str, indent: &str) -> String {
-    let mut lines = vec![format!("{indent}#")];
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.len() + word.len() < COLUMNS => *line += &format!(" {word}"),
-            _ => lines.push(format!("{indent}# {word}")),
-        }
-    }
-    lines.join("\n") + "\n"
 }

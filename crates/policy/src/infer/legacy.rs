@@ -5,9 +5,10 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use super::{
     entries::Entries,
     fields::{by_name, fits, is_alternative, is_call_id, is_required, is_single, name, names},
-    remarks,
 };
 use crate::vocabulary::{Likeness, Name};
+
+const GUESSED_LIFT: &str = "A guess. Enforce it only after `ferry verify` has compared both forms.";
 
 /// The fields of a request that seem to make one entry of its list.
 pub(super) struct Legacy {
@@ -102,10 +103,7 @@ impl Legacy {
 
     /// Adds the `lift` to `entries`, and keeps those calls unbatched whose meaning it could change.
     pub(super) fn add_to(&self, mut entries: Entries) -> Entries {
-        entries.draft = entries
-            .draft
-            .comment(remarks::GUESSED_LIFT)
-            .key("lift", self.lift());
+        entries.draft = entries.draft.comment(GUESSED_LIFT).key("lift", self.lift());
         if !self.scopes.is_empty() {
             let scopes = format!("[{}]", names(&self.scopes));
             entries.draft = entries.draft.key("discriminator_fields", scopes);

@@ -5,7 +5,10 @@ use std::sync::LazyLock;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
 use regex::Regex;
 
-use super::{draft::Draft, fields::name};
+use super::{
+    draft::{Draft, InShort},
+    fields::name,
+};
 use crate::vocabulary::{Name, ends_counted_phrase};
 
 /// What protovalidate, protoc-gen-validate and OpenAPI call the limit.
@@ -78,7 +81,7 @@ pub(super) fn bounded(draft: &Draft, list: &FieldDescriptor) -> Option<Draft> {
         .min()?;
     let draft = draft
         .clone()
-        .comment(format!("The descriptors say: \"{quote}\"."));
+        .comment_with(format!("The descriptors say: \"{quote}\"."), InShort::Kept);
     Some(draft.key("window", format!("{{max_entries: {most}}}")))
 }
 

@@ -14,19 +14,24 @@ mod hazards;
 mod keys;
 mod legacy;
 mod limits;
+mod print;
 mod reads;
+mod released;
 mod remarks;
 mod replies;
 mod roles;
+mod rule;
 mod samples;
 mod sorting;
+#[cfg(test)]
+mod tests;
 
 use std::{cmp::Reverse, path::Path};
 
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use self::{
-    draft::Draft,
+    draft::{Doubt, Draft},
     entries::Entries,
     fields::{is_call_id, selector, suggest_call_id},
     legacy::Legacy,
@@ -35,13 +40,15 @@ use self::{
 pub use self::{
     effect::Effect,
     fields::{has_no_side_effects, is_output_only},
+    print::Style,
+    released::{Inferred, draft_samples, draft_samples_with, infer, infer_some},
     remarks::without_stale_remarks,
     roles::Unaccounted,
-    samples::{draft_samples, draft_samples_with},
+    rule::{DraftedRule, Drafts},
 };
 use crate::{
     method::{self, Descriptors},
-    sections::{File, Method},
+    sections::{File, Method, Mode},
     vocabulary::{Likeness, Name, Verb, is_infrastructure},
     yaml::{Found, tree},
 };
@@ -49,101 +56,44 @@ use crate::{
 /// Why a method is left out if nothing suggests that it batches.
 const NO_BATCH_FORM: &str = "no list field and no batch method";
 const STREAM: &str = "streaming";
-
-/// What the descriptors suggest.
-#[derive(Debug, Default)]
-pub struct Inferred {
-    /// The items of `methods`, as commented YAML.
-    pub methods: Vec<String>,
-    /// Further items, in observe mode, for the reads among the methods that cannot batch.
-    pub equal_reads: Vec<String>,
-    /// The methods that are left out, each with the reason.
-    pub skipped: Vec<(String, String)>,
-    /// The methods that stay in observe mode until a person has looked, each with the reason.
-    pub doubtful: Vec<(String, String)>,
-    /// The skipped methods whose batch form may replace a whole list, each with the item that would pair them.
-    pub unpaired: Vec<(String, String)>,
-}
-
-impl Inferred {
-    /// Keeps only the items that are `wanted`, and the doubts about those.
-    pub fn retain(&mut self, wanted: impl Fn(&str) -> bool) {
-        self.methods.retain(|item| wanted(item));
-        self.unpaired.retain(|(_, item)| wanted(item));
-        let items = self.methods.concat();
-        self.doubtful
-            .retain(|(selector, _)| items.contains(&format!("selector: {selector}\n")));
-    }
-}
-
-/// A draft that the loader accepts.
-struct Accepted {
-    draft: Draft,
-    notes: Vec<String>,
-}
-
-impl Accepted {
-    /// The item of `methods`, below its doubts and notes.
-    fn item(mut self, selector: &str, mode: &str) -> String {
-        let doubts = self.draft.doubts.join("; ");
-        if !doubts.is_empty() {
-            self.notes
-                .insert(0, format!("Check before you enforce it: {doubts}."));
-        }
-        self.draft.yaml(selector, mode, &self.notes)
-    }
-}
+const BY_POSITION: &str =
+    "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.";
 
 /// A method that is left out.
 struct Skipped {
     why: String,
-    /// The item that would pair it with a method that may replace a whole list.
-    withheld: Option<String>,
+    /// The rule that would pair it with a method that may replace a whole list.
+    withheld: Option<Box<DraftedRule>>,
 }
 
-/// Finds the methods of `descriptors` that can batch. They are written in observe mode, unless they
-/// are to be enforced and nothing is in doubt.
-pub fn infer(descriptors: &Descriptors, enforce: bool) -> Inferred {
-    infer_some(descriptors, enforce, |_| true)
-}
-
-/// The same for the services that are `wanted`, by their full names.
-pub fn infer_some(
-    descriptors: &Descriptors,
-    enforce: bool,
-    wanted: impl Fn(&str) -> bool,
-) -> Inferred {
-    let mut inferred = Inferred::default();
-    let mut services = descriptors.own_services();
-    services.retain(|it| wanted(it.full_name()) && !is_infrastructure(it.full_name()));
-    for method in services.iter().flat_map(|service| service.methods()) {
-        let selector = selector(&method);
-        let accepted = match best(&method, descriptors, enforce) {
-            Ok(accepted) => accepted,
-            Err(Skipped { why, withheld }) => {
-                inferred
-                    .unpaired
-                    .extend(withheld.map(|item| (selector.clone(), item)));
-                inferred
-                    .equal_reads
-                    .extend(equal_read(&method, descriptors));
-                inferred.skipped.push((selector, why));
-                continue;
+impl Drafts {
+    /// Finds the methods that can batch, in the services that are `wanted` by their full names. They are
+    /// observed, unless they are to be enforced and nothing is in doubt.
+    pub fn of(descriptors: &Descriptors, enforce: bool, wanted: impl Fn(&str) -> bool) -> Self {
+        let mut drafts = Self::default();
+        let mut services = descriptors.own_services();
+        services.retain(|it| wanted(it.full_name()) && !is_infrastructure(it.full_name()));
+        for method in services.iter().flat_map(|service| service.methods()) {
+            match best(&method, descriptors, enforce) {
+                Ok(mut rule) => {
+                    if enforce && rule.draft.doubts.is_empty() {
+                        rule.mode = Mode::Enforce;
+                    }
+                    drafts.rules.push(rule);
+                }
+                Err(Skipped { why, withheld }) => {
+                    drafts.unpaired.extend(withheld.map(|rule| *rule));
+                    drafts.equal_reads.extend(equal_read(&method, descriptors));
+                    drafts.skipped.push((selector(&method), why));
+                }
             }
-        };
-        let doubts = accepted.draft.doubts.join("; ");
-        let is_enforced = enforce && doubts.is_empty();
-        if !doubts.is_empty() {
-            inferred.doubtful.push((selector.clone(), doubts));
         }
-        let mode = if is_enforced { "enforce" } else { "observe" };
-        inferred.methods.push(accepted.item(&selector, mode));
+        drafts
     }
-    inferred
 }
 
-/// The item that merges equal calls of `method`, if it declares itself free of side effects.
-fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<String> {
+/// The rule that merges equal calls of `method`, if it declares itself free of side effects.
+fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<DraftedRule> {
     has_no_side_effects(method).then_some(())?;
     let draft = Draft::default().key("read", "true");
     let request = method.input();
@@ -151,8 +101,8 @@ fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<St
         .fields()
         .filter(|it| is_call_id(it) && it.kind() == Kind::String);
     let notes: Vec<_> = ids.map(|id| suggest_call_id(id.name())).collect();
-    let item = draft.yaml(&selector(method), "observe", &notes);
-    load(&item, descriptors).is_ok().then_some(item)
+    let rule = DraftedRule::observed(method, draft, notes);
+    load(&rule, descriptors).is_ok().then_some(rule)
 }
 
 /// The best way to batch `method`: through a twin, or by joining its own lists.
@@ -160,7 +110,7 @@ fn best(
     method: &MethodDescriptor,
     descriptors: &Descriptors,
     enforce: bool,
-) -> Result<Accepted, Skipped> {
+) -> Result<DraftedRule, Skipped> {
     if method.is_client_streaming() || method.is_server_streaming() {
         return Err(Skipped {
             why: STREAM.into(),
@@ -179,7 +129,7 @@ fn best(
             Ok(Some(accepted)) => match hazards::replaces_list(&batch) {
                 Some(why) => {
                     reasons.push(why);
-                    withheld.get_or_insert_with(|| accepted.item(&selector(method), "observe"));
+                    withheld.get_or_insert(Box::new(accepted));
                 }
                 None => twins.push((likeness, batch, accepted)),
             },
@@ -200,7 +150,7 @@ fn best(
         return Ok(accepted);
     }
     let checked = |draft: Draft| {
-        let loaded = load(&draft.yaml(&selector(method), "enforce", &[]), descriptors);
+        let loaded = load_enforced(method, &draft, descriptors);
         Some((draft, loaded.ok()?))
     };
     let in_envelope = || {
@@ -231,7 +181,7 @@ fn own_list(
     method: &MethodDescriptor,
     descriptors: &Descriptors,
     enforce: bool,
-) -> Result<Option<Accepted>, String> {
+) -> Result<Option<DraftedRule>, String> {
     let accepted = |legacy: Option<&Legacy>| {
         let Some(mut entries) = Entries::for_list(method, legacy)? else {
             return Ok(None);
@@ -259,10 +209,7 @@ fn own_list(
         format!("{guess}; without --enforce, init drafts a lift for `ferry verify` to test")
     } else {
         if !is_sure {
-            lifted
-                .draft
-                .doubts
-                .push(format!("{guess} (`ferry verify` compares both forms)"));
+            lifted.draft.doubts.push(Doubt::Testable(guess));
         }
         return Ok(Some(lifted));
     };
@@ -279,7 +226,7 @@ fn twin(
     batch: &MethodDescriptor,
     likeness: Likeness,
     descriptors: &Descriptors,
-) -> Result<Option<Accepted>, String> {
+) -> Result<Option<DraftedRule>, String> {
     let (request, service) = (single.input(), single.parent_service());
     let has_own_request = service.methods().filter(|it| it.input() == request).count() == 1;
     // By types alone, only a request that no other method takes says which method is meant.
@@ -302,7 +249,7 @@ fn first_accepted(
     batch: &MethodDescriptor,
     entries: &Entries,
     descriptors: &Descriptors,
-) -> Result<Accepted, String> {
+) -> Result<DraftedRule, String> {
     let pairing = Pairing {
         single,
         batch,
@@ -310,11 +257,11 @@ fn first_accepted(
     };
     let (mut accepted, mut refusal) = (Vec::new(), None);
     for mut draft in pairing.drafts() {
+        let hazards = hazards::hazards(single, batch, entries);
         draft
             .doubts
-            .extend(hazards::hazards(single, batch, entries));
-        let checked =
-            |draft: &Draft| load(&draft.yaml(&selector(single), "enforce", &[]), descriptors);
+            .extend(hazards.into_iter().map(Doubt::ForOwner));
+        let checked = |draft: &Draft| load_enforced(single, draft, descriptors);
         match checked(&draft) {
             Ok(loaded) => {
                 let keyed = sorting::keyed(&draft, loaded.plan.rules(), single, entries);
@@ -343,8 +290,20 @@ fn first_accepted(
     best.ok_or_else(|| refusal.unwrap_or_else(unmatched))
 }
 
-/// Checks one `item` of `methods`.
-fn load(item: &str, descriptors: &Descriptors) -> Result<Method, String> {
+/// Checks that `draft` could be enforced for `method`.
+fn load_enforced(
+    method: &MethodDescriptor,
+    draft: &Draft,
+    descriptors: &Descriptors,
+) -> Result<Method, String> {
+    let mut rule = DraftedRule::observed(method, draft.clone(), Vec::new());
+    rule.mode = Mode::Enforce;
+    load(&rule, descriptors)
+}
+
+/// Checks a `rule` as it would be printed.
+fn load(rule: &DraftedRule, descriptors: &Descriptors) -> Result<Method, String> {
+    let item = rule.yaml(Style::Explained);
     let yaml = format!("version: 1\nupstream: {{embedded: {{}}}}\nmethods:\n{item}");
     let root = tree::parse(&yaml).map_err(|fault| fault.what)?;
     let mut found = Found::default();
@@ -371,11 +330,11 @@ fn reviewed(
     loaded: &Method,
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
-) -> Accepted {
+) -> DraftedRule {
     let (plan, mut notes) = (&loaded.plan, Vec::new());
     let list = draft.value_of("batched_field").unwrap_or_default();
     let doubts = roles::doubts(single, batch, list, plan);
-    draft.doubts.extend(doubts);
+    draft.doubts.extend(doubts.into_iter().map(Doubt::ForOwner));
     if Unaccounted::may_grow(single, plan) {
         let lost = Unaccounted::lost(plan);
         let mut accepted = plan.reply().lacks.clone();
@@ -397,7 +356,7 @@ fn reviewed(
     );
     let has_order = plan.reply().split.is_some() && draft.value_of("reply.match").is_none();
     if has_order {
-        notes.push(remarks::BY_POSITION.into());
+        notes.push(BY_POSITION.into());
     }
     for warning in &plan.rules().warnings {
         // The remedy stays a comment: it is a promise that only the service's owner can make.
@@ -405,5 +364,5 @@ fn reviewed(
             "About the first draft (`ferry check` warns if it still holds): {warning}"
         ));
     }
-    Accepted { draft, notes }
+    DraftedRule::observed(single, draft, notes)
 }

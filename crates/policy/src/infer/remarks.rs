@@ -1,10 +1,16 @@
-//! Removes the comments of `ferry init` that no longer hold. A comment counts as ferry's only in its own wording.
+//! Removes from a user's file the comments of `ferry init` that no longer hold.
+//!
+//! A comment counts as ferry's only in a wording that a release has written. Files keep those for good, so
+//! they are listed here apart from what `init` prints. Add a new wording, and change none.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::sections::{Method, Mode, Policy};
+use crate::{
+    sections::{Method, Mode, Policy},
+    yaml::{Node, tree},
+};
 
 /// The most lines over which one comment is wrapped.
 const MAX_LINES: usize = 12;
@@ -17,11 +23,18 @@ const HEAD: [&str; 5] = [
     "`ferry verify --write` tests it at a staging server, and enforces what passes.",
     "Only you can say that a batch of writes is one transaction: `verify` asks, or takes --atomic METHOD.",
 ];
-pub(super) const BY_POSITION: &str =
-    "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.";
-pub(super) const GUESSED_LIFT: &str =
-    "A guess. Enforce it only after `ferry verify` has compared both forms.";
+/// What a rule says until it has passed `verify`.
+const UNTIL_VERIFIED: [&str; 2] = [
+    "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.",
+    "A guess. Enforce it only after `ferry verify` has compared both forms.",
+];
 
+static CALL_ID: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(concat!(
+        r"^Calls that set \S+ do not merge\. If it only names a call, and is neither a key nor an ",
+        r"idempotency key, take it out of any unbatchable_if and add: call_id: \S+$"
+    ))
+});
 static DOUBT: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^Check before you enforce it: ([^.]|\.\S)+\.$"));
 static WARNING: LazyLock<Regex> = LazyLock::new(|| {
@@ -39,6 +52,7 @@ pub fn without_stale_remarks(text: &str, policy: &Policy, verified: &[&str]) -> 
     let lines = Vec::from_iter(text.split_inclusive('\n'));
     let has_passed =
         |rule: &Method| rule.mode == Mode::Enforce && verified.contains(&&rule.path[1..]);
+    let starts = rule_starts(text).unwrap_or_default();
     let mut kept = String::new();
     let mut place = 0;
     while let Some(line) = lines.get(place) {
@@ -49,8 +63,9 @@ pub fn without_stale_remarks(text: &str, policy: &Policy, verified: &[&str]) -> 
                 .map(str::trim),
         );
         // Comments stand above their rule, or inside it.
-        let mut upwards = lines.iter().take(place + comments.len() + 1).rev();
-        let selector = upwards.find_map(|line| line.trim().strip_prefix("- selector: "));
+        let next_line = (place + comments.len() + 1) as u64;
+        let start = starts.iter().rfind(|(line, _)| *line <= next_line);
+        let selector = start.map(|(_, selector)| &**selector);
         let rule = policy
             .methods
             .iter()
@@ -72,6 +87,13 @@ pub fn without_stale_remarks(text: &str, policy: &Policy, verified: &[&str]) -> 
     kept
 }
 
+/// The first line of each rule in `text`, counted from 1, and its selector.
+fn rule_starts(text: &str) -> Option<Vec<(u64, String)>> {
+    let root = tree::parse(text).ok()?;
+    let start = |rule: &Node| Some((rule.at.line, rule.get("selector")?.as_text()?.to_owned()));
+    Some(root.items("methods").iter().filter_map(start).collect())
+}
+
 fn is_outdated(comment: &str, rule: &Method, has_passed: bool) -> bool {
     let rules = rule.plan.rules();
     if let Some(found) = WARNING.captures(comment) {
@@ -82,8 +104,6 @@ fn is_outdated(comment: &str, rule: &Method, has_passed: bool) -> bool {
                 .iter()
                 .any(|warning| found[1].starts_with(&**warning));
     }
-    let last_word = comment.rsplit(' ').next().unwrap_or_default();
-    rules.has_call_id() && comment == super::fields::suggest_call_id(last_word)
-        || has_passed
-            && (comment == BY_POSITION || comment == GUESSED_LIFT || DOUBT.is_match(comment))
+    rules.has_call_id() && CALL_ID.is_match(comment)
+        || has_passed && (UNTIL_VERIFIED.contains(&comment) || DOUBT.is_match(comment))
 }

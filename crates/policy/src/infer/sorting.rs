@@ -6,7 +6,7 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
     composite::read_key,
-    draft::Draft,
+    draft::{Draft, InShort},
     entries::Entries,
     fields::{is_call_id, name, singles},
 };
@@ -54,7 +54,8 @@ pub(super) fn keyed(
     }
     let why =
         "Sorted batches do not deadlock on row locks. Remove it if the order of entries matters.";
-    Some(draft.comment(why).key("sort", "true"))
+    let short = InShort::Beside("prevents deadlocks; remove it if the order of entries matters");
+    Some(draft.comment_with(why, short).key("sort", "true"))
 }
 
 /// The entry itself, or its first string or number after the scope. A key that is too short only keeps more

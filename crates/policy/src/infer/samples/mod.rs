@@ -20,7 +20,7 @@ use self::{
     todo::Todo,
 };
 use super::{
-    Inferred,
+    DraftedRule, Drafts,
     effect::{Effect, noun},
     fields::{selector, two_levels},
 };
@@ -33,22 +33,29 @@ use crate::{
 /// Two calls are the least that can share a batch. `verify` makes more from them.
 const SAMPLES_A_METHOD: usize = 2;
 
-/// The samples for the methods of `policy`, one JSON object a line.
-pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
-    draft_samples_with(policy, descriptors, &Inferred::default())
+impl Drafts {
+    /// The samples for the methods of `policy`, one JSON object a line. Doubted and unpaired writes get a todo.
+    pub fn samples(&self, policy: &Policy, descriptors: &Descriptors) -> String {
+        // A guessed lift is no reason to hold back the samples that test it.
+        let held_back = self.rules.iter().filter(|rule| rule.needs_owner());
+        let doubtful = held_back.filter_map(|rule| Some((rule.selector.clone(), rule.doubts()?)));
+        let unpaired = self.unpaired.iter().map(DraftedRule::selector);
+        draft(policy, descriptors, &Vec::from_iter(doubtful), unpaired)
+    }
 }
 
-/// The same, with a todo for the methods that `inferred` doubts or has not paired.
-pub fn draft_samples_with(
+/// The same, from the selectors of the `doubtful` methods with their doubts, and those of the `unpaired` ones.
+pub(super) fn draft<'a>(
     policy: &Policy,
     descriptors: &Descriptors,
-    inferred: &Inferred,
+    doubtful: &[(String, String)],
+    unpaired: impl Iterator<Item = &'a str>,
 ) -> String {
     let described = |rule| Some((described(rule, descriptors)?, rule));
     let mut drafter = Drafter {
         listed: policy.methods.iter().filter_map(described).collect(),
         descriptors,
-        doubtful: &inferred.doubtful,
+        doubtful,
         records: Vec::new(),
         lines: Vec::new(),
     };
@@ -61,7 +68,7 @@ pub fn draft_samples_with(
         drafter.draft_delete_for(method);
     }
     let listed = drafter.lines.len();
-    for (selector, _) in &inferred.unpaired {
+    for selector in unpaired {
         if let Ok(method) = descriptors.method(selector) {
             drafter.draft(&method);
         }
@@ -81,13 +88,6 @@ fn described(rule: &Method, descriptors: &Descriptors) -> Option<MethodDescripto
 fn legacy_form(rule: &Method, descriptors: &Descriptors) -> Option<MessageDescriptor> {
     let lift = rule.plan.lift().filter(|_| rule.path == rule.target)?;
     descriptors.message(&lift.from, "").ok()
-}
-
-/// A guessed lift is no reason to hold back the samples that test it.
-fn only_doubts_lift(doubts: &str) -> bool {
-    doubts
-        .split("; ")
-        .all(|doubt| doubt.ends_with("compares both forms)"))
 }
 
 /// The order of the samples.
@@ -217,7 +217,6 @@ impl<'a> Drafter<'a> {
         if stage != Stage::Read {
             let own = selector(method);
             let doubted = self.doubtful.iter().find(|(doubted, _)| *doubted == own);
-            let doubted = doubted.filter(|(_, doubts)| !only_doubts_lift(doubts));
             todos.extend(doubted.map(|(_, doubts)| Todo::Doubted(doubts.clone())));
             todos.extend(todo::choices(&self.form(method), &filled.request));
         }

@@ -1,0 +1,75 @@
+//! The released interface, which has rules and doubts as text. It wraps [`Drafts`], and `ferry init` does not use it.
+
+use super::{DraftedRule, Drafts, Style, draft::Doubt, samples};
+use crate::{method::Descriptors, sections::Policy};
+
+/// What the descriptors suggest.
+#[derive(Debug, Default)]
+pub struct Inferred {
+    /// The items of `methods`, as commented YAML.
+    pub methods: Vec<String>,
+    /// Further items, in observe mode, for the reads among the methods that cannot batch.
+    pub equal_reads: Vec<String>,
+    /// The methods that are left out, each with the reason.
+    pub skipped: Vec<(String, String)>,
+    /// The methods that stay in observe mode until a person has looked, each with the reason.
+    pub doubtful: Vec<(String, String)>,
+    /// The skipped methods whose batch form may replace a whole list, each with the item that would pair them.
+    pub unpaired: Vec<(String, String)>,
+}
+
+impl Inferred {
+    /// Keeps only the items that are `wanted`, and the doubts about those.
+    pub fn retain(&mut self, wanted: impl Fn(&str) -> bool) {
+        self.methods.retain(|item| wanted(item));
+        self.unpaired.retain(|(_, item)| wanted(item));
+        let items = self.methods.concat();
+        self.doubtful
+            .retain(|(selector, _)| items.contains(&format!("selector: {selector}\n")));
+    }
+}
+
+/// Finds the methods of `descriptors` that can batch. They are written in observe mode, unless they
+/// are to be enforced and nothing is in doubt.
+pub fn infer(descriptors: &Descriptors, enforce: bool) -> Inferred {
+    infer_some(descriptors, enforce, |_| true)
+}
+
+/// The same for the services that are `wanted`, by their full names.
+pub fn infer_some(
+    descriptors: &Descriptors,
+    enforce: bool,
+    wanted: impl Fn(&str) -> bool,
+) -> Inferred {
+    let drafts = Drafts::of(descriptors, enforce, wanted);
+    let item = |rule: &DraftedRule| rule.yaml(Style::Explained);
+    let with_selector = |rule: &DraftedRule| (rule.selector.clone(), item(rule));
+    Inferred {
+        methods: drafts.rules.iter().map(item).collect(),
+        equal_reads: drafts.equal_reads.iter().map(item).collect(),
+        doubtful: drafts.doubtful(),
+        unpaired: drafts.unpaired.iter().map(with_selector).collect(),
+        skipped: drafts.skipped,
+    }
+}
+
+/// The samples for the methods of `policy`, one JSON object a line.
+pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
+    draft_samples_with(policy, descriptors, &Inferred::default())
+}
+
+/// The same, with a todo for the methods that `inferred` doubts or has not paired.
+pub fn draft_samples_with(
+    policy: &Policy,
+    descriptors: &Descriptors,
+    inferred: &Inferred,
+) -> String {
+    let mut doubtful = inferred.doubtful.clone();
+    doubtful.retain(|(_, doubts)| {
+        !doubts
+            .split("; ")
+            .all(|doubt| doubt.ends_with(Doubt::TESTED_BY_VERIFY))
+    });
+    let unpaired = inferred.unpaired.iter().map(|(selector, _)| &**selector);
+    samples::draft(policy, descriptors, &doubtful, unpaired)
+}

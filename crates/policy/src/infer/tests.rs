@@ -1,0 +1,81 @@
+//! How drafts are printed, and what they say of replies.
+
+use super::*;
+use crate::sections::Policy;
+
+struct Service {
+    home: tempfile::TempDir,
+    descriptors: Descriptors,
+}
+
+impl Service {
+    fn new(methods: &str, types: &str) -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let file = home.path().join("s.proto");
+        let proto = format!(
+            "syntax = 'proto3'; package s; service S {{ {methods} }}
+             message Seat {{ string id = 1; string guest = 2; }} {types}"
+        );
+        std::fs::write(&file, proto).unwrap();
+        let descriptors = Descriptors::of(&[file], None).unwrap();
+        Self { home, descriptors }
+    }
+
+    /// A write with both forms, and these fields in its `reply` and in a `Part`.
+    fn legacy(reply: &str, part: &str) -> Self {
+        let types = format!(
+            "message In {{ Seat seat = 1; repeated Seat seats = 2; string request_id = 3; }}
+             message Part {{ {part} }} message Out {{ {reply} }}"
+        );
+        Self::new("rpc SaveSeats(In) returns (Out);", &types)
+    }
+
+    fn drafts(&self) -> Drafts {
+        Drafts::of(&self.descriptors, true, |_| true)
+    }
+
+    fn policy(&self, item: &str) -> (String, Policy) {
+        let text = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{item}");
+        let policy = Policy::load(&text, &self.home.path().join("p.yaml")).unwrap();
+        (text, policy)
+    }
+}
+
+#[test]
+fn the_released_functions_agree_with_the_drafts() {
+    for (reply, is_held_back) in [("", false), ("int32 total = 1;", true)] {
+        let service = Service::legacy(reply, "");
+        let drafts = service.drafts();
+        let inferred = infer(&service.descriptors, true);
+        let (_, policy) = service.policy(&drafts.rules[0].yaml(Style::Short));
+        let samples = drafts.samples(&policy, &service.descriptors);
+        assert_eq!(samples.contains("init doubts"), is_held_back, "{samples}");
+        assert_eq!(
+            samples,
+            draft_samples_with(&policy, &service.descriptors, &inferred)
+        );
+    }
+}
+
+/// A reworded comment fails this until `remarks.rs` lists it.
+#[test]
+fn comments_expire_as_they_are_printed() {
+    let service = Service::legacy("repeated Part parts = 1;", "int32 price = 1;");
+    let mut rule = service.drafts().rules.remove(0);
+    rule.mode = Mode::Enforce;
+    rule.draft
+        .keys
+        .retain(|key| !["unbatchable_if", "sort"].contains(&key.path));
+    rule.draft = rule
+        .draft
+        .key("call_id", "request_id")
+        .key("reply.match", "position");
+    let item = rule.yaml(Style::Explained);
+    for item in [item.replace("s.S/SaveSeats", "'s.S/SaveSeats' "), item] {
+        let (text, policy) = service.policy(&item);
+        let unverified = without_stale_remarks(&text, &policy, &[]);
+        assert!(unverified.contains(BY_POSITION), "{unverified}");
+        let verified = without_stale_remarks(&text, &policy, &["s.S/SaveSeats"]);
+        assert!(!verified.contains('#'), "{verified}");
+    }
+}
