@@ -10,6 +10,7 @@ from pathlib import Path
 
 from . import kinds, report
 from .choices import draw_service
+from .legacy import draw_legacy_service
 from .obstacles import with_obstacle
 from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, draw_kind, draw_limit
 from .releases import ROLLOUT_RELEASES, with_release
@@ -53,6 +54,7 @@ def parse_arguments():
         help=f"the kinds from which each seed draws one: {','.join(KINDS)}",
     )
     add("--limit", type=names_from(LIMITS), default=LIMITS, help=f"likewise: {','.join(LIMITS)}")
+    add("--legacy", action="store_true", help="draw methods that grew lists, with old clients too")
     add("--release", action="store_true", help="replace each service by a new release in mid-run")
     add("--rollout", action="store_true", help="instead, give one replica a release and roll back")
     add("--jobs", type=int, default=JOBS_PER_CORE * os.cpu_count(), help="seeds to run at once")
@@ -66,7 +68,7 @@ def parse_arguments():
 
 def draw_case(seed, arguments):
     policy = draw_kind(seed, arguments.policy)
-    service = draw_service(seed)
+    service = draw_legacy_service(seed) if arguments.legacy else draw_service(seed)
     if policy == "advised":
         service = with_obstacle(seed, service)
     if arguments.rollout:
@@ -102,9 +104,11 @@ def check(verdicts, known, pool):
         report.print_case(verdict)
     if new:
         print(f"\n{len(new)} services have a kind of fault that {kinds.KNOWN_FILE.name} lacks")
-    expects_merging = any(verdict.case.policy not in CONTROLS for verdict in verdicts)
-    if expects_merging and not any(verdict.is_merged for verdict in verdicts):
-        print("\nno service merged any calls, so the run proves nothing")
+    tried = [verdict for verdict in verdicts if verdict.case.policy not in CONTROLS]
+    merged = {verdict.case.service.legacy for verdict in tried if verdict.is_merged}
+    if unmerged := {verdict.case.service.legacy for verdict in tried} - merged:
+        calls = "any calls" if "none" in unmerged else f"old calls with legacy={min(unmerged)}"
+        print(f"\nno service merged {calls}, so the run proves nothing")
         return False
     if all(verdict.case.is_rollout and verdict.has_resumed is None for verdict in verdicts):
         print("\nno service got a canary, so the run proves nothing")

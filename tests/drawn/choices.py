@@ -2,7 +2,7 @@
 
 import dataclasses
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 READS = ("get", "search")
@@ -51,6 +51,9 @@ class Service:
     release: str = "none"
     # Only obstacles.py draws this.
     obstacle: str = "none"
+    # Only legacy.py draws this. Old clients send one entry beside the list, and get one part.
+    # They see a part's failure as a grpc_status, or as an error_inside that part.
+    legacy: str = "none"
 
     def odd(self):
         """The choices that are not plain, each as `choice=value`."""
@@ -72,6 +75,14 @@ class Service:
     @property
     def is_pair(self):
         return self.form == "pair"
+
+    @property
+    def has_old_clients(self) -> bool:
+        return self.legacy != "none"
+
+    @property
+    def has_single_form(self) -> bool:
+        return self.is_pair or self.has_old_clients
 
     @property
     def has_batch_method(self) -> bool:
@@ -180,7 +191,7 @@ class Service:
             return False
         if not self.has_parts:
             return not (self.is_pair and self.absent == "omitted")
-        if self.is_pair and not self.is_read and self.absent == "placeholder":
+        if self.has_single_form and not self.is_read and self.absent == "placeholder":
             return False
         return self.parts_repeat_key or self.parts_repeat_text or self.parts_follow_entries
 
@@ -301,9 +312,12 @@ def draw_shape(chance):
 
 def draw_service(seed):
     chance = stream(seed, "service")
-    service = draw_shape(chance)
+    return with_odd_values(chance, draw_shape(chance), ODD_VALUES)
+
+
+def with_odd_values(chance: random.Random, service: Service, values: Sequence[Odd]) -> Service:
     (count,) = chance.choices(list(ODD_COUNTS), list(ODD_COUNTS.values()))
-    candidates = [odd for odd in ODD_VALUES if odd.fits(service)]
+    candidates = [odd for odd in values if odd.fits(service)]
     for _ in range(count):
         (drawn,) = chance.choices(candidates, [odd.weight for odd in candidates])
         service = dataclasses.replace(service, **{drawn.choice: drawn.value})

@@ -3,7 +3,7 @@
 import contextlib
 import enum
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from .client import Answer, Observation
 from .model import EntryRefusal, Model, Refusal, key_of
@@ -233,6 +233,14 @@ def has_merged(observation):
         len(exchange.entries) > 1 and not any(contents(exchange.entries) <= call for call in calls)
         for exchange in observation.exchanges
     )
+
+
+def has_merged_old_call(observation: Observation) -> bool:
+    """Whether a merged request held an entry that only old clients sent."""
+    answers = observation.answers
+    listed = keys_of(answer for answer in answers if not answer.entries[0].is_legacy)
+    old = [answer for answer in answers if not keys_of([answer]) & listed]
+    return has_merged(replace(observation, exchanges=exchanges_with(old, observation)))
 
 
 def has_permuted_keys(fault):

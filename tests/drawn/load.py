@@ -19,6 +19,7 @@ BACKLOG_SECONDS = 0.3 + LINGER_MS / 1000
 TROUBLES = ("repeated", "absent", "invalid")
 # Which calls spell their key in the other way that the service takes, or leave it out.
 SPELLINGS = ("first", "early", "some")
+SHARE_OF_OLD_CALLS = 0.6
 
 
 @dataclass(frozen=True)
@@ -47,6 +48,7 @@ class Load:
         self.chance = stream(seed, "load")
         self.spelling_chance = stream(seed, "spelling")
         self.spelling = self.spelling_chance.choice(SPELLINGS)
+        self.form_chance = stream(seed, "form")
         self.key_numbers = itertools.count(10)
         self.text_numbers = itertools.count()
         self.call_count = 0
@@ -92,7 +94,13 @@ class Load:
                 self.records[key_of(calls[place][-1])] = Record("deleted;", 1, is_deleted=True)
             else:
                 calls[place] = (*calls[place][:-1], self.spoiled(calls[place][-1]))
-        return Burst(phase, calls, troubles=troubles)
+        return Burst(phase, list(map(self.in_drawn_form, calls)), troubles=troubles)
+
+    def in_drawn_form(self, call: tuple[Entry, ...]) -> tuple[Entry, ...]:
+        """An old client sends only the last entry, which is the one with the trouble."""
+        if self.service.has_old_clients and self.form_chance.random() < SHARE_OF_OLD_CALLS:
+            return (dataclasses.replace(call[-1], is_legacy=True),)
+        return call
 
     def valid_call(self, phase):
         service = self.service

@@ -22,6 +22,8 @@ class Entry:
     kind: str = ""
     text: str = ""
     description: str = ""
+    # Whether it stands in the request's old fields, and not in the list.
+    is_legacy: bool = False
 
 
 @dataclass(frozen=True)
@@ -54,6 +56,8 @@ class Result:
     parts: list[Part] = field(default_factory=list)
     total: int = 0
     has_more: bool = False
+    # Whether its one part goes into the reply's old field.
+    is_legacy: bool = False
 
 
 class Refusal(Exception):
@@ -136,7 +140,19 @@ class Model:
         """The truth: what the method that clients call does."""
         if self.service.is_pair:
             return self.single(store, entries[0])
+        if entries and entries[0].is_legacy:
+            return self.legacy(store, entries[0])
         return self.batch(store, entries)
+
+    def legacy(self, store: dict, entry: Entry) -> Result:
+        """An old client's call. A failure that no part reports is always a gRPC status."""
+        try:
+            parts = self.single(store, entry).parts
+        except EntryRefusal as refusal:
+            parts = [part for part in self.stand_ins(entry, refusal) or [] if part.error]
+            if not parts or self.service.legacy == "grpc_status":
+                raise
+        return Result(parts, total=cost_of(entry), is_legacy=True)
 
     def single(self, store, entry):
         if self.service.returns_deleted:

@@ -13,7 +13,7 @@ from .choices import stream
 from .model import CAP
 from .owner import SAMPLES_FILE, Owner, atomic_methods, with_consent, with_key
 from .proxy import run_ferry
-from .schema import Schema
+from .schema import OLD_RECORD, Schema
 
 PROTO_FILE = "drawn.proto"
 NEWEST_VERSION = 2
@@ -244,16 +244,28 @@ def request_keys(schema):
         keys["unbatchable_if"] = [{"field": "version_greater_than", "is": "present"}]
     if service.drops_field:
         keys["unbatchable_if"] = [{"field": "description", "is": "present"}]
-    if not service.is_pair:
+    if not service.has_single_form:
         return keys
-    keys["call"] = schema.batch.selector
-    # `share` fills only the message that holds the list.
-    if schema.scope_name and service.nesting == "flat":
-        keys["share"] = {schema.scope_name: schema.scope_name}
+    if service.is_pair:
+        keys["call"] = schema.batch.selector
+        # `share` fills only the message that holds the list.
+        if schema.scope_name and service.nesting == "flat":
+            keys["share"] = {schema.scope_name: schema.scope_name}
     if service.entries == "fields":
         keys["lift"] = {"fields": {field.name: field.name for field in schema.entry_fields()}}
     elif not service.has_message_entries:
         keys["lift"] = {"fields": {schema.id_name: schema.list_name}}
+    elif service.has_old_clients:
+        keys["lift"] = {"fields": {OLD_RECORD: schema.list_name}}
+    return keys
+
+
+def old_reply_keys(schema: Schema) -> dict:
+    keys = {"legacy": schema.old_part_name}
+    if schema.service.has_statuses:
+        keys["status_field"] = "status"
+        if schema.service.legacy == "error_inside":
+            keys["status"] = {"else": "OK"}
     return keys
 
 
@@ -264,12 +276,14 @@ def reply_keys(schema, match):
     keys = {"subresponse_field": schema.parts_path}
     if match:
         keys["match"] = match
-    if not service.is_pair:
+    if not service.has_single_form:
         return keys
-    if service.has_statuses:
+    if service.has_old_clients:
+        keys |= old_reply_keys(schema)
+    elif service.has_statuses:
         keys["status_field"] = "status"
         keys["unwrap"] = "item"
-    if service.beside == "total":
+    if service.is_pair and service.beside == "total":
         keys["wrap"] = "item"
     if isinstance(match, dict) and service.absent == "omitted" and service.parts_repeat_key:
         keys["missing"] = "alone" if service.beside == "page_token" else "NOT_FOUND"

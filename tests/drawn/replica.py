@@ -37,8 +37,8 @@ class Replica:
         self.is_reflected = False
 
     def run(self, method: Method, store: dict, entries: list[Entry]) -> Result:
-        if method is self.schema.single:
-            return self.model.single(store, entries[0])
+        if method is self.schema.called:
+            return self.model.call_directly(store, entries)
         return self.model.batch(store, entries)
 
     async def answer_mark(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes:

@@ -91,6 +91,8 @@ def print_case(verdict):
     service = case.service
     print(f"\n=== seed {case.seed}: {service.operation}, {', '.join(service.odd())}")
     flags = f"--policy {case.policy} --limit {case.limit}"
+    if service.has_old_clients:
+        flags += " --legacy"
     if case.has_release:
         flags += " --rollout" if case.is_rollout else " --release"
     print(f"repeat: make drawn SEEDS={case.seed} DRAWN_ARGS='{flags}'")

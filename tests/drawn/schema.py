@@ -1,8 +1,10 @@
 """The methods and messages of a service, and how the model's entries and parts map to them."""
 
 import itertools
+from dataclasses import replace
 
 import grpc
+from google.protobuf.message import Message
 
 from . import companions, proto
 from .choices import Service
@@ -32,6 +34,8 @@ BESIDE = {
 VOLATILE = ("server_time", "sample")
 REQUEST_ENVELOPE = "batch"
 REPLY_ENVELOPE = "data"
+# The field in which an old client sends a record.
+OLD_RECORD = "item"
 
 
 class Schema:
@@ -98,6 +102,7 @@ class Schema:
         self.list_name = lists.get(service.entries, scalar_list)
         is_item_list = service.has_keyed_parts and not service.has_statuses
         self.parts_name = "items" if is_item_list else "results"
+        self.old_part_name = self.parts_name.removesuffix("s")
         if service.release == "renamed":
             self.list_name = f"input_{self.list_name}"
             self.parts_name = f"output_{self.parts_name}"
@@ -179,6 +184,13 @@ class Schema:
         outcome = [Field(self.declare_item(), "item"), Field(self.declare_status(), "status")]
         return self.declare("ItemResult", keys + outcome)
 
+    def old_request_fields(self) -> list[Field]:
+        if not self.service.has_old_clients:
+            return []
+        if self.service.entries == "record":
+            return [Field(self.declare_item(), OLD_RECORD)]
+        return self.entry_fields()
+
     def batch_request_fields(self):
         service = self.service
         comment = ""
@@ -189,7 +201,7 @@ class Schema:
         entries = Field(self.declare_entry(), self.list_name, is_repeated=True, comment=comment)
         if service.nesting == "envelope":
             entries = Field(self.declare("ItemBatch", [entries]), REQUEST_ENVELOPE)
-        fields = [*self.scope_fields(), entries]
+        fields = [*self.scope_fields(), *self.old_request_fields(), entries]
         if service.selection == "filter":
             fields.append(Field("int64", "version_greater_than"))
         return fields
@@ -197,6 +209,8 @@ class Schema:
     def batch_reply_fields(self):
         service = self.service
         fields = []
+        if service.has_old_clients:
+            fields.append(Field(self.declare_part(), self.old_part_name))
         if service.has_parts:
             parts = Field(self.declare_part(), self.parts_name, is_repeated=True)
             if service.nesting == "envelope":
@@ -226,8 +240,10 @@ class Schema:
         """The request that a client sends for these entries."""
         service = self.service
         values = {self.scope_name: entries[0].scope} if self.scope_name else {}
-        if service.is_pair:
-            values |= values_of(entries[0], self.entry_names)
+        if service.is_pair or entries[0].is_legacy:
+            own = values_of(entries[0], self.entry_names)
+            is_nested = service.has_old_clients and service.entries == "record"
+            values |= {OLD_RECORD: own} if is_nested else own
             return self.classes[self.called.request](**values)
 
         if service.has_message_entries:
@@ -246,9 +262,18 @@ class Schema:
         if self.service.nesting == "envelope":
             request = getattr(request, REQUEST_ENVELOPE)
         elements = getattr(request, self.list_name)
+        if self.service.has_old_clients and not elements:
+            return self.old_entries_in(request, scope)
         if self.service.has_message_entries:
             return [self.entry_in(element, scope) for element in elements]
         return [Entry(id, scope=scope) for id in elements]
+
+    def old_entries_in(self, request: Message, scope: str) -> list[Entry]:
+        """The entry in the old fields. A request that sets none of them is an empty list."""
+        holder = getattr(request, OLD_RECORD) if self.service.entries == "record" else request
+        if not any(getattr(holder, name) for name in self.entry_names):
+            return []
+        return [replace(self.entry_in(holder, scope), is_legacy=True)]
 
     def entry_in(self, message, scope):
         values = {held: getattr(message, name) for name, held in self.entry_names.items()}
@@ -272,7 +297,9 @@ class Schema:
     def batch_reply_values(self, result):
         service = self.service
         values = {}
-        if service.has_parts:
+        if result.is_legacy:
+            values = {self.old_part_name: self.part_values(result.parts[0])}
+        elif service.has_parts:
             listed = {self.parts_name: [self.part_values(part) for part in result.parts]}
             values = {REPLY_ENVELOPE: listed} if service.nesting == "envelope" else listed
         if service.beside in BESIDE:

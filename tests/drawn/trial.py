@@ -208,6 +208,8 @@ async def run_load(
         client = Client(channel, server, schema)
         observations = await client.run(bursts, fills_permit=verdict.case.limit != "window")
     assess(observations, schema, verdict)
+    if schema.service.has_old_clients:
+        return any(map(judge.has_merged_old_call, observations))
     return any(map(judge.has_merged, observations))
 
 
