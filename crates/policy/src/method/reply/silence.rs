@@ -1,8 +1,9 @@
 //! Finds the fields by which a reply may say that it lacks some parts only for now.
 
 use ferry_layers::wire::rules::{Rules, ValueType};
+use prost_reflect::Kind;
 
-use super::envelope::with_descendants;
+use super::envelope::{is_list, with_descendants};
 use crate::{method::descriptors::Place, sections::ReplyFile, vocabulary::loader};
 
 /// Adds to `rules` those in `outer`, a field of the reply or of a message around its parts.
@@ -27,9 +28,24 @@ pub(super) fn add_signs(outer: &Place, file: &ReplyFile, rules: &mut Rules) {
         }
         if loader::announces_more(field.name()) {
             rules.more.push(path);
-        } else if rules.read && place == *outer && !loader::is_harmless(field.name()) {
+        } else if rules.read && place == *outer && !is_harmless(&place) {
             // The reply to a write may list only failures, and so never be complete.
             rules.unexplained.push(path);
         }
     }
+}
+
+fn is_harmless(place: &Place) -> bool {
+    let is_integer = place.is_integer()
+        || matches!(
+            place.kind,
+            Kind::Sint32
+                | Kind::Sint64
+                | Kind::Fixed32
+                | Kind::Fixed64
+                | Kind::Sfixed32
+                | Kind::Sfixed64
+        );
+    loader::is_harmless(place.name())
+        || is_integer && !is_list(place) && loader::is_log_index(place.name())
 }

@@ -26,6 +26,8 @@ const HARMLESS: [&str; 9] = [
     "request",
     "total",
 ];
+/// Words that make an index a position in a replicated log.
+const LOG: [&str; 5] = ["applied", "commit", "committed", "log", "raft"];
 
 /// Every capital letter begins a word here, also one that follows another.
 fn has_word(name: &str, words: &[&str]) -> bool {
@@ -52,4 +54,15 @@ pub(crate) fn announces_more(name: &str) -> bool {
 
 pub(crate) fn is_harmless(name: &str) -> bool {
     has_word(name, &HARMLESS)
+}
+
+/// Each word has to be known: `resume_log_index` says where to go on.
+pub(crate) fn is_log_index(name: &str) -> bool {
+    let mut words = super::words(name);
+    words.retain(|word| !matches!(&**word, "last" | "current"));
+    words
+        .pop_if(|last| matches!(&**last, "index" | "idx"))
+        .is_some()
+        && !words.is_empty()
+        && words.iter().all(|word| LOG.contains(&&**word))
 }
