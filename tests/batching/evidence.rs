@@ -9,6 +9,7 @@ mod forecast;
 mod histories;
 mod models;
 mod new_fields;
+mod old_replies;
 mod order;
 mod outcomes;
 mod refusals;

@@ -5,7 +5,7 @@ use ferry_layers::{
     limit::Algorithm,
     wire::{
         Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField,
-        rules::{Bound, Matching},
+        rules::{Bound, LegacyReply, Matching},
     },
 };
 use tonic::Code;
@@ -524,10 +524,14 @@ fn reply(method: &Method) -> String {
         Matching::Key(_) | Matching::Index(_) => "",
     };
     if plan.wrap().is_none() {
-        let status = plan.rules().statuses.first().map(|_| {
-            "; a caller of the single form gets a failed one as its status, unless the call is \
-             unbatched: then the status is OK and the failure is in the reply"
-        });
+        let status = match &plan.rules().legacy_reply {
+            Some(field) => Some(legacy_reply(plan, field)),
+            None => plan.rules().statuses.first().map(|_| {
+                "; a caller of the single form gets a failed one as its status, unless the call is \
+                 unbatched: then the status is OK and the failure is in the reply"
+                    .to_owned()
+            }),
+        };
         return format!(
             "{reply}: each caller gets its own {name}{by}, and everything else \
              unchanged{}{for_all}",
@@ -554,6 +558,22 @@ fn reply(method: &Method) -> String {
         what += "; if a part has a status of its own, its caller alone gets that status";
     }
     what
+}
+
+/// What a caller of the single form gets under `reply.legacy`.
+fn legacy_reply(plan: &Plan, field: &LegacyReply) -> String {
+    let rules = plan.rules();
+    let if_failed = if field.keeps_failures {
+        ", with status OK even if it shows a failure"
+    } else if rules.statuses.is_empty() && rules.status_lists.is_empty() {
+        ""
+    } else {
+        ", or its entry's failure as its status"
+    };
+    format!(
+        "; a legacy caller gets its part in {} instead{if_failed}",
+        field.name
+    )
 }
 
 fn required_of_reply(text: &mut Lines, plan: &Plan) {

@@ -125,13 +125,23 @@ fn matched(plan: &Plan) -> String {
     if rules.is_inferred {
         how += "; the key is a guess, which single calls have to confirm";
     }
-    let missing = match (rules.missing, plan.wrap()) {
+    let missing: &str = match (rules.missing, plan.wrap()) {
         _ if matches!(&rules.matching, Matching::Position(clues) if clues.is_empty())
             && rules.missing.is_none() =>
         {
             return how;
         }
+        (Some(Missing::Status(code)), _) if rules.legacy_reply.is_some() => &format!(
+            "a reply without it, and a legacy caller {}",
+            name(code.into())
+        ),
         (Some(Missing::Status(code)), _) => name(code.into()),
+        (None, None) if rules.legacy_reply.is_some() && rules.read => {
+            "a reply without it, and a legacy caller the answer to its own call"
+        }
+        (None, None) if rules.legacy_reply.is_some() => {
+            "a reply without it, and a legacy caller INTERNAL"
+        }
         (Some(Missing::Empty), _) | (None, None) => "a reply without it",
         (Some(Missing::Alone), _) => "the answer to its own call",
         (None | Some(Missing::Unmatched), _) if rules.read => "the answer to its own call",

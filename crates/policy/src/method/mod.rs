@@ -130,6 +130,10 @@ fn check(
         let what = "the embedded group batches only writes; leave the key out";
         return found.add(at, format!("{}.read: {what}", file.path));
     }
+    if let (true, Some(name)) = (embedded, &file.form.reply.legacy) {
+        let what = "the embedded group answers only the batch form; leave the key out";
+        return name.fault(format_args!("{}.reply.legacy", file.path), what, found);
+    }
     let plan = plan(&file, &method, &form, (descriptors, write), warnings, found)?;
     let key_types = barrier::key_types(&file, &form);
     let is_split = file.form.reply.is_passed_whole

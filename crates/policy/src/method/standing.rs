@@ -164,6 +164,7 @@ fn unaccepted((method, _): &Checked, accepted: Option<&[String]>) -> Option<Stop
     (!fields.is_empty()).then(|| Stop {
         fields,
         lacks: lacks.clone(),
+        fillable: method.plan.rules().fillable.clone(),
         ..Stop::default()
     })
 }

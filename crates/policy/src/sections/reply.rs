@@ -52,6 +52,10 @@ pub(super) static REPLY: Keys = Keys::new(&[
     key("wrap", Text).example("user").help(
         "The field of the caller's reply that takes its part, if the part is not the whole reply.",
     ),
+    key("legacy", Text).example("result").help(
+        "The singular field beside the list of parts in which a legacy caller gets its part. It needs \
+         a lift without from, and no call.",
+    ),
     key("fill", Pairs).example("{header: header}").help(
         "Maps fields of the batch reply to fields of a part, which are filled if the part lacks \
          them.",
@@ -128,7 +132,10 @@ static STATUS: Keys = Keys::new(&[
     MESSAGE,
     OK,
     CODES,
-    ELSE,
+    ELSE.help(
+        "The gRPC status for any other code; `same` relays the number. With reply.legacy, `OK` leaves \
+         a failure in the caller's part.",
+    ),
     key("index", Text).example("index").help(
         "In a list that holds only failures: the field with the position of the failed entry.",
     ),
@@ -205,6 +212,9 @@ pub(crate) struct ReplyFile {
     pub(crate) subresponse: Option<At<String>>,
     pub(crate) unwrap: Option<At<String>>,
     pub(crate) wrap: Option<At<String>>,
+    pub(crate) legacy: Option<At<String>>,
+    /// Where the file says that legacy callers read a failure in their part.
+    pub(crate) keeps_failures: Option<Position>,
     pub(crate) fill: Vec<(At<String>, At<String>)>,
     pub(crate) lacks: Option<Vec<String>>,
     pub(crate) drop: Vec<At<String>>,
@@ -295,11 +305,13 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> ReplyFile {
     let replicate = reply.flag("replicate", found);
     let subresponse = reply.text("subresponse_field", found);
     let max_bytes = reply.size("max_bytes", found);
-    ReplyFile {
+    let mut file = ReplyFile {
         replicate: replicate.then(|| reply.place_of("replicate")),
         subresponse,
         unwrap: reply.text("unwrap", found),
         wrap: reply.text("wrap", found),
+        legacy: reply.text("legacy", found),
+        keeps_failures: None,
         fill: reply.pairs("fill", found).unwrap_or_default(),
         lacks: reply
             .texts("lacks", found)
@@ -315,7 +327,15 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> ReplyFile {
         columns: columns::read(&reply, found),
         require,
         max_bytes: reply.node("max_bytes").map(|_| max_bytes),
+    };
+    if file.legacy.is_some() {
+        let ok = file
+            .status_type
+            .otherwise
+            .take_if(|name| name.value == "OK");
+        file.keeps_failures = ok.map(|name| name.at);
     }
+    file
 }
 
 fn held(held: &Section<'_>, found: &mut Found) -> Option<HeldFile> {

@@ -17,6 +17,8 @@ pub struct Stop {
     pub errors: Vec<String>,
     /// All fields that a batch cannot supply.
     pub(crate) lacks: Vec<String>,
+    /// The pairs by which `reply.fill` could supply some of them.
+    pub(crate) fillable: Vec<(String, String)>,
     /// The rule fits each running release, but they disagree on what shows a failure.
     pub(crate) is_disputed: bool,
 }
@@ -46,9 +48,24 @@ impl fmt::Display for Stop {
         }
         write!(
             f,
-            "a batch cannot supply {} of the caller's reply. Add it to the batch method's reply, or map it \
-             with reply.fill if that has it beside its parts. If no client needs it, write under reply: lacks: [{}]",
-            self.fields.join(", "),
+            "a batch cannot supply {} of the caller's reply. ",
+            self.fields.join(", ")
+        )?;
+        for field in &self.fields {
+            match self.fillable.iter().find(|(_, to)| to == field) {
+                Some((from, to)) => write!(
+                    f,
+                    "If the batch's {from} has the same value, add {{{from}: {to}}} to reply.fill. "
+                )?,
+                None => write!(
+                    f,
+                    "No policy can supply {field} until the batch method's reply has it. "
+                )?,
+            }
+        }
+        write!(
+            f,
+            "If no client needs it, write under reply: lacks: [{}]",
             self.lacks.join(", ")
         )
     }

@@ -56,10 +56,34 @@ impl Batched {
         Self::new(policy.methods[0].clone())
     }
 
+    /// The rule with these `keys` for a service in package `t`, or the policy's errors.
+    pub(super) fn of_proto(proto: &str, keys: &str) -> Result<Self, String> {
+        let folder = tempfile::tempdir().unwrap();
+        let proto = format!("syntax = 'proto3'; package t; {proto}");
+        std::fs::write(folder.path().join("t.proto"), proto).unwrap();
+        let yaml =
+            format!("version: 2\nupstream: db:1\ndescriptors: t.proto\nmethods: [{{{keys}}}]");
+        let policy = Policy::load(&yaml, &folder.path().join("policy.yaml"))
+            .map_err(|faults| faults.to_string())?;
+        let set = protox::compile(["t.proto"], [folder.path()]).unwrap();
+        let pool = DescriptorPool::from_file_descriptor_set(set).unwrap();
+        Ok(Self::in_pool(policy.methods[0].clone(), &pool))
+    }
+
+    /// The answers to `calls` that share one batch, which gets this `reply`.
+    pub(super) fn split(&self, calls: &[&str], reply: &str) -> Vec<Answer> {
+        let pieces = Vec::from_iter(calls.iter().map(|call| self.piece(call).unwrap()));
+        self.one(&Vec::from_iter(&pieces), &mut |_| vec![reply.to_owned()])
+    }
+
     pub(super) fn new(method: Method) -> Self {
+        Self::in_pool(method, &POOL)
+    }
+
+    fn in_pool(method: Method, pool: &DescriptorPool) -> Self {
         let described = |path: &str| {
             let (service, name) = path[1..].split_once('/').unwrap();
-            let service = POOL.get_service_by_name(service).unwrap();
+            let service = pool.get_service_by_name(service).unwrap();
             service.methods().find(|m| m.name() == name).unwrap()
         };
         Self {

@@ -15,6 +15,8 @@ mod inherited;
 mod legacy;
 mod loads;
 mod numbers;
+mod old_replies;
+mod ordinary_replies;
 mod other_forms;
 mod poison;
 mod recipes;

@@ -14,6 +14,7 @@ use ferry_base::telemetry::{Refusals, names, opts};
 use ferry_layers::{
     batch::{Answering, BatchError, Sealing, ShedReason},
     clock::now,
+    wire::Plan,
 };
 use tonic::{Code, Status};
 
@@ -315,9 +316,14 @@ impl MethodMetrics {
 
     /// Counts entries that go alone, with their reason.
     pub fn on_alone(&self, reason: &str, entries: u32) {
+        self.on_unbatched(reason, entries, None);
+    }
+
+    /// The same. A warning advises what can help under the method's `plan`.
+    pub(crate) fn on_unbatched(&self, reason: &str, entries: u32, plan: Option<&Plan>) {
         let alone = self.alone.with_label_values(&[reason]);
         alone.inc_by(u64::from(entries));
-        self.mostly_unbatched.on_unbatched(&self.path, reason);
+        self.mostly_unbatched.on_unbatched(&self.path, reason, plan);
         if reason == "partitions" {
             let sent = self.batch_entries.get_sample_sum();
             self.mostly_unbatched

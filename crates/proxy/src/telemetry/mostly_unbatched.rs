@@ -5,6 +5,8 @@ use std::sync::{
     atomic::{AtomicU32, Ordering::Relaxed},
 };
 
+use ferry_layers::wire::{Plan, rules::OldReply};
+
 /// The score at which the warning comes. Each unbatched call adds one, and a few may be an operator's own.
 const WARN_AT: u32 = 50;
 /// What a mergeable call takes off, so the score rises only while nine calls in ten are unbatched.
@@ -17,13 +19,9 @@ const CURES: [(&str, &str); 5] = [
     (
         "unknown_field",
         "They have fields that the descriptors lack. If the clients are newer, update the \
-         descriptors. If old clients send one entry where the request now has a list, add \
-         lift.from; `ferry record` prints that rule",
+         descriptors",
     ),
-    (
-        "empty",
-        "Their batched_field has no entries. If clients send the fields of one entry instead, add a lift",
-    ),
+    ("empty", "Their batched_field has no entries"),
     (
         "unreadable",
         "They do not parse as the descriptors say. Update the descriptors",
@@ -58,7 +56,7 @@ impl MostlyUnbatched {
         _ = self.score.fetch_update(Relaxed, Relaxed, lowered);
     }
 
-    pub(super) fn on_unbatched(&self, path: &str, reason: &str) {
+    pub(super) fn on_unbatched(&self, path: &str, reason: &str, plan: Option<&Plan>) {
         let Some(place) = CURES.iter().position(|(known, _)| *known == reason) else {
             return;
         };
@@ -66,7 +64,11 @@ impl MostlyUnbatched {
             return;
         }
         self.score.store(0, Relaxed);
-        self.warnings[place].call_once(|| warn(path, reason, CURES[place].1));
+        self.warnings[place].call_once(|| {
+            let advice = plan.and_then(|plan| for_old_clients(reason, plan));
+            let cure = Vec::from_iter([CURES[place].1].into_iter().chain(advice.as_deref()));
+            warn(path, reason, &cure.join(". "));
+        });
     }
 
     /// Entries that overflow their method's partitions have counted as mergeable, so their totals decide.
@@ -78,6 +80,31 @@ impl MostlyUnbatched {
                 .call_once(|| warn(path, "partitions", cure));
         }
     }
+}
+
+/// What can be done if the calls come from old clients. A rule that already converts calls takes no other lift.
+fn for_old_clients(reason: &str, plan: &Plan) -> Option<String> {
+    if plan.lift().is_some() || plan.wrap().is_some() || plan.rules().merges_equal {
+        return None;
+    }
+    let add_lift = "If clients send the fields of one entry instead, add a lift";
+    Some(match (reason, &plan.rules().old_reply) {
+        ("empty", None) => add_lift.to_owned(),
+        ("empty", Some(OldReply::Singular(field))) => {
+            format!("{add_lift}, and under reply: legacy: {field}")
+        }
+        ("unknown_field", None) => {
+            "If old clients send one entry where the request now has a list, add \
+                                    lift.from; `ferry record` prints that rule"
+                .to_owned()
+        }
+        ("empty" | "unknown_field", Some(OldReply::Unmappable(fields))) => {
+            format!(
+                "Old clients that read {fields} stay unbatched, since ferry cannot map that reply"
+            )
+        }
+        _ => return None,
+    })
 }
 
 fn warn(path: &str, reason: &str, cure: &str) {

@@ -63,6 +63,12 @@ pub struct Rules {
     pub is_map: bool,
     /// The number and name of the field of a caller's reply that takes its part, if any does.
     pub part_field: Option<(u32, String)>,
+    /// Where a caller of the same method's single form gets its part, if not in the list.
+    pub legacy_reply: Option<LegacyReply>,
+    /// A field that seems to answer such callers, and that no batch fills. It only decides advice.
+    pub old_reply: Option<OldReply>,
+    /// The fields of a batch's reply that could fill those that callers lack, as pairs of names, for advice.
+    pub fillable: Vec<(String, String)>,
     /// How the reply is streamed, if it is.
     pub stream: Option<Stream>,
     /// Where a part reports that its entry failed.
@@ -103,6 +109,26 @@ pub struct Rules {
     pub warnings: Vec<String>,
 }
 
+/// The singular field beside the list of parts, in which old clients read their answer.
+#[derive(Clone, Debug)]
+pub struct LegacyReply {
+    /// Its number.
+    pub number: u32,
+    /// Its name, for descriptions.
+    pub name: String,
+    /// Old clients look for a failure in that field, so a failed part does not end their call.
+    pub keeps_failures: bool,
+}
+
+/// The name of a reply's field that seems to be only for old clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OldReply {
+    /// It has the type of a part, so it could be the [`LegacyReply`].
+    Singular(String),
+    /// No rule can fill it.
+    Unmappable(String),
+}
+
 /// The numbers of a string that only names a call, such as `request_id`.
 #[derive(Clone, Copy, Debug)]
 pub struct CallId {
@@ -136,6 +162,16 @@ impl Rules {
     #[must_use]
     pub const fn has_entry_errors(&self) -> bool {
         !(self.statuses.is_empty() && self.status_lists.is_empty() && self.part_errors.is_empty())
+    }
+
+    /// Whether a caller that sent a list gets its reply without a `missing` part. Where old clients have
+    /// a field of their own, a status is only for them.
+    pub(crate) const fn omits_from_list(&self, missing: Option<Missing>) -> bool {
+        match missing {
+            None | Some(Missing::Empty) => true,
+            Some(Missing::Status(_)) => self.legacy_reply.is_some(),
+            Some(Missing::Alone | Missing::Unmatched) => false,
+        }
     }
 
     /// How an element of the list of parts is encoded.

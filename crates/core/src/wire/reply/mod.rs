@@ -4,6 +4,7 @@ mod copied;
 mod doubt;
 mod fit;
 mod guess;
+mod legacy;
 mod opened;
 mod pairing;
 mod part;

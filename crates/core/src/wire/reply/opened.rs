@@ -17,7 +17,7 @@ use crate::wire::{
         Malformed, Record, Step, WireType, elements_of, put_len, put_record, put_tag, records,
         unpack,
     },
-    plan::{Clue, Learned, Matching, Missing, Plan, SplitError, SplitShape, StatusList},
+    plan::{Clue, Learned, Matching, Plan, SplitError, SplitShape, StatusList},
     request::{Entries, Piece},
 };
 
@@ -169,7 +169,7 @@ impl<'a> Opened<'a> {
             opened.drop_placeholders(trust, &all());
         }
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
-        let omits_parts = matches!(plan.rules.missing, None | Some(Missing::Empty));
+        let omits_parts = plan.rules.omits_from_list(plan.rules.missing);
         if has_gaps && omits_parts && plan.wrap().is_none() {
             opened.assign_placeholders();
         }
@@ -313,6 +313,7 @@ impl<'a> Opened<'a> {
             statuses: statuses.collect(),
             places: None,
         };
+        let legacy_field = plan.rules.legacy_reply.as_ref().map(|field| field.number);
         let not_a_message = |name: &String| SplitError::NotAMessage {
             field: name.clone(),
         };
@@ -324,6 +325,10 @@ impl<'a> Opened<'a> {
                 }
                 elements_of(&record, reply, opened.wire, &mut opened.parts)
                     .map_err(|why| plan.no_reply(why))?;
+                continue;
+            }
+            // A server may repeat one entry's part there, which other callers must not get.
+            if legacy_field == Some(record.number) {
                 continue;
             }
             let mut lists = opened.statuses.iter_mut();
@@ -401,11 +406,16 @@ impl<'a> Opened<'a> {
         })
     }
 
-    /// Writes the reply with the elements of the callers' entries `own`, and no others.
-    pub(super) fn write_own(&self, own: Range<usize>, out: &mut BytesMut) {
+    /// Writes the fields that belong to no entry.
+    pub(super) fn write_others(&self, out: &mut BytesMut) {
         for record in &self.others {
             out.extend_from_slice(&self.reply[record.start..record.end]);
         }
+    }
+
+    /// Writes the reply with the elements of the callers' entries `own`, and no others.
+    pub(super) fn write_own(&self, own: Range<usize>, out: &mut BytesMut) {
+        self.write_others(out);
         let has_placeholder =
             |entry| matches!(*self.owned(entry), Owned::Part(part) if self.parts[part].is_empty());
         let has_moved_part = self.has_moved_placeholders && own.clone().any(has_placeholder);
@@ -615,15 +625,21 @@ impl List<'_> {
     /// Writes an element that belongs to its caller's entry at `index`.
     #[inline]
     fn write(&self, element: usize, index: usize, out: &mut BytesMut) {
-        let mut element = Cow::Borrowed(self.elements[element]);
-        if let Matching::Index(path) = self.matching {
-            element = Cow::Owned(match &path.steps[..] {
-                [step] => reindexed(&element, step.number, index),
-                _ => reindexed(&[], 0, index),
-            });
-        }
+        let element = at_index(self.matching, self.elements[element], index);
         put_record(out, self.number, self.wire, &element);
     }
+}
+
+/// `element` as it answers the entry at `index` of its caller's own request.
+#[inline]
+pub(super) fn at_index<'a>(matching: &Matching, element: &'a [u8], index: usize) -> Cow<'a, [u8]> {
+    let Matching::Index(path) = matching else {
+        return Cow::Borrowed(element);
+    };
+    Cow::Owned(match &path.steps[..] {
+        [step] => reindexed(element, step.number, index),
+        _ => reindexed(&[], 0, index),
+    })
 }
 
 /// `element` with `index` in its field `number`; the bare index if `number` is 0.

@@ -284,6 +284,9 @@ impl Plan {
                 Form::Whole | Form::Fields | Form::Value if self.wrap.is_some() => {
                     self.unwrapped(shape, &opened, first, missing, &mut unknown, &mut out)?
                 }
+                Form::Fields if let Some(field) = &self.rules.legacy_reply => {
+                    self.in_legacy_field(field, &opened, first, missing, &mut out)?
+                }
                 form => self.alike(&opened, form, own, missing, &mut out)?,
             };
             if matches!(written, Err(Failure::Alone | Failure::Unmatched(_)))
@@ -311,7 +314,8 @@ impl Plan {
                 if let Some(path) = holder {
                     *part = path.replace(reply, has_holder.then_some(&part[..])).into();
                 }
-                opened.keep_own_statuses(own, part);
+                let is_legacy = self.rules.legacy_reply.is_some() && piece.form() == Form::Fields;
+                opened.keep_own_statuses(if is_legacy { 0..0 } else { own }, part);
             }
         }
         self.keep_own_summaries(reply, &opened, pieces, &mut parts);
@@ -360,6 +364,39 @@ impl Plan {
         }
     }
 
+    /// The type of a part, and the encoding of its default value.
+    pub(super) fn part_type(&self) -> (ValueType, &'static [u8]) {
+        match self.rules.part_numbers {
+            None => (ValueType::Message(Vec::new()), &[]),
+            Some(WireType::Fixed32) => (ValueType::Number(Kind::Fixed32), &[0; 4]),
+            Some(WireType::Fixed64) => (ValueType::Number(Kind::Fixed64), &[0; 8]),
+            Some(_) => (ValueType::Number(Kind::Varint), &[0]),
+        }
+    }
+
+    /// The part in an `element` of the list: all of it, or its value if the list is a map.
+    pub(super) fn part_in<'a>(&self, element: &'a [u8]) -> Result<Cow<'a, [u8]>, SplitError> {
+        if !self.rules.is_map {
+            return Ok(Cow::Borrowed(element));
+        }
+        let (_, default) = self.part_type();
+        Ok(self
+            .field_of(element, MAP_VALUE)?
+            .unwrap_or(Cow::Borrowed(default)))
+    }
+
+    /// The field `number` of an `element`, which is encoded like a part.
+    fn field_of<'a>(
+        &self,
+        element: &'a [u8],
+        number: u32,
+    ) -> Result<Option<Cow<'a, [u8]>>, SplitError> {
+        let (kind, _) = self.part_type();
+        let rivals = Vec::new();
+        let found = Step { number, rivals }.find(element, &kind);
+        found.map_err(|why| self.no_reply(why))
+    }
+
     /// Writes the reply of a caller whose method answers with the part of its one `entry`.
     fn unwrapped(
         &self,
@@ -378,23 +415,9 @@ impl Plan {
             Owned::Nothing => None,
             Owned::Parts(_) | Owned::Unclear => return Ok(Err(unclear())),
         };
-        let (kind, absent_value) = match self.rules.part_numbers {
-            None => (ValueType::Message(Vec::new()), &[][..]),
-            Some(WireType::Fixed32) => (ValueType::Number(Kind::Fixed32), &[0; 4][..]),
-            Some(WireType::Fixed64) => (ValueType::Number(Kind::Fixed64), &[0; 8][..]),
-            Some(_) => (ValueType::Number(Kind::Varint), &[0][..]),
-        };
-        let inner = |number, within| {
-            let rivals = Vec::new();
-            let found = Step { number, rivals }.find(within, &kind);
-            found.map_err(|why| self.no_reply(why))
-        };
-        let value;
-        let mut part = element;
-        if let (Some(element), true) = (element, self.rules.is_map) {
-            value = inner(MAP_VALUE, element)?.unwrap_or(absent_value.into());
-            part = Some(&value);
-        }
+        let (kind, _) = self.part_type();
+        let value = element.map(|element| self.part_in(element)).transpose()?;
+        let mut part = value.as_deref();
         let mut check = |message: Option<&[u8]>, known: &Option<Vec<u32>>| {
             if let Some(doubt) = message.and_then(|it| Doubt::of_fields(it, known.as_ref())) {
                 *unknown = Some(doubt);
@@ -403,7 +426,7 @@ impl Plan {
         check(part, &self.rules.known.element);
         let unwrapped;
         if let (Some(element), Some((number, name))) = (part, &shape.unwrap) {
-            unwrapped = inner(*number, element)?;
+            unwrapped = self.field_of(element, *number)?;
             part = unwrapped.as_deref();
             if part.is_none() && missing == Ok(None) {
                 return Ok(Err(Failure::Unmatched(format!(
@@ -447,7 +470,7 @@ impl Plan {
             };
             match (opened.owned(entry).as_ref(), missing) {
                 (Owned::Unclear, _) => return Ok(Err(unclear())),
-                (Owned::Nothing, Ok(Some(rule))) if rule != Missing::Empty && !has_failed => {
+                (Owned::Nothing, Ok(rule)) if !self.rules.omits_from_list(rule) && !has_failed => {
                     return Ok(Err(absent(missing)));
                 }
                 _ => {}
@@ -475,11 +498,11 @@ impl Plan {
 }
 
 /// The rule for an entry without a part; `Err` if the reply broke off.
-type IfMissing = Result<Option<Missing>, ()>;
+pub(super) type IfMissing = Result<Option<Missing>, ()>;
 
 const NO_PART: &str = "the upstream's reply has nothing for this call";
 
-fn absent(missing: IfMissing) -> Failure {
+pub(super) fn absent(missing: IfMissing) -> Failure {
     match missing {
         Ok(Some(Missing::Status(code))) => Failure::Status(plain(code, NO_PART.into())),
         Ok(Some(Missing::Alone)) => Failure::Alone,

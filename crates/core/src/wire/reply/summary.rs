@@ -115,7 +115,7 @@ impl Plan {
     }
 
     /// How many failures `part` reports: one, unless it has a list of them.
-    fn failures_in(&self, part: &[u8]) -> usize {
+    pub(super) fn failures_in(&self, part: &[u8]) -> usize {
         let count = |rule: &StatusRule| {
             let all = records(part).flatten();
             let own = all.filter(|record| Some(record.number) == rule.field());

@@ -5,7 +5,10 @@
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use crate::method::descriptors::{alike, is_choice, same, unlike};
+use crate::{
+    method::descriptors::{alike, is_choice, same, single, unlike},
+    sections::ReplyFile,
+};
 
 /// How a message stands for a caller's reply.
 #[derive(Debug, Default)]
@@ -91,17 +94,38 @@ impl Fit {
     }
 
     /// What to do about a `part` that does not stand for `reply`, for the reason `why`.
-    pub(super) fn remedy(part: &MessageDescriptor, reply: &MessageDescriptor, why: &str) -> String {
+    pub(super) fn remedy(
+        part: &MessageDescriptor,
+        reply: &MessageDescriptor,
+        why: &str,
+        file: &ReplyFile,
+    ) -> String {
         let holds = |kind: Kind| {
             kind.as_message()
                 .is_some_and(|held| Self::of(held, reply, &[]).is_ok())
         };
         let mut fields = part.fields().filter(|field| !field.is_list());
-        match fields.any(|field| holds(field.kind())) {
-            true => "name the field that holds it with unwrap".into(),
-            false => format!(
-                "{why}; if parts repeat fields of their entries, name those under reply.match"
-            ),
+        let takes_part = |field: &FieldDescriptor| {
+            single(field)
+                && field
+                    .kind()
+                    .as_message()
+                    .is_some_and(|held| same(held, part))
+        };
+        let has_common_field = part
+            .fields()
+            .any(|field| Self::number(&field, reply).is_some());
+        let may_be_bare_key = reply.fields().len() == 0;
+        if file.unwrap.is_none() && fields.any(|field| holds(field.kind())) {
+            "name the field that holds it with unwrap".into()
+        } else if let Some(field) = reply.fields().find(takes_part) {
+            format!("{why}; add under reply: wrap: {}", field.name())
+        } else if file.unwrap.is_some() {
+            format!("{why}; unwrap must name a message whose fields callers know")
+        } else if file.matching.is_none() && (has_common_field || may_be_bare_key) {
+            format!("{why}; if parts repeat fields of their entries, name those under reply.match")
+        } else {
+            format!("{why}; no policy can give callers that field")
         }
     }
 }

@@ -4,6 +4,7 @@
 mod dropped;
 mod envelope;
 mod fit;
+mod legacy;
 mod matching;
 mod parts;
 pub(super) mod reported;
@@ -90,6 +91,7 @@ pub(super) fn check(
                 parts,
             };
             let (split, lacks, unread) = splitting.check(method, &mut rules, found)?;
+            rules.fillable = splitting.fillable(&lacks, &method.output());
             let unwrap = split.unwrap.as_ref().map(|(number, _)| *number);
             rules.part_errors = summary::part_errors(&splitting.parts, unwrap, &rules);
             refusals = summary::refusals(&splitting.parts, unwrap);
@@ -99,6 +101,7 @@ pub(super) fn check(
             let keys = [
                 "unwrap",
                 "wrap",
+                "legacy",
                 "fill",
                 "status_field",
                 "status",
@@ -160,10 +163,14 @@ pub(super) fn check(
         error.is_copied &= !rules.known.dropped.contains(&error.numbers[0]);
     }
     let (mut for_all, mut unread_of_reply) = (Vec::new(), Vec::new());
-    let fields = match rules.stream {
+    let mut fields = match rules.stream {
         Some(Stream::Parts) => Vec::new(),
         _ => envelope.fields(split.as_ref().map(|split| split.subresponse)),
     };
+    if let Some(legacy) = &rules.legacy_reply {
+        let own = holder.child(&holder.message()?.get_field(legacy.number)?);
+        fields.retain(|field| *field != own);
+    }
     for field in &fields {
         let name = field.path().name;
         let is_list = envelope::is_list(field);
@@ -268,7 +275,11 @@ fn unsplit(
     rules: &Rules,
 ) -> String {
     let path = &file.path;
-    let remedy = match target.output().fields().any(|field| field.is_list()) {
+    let remedy = match target
+        .output()
+        .fields()
+        .any(|field| field.is_list() || field.is_map())
+    {
         true => "name the field of its parts with reply.subresponse_field",
         false => "it has no part for each entry",
     };
@@ -347,6 +358,7 @@ fn none_of(
     let names = [
         ("unwrap", file.unwrap.as_ref().map(|name| name.at)),
         ("wrap", file.wrap.as_ref().map(|name| name.at)),
+        ("legacy", file.legacy.as_ref().map(|name| name.at)),
         ("fill", file.fill.first().map(|(from, _)| from.at)),
         ("status_field", file.status.as_ref().map(|name| name.at)),
         ("status", file.status_type.place.as_ref().map(|key| key.at)),

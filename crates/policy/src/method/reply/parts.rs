@@ -3,7 +3,7 @@
 
 use ferry_layers::wire::{
     Fill, SplitShape, StatusShape,
-    rules::{Missing, Path, Rules, Stream},
+    rules::{Missing, OldReply, Path, Rules, Stream},
 };
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
@@ -18,6 +18,7 @@ use crate::{
         request::form::Form,
     },
     sections::{MethodFile, ReplyFile},
+    vocabulary::Name,
     yaml::{At, Found},
 };
 
@@ -129,6 +130,9 @@ impl Splitting<'_> {
             status: standard_status(rules),
             ..SplitShape::default()
         };
+        if let Some(name) = &file.legacy {
+            rules.legacy_reply = Some(self.legacy_reply(name, rules, found)?);
+        }
         let has_status = file.status.is_some();
         let fields = parts.part.message().into_iter().flat_map(|p| p.fields());
         let fields: Vec<_> = fields.filter(|f| !read.contains(&f.number())).collect();
@@ -136,14 +140,24 @@ impl Splitting<'_> {
             let what = "is for batches that call another method: without call, each caller gets \
                         the reply with its own sub-responses; leave it out";
             none_of(&["unwrap", "wrap", "fill"], (path, file), what, found)?;
-            let remedy = "write replicate: true beside subresponse_field if that is right; else \
-                          ferry cannot split this reply";
+            self.note_old_reply(rules);
+            let remedy = &match &rules.old_reply {
+                Some(OldReply::Singular(name)) if self.whole.lift.is_some() => {
+                    format!(
+                        "if old clients read their answer in {name}, add under reply: legacy: {name}"
+                    )
+                }
+                _ => "write replicate: true beside subresponse_field if that is right; else \
+                      ferry cannot split this reply"
+                    .to_owned(),
+            };
             let beside = rules
                 .status_lists
                 .iter()
                 .filter(|list| list.holder.is_none());
             let lists = beside.map(|list| list.number);
-            let lists: Vec<_> = lists.chain([parts.number]).collect();
+            let legacy_field = rules.legacy_reply.as_ref().map(|field| field.number);
+            let lists: Vec<_> = lists.chain([parts.number]).chain(legacy_field).collect();
             no_list_for_all(
                 (path, parts.name.at),
                 file,
@@ -170,7 +184,8 @@ impl Splitting<'_> {
                 rules.missing.get_or_insert(Missing::Unmatched);
             }
             // The caller of an older message does not look for a status in the parts.
-            let is_older = self.whole.lift.iter().any(|lift| lift.from.is_some());
+            let is_older = self.whole.lift.iter().any(|lift| lift.from.is_some())
+                || rules.legacy_reply.iter().any(|field| !field.keeps_failures);
             for field in fields.iter().filter(|_| is_older && !has_status) {
                 statuses::guess_in_part(parts, field, rules);
             }
@@ -188,7 +203,19 @@ impl Splitting<'_> {
         }
         let Some(element) = parts.part.message() else {
             let at = format_args!("{path}.reply.subresponse_field");
-            return parts.name.fault(at, NO_PARTS, found);
+            let reply = method.output();
+            let remedy = match reply.fields().find(|field| self.takes_part(field)) {
+                Some(field) => format!(
+                    "if callers read a part as {0}, add under reply: wrap: {0}",
+                    field.name()
+                ),
+                None => format!(
+                    "{} has no field for one {}",
+                    reply.name(),
+                    type_name(&parts.part.kind)
+                ),
+            };
+            return parts.name.fault(at, format!("{NO_PARTS}; {remedy}"), found);
         };
         read.extend(read_fields(&rules.matching, parts.is_map()));
         let (unwrap, part) = self.part(element, found)?;
@@ -237,7 +264,7 @@ impl Splitting<'_> {
                     part.full_name(),
                     method.name(),
                     reply.full_name(),
-                    Fit::remedy(&part, &reply, &why)
+                    Fit::remedy(&part, &reply, &why, file)
                 );
                 return found.add(at, format!("{path}.reply: a part {what}"));
             }
@@ -262,6 +289,33 @@ impl Splitting<'_> {
         split.fill = fill.into_iter().collect::<Option<_>>()?;
         lacks.retain(|name| split.fill.iter().all(|fill| fill.to_name != *name));
         Some((split, lacks, unread))
+    }
+
+    /// The pairs by which `reply.fill` could supply fields that the callers' `own` reply `lacks`.
+    pub(super) fn fillable(
+        &self,
+        lacks: &[String],
+        own: &MessageDescriptor,
+    ) -> Vec<(String, String)> {
+        if self.parts.stream == Some(Stream::Parts) {
+            return Vec::new();
+        }
+        let pair = |name: &String| {
+            let inner = own.get_field_by_name(name).filter(single)?;
+            // That two fields are flags or numbers does not relate them.
+            let is_related = |outer: &FieldDescriptor| match inner.kind() {
+                Kind::Message(_) | Kind::Enum(_) => true,
+                Kind::Bool => outer.name() == name,
+                _ => Name::of(outer.name()).shares_word_with(&Name::of(name)),
+            };
+            let sources = self
+                .reply
+                .fields()
+                .filter(|outer| alike(outer, &inner) && is_related(outer));
+            let outer = sources.min_by_key(|outer| outer.name() != name)?;
+            Some((outer.name().to_owned(), name.clone()))
+        };
+        lacks.iter().filter_map(pair).collect()
     }
 
     /// Resolves `reply.wrap`, the field `name` for parts of this `kind`. Returns the other fields.

@@ -2,7 +2,7 @@
 //! field that looks like a status and that no caller would get otherwise.
 
 use ferry_layers::wire::rules::{
-    ErrorRule, Fails, Matching, Rules, StatusList, StatusRule, ValueType,
+    ErrorRule, Fails, Matching, Missing, Rules, StatusList, StatusRule, ValueType,
 };
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     method::descriptors::{Place, fields, single},
-    sections::{MethodFile, StatusFile},
+    sections::{MatchFile, MethodFile, StatusFile},
     vocabulary::loader,
     yaml::{At, Found},
 };
@@ -36,8 +36,10 @@ pub(super) fn written(
     let Some(name) = &file.form.reply.status else {
         let what = "needs status_field, which names the status";
         return match &status.place {
-            Some(place) => found.add(place.at, format!("{}: {what}", place.value)),
-            None => Some(Vec::new()),
+            Some(place) if file.form.reply.keeps_failures.is_none() => {
+                found.add(place.at, format!("{}: {what}", place.value))
+            }
+            _ => Some(Vec::new()),
         };
     };
     let first = name.value.split('.').next().unwrap_or_default();
@@ -70,7 +72,18 @@ pub(super) fn written(
         only_if_failed: is_part,
     };
     let rule = candidate.rule(status, found);
-    let rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
+    let mut rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
+    if is_part
+        && rule.fails == Fails::IfPresent
+        && let Some(code) = status.code.first()
+        && !lists_only_failures(file, &candidate)
+    {
+        rule.fails = Fails::ByCode;
+        // Such an enum has no value that is named as a success.
+        if place.resolve(code, &at, found)?.kind.as_enum().is_some() {
+            rule.ok.retain(|code| *code == 0);
+        }
+    }
     let own = parts.part.steps.len();
     let mut read: Vec<u32> = match place.steps.get(own) {
         Some(field) => vec![field.number()],
@@ -84,6 +97,25 @@ pub(super) fn written(
     }
     rules.statuses.push(rule);
     Some(read)
+}
+
+/// Whether only the entries that failed have a `part`, which is then a failure whatever its code.
+fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>) -> bool {
+    let reply = &file.form.reply;
+    let is_by_position = reply
+        .matching
+        .iter()
+        .any(|by| matches!(by.value, MatchFile::Position));
+    let holds_answer = reply.unwrap.is_some() || reply.wrap.is_some() || file.form.read.is_some();
+    let may_be_omitted = reply
+        .missing
+        .iter()
+        .any(|rule| rule.value == Missing::Empty);
+    if may_be_omitted {
+        part.is_error() || !(holds_answer || is_by_position)
+    } else {
+        part.is_error() && !is_by_position
+    }
 }
 
 /// The list, other than that of the parts, that `name` leads to from their `holder` or else from

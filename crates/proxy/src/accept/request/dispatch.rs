@@ -316,7 +316,11 @@ impl<S: Submit> Dispatcher<S> {
             }
             (Decision::Single(reason), _) => {
                 if let Some((reason, (_, rules))) = reason.zip(method) {
-                    rules.metrics.on_alone(reason.label(), inspected.entries);
+                    rules.metrics.on_unbatched(
+                        reason.label(),
+                        inspected.entries,
+                        Some(&rules.plan),
+                    );
                     inspected
                         .key
                         .iter()

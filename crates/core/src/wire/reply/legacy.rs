@@ -1,0 +1,70 @@
+//! Writes the reply of an old client, which reads its part in a singular field and knows no list.
+
+use bytes::BytesMut;
+
+use super::{
+    opened::{Opened, at_index},
+    pairing::Owned,
+    split::{Failure, IfMissing, absent, unclear},
+};
+use crate::wire::{
+    encoding::put_record,
+    plan::{Clue, LegacyReply, Matching, Missing, Plan, SplitError},
+};
+
+impl Plan {
+    /// Writes the part of `entry` as this `field`, and the rest of the reply without its lists.
+    pub(super) fn in_legacy_field(
+        &self,
+        field: &LegacyReply,
+        opened: &Opened<'_>,
+        entry: usize,
+        missing: IfMissing,
+        out: &mut BytesMut,
+    ) -> Result<Result<(), Failure>, SplitError> {
+        match opened.failure(self, entry)? {
+            Some(Failure::Status(_))
+                if field.keeps_failures && opened.listed_failures(entry) == 0 => {}
+            Some(failure) => return Ok(Err(failure)),
+            None => {}
+        }
+        let element = match opened.owned(entry).as_ref() {
+            Owned::Part(part) => Some(opened.parts[*part]),
+            Owned::Nothing => None,
+            Owned::Parts(_) | Owned::Unclear => return Ok(Err(unclear())),
+        };
+        let may_be_unset = missing == Ok(Some(Missing::Empty));
+        let element = match element {
+            // A list cannot tell an empty answer from an absent one, but the old form can.
+            Some([]) if self.rules.read && !may_be_unset => return Ok(Err(Failure::Alone)),
+            Some([]) if self.rules.read || self.successes_have_keys(&opened.parts) => None,
+            element => element,
+        };
+        if let Some(element) = element {
+            let element = at_index(&self.rules.matching, element, 0);
+            let (kind, _) = self.part_type();
+            put_record(out, field.number, kind.wire(), &self.part_in(&element)?);
+        } else if !may_be_unset {
+            return Ok(Err(absent(missing)));
+        }
+        // These come last, so that an error in the field's oneof replaces the part.
+        opened.write_others(out);
+        Ok(Ok(()))
+    }
+
+    /// Whether the part of an entry that succeeded repeats its key, by the policy or by these `parts`.
+    fn successes_have_keys(&self, parts: &[&[u8]]) -> bool {
+        let is_repeated = |clue: &Clue| {
+            parts.iter().any(|part| {
+                matches!(clue.key.part.find(part), Ok(Some(_))) && self.failures_in(part) == 0
+            })
+        };
+        match &self.rules.matching {
+            Matching::Key(_) => true,
+            Matching::Index(_) => false,
+            Matching::Position(clues) => clues
+                .iter()
+                .any(|clue| clue.identifies && is_repeated(clue)),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Resolves `reply.legacy`, and finds the fields of a reply that only old clients seem to read.
+
+use ferry_layers::wire::rules::{LegacyReply, OldReply, Rules};
+use prost_reflect::FieldDescriptor;
+
+use super::{named, parts::Splitting};
+use crate::{
+    method::descriptors::{alike, kind, single, type_name},
+    vocabulary::{Likeness, Name, loader},
+    yaml::{At, Found},
+};
+
+impl Splitting<'_> {
+    /// Resolves the field `name`. The `rules` must already have the written statuses.
+    pub(super) fn legacy_reply(
+        &self,
+        name: &At<String>,
+        rules: &Rules,
+        found: &mut Found,
+    ) -> Option<LegacyReply> {
+        let file = &self.whole.form.reply;
+        let path = format!("{}.reply.legacy", self.whole.path);
+        if let Some(why) = self.has_no_legacy_callers() {
+            return name.fault(path, why, found);
+        }
+        let field = named(self.reply, name, &path, found)?;
+        if !self.takes_part(&field) {
+            let what = format!(
+                "is {}: must be one {}, as a part is; ferry cannot map other old replies",
+                kind(&field),
+                type_name(&self.parts.part.kind)
+            );
+            return name.fault(path, what, found);
+        }
+        if self.is_checked(&field) {
+            let what = "is also under errors or require, which are about the whole batch; keep one of them";
+            return name.fault(path, what, found);
+        }
+        if let Some(at) = file.keeps_failures
+            && !(rules.status_lists.is_empty() && file.status_type.codes.is_empty())
+        {
+            let what = "OK: leaves every failure in the caller's part, so it cannot be combined with codes \
+                        or a list of statuses";
+            return found.add(at, format!("{}.reply.status.else: {what}", self.whole.path));
+        }
+        let is_status = loader::is_status(field.name()) || loader::is_failure_name(field.name());
+        Some(LegacyReply {
+            number: field.number(),
+            name: field.name().into(),
+            keeps_failures: file.keeps_failures.is_some() || is_status && file.status.is_none(),
+        })
+    }
+
+    /// Why the rule has no callers that the key could serve; `None` if it has.
+    fn has_no_legacy_callers(&self) -> Option<&'static str> {
+        match &self.whole.lift {
+            _ if self.form.wrap.is_some() => Some(
+                "is for old clients of the same method; with call, name the caller's field with reply.wrap",
+            ),
+            None => Some("needs lift, which makes an entry of an old client's request"),
+            // Such calls are converted even if they go unbatched, and ferry relays those replies unread.
+            Some(lift) if lift.from.is_some() => Some(
+                "cannot be combined with lift.from: ferry maps an old reply only if the request still has \
+                 both forms",
+            ),
+            Some(_) => None,
+        }
+    }
+
+    pub(super) fn takes_part(&self, field: &FieldDescriptor) -> bool {
+        single(field) && type_name(&field.kind()) == type_name(&self.parts.part.kind)
+    }
+
+    /// Whether the policy expects `field` in the reply to a batch.
+    fn is_checked(&self, field: &FieldDescriptor) -> bool {
+        let file = &self.whole.form.reply;
+        let name = self.parts.holder.child(field).path().name;
+        let errors = file.errors.iter().map(|error| &error.field);
+        errors
+            .chain(file.require.iter().map(|held| &held.field))
+            .any(|written| written.value == name)
+    }
+
+    /// Notes a field that old clients seem to read and that no batch fills. Warns if their calls merge.
+    pub(super) fn note_old_reply(&self, rules: &mut Rules) {
+        let mapped = rules.legacy_reply.as_ref().map(|field| field.number);
+        let mut old = Vec::from_iter(self.reply.fields());
+        old.retain(|field| {
+            ![mapped, Some(self.parts.number)].contains(&Some(field.number()))
+                && !self.is_checked(field)
+                && self.seems_old(field)
+        });
+        let is_converted = self.whole.lift.iter().any(|lift| lift.from.is_some());
+        let names = Vec::from_iter(old.iter().map(FieldDescriptor::name)).join(", ");
+        let (old_reply, remedy) = match &old[..] {
+            [] => return,
+            [field] if self.takes_part(field) && mapped.is_none() && !is_converted => (
+                OldReply::Singular(names.clone()),
+                format!("add under reply: legacy: {names}"),
+            ),
+            _ => (
+                OldReply::Unmappable(names.clone()),
+                "ferry cannot map that reply, so remove lift if they do".into(),
+            ),
+        };
+        rules.old_reply = Some(old_reply);
+        if self.whole.lift.is_some() {
+            rules.warnings.push(format!(
+                "old clients may read their answer in {names}, which a batch does not fill; {remedy}"
+            ));
+        }
+    }
+
+    /// Whether `field` is deprecated, is the singular of the list, or is one of a part's fields that the
+    /// reply repeats.
+    fn seems_old(&self, field: &FieldDescriptor) -> bool {
+        let options = field.field_descriptor_proto().options.as_ref();
+        let list = self.parts.name.value.rsplit('.').next().unwrap_or_default();
+        let is_singular = Name::of(field.name()).likeness(&Name::of(list)) == Likeness::Same;
+        options.is_some_and(|options| options.deprecated())
+            || is_singular && self.takes_part(field)
+            || self.is_of_flat_part(field)
+    }
+
+    /// Whether `field` belongs to a copy of a part's results at the top of the reply. The copy may lack
+    /// the key and the status, which only a list needs.
+    fn is_of_flat_part(&self, field: &FieldDescriptor) -> bool {
+        let is_result = |own: &FieldDescriptor| {
+            let name = own.name();
+            self.form.entry.get_field_by_name(name).is_none()
+                && (!loader::is_key_name(name) || self.reply.get_field_by_name(name).is_some())
+                && !(loader::is_index(name)
+                    || loader::is_status(name)
+                    || loader::is_failure_name(name))
+        };
+        let is_repeated = |own: &FieldDescriptor| {
+            let outer = self.reply.get_field_by_name(own.name());
+            outer.is_some_and(|outer| alike(&outer, own))
+        };
+        let fields = self
+            .parts
+            .part
+            .message()
+            .into_iter()
+            .flat_map(|part| part.fields());
+        let results = Vec::from_iter(fields.filter(is_result));
+        results.iter().any(|own| own.name() == field.name()) && results.iter().all(is_repeated)
+    }
+}

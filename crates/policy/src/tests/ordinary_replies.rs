@@ -1,0 +1,118 @@
+//! A code beside a record, a log's index, and the advice for a field that callers would lose.
+
+use super::batches::{Answer, Batched};
+
+const CALLS: [&str; 2] = ["id: 'a'", "id: 'b'"];
+
+/// The rule with these `keys`, for a batch reply with these `fields`.
+fn rule(fields: &str, keys: &str) -> Result<Batched, String> {
+    let proto = format!(
+        "service S {{ rpc One(Key) returns (Row); rpc All(Keys) returns (Reply); }}
+         message Key {{ string id = 1; }}
+         message Keys {{ repeated Key keys = 1; }}
+         message Row {{ string id = 1; bool found = 2; int64 revision = 3; }}
+         message Part {{ int32 status_code = 1; string text = 2; Row row = 3; int32 index = 4; }}
+         message Reply {{ {fields} }}"
+    );
+    Batched::of_proto(
+        &proto,
+        &format!("selector: t.S/One, call: t.S/All, batched_field: keys, {keys}"),
+    )
+}
+
+fn with_code(list: &str, keys: &str) -> Batched {
+    let status = "status_field: ., status: {code: [status_code], message: text, else: same}";
+    rule(
+        &format!("repeated Part {list} = 1;"),
+        &format!("reply: {{subresponse_field: {list}, {status}, {keys}}}"),
+    )
+    .unwrap()
+}
+
+#[test]
+fn a_written_code_of_zero_is_success() {
+    for keys in [
+        "match: position",
+        "match: {index: index}",
+        "match: {index: index}, missing: empty",
+    ] {
+        let rule = with_code("results", &format!("unwrap: row, {keys}"));
+        let answers = rule.split(
+            &CALLS,
+            "results {row {id: 'a'}} results {index: 1 status_code: 6}",
+        );
+        assert_eq!(
+            answers,
+            [rule.reply("id: 'a'"), Answer::Status(6)],
+            "{keys}"
+        );
+    }
+}
+
+#[test]
+fn a_listed_failure_needs_no_code() {
+    for list in ["failures", "problems"] {
+        let rule = with_code(list, "match: {index: index}, missing: empty");
+        let answers = rule.split(&CALLS, &format!("{list} {{index: 1}}"));
+        assert_eq!(answers, [rule.reply(""), Answer::Status(2)], "{list}");
+    }
+}
+
+#[test]
+fn a_logs_index_leaves_an_absence_certain() {
+    let absent = |kind: &str, name: &str, value: &str| {
+        let keys = "read: true, reply: {subresponse_field: rows, match: {key: {id: id}}, missing: NOT_FOUND}";
+        let rule = rule(&format!("repeated Row rows = 1; {kind} {name} = 2;"), keys).unwrap();
+        rule.split(&CALLS, &format!("rows {{id: 'a'}} {name}: {value}"))
+            .remove(1)
+    };
+    for name in [
+        "applied_index",
+        "commitIndex",
+        "last_log_index",
+        "raft_applied_index",
+    ] {
+        assert_eq!(absent("uint64", name, "7"), Answer::Status(5), "{name}");
+    }
+    for name in [
+        "resume_index",
+        "resume_log_index",
+        "next_log_index",
+        "last_index",
+        "index",
+    ] {
+        assert_eq!(absent("uint64", name, "7"), Answer::Unmatched, "{name}");
+    }
+    assert_eq!(absent("string", "log_index", "'7'"), Answer::Unmatched);
+    assert_eq!(
+        absent("repeated uint64", "log_index", "[7]"),
+        Answer::Unmatched
+    );
+}
+
+#[test]
+fn only_a_related_field_can_fill_another() {
+    let fields = "repeated Key rows = 1; bool truncated = 2; int64 store_revision = 3;";
+    let rule = rule(fields, "reply: {subresponse_field: rows}").unwrap();
+    assert_eq!(rule.method.plan.reply().lacks, ["found", "revision"]);
+    assert_eq!(
+        rule.method.plan.rules().fillable,
+        [("store_revision".to_owned(), "revision".to_owned())]
+    );
+}
+
+#[test]
+fn wrap_is_advised_only_if_a_field_takes_the_part() {
+    for (kind, advice) in [
+        ("bool", "wrap: found"),
+        ("bytes", "has no field for one bytes"),
+    ] {
+        let error = rule(
+            &format!("repeated {kind} rows = 1;"),
+            "reply: {subresponse_field: rows}",
+        )
+        .err()
+        .unwrap();
+        assert!(error.contains(advice), "{error}");
+    }
+}
