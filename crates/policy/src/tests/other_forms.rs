@@ -165,7 +165,7 @@ fn what_cannot_share_a_batch_is_refused_with_what_can_be_done() {
         ("Write", write("writes.tuple"), "writes.tuple: shop.Writes has no such field; did you mean tuples?"),
         ("Write", "call: shop.Orders/Write, batched_field: many".into(), "call: shop.Orders/Write: is the method that clients call; leave call out"),
         ("Check", check("reply: {subresponse_field: pairs}"), "a part is shop.Checked, and callers of Check get shop.CheckResponse: name the field that holds it with unwrap"),
-        ("Check", check("reply: {subresponse_field: pairs, unwrap: request}"), "CheckResponse has no such field as shop.Check.resource; if parts repeat fields of their entries, name those under reply.match"),
+        ("Check", check("reply: {subresponse_field: pairs, unwrap: request}"), "CheckResponse has no such field as shop.Check.resource; unwrap must name a message whose fields callers know"),
         ("Ping", "call: shop.Orders/PingAll, batched_field: pairs, lift: {fields: {key: key}}".into(), "callers of Ping get shop.Empty: it has no part for each entry; to be copied"),
     ];
     for (method, keys, words) in cases {
