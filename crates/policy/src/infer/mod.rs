@@ -3,6 +3,7 @@
 //! Names and types suggest drafts, and the loader checks each. So whatever is written loads, and
 //! what the loader refuses becomes the reason for leaving a method out.
 
+mod codes;
 mod columns;
 mod composite;
 mod draft;

@@ -4,6 +4,7 @@
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
+    codes::CodeAndText,
     composite,
     draft::Draft,
     entries::Entries,
@@ -325,8 +326,13 @@ impl Pairing<'_> {
             draft = draft.comment(comment).key("reply.fill", by_name(&filled));
         }
         let with_status = status.map(|status| draft.clone().key("reply.status_field", status));
-        let drafts = with_status.into_iter().chain([draft]);
         let shapes = |draft| shapes(&draft, &list, &parts.kind, &reply);
+        let has_other_status =
+            in_part.map_or(status.is_some(), |field| field.kind() != Kind::String);
+        if !has_other_status && let Some(status) = CodeAndText::beside_record(&parts.kind, &reply) {
+            return shapes(status.add_to(draft));
+        }
+        let drafts = with_status.into_iter().chain([draft]);
         drafts.flat_map(shapes).collect()
     }
 }

@@ -79,3 +79,54 @@ fn comments_expire_as_they_are_printed() {
         assert!(!verified.contains('#'), "{verified}");
     }
 }
+
+#[test]
+fn a_code_and_a_text_beside_a_record_are_mapped() {
+    let same = "else: same}, unwrap: seat";
+    for (fields, status, rest, mode) in [
+        (
+            "int32 status_code = 1; string error_message = 2;",
+            "status_code",
+            same,
+            Mode::Enforce,
+        ),
+        (
+            "uint32 code = 1; string message = 2;",
+            "code",
+            same,
+            Mode::Enforce,
+        ),
+        (
+            "int32 error_code = 1; string error_text = 2;",
+            "error_code",
+            same,
+            Mode::Observe,
+        ),
+        (
+            "enum Code { OK = 0; NOT_FOUND = 1; } Code status = 1; string error = 2;",
+            "status",
+            "{message: error}",
+            Mode::Enforce,
+        ),
+        (
+            "int32 zip_code = 1; string error = 2;",
+            "error",
+            "error, unwrap: seat",
+            Mode::Enforce,
+        ),
+    ] {
+        let types = format!(
+            "message In {{ repeated Seat seats = 1; }} message Out {{ repeated Part results = 1; }}
+             message Part {{ {fields} Seat seat = 3; }}"
+        );
+        let methods = "rpc UpsertSeat(Seat) returns (Seat); rpc UpsertSeats(In) returns (Out);";
+        let rule = Service::new(methods, &types).drafts().rules.remove(0);
+        let text = rule.yaml(Style::Short);
+        assert_eq!(
+            rule.draft.value_of("reply.status_field"),
+            Some(status),
+            "{text}"
+        );
+        assert!(text.contains(rest) && rule.mode == mode, "{text}");
+    }
+}

@@ -104,6 +104,11 @@ impl Name {
         self.has_only(OF_A_STATUS) && self.ends_in_one_of(&["code", "status"])
     }
 
+    /// Whether a code has one of gRPC's own names. An `error_code` is often the service's.
+    pub(crate) fn is_grpc_code(&self) -> bool {
+        self.has_only(&["grpc", "rpc", "status", "code"]) && self.has(&["grpc", "code"])
+    }
+
     pub(crate) fn is_part_of_status(&self) -> bool {
         self.has_only(OF_A_STATUS)
     }
