@@ -93,7 +93,7 @@ fn scopes_and_defaults_are_not_lifted() {
 
 #[test]
 fn a_form_with_its_own_reply_is_not_lifted() {
-    for reply in ["Seat seat = 1;", "int32 row = 1;"] {
+    for reply in ["Seat seat = 1; int32 row = 3;", "int32 row = 1;"] {
         let rule = drafted(
             "SaveSeats",
             SPREAD,
