@@ -331,6 +331,11 @@ impl Init {
             lines.push(format!("skipped {service}/{}: {why}", methods.join(", ")));
         }
         lines.extend(unpaired(inferred));
+        for rule in &inferred.rules {
+            if let Some(why) = rule.only_lists() {
+                lines.push(format!("only lists merge in {}: {why}", rule.selector()));
+            }
+        }
         let doubtful = inferred.doubtful();
         for (selector, why) in &doubtful {
             lines.push(format!("check {selector} before you enforce it: {why}"));

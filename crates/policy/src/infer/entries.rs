@@ -33,6 +33,8 @@ pub(super) struct Entries {
     pub(super) conditions: Vec<(String, &'static str)>,
     /// Whether it is evident that the list's items are independent.
     pub(super) is_evident: bool,
+    /// The reply's field in which callers of a legacy form expect their part.
+    pub(super) old_result: Option<FieldDescriptor>,
 }
 
 impl Entries {
@@ -47,6 +49,7 @@ impl Entries {
             free_id: None,
             conditions: Vec::new(),
             is_evident: true,
+            old_result: None,
         }
     }
 

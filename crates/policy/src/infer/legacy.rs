@@ -1,10 +1,15 @@
 //! Finds the legacy form of a request: the fields of one entry, beside the list that has replaced them.
 
+use ferry_layers::wire::Plan;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
+    codes::CodeAndText,
+    draft::Draft,
     entries::Entries,
-    fields::{by_name, fits, is_alternative, is_call_id, is_required, is_single, name, names},
+    fields::{
+        by_name, fits, is_alternative, is_call_id, is_required, is_single, name, names, singles,
+    },
 };
 use crate::vocabulary::{Likeness, Name};
 
@@ -134,11 +139,11 @@ impl Legacy {
     }
 }
 
-/// A field of `reply` that seems to answer only the legacy form. A batch would leave it empty.
-pub(super) fn own_answer(reply: &MessageDescriptor) -> Option<FieldDescriptor> {
-    let lists = Vec::from_iter(reply.fields().filter(FieldDescriptor::is_list));
+/// The fields of `reply` that seem to answer only the legacy form. A batch would leave them empty.
+pub(super) fn old_answers(reply: &MessageDescriptor) -> Vec<FieldDescriptor> {
+    let lists = Vec::from_iter(reply.fields().filter(|field| !is_single(field)));
     let repeats = |field: &FieldDescriptor, list: &FieldDescriptor| {
-        let part = list.kind();
+        let part = element_of(list);
         let is_in_part = part
             .as_message()
             .is_some_and(|part| part.get_field_by_name(field.name()).is_some());
@@ -146,7 +151,59 @@ pub(super) fn own_answer(reply: &MessageDescriptor) -> Option<FieldDescriptor> {
     };
     reply
         .fields()
-        .find(|field| is_deprecated(field) || lists.iter().any(|list| repeats(field, list)))
+        .filter(|field| is_deprecated(field) || lists.iter().any(|list| repeats(field, list)))
+        .collect()
+}
+
+/// The only one of the old `answers`, if it may hold a caller's part. The loader checks its type.
+pub(super) fn old_result(answers: &[FieldDescriptor]) -> Option<&FieldDescriptor> {
+    let [field] = answers else { return None };
+    // A status beside a list of statuses may be that of the whole batch.
+    let mut lists = field
+        .parent_message()
+        .fields()
+        .filter(FieldDescriptor::is_list);
+    let is_replaced = is_deprecated(field) && lists.any(|list| is_singular_of(field, &list));
+    let words = name(field);
+    (!words.is_failure() && (is_replaced || !words.mentions_status())).then_some(field)
+}
+
+/// Gives legacy callers their parts in `field`.
+pub(super) fn with_old_result(mut draft: Draft, field: &FieldDescriptor) -> Draft {
+    draft = draft
+        .comment(GUESSED_LIFT)
+        .key("reply.legacy", field.name());
+    // Old clients read a status that is their whole answer.
+    if draft.value_of("reply.status_field").is_none()
+        && !name(field).is_status()
+        && let Some(status) = CodeAndText::among(&singles(&field.kind()))
+    {
+        return status.add_to(draft);
+    }
+    draft
+}
+
+/// A field of `reply` by which a batch may report a failed entry, and from which this `plan` makes no
+/// error for an old client.
+pub(super) fn unseen_failure(reply: &MessageDescriptor, plan: &Plan) -> Option<String> {
+    let rules = plan.rules();
+    let is_unseen = |copied: &&String| {
+        let is_list = reply
+            .get_field_by_name(copied)
+            .is_some_and(|field| !is_single(&field));
+        let is_read = rules.errors.iter().any(|error| error.name == **copied);
+        is_list || Name::of(copied).is_refusal() && !is_read && !rules.has_entry_errors()
+    };
+    let copied = plan.reply().for_all.iter().find(is_unseen);
+    rules.unread_errors.first().or(copied).cloned()
+}
+
+/// The type of the elements of a `list`, or of the values of a map.
+fn element_of(list: &FieldDescriptor) -> Kind {
+    match list.kind() {
+        Kind::Message(pair) if list.is_map() => pair.map_entry_value_field().kind(),
+        kind => kind,
+    }
 }
 
 fn is_singular_of(field: &FieldDescriptor, list: &FieldDescriptor) -> bool {
@@ -154,7 +211,7 @@ fn is_singular_of(field: &FieldDescriptor, list: &FieldDescriptor) -> bool {
         is_deprecated(field) || Name::of(record.name()).ends_in(&name(field))
     });
     is_single(field)
-        && field.kind() == list.kind()
+        && field.kind() == element_of(list)
         && (is_record || name(field).likeness(&name(list)) == Likeness::Same)
 }
 

@@ -34,7 +34,7 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use self::{
     draft::{Doubt, Draft},
     entries::Entries,
-    fields::{is_call_id, selector, suggest_call_id},
+    fields::{is_call_id, names, selector, suggest_call_id},
     legacy::Legacy,
     replies::Pairing,
 };
@@ -183,12 +183,14 @@ fn own_list(
     descriptors: &Descriptors,
     enforce: bool,
 ) -> Result<Option<DraftedRule>, String> {
+    let answers = legacy::old_answers(&method.output());
     let accepted = |legacy: Option<&Legacy>| {
         let Some(mut entries) = Entries::for_list(method, legacy)? else {
             return Ok(None);
         };
         if let Some(legacy) = legacy {
             entries = legacy.add_to(entries);
+            entries.old_result = legacy::old_result(&answers).cloned();
         }
         first_accepted(method, method, &entries, descriptors).map(Some)
     };
@@ -196,29 +198,54 @@ fn own_list(
     let Some(legacy) = Legacy::of(method) else {
         return plain;
     };
-    let Ok(Some(mut lifted)) = accepted(Some(&legacy)) else {
+    if !matches!(Entries::for_list(method, Some(&legacy)), Ok(Some(_))) {
         return plain;
-    };
+    }
+    let lifted = accepted(Some(&legacy)).ok().flatten();
     let is_sure = matches!(&plain, Ok(Some(plain)) if plain.draft.doubts.is_empty());
-    let guess = legacy.guess();
-    let why = if let Some(field) = legacy::own_answer(&method.output()) {
-        format!(
-            "{guess}, but a batch would not fill their reply's {}",
-            field.name()
-        )
-    } else if is_sure && enforce {
-        format!("{guess}; without --enforce, init drafts a lift for `ferry verify` to test")
-    } else {
-        if !is_sure {
-            lifted.draft.doubts.push(Doubt::Testable(guess));
+    let mut guess = legacy.guess();
+    let obstacle = why_unmapped(method, &answers, lifted.as_ref(), descriptors);
+    let why = match (obstacle, lifted) {
+        (Some(why), _) => format!("{guess}, but ferry cannot map their reply: {why}"),
+        (None, None) => return plain,
+        (None, Some(_)) if is_sure && enforce => {
+            format!("{guess}; without --enforce, init drafts a lift for `ferry verify` to test")
         }
-        return Ok(Some(lifted));
+        (None, Some(mut lifted)) => {
+            if !answers.is_empty() {
+                guess += &format!(", and read its result in {}", names(&answers));
+            }
+            if !is_sure || !answers.is_empty() {
+                lifted.draft.doubts.push(Doubt::Testable(guess));
+            }
+            return Ok(Some(lifted));
+        }
     };
     match &mut plain {
-        Ok(Some(plain)) => plain.notes.push(format!("Only lists merge: {why}.")),
+        Ok(Some(plain)) => plain.only_lists = Some(why),
         _ => return Err(why),
     }
     plain
+}
+
+/// Why old clients would not get their `answers` under the `lifted` rule.
+fn why_unmapped(
+    method: &MethodDescriptor,
+    answers: &[FieldDescriptor],
+    lifted: Option<&DraftedRule>,
+    descriptors: &Descriptors,
+) -> Option<String> {
+    if answers.is_empty() {
+        return None;
+    }
+    let mapped = lifted.filter(|rule| rule.draft.value_of("reply.legacy").is_some());
+    let Some(loaded) = mapped.and_then(|rule| load(rule, descriptors).ok()) else {
+        return Some(format!("a batch would not fill its {}", names(answers)));
+    };
+    let field = legacy::unseen_failure(&method.output(), &loaded.plan)?;
+    Some(format!(
+        "they would miss a failure that a batch reports in {field}"
+    ))
 }
 
 /// How `batch` takes the calls of `single`; `Ok(None)` if nothing suggests that it does.

@@ -26,6 +26,9 @@ impl DraftedRule {
         }
         if style == Style::Explained {
             text.extend(self.notes.iter().map(|note| comment(note, "  ")));
+            if let Some(why) = &self.only_lists {
+                text += &comment(&format!("Only lists merge: {why}."), "  ");
+            }
         }
         text += &format!("  - selector: {}\n", self.selector);
         text += &format!("    mode: {}\n", self.mode.name());

@@ -12,7 +12,7 @@ use super::{
         by_name, fits, has_no_side_effects, is_single, name, singles, two_levels, wrapped_list,
     },
     keys::{self, Match},
-    reads,
+    legacy, reads,
 };
 use crate::vocabulary::{Name, Verb};
 
@@ -276,6 +276,9 @@ impl Pairing<'_> {
         }
         if let Some(list) = self.status_list(parts) {
             draft = draft.key("reply.status_field", list.name());
+        }
+        if let Some(field) = &self.entries.old_result {
+            draft = legacy::with_old_result(draft, field);
         }
         draft
     }

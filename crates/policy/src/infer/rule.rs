@@ -54,6 +54,7 @@ pub struct DraftedRule {
     pub(super) draft: Draft,
     /// Comments on the whole rule.
     pub(super) notes: Vec<String>,
+    pub(super) only_lists: Option<String>,
 }
 
 impl DraftedRule {
@@ -63,12 +64,18 @@ impl DraftedRule {
             mode: Mode::Observe,
             draft,
             notes,
+            only_lists: None,
         }
     }
 
     /// Its method, as `package.Service/Method`.
     pub fn selector(&self) -> &str {
         &self.selector
+    }
+
+    /// Why it leaves the calls of old clients unbatched, if its request seems to have a legacy form.
+    pub fn only_lists(&self) -> Option<&str> {
+        self.only_lists.as_deref()
     }
 
     /// Its doubts in one sentence, if it has any.

@@ -130,3 +130,67 @@ fn a_code_and_a_text_beside_a_record_are_mapped() {
         assert!(text.contains(rest) && rule.mode == mode, "{text}");
     }
 }
+
+const BOTH: &str = "Part result = 1 [deprecated = true]; repeated Part results = 2;";
+
+#[test]
+fn an_old_result_is_drafted_as_a_guess() {
+    for (reply, part, keys) in [
+        (
+            "Part result = 1; map<string, Part> results = 2;",
+            "int32 price = 1;",
+            "legacy: result",
+        ),
+        (BOTH, "string id = 1; int32 price = 2;", "legacy: result"),
+        (
+            "Seat seat = 1; repeated Seat seats = 2;",
+            "",
+            "legacy: seat",
+        ),
+        (
+            "int64 price = 1; repeated int64 prices = 2;",
+            "",
+            "legacy: price",
+        ),
+        (
+            BOTH,
+            "int32 code = 1; string error = 2;",
+            "legacy: result, status_field: code",
+        ),
+    ] {
+        let rule = Service::legacy(reply, part).drafts().rules.remove(0);
+        let text = rule.yaml(Style::Short);
+        assert!(text.contains(keys) && text.contains("lift:"), "{text}");
+        assert!(rule.mode == Mode::Observe && !rule.needs_owner(), "{text}");
+    }
+}
+
+#[test]
+fn other_old_replies_get_a_reason_and_no_lift() {
+    for (reply, field) in [
+        ("int32 price = 1; repeated Part results = 2;", "price"),
+        (
+            "Seat old = 1 [deprecated = true]; repeated Part results = 2;",
+            "old",
+        ),
+        (
+            "string error = 1 [deprecated = true]; repeated string tickets = 2;",
+            "error",
+        ),
+        ("Part result = 1 [deprecated = true];", "result"),
+        (
+            &format!("{BOTH} bool created = 3 [deprecated = true];"),
+            "created",
+        ),
+        (&format!("{BOTH} int32 declined = 3;"), "declined"),
+    ] {
+        let rule = Service::legacy(reply, "int32 price = 1;")
+            .drafts()
+            .rules
+            .remove(0);
+        let text = rule.yaml(Style::Explained);
+        let why = rule.only_lists().unwrap_or_default();
+        assert!(why.contains("cannot map") && why.ends_with(field), "{text}");
+        assert!(!text.contains("lift") && !text.contains("legacy"), "{text}");
+    }
+}
