@@ -3,10 +3,10 @@
 //! The loader accounts for a single request: each of its fields is in the entry, is shared, or keeps its
 //! call unbatched. It also leaves a batch request's options unset. The other messages are judged here.
 
-use ferry_layers::wire::{FieldState, Plan, SplitShape};
+use ferry_layers::wire::{FieldState, Made, Plan, SplitShape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::fields::{is_call_id, is_required, is_single, name};
+use super::fields::{fits, is_call_id, is_required, is_single, name};
 use crate::vocabulary::Name;
 
 /// How deep a reply's header is followed.
@@ -31,10 +31,24 @@ pub(super) fn doubts(
             )
         });
     } else {
-        doubt(unfilled(batch, plan), |fields| {
+        let (shareable, unsent) = unfilled(batch, plan)
+            .into_iter()
+            .partition(|field| has_counterpart(&batch.input(), field, single.input().fields()));
+        doubt(unsent, |fields| {
+            format!("a batch leaves the required {fields} empty, which no policy can supply")
+        });
+        doubt(shareable, |fields| {
             format!("a batch leaves the required {fields} empty (fill it with share)")
         });
-        doubt(always_apart(single, plan), |fields| {
+        let (portable, homeless) = always_apart(single, plan).into_iter().partition(|field| {
+            has_counterpart(&single.input(), field, vacant(single, batch, list, plan))
+        });
+        doubt(homeless, |fields| {
+            format!(
+                "every call sets {fields}, which no batch carries, so none would merge under any policy"
+            )
+        });
+        doubt(portable, |fields| {
             format!(
                 "every call sets {fields}, which no batch carries, so none would merge (add it to lift or share)"
             )
@@ -66,7 +80,15 @@ pub(super) fn doubts(
             )
         },
     );
-    doubt(Unaccounted::lost(plan), |fields| {
+    let (fillable, absent) = Unaccounted::lost(plan)
+        .into_iter()
+        .partition(|field| plan.rules().fillable.iter().any(|(_, to)| to == field));
+    doubt(absent, |fields| {
+        format!(
+            "callers would not get {fields} (no policy can supply it, so add it to reply.lacks only if they do not read that)"
+        )
+    });
+    doubt(fillable, |fields| {
         format!(
             "callers would not get {fields} (fill it with reply.fill, or add it to reply.lacks if they do not read that)"
         )
@@ -215,6 +237,46 @@ fn unfilled(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     let empty = plan.wrap().map_or(&[][..], |wrap| &wrap.empty).iter();
     let required = empty.filter(|field| is_required(&batch.input(), field));
     required.cloned().collect()
+}
+
+/// Whether one of `others` has the type of this `field` of `message`.
+fn has_counterpart(
+    message: &MessageDescriptor,
+    field: &str,
+    others: impl IntoIterator<Item = FieldDescriptor>,
+) -> bool {
+    let field = message.get_field_by_name(field);
+    field.is_some_and(|field| others.into_iter().any(|other| fits(&field, &other)))
+}
+
+/// The fields that `share` or `lift` could still fill, in the request of `batch` and in an entry of its `list`.
+fn vacant(
+    single: &MethodDescriptor,
+    batch: &MethodDescriptor,
+    list: &str,
+    plan: &Plan,
+) -> Vec<FieldDescriptor> {
+    let Some(wrap) = plan.wrap() else {
+        return Vec::new();
+    };
+    let request = batch.input();
+    let mut fields = Vec::from_iter(
+        wrap.empty
+            .iter()
+            .filter_map(|field| request.get_field_by_name(field)),
+    );
+    if let Some(Made::Message(_)) = wrap.entry
+        && let Some(Kind::Message(entry)) = request.get_field_by_name(list).map(|list| list.kind())
+    {
+        // A draft lifts fields to their namesakes.
+        let own = single.input();
+        fields.extend(
+            entry
+                .fields()
+                .filter(|field| own.get_field_by_name(field.name()).is_none()),
+        );
+    }
+    fields
 }
 
 /// The fields that keep a call of `single` unbatched, although no call leaves them out.

@@ -194,3 +194,26 @@ fn other_old_replies_get_a_reason_and_no_lift() {
         assert!(!text.contains("lift") && !text.contains("legacy"), "{text}");
     }
 }
+
+#[test]
+fn only_a_key_that_can_help_is_advised() {
+    for (in_request, in_reply, can_help) in [
+        ("", "", false),
+        ("string hall = 2;", "int64 at_revision = 2;", true),
+    ] {
+        let types = format!(
+            "message One {{ string id = 1; string parent = 2; }} message Own {{ Seat seat = 1; int64 revision = 2; }}
+             message In {{ repeated string ids = 1; {in_request} }} message Out {{ repeated Seat seats = 1; {in_reply} }}"
+        );
+        let methods = "rpc GetSeat(One) returns (Own); rpc GetSeats(In) returns (Out);";
+        let doubts = Service::new(methods, &types).drafts().rules[0]
+            .doubts()
+            .unwrap();
+        assert!(
+            doubts.contains("sets parent") && doubts.contains("get revision"),
+            "{doubts}"
+        );
+        assert_eq!(doubts.contains("reply.fill"), can_help, "{doubts}");
+        assert_eq!(doubts.contains("lift or share"), can_help, "{doubts}");
+    }
+}
