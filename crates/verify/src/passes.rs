@@ -70,10 +70,18 @@ impl Passes<'_> {
                 let is_spoiled = |found: &Findings| {
                     proxy.has_merged(&found.method) && !proxy.has_shared_answer(&found.method)
                 };
-                if invalid_lines.is_empty()
-                    || !findings.iter().any(is_spoiled)
-                    || findings.iter().any(Findings::differs)
-                {
+                // Bisection answers the other reads in halves, which hides what their whole batch gets.
+                let was_bisected = |found: &Findings| {
+                    let mut own = self.samples.of(&found.method);
+                    !found.differs()
+                        && proxy.has_merged(&found.method)
+                        && own.any(|sample| {
+                            sample.is_declared_read && invalid_lines.contains(&sample.line)
+                        })
+                };
+                let is_needed = findings.iter().any(was_bisected)
+                    || findings.iter().any(is_spoiled) && !findings.iter().any(Findings::differs);
+                if invalid_lines.is_empty() || !is_needed {
                     break;
                 }
                 for samples in &mut pass {
@@ -97,6 +105,12 @@ impl Passes<'_> {
             }
             for found in &mut *findings {
                 let selector = found.method.clone();
+                let reads = self
+                    .samples
+                    .of(&selector)
+                    .filter(|sample| sample.is_declared_read);
+                let failed = reads.filter(|sample| !has_succeeded(&single, sample));
+                invalid_lines.extend(failed.map(|sample| sample.line));
                 for (line, single, batched) in self.pairs(&selector, &single, &batched) {
                     if !single.is_ok() {
                         invalid_lines.insert(line);

@@ -481,7 +481,12 @@ impl<'a> Session<'a> {
         let mut matches = is_open.then(|| matching::matches(draft, selector, &keys));
         let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
         let rules = Vec::from_iter([rule].into_iter().chain(others));
-        evidence.complete(&lab, &rules).await?;
+        let drafts = [draft]
+            .into_iter()
+            .chain(matches.iter().flatten().map(|found| &found.draft));
+        let drafts = Vec::from_iter(drafts.map(|draft| draft.without_deduplication(selector)));
+        let repeating = Vec::from_iter(drafts.iter().map(|draft| draft.rule(selector)));
+        evidence.complete(&lab, &rules, &repeating).await?;
         if evidence.needs_following() {
             let all = matches.get_or_insert_with(|| matching::matches(draft, selector, &keys));
             let others = all.iter().map(|it| it.draft.rule(selector));

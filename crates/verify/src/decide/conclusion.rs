@@ -154,10 +154,9 @@ impl Case<'_> {
     }
 
     pub(super) fn judge(&self, draft: &Draft<'_>) -> Judgement {
-        let rule = draft.rule(self.selector());
-        let mut judgement = Judgement::of(self.baseline, &self.evidence.trials, rule);
+        let mut judgement = judge_all(self.baseline, self.evidence, draft);
         if let Some((baseline, evidence)) = self.superseded {
-            let other = Judgement::of(baseline, &evidence.trials, rule);
+            let other = judge_all(baseline, evidence, draft);
             judgement
                 .flaws
                 .extend(other.flaws.into_iter().filter(Flaw::is_failure));
@@ -168,6 +167,26 @@ impl Case<'_> {
         }
         judgement
     }
+}
+
+fn judge_all(baseline: &Baseline<'_>, evidence: &Evidence, draft: &Draft<'_>) -> Judgement {
+    let selector = baseline.selector();
+    let mut judgement = Judgement::of(baseline, &evidence.trials, draft.rule(selector));
+    if evidence.large_reads.is_empty() {
+        return judgement;
+    }
+    let repeating = draft.without_deduplication(selector);
+    if let Some(flaw) = evidence
+        .large_reads
+        .flaw(baseline, repeating.rule(selector))
+    {
+        // The first flaw becomes the verdict, which should name the smallest size.
+        let flaws = &mut judgement.flaws;
+        flaws.retain(|other| other.trial != flaw.trial);
+        let larger = flaws.iter().position(|other| other.calls > flaw.calls);
+        flaws.insert(larger.unwrap_or(flaws.len()), flaw);
+    }
+    judgement
 }
 
 /// How much a method needs some keys.

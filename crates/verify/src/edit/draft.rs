@@ -83,6 +83,20 @@ impl<'a> Draft<'a> {
         rule_of(&self.policy, selector).expect("no edit removes a method")
     }
 
+    /// The same with a rule that expects equal reads to be sent and answered each.
+    pub(crate) fn without_deduplication(&self, selector: &str) -> Self {
+        if !self.rule(selector).plan.rules().deduplicates() {
+            return self.clone();
+        }
+        let setting = Setting {
+            path: "deduplicate",
+            value: "false".into(),
+            evidence: String::new(),
+        };
+        self.with(selector, &[setting])
+            .unwrap_or_else(|_| self.clone())
+    }
+
     pub(crate) fn has(&self, selector: &str, path: &str) -> bool {
         self.file.get(selector, path).is_some()
     }

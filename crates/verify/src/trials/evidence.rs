@@ -12,8 +12,9 @@ use tonic::Status;
 use super::{
     baseline::{Baseline, Call},
     compare::Answer,
-    judge::{self, Split},
+    judge::{self, Judgement, Split},
     lab::{Lab, MAX_SAMPLES},
+    large_reads::{self, LargeReads, batch_name},
     proxy::Proxy,
     trial::{Entry, Purpose, Reply, Trial},
 };
@@ -62,6 +63,7 @@ struct Odd {
 #[derive(Default)]
 pub(crate) struct Evidence {
     pub(crate) trials: Vec<Trial>,
+    pub(crate) large_reads: LargeReads,
     pub(crate) cap: Option<Cap>,
     /// Why no batch of valid calls succeeded, if none did.
     pub(crate) no_batch: Option<Status>,
@@ -140,7 +142,13 @@ impl Evidence {
     }
 
     /// Runs the other trials. A large batch counts as accepted if one of these `rules` can divide its reply.
-    pub(crate) async fn complete(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
+    /// `repeating` are the same rules without deduplication.
+    pub(crate) async fn complete(
+        &mut self,
+        lab: &Lab<'_>,
+        rules: &[&Method],
+        repeating: &[&Method],
+    ) -> Result<()> {
         if self.trials.is_empty() || self.no_batch.is_some() {
             return Ok(());
         }
@@ -151,7 +159,9 @@ impl Evidence {
         if lab.is_scoped {
             self.window_of_fixed_keys(lab, &rules).await?;
         } else if takes_equal {
-            self.full_window(lab, &rules).await?;
+            let mut repeating = repeating.to_vec();
+            repeating.retain(|rule| Judgement::of(lab, &self.trials[..1], rule).divides_rightly());
+            self.full_window(lab, &rules, &repeating).await?;
         }
         let entries = lab.calls(0, 1, &Oddity::None).await?;
         let entries = entries.first().map_or(1, |it| it.piece.entries() as usize);
@@ -265,7 +275,12 @@ impl Evidence {
     }
 
     /// Finds the largest batch that the server takes, by bisection.
-    async fn full_window(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
+    async fn full_window(
+        &mut self,
+        lab: &Lab<'_>,
+        rules: &[&Method],
+        repeating: &[&Method],
+    ) -> Result<()> {
         let window = lab.rule.window;
         let mut unused = lab.calls(0, lab.valid, &Oddity::None).await?;
         let entries = unused.iter().map(|it| it.piece.entries() as usize).max();
@@ -295,7 +310,7 @@ impl Evidence {
                 if lab.is_read() {
                     unused.clone_from(&calls);
                 }
-                let name = format!("a batch of {count} valid calls");
+                let name = batch_name(count);
                 let entries = window_entries(lab, &calls[..count]);
                 let mut trial = Trial::send(lab, None, valid(&name), entries).await?;
                 let refusal = judge::refusal_of_size(lab, &trial, rules);
@@ -314,7 +329,9 @@ impl Evidence {
                     refused = count;
                 }
                 None => {
-                    if !lab.is_read() {
+                    if lab.is_read() {
+                        self.large_reads.add(lab, trial.clone(), repeating);
+                    } else {
                         unused.drain(..count);
                     }
                     taken = count;
@@ -332,7 +349,8 @@ impl Evidence {
         if lab.is_fresh() {
             self.trials.extend(largest);
         }
-        Ok(())
+        let entries = |count| window_entries(lab, &unused[..count]);
+        Box::pin(self.large_reads.narrow(lab, repeating, entries)).await
     }
 
     /// The same for fixed keys in a new scope. They repeat, apart from the last one, which is read back.
@@ -711,6 +729,9 @@ async fn around_pair(lab: &Lab<'_>, between: Vec<Entry>) -> Result<Vec<Entry>> {
 
 /// `calls` in a random order, of which the first, the last and a few between are checked.
 fn window_entries(lab: &Lab<'_>, calls: &[Call]) -> Vec<Entry> {
+    if lab.is_read() && !lab.is_fresh() {
+        return large_reads::padded(lab, calls);
+    }
     let mut entries = Vec::from_iter(calls.iter().map(|call| Entry::valid(lab, call.clone())));
     fastrand::shuffle(&mut entries);
     let step = calls.len().div_ceil(CHECKED_IN_WINDOW - 1);

@@ -14,6 +14,9 @@ pub(crate) struct Flaw {
     pub(crate) trial: String,
     #[serde(skip)]
     pub(crate) purpose: Purpose,
+    /// The number of calls in the trial.
+    #[serde(skip)]
+    pub(crate) calls: usize,
     #[serde(skip)]
     pub(crate) kind: FlawKind,
     /// Whether the caller is not told: it gets OK, or its write is applied twice.
@@ -43,6 +46,7 @@ impl Flaw {
         Self {
             trial: trial.name.clone(),
             purpose: trial.purpose,
+            calls: trial.entries.len(),
             kind,
             is_wrong,
             difference,

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use bytes::Bytes;
 use ferry_layers::wire::{
     KeyUse, Piece, Scan,
     frame::STATUS_NAMES,
@@ -107,12 +108,22 @@ pub(crate) fn split(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> Sp
     let Some(pieces) = pieces(trial, rule) else {
         return Split::Prevented;
     };
-    let reply = match reply {
-        Ok(reply) => reply,
-        Err(status) => return Split::Refused(status.clone()),
-    };
+    match reply {
+        Ok(reply) => divide(baseline, rule, reply, &pieces, |_| true),
+        Err(status) => Split::Refused(status.clone()),
+    }
+}
+
+/// What the callers of `pieces` get of `reply`. Only the parts at the `wanted` places are decoded.
+pub(super) fn divide(
+    baseline: &Baseline<'_>,
+    rule: &Method,
+    reply: &Bytes,
+    pieces: &[Piece],
+    wanted: impl Fn(usize) -> bool,
+) -> Split {
     let (rules, mut findings) = (rule.plan.rules(), Findings::default());
-    let (borrowed, trust) = (Vec::from_iter(&pieces), Trust::by_names(rules));
+    let (borrowed, trust) = (Vec::from_iter(pieces), Trust::by_names(rules));
     let parts = match rule
         .plan
         .examine(reply, &borrowed, true, trust, &mut findings)
@@ -127,6 +138,7 @@ pub(crate) fn split(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> Sp
     let kind = baseline.templates[0].sample.method.output();
     let answer = |(place, part)| {
         let part = match part {
+            _ if !wanted(place) => return None,
             _ if findings.errors.iter().any(|it| it.0 == place) => return None,
             Ok(bytes) => Ok(bytes),
             Err(Failure::Status(own)) => Err(Status::new(own.code.into(), own.message)),
@@ -332,7 +344,12 @@ fn first_flaw(baseline: &Baseline<'_>, trial: &Trial, parts: &[Option<Answer>]) 
 }
 
 /// How the answer to `entry`, or what is stored of it, differs from a direct call's.
-fn flaw_of(baseline: &Baseline<'_>, trial: &Trial, entry: &Entry, part: &Answer) -> Option<Flaw> {
+pub(super) fn flaw_of(
+    baseline: &Baseline<'_>,
+    trial: &Trial,
+    entry: &Entry,
+    part: &Answer,
+) -> Option<Flaw> {
     let expected = entry.expected.as_ref()?;
     let (mut answers, mut records) = (
         baseline.answers.borrow().clone(),

@@ -9,6 +9,7 @@ pub(crate) mod forms;
 pub(crate) mod judge;
 pub(crate) mod lab;
 pub(crate) mod lag;
+pub(crate) mod large_reads;
 pub(crate) mod overwrites;
 pub(crate) mod pace;
 pub(crate) mod proxy;

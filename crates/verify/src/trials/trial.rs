@@ -45,6 +45,7 @@ pub(crate) struct Entry {
     pub(crate) followed: BTreeMap<Bytes, Stored>,
 }
 
+#[derive(Clone)]
 pub(crate) enum Reply {
     /// The server's reply to the calls as one batch.
     Batch(Result<Bytes, Status>),
@@ -52,6 +53,7 @@ pub(crate) enum Reply {
     Proxied(Vec<Answer>),
 }
 
+#[derive(Clone)]
 pub(crate) struct Trial {
     pub(crate) name: String,
     pub(crate) purpose: Purpose,
