@@ -101,7 +101,9 @@ impl Checklist<'_> {
             ));
         }
         checks.extend(found.legacy.map(String::from));
-        if found.isolates_errors {
+        if found.isolates_errors && found.shares_call_errors {
+            checks.push("the invalid entries that were tried got their own statuses, but an error of the whole call is still shared".into());
+        } else if found.isolates_errors {
             checks.push("an invalid call fails only its caller".into());
         }
         checks

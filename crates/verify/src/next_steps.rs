@@ -65,6 +65,7 @@ pub(crate) fn next_steps(
     steps.lines.extend(presumed_writes::lines(&names));
     let mut gaps = steps.sample_gaps();
     gaps.needs_mode = steps.unreadable_writes();
+    steps.offer_atomic();
     let has_question = steps.questions();
     steps.last_command(&gaps, has_question, is_ok);
     // Otherwise the last command leads to another verification anyway.
@@ -245,6 +246,35 @@ impl<'a> Steps<'a> {
             }
         }
         self.lines.len() > before
+    }
+
+    /// Offers bisection for the writes that pass without it, since their entries have their own statuses.
+    fn offer_atomic(&mut self) {
+        let policy = self.policy;
+        let target = |found: &Findings| Some(&rule_of(policy, &found.method)?.target[1..]);
+        let excluded = self
+            .findings
+            .iter()
+            .filter(|found| found.refutes_atomic || found.unconfirmed.is_some());
+        let mut settled = BTreeSet::from_iter(excluded.filter_map(target));
+        for found in self.findings {
+            if !found.offers_promise || found.observed.is_some() || found.fails() {
+                continue;
+            }
+            let Some(batch) = target(found) else {
+                continue;
+            };
+            if !settled.insert(batch) {
+                continue;
+            }
+            let method = short_name(policy, batch);
+            let again = &self.options.commands.again;
+            self.lines.extend([
+            format!("If a call of {method} fails as a whole, even midway, does it store nothing?"),
+            "  ferry could then resend its valid entries. A wrong yes applies writes twice. To decline, write `on_error: {atomic: false}`.".into(),
+            format!("  If so: {again} --atomic {method}"),
+        ]);
+        }
     }
 
     /// Asks what only the owner knows. Returns whether there is any such question.

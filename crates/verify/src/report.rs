@@ -73,6 +73,15 @@ pub(crate) struct Findings {
     /// Whether its trials have shown that an invalid call fails only itself.
     #[serde(skip)]
     pub(crate) isolates_errors: bool,
+    /// See [`Conclusion::shares_call_errors`].
+    #[serde(skip)]
+    pub(crate) shares_call_errors: bool,
+    /// See [`Conclusion::offers_promise`].
+    #[serde(skip)]
+    pub(crate) offers_promise: bool,
+    /// See [`Conclusion::refutes_atomic`].
+    #[serde(skip)]
+    pub(crate) refutes_atomic: bool,
     /// The check that its legacy form has passed.
     #[serde(skip)]
     pub(crate) legacy: Option<&'static str>,
@@ -156,6 +165,9 @@ impl Findings {
         self.has_enough_samples = !conclusion.needs_samples;
         self.may_be_read = conclusion.may_be_read;
         self.lacks_only_read_back = conclusion.lacks_only_read_back;
+        self.shares_call_errors = conclusion.shares_call_errors;
+        self.offers_promise = conclusion.offers_promise;
+        self.refutes_atomic = conclusion.refutes_atomic;
         self.isolates_errors = !baseline.is_read()
             && baseline.can_read_back()
             && !conclusion.shares_errors

@@ -40,6 +40,7 @@ impl Inquiry<'_, '_> {
             return;
         }
         let needs_bisection = !self.gives_own_statuses() || !self.rule().on_error.bisect.is_empty();
+        self.conclusion.shares_call_errors = !needs_bisection;
         self.conclusion.refutes_atomic = self.judgement.stores == Some(Stores::Some);
         if self.conclusion.refutes_atomic {
             if needs_bisection {
@@ -66,6 +67,9 @@ impl Inquiry<'_, '_> {
                 self.bisect_all();
             } else if needs_bisection || self.is_guessed() {
                 self.ask_owner();
+            } else {
+                self.conclusion.offers_promise =
+                    self.case.is_atomic.is_none() && !self.is_declined();
             }
         }
         self.conclusion.shares_errors |= !self.shared().is_empty();
@@ -100,6 +104,10 @@ impl Inquiry<'_, '_> {
         file.get(selector, ATOMIC) == Some(true.into()) && !file.has_evidence(selector, ATOMIC)
     }
 
+    fn is_declined(&self) -> bool {
+        self.draft.file.get(self.case.selector(), ATOMIC) == Some(false.into())
+    }
+
     /// Whether the file has an `atomic: true` that no owner has promised.
     fn is_guessed(&self) -> bool {
         let (file, selector) = (&self.draft.file, self.case.selector());
@@ -111,23 +119,13 @@ impl Inquiry<'_, '_> {
     pub(super) fn gives_own_statuses(&self) -> bool {
         let rules = self.rule().plan.rules();
         let has_statuses = !rules.statuses.is_empty() || !rules.status_lists.is_empty();
-        let paths = rules
-            .part_errors
-            .iter()
-            .flat_map(|error| error.codes.iter().chain([&error.at]).chain(&error.message));
-        let error_fields =
-            BTreeSet::from_iter(paths.filter_map(|path| path.name.rsplit('.').next()));
-        let baseline = self.case.baseline;
         let reports_failure = |answer: &Answer| {
             if !answer.is_ok() {
                 return has_statuses;
             }
-            let differences = baseline
-                .answers
-                .borrow()
-                .differences(&baseline.applied[0].answer, answer);
-            let mut steps = differences.iter().flat_map(|it| it.field.split(['.', '[']));
-            steps.any(|step| error_fields.contains(step))
+            self.case
+                .baseline
+                .reports_failure(answer, &rules.part_errors)
         };
         let trials = self.case.evidence.trials.iter();
         let unusual = trials
@@ -184,12 +182,13 @@ impl Inquiry<'_, '_> {
             )
         };
         let all = [unlisted, self.rule().on_error.bisect.clone()].concat();
+        let evidence = if self.conclusion.shares_call_errors {
+            "Confirmed by you: a call that fails as a whole stores nothing."
+        } else {
+            "Confirmed by you: a batch is one transaction."
+        };
         let settings = vec![
-            setting(
-                ATOMIC,
-                "true",
-                "Confirmed by you: a batch is one transaction.",
-            ),
+            setting(ATOMIC, "true", evidence),
             setting(BISECT, format!("[{}]", names(&all, ", ")), ""),
         ];
         self.conclusion.advice.push(Advice {
@@ -219,7 +218,7 @@ impl Inquiry<'_, '_> {
     }
 
     fn ask_owner(&mut self) {
-        if self.draft.file.get(self.case.selector(), ATOMIC) == Some(false.into()) {
+        if self.is_declined() {
             return self.doubt("a batch is not atomic, so its calls can share an error".into());
         }
         self.conclusion.needs_promise = true;

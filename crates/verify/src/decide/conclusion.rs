@@ -62,6 +62,10 @@ pub(crate) struct Conclusion {
     pub(crate) refutes_atomic: bool,
     /// Whether the owner has yet to say that the batch method is atomic.
     pub(crate) needs_promise: bool,
+    /// Whether the tried entries got their own statuses, and nothing bisects an error of the whole call.
+    pub(crate) shares_call_errors: bool,
+    /// Whether a promise that the owner has not declined would end that.
+    pub(crate) offers_promise: bool,
     /// Whether only its name says that it writes.
     pub(crate) may_be_read: bool,
 }

@@ -1,8 +1,8 @@
 //! What direct calls of a method get and store. Its trials are judged against that.
 
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
-use ferry_layers::wire::Piece;
+use ferry_layers::wire::{Piece, rules::StatusRule};
 use ferry_policy::{Effect, Method, compare::Difference};
 
 use super::compare::{Allowed, Answer, Comparison};
@@ -168,6 +168,22 @@ impl<'a> Baseline<'a> {
     pub(crate) fn shows_write(&self, template: usize) -> bool {
         let both = self.unapplied.get(template).zip(self.applied.get(template));
         both.is_some_and(|(before, after)| self.stored_difference(before, &after.stored).is_some())
+    }
+
+    /// Whether the `answer` to a write differs from a valid one in a field that these `errors` read.
+    pub(crate) fn reports_failure(&self, answer: &Answer, errors: &[StatusRule]) -> bool {
+        let paths = errors
+            .iter()
+            .flat_map(|error| error.codes.iter().chain([&error.at]).chain(&error.message));
+        let fields = BTreeSet::from_iter(paths.filter_map(|path| path.name.rsplit('.').next()));
+        let differences = self
+            .answers
+            .borrow()
+            .differences(&self.applied[0].answer, answer);
+        let mut steps = differences
+            .iter()
+            .flat_map(|difference| difference.field.split(['.', '[']));
+        steps.any(|step| fields.contains(step))
     }
 
     /// The first way in which what is `stored` is not as `expected`.
