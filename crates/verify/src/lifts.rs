@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use ferry_policy::{Method, Mode};
+use serde_json::Value;
 
 use crate::{
-    decide::{advice::Advice, conclusion::Question},
-    edit::draft::Draft,
+    decide::{advice::Advice, conclusion::Question, matching::is_match_open},
+    edit::{draft::Draft, policy_file::Setting},
     samples::{Sample, Samples, forms::Forms, template::Needs},
     session::{Session, Verdict},
     trials::{
@@ -25,6 +26,7 @@ use crate::{
 };
 
 const LIFT: &str = "lift";
+const LEGACY_REPLY: &str = "reply.legacy";
 
 /// The results of the comparisons, and what the other trials go on with.
 pub(crate) struct Lifts<'a> {
@@ -57,13 +59,14 @@ pub(crate) fn max_records(session: &Session<'_>) -> usize {
     let samples = session.samples.full();
     let rules = subjects(session).into_iter();
     rules
-        .map(|(rule, _)| {
+        .map(|(rule, forms)| {
             let again = if rule.plan.rules().read {
                 0
             } else {
                 overwrites::MAX_WRITES
             };
-            evidence::max_records(&samples, rule, false) + again
+            let attempts = 1 + usize::from(forms.has_legacy_reply());
+            attempts * (evidence::max_records(&samples, rule, false) + again)
         })
         .sum()
 }
@@ -85,7 +88,25 @@ impl<'a> Lifts<'a> {
         }
         for (rule, forms) in subjects {
             let selector = &rule.path[1..];
-            let mut likeness = lifts.try_rule(session, rule, forms).await?;
+            let mut likeness = lifts
+                .try_rule(session, session.original, selector, forms)
+                .await?;
+            if let Likeness::Different(why) = &likeness
+                && let Some(draft) = with_failures_in_reply(&lifts.draft, selector)
+                && matches!(
+                    lifts.try_rule(session, &draft, selector, forms).await?,
+                    Likeness::Same
+                )
+            {
+                if session.flags.write {
+                    lifts.draft = draft;
+                    likeness = Likeness::Same;
+                } else {
+                    likeness = Likeness::Different(format!(
+                        "{why}; they agree with `reply.status.else: OK`"
+                    ));
+                }
+            }
             if rule.plan.rules().takes_both_forms {
                 if matches!(likeness, Likeness::ListOnly) {
                     likeness = Likeness::Different(format!(
@@ -105,9 +126,12 @@ impl<'a> Lifts<'a> {
     async fn try_rule(
         &self,
         session: &Session<'_>,
-        rule: &Method,
+        draft: &Draft<'_>,
+        selector: &str,
         forms: &Forms,
     ) -> Result<Likeness> {
+        let draft = without_guessed_match(draft, selector);
+        let rule = draft.rule(selector);
         let own = || self.samples.of(&rule.path[1..]);
         let is_recorded = own().any(|sample| sample.is_recorded);
         let typical = || own().filter(|sample| sample.is_recorded == is_recorded);
@@ -186,7 +210,12 @@ impl<'a> Lifts<'a> {
                     .unwrap_or_default()
                     .to_string();
                 let lift = lift.replace('"', "").replace(':', ": ").replace(',', ", ");
-                format!("legacy calls stay unbatched: {why}. Removed `lift: {lift}`")
+                let mut text =
+                    format!("legacy calls stay unbatched: {why}. Removed `lift: {lift}`");
+                if let Some(reply) = &rule.plan.rules().legacy_reply {
+                    text += &format!(" and `{LEGACY_REPLY}: {}`", reply.name);
+                }
+                text
             };
             match likeness {
                 Likeness::Same => {
@@ -209,6 +238,12 @@ impl<'a> Lifts<'a> {
                     verdict.draft = with_mode(&verdict.draft, selector, Some(why))?;
                     found.observed = Some(why.clone());
                 }
+                // Without these keys, the old field would have no role.
+                Likeness::Unknown(why) if begins && original.has(selector, LEGACY_REPLY) => {
+                    let why = format!("its two forms could not be compared, since {why}");
+                    verdict.draft = with_mode(&verdict.draft, selector, Some(&why))?;
+                    found.observed = Some(why);
+                }
                 Likeness::Unknown(why) if is_guess && begins => {
                     verdict.draft = without_lift(&verdict.draft, selector)?;
                     found.warnings.push(removal(why));
@@ -224,5 +259,50 @@ impl<'a> Lifts<'a> {
 }
 
 fn without_lift<'a>(draft: &Draft<'a>, selector: &str) -> Result<Draft<'a>> {
-    draft.with_file(draft.file.without(selector, LIFT)?)
+    let mut file = draft.file.without(selector, LIFT)?;
+    if draft.has(selector, LEGACY_REPLY) {
+        file = file.without(selector, LEGACY_REPLY)?;
+    }
+    if let Some(Value::Object(status)) = file.get(selector, "reply.status")
+        && status.get("else").is_some_and(|code| code == "OK")
+    {
+        let key = if status.len() == 1 {
+            "reply.status"
+        } else {
+            "reply.status.else"
+        };
+        file = file.without(selector, key)?;
+    }
+    draft.with_file(file)
+}
+
+/// `draft` for a server that reports a failed legacy call inside its old field, if that differs and loads.
+fn with_failures_in_reply<'a>(draft: &Draft<'a>, selector: &str) -> Option<Draft<'a>> {
+    let rules = draft.rule(selector).plan.rules();
+    if rules.legacy_reply.as_ref()?.keeps_failures || !rules.has_entry_errors() {
+        return None;
+    }
+    let setting = Setting {
+        path: "reply.status.else",
+        value: "OK".into(),
+        evidence: "Legacy calls get their failures inside the reply.".into(),
+    };
+    draft.with(selector, &[setting]).ok()
+}
+
+/// Later trials choose the match, so a wrong guess must not refute `reply.legacy`. A list of one needs no key.
+fn without_guessed_match<'a>(draft: &Draft<'a>, selector: &str) -> Draft<'a> {
+    let setting = Setting {
+        path: "reply.match",
+        value: "position".into(),
+        evidence: String::new(),
+    };
+    if draft.has(selector, LEGACY_REPLY)
+        && is_match_open(draft, selector)
+        && !draft.has(selector, "reply.missing")
+        && let Ok(changed) = draft.with(selector, &[setting])
+    {
+        return changed;
+    }
+    draft.clone()
 }

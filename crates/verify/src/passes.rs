@@ -249,7 +249,7 @@ impl Passes<'_> {
                 let mut calls = Vec::new();
                 for sample in samples {
                     match sample.message(&mut run) {
-                        Ok(message) if is_lifted => {
+                        Ok(message) if is_lifted || sample.has_legacy_reply() => {
                             calls.push((*sample, sample.as_written(message)))
                         }
                         Ok(message) => calls.push((*sample, message)),

@@ -5,7 +5,10 @@ use ferry_policy::{Descriptors, Method, json::UNKNOWN_FIELDS};
 use prost_reflect::{FieldDescriptor, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
-use super::message::{from_json, to_json};
+use super::{
+    message::{from_json, to_json},
+    relations::last_step,
+};
 
 /// The two forms that one method takes.
 pub(crate) struct Forms {
@@ -14,6 +17,30 @@ pub(crate) struct Forms {
     list: FieldDescriptor,
     /// Each legacy field, and its field in an entry unless it is the whole entry.
     fields: Vec<(FieldDescriptor, Option<FieldDescriptor>)>,
+    reply: Option<ReplyFields>,
+}
+
+/// Where the two forms get their parts, under `reply.legacy`.
+struct ReplyFields {
+    /// A JSON pointer to the message that has both fields.
+    holder: String,
+    list: String,
+    legacy: String,
+}
+
+impl ReplyFields {
+    fn of(rule: &Method) -> Option<Self> {
+        let rules = rule.plan.rules();
+        let steps = rules
+            .parts_holder
+            .iter()
+            .flat_map(|path| path.name.split('.'));
+        Some(Self {
+            holder: steps.flat_map(|step| ["/", step]).collect(),
+            list: last_step(&rule.plan.reply().split.as_ref()?.name).to_owned(),
+            legacy: rules.legacy_reply.as_ref()?.name.clone(),
+        })
+    }
 }
 
 impl Forms {
@@ -42,7 +69,35 @@ impl Forms {
             legacy,
             list,
             fields,
+            reply: ReplyFields::of(rule),
         })
+    }
+
+    /// Whether legacy calls get another reply than lists do.
+    pub(crate) const fn has_legacy_reply(&self) -> bool {
+        self.reply.is_some()
+    }
+
+    /// Copies the part in `reply` to the other form's field, since later samples may name either.
+    pub(crate) fn mirror_part(&self, reply: &mut Value) {
+        let Some(fields) = &self.reply else {
+            return;
+        };
+        let Some(holder) = reply
+            .pointer_mut(&fields.holder)
+            .filter(|holder| holder.is_object())
+        else {
+            return;
+        };
+        let listed = match &holder[&fields.list] {
+            Value::Object(parts) => parts.values().next(),
+            parts => parts.get(0),
+        };
+        if let Some(part) = listed.cloned() {
+            holder[&fields.legacy] = part;
+        } else if let Some(part) = holder.get(&fields.legacy).cloned() {
+            holder[&fields.list] = json!([part]);
+        }
     }
 
     /// The fields that only the legacy form has.

@@ -359,6 +359,19 @@ impl Sample {
         }
     }
 
+    /// Whether its answer depends on the form in which it is sent.
+    pub(crate) fn has_legacy_reply(&self) -> bool {
+        self.forms.as_deref().is_some_and(Forms::has_legacy_reply)
+    }
+
+    /// Its `reply` as later samples use it, whichever form was sent.
+    pub(crate) fn in_both_forms(&self, mut reply: Value) -> Value {
+        if let Some(forms) = &self.forms {
+            forms.mirror_part(&mut reply);
+        }
+        reply
+    }
+
     /// A `request` without placeholders, as a message of its method.
     pub(crate) fn encode(&self, request: &Value) -> Result<Bytes> {
         Ok(from_json(request, &self.method.input())?.into())

@@ -2,14 +2,19 @@
 //!
 //! The other trials compare such a list with a batch.
 
+use std::cell::Cell;
+
 use anyhow::Result;
+use ferry_layers::wire::rules::OldReply;
 use ferry_policy::{Effect, compare::Difference};
 use prost_reflect::{FieldDescriptor, Kind};
 use serde_json::{Value, json};
 
 use super::{
     baseline::{Call, Outcome, learn_stored, stored_difference},
+    compare::Answer,
     evidence::unusual_calls,
+    judge::{self, Split},
     lab::Lab,
 };
 use crate::samples::{Samples, forms::Forms, oddity::Oddity, sharing::mergeable};
@@ -41,8 +46,25 @@ impl Lab<'_> {
         kinds.swap(0, first);
         kinds.extend(unusual_calls(self));
         let unset = self.vary_fields(forms, &mut kinds);
+        // A read that fails in its part is resent in its own form.
+        let lacks_failure = Cell::new(
+            forms.has_legacy_reply()
+                && !self.is_read()
+                && self.rule.plan.rules().has_entry_errors(),
+        );
+        let as_list = async |call: Call| {
+            let mut outcome = self.outcome(&call).await?;
+            let mapped = self
+                .for_legacy_caller(forms, &call, outcome.answer.clone())
+                .await?;
+            if lacks_failure.get() && self.has_failed_in_part(&outcome.answer, &mapped) {
+                lacks_failure.set(false);
+            }
+            outcome.answer = mapped;
+            Ok(outcome)
+        };
         for (template, oddity) in &kinds {
-            let Some(listed) = self.outcome_of(*template, oddity).await? else {
+            let Some(listed) = self.with_call(*template, oddity, &as_list).await? else {
                 continue;
             };
             let send = async |call: Call| match self.legacy_call(forms, call) {
@@ -56,16 +78,18 @@ impl Lab<'_> {
                 }
                 continue;
             };
-            let Some(again) = self.outcome_of(*template, oddity).await? else {
+            let Some(again) = self.with_call(*template, oddity, &as_list).await? else {
                 continue;
             };
             if let Some(Difference { field, .. }) = self.difference(&legacy, &listed, &again) {
                 if is_first && self.has_no_effect(first, &legacy) {
                     return Ok(Likeness::ListOnly);
                 }
-                return Ok(Likeness::Different(format!(
-                    "for {oddity}, the two forms differ in {field}"
-                )));
+                let mut how = format!("for {oddity}, the two forms differ in {field}");
+                if let Some(cause) = self.mapping_problem(&legacy.answer, &again.answer) {
+                    how = format!("{how}; {cause}");
+                }
+                return Ok(Likeness::Different(how));
             }
         }
         if !self.is_read()
@@ -83,6 +107,12 @@ impl Lab<'_> {
         {
             return Ok(Likeness::Different(how));
         }
+        if lacks_failure.get() {
+            return Ok(Likeness::Unknown(
+                "no sample or trial made an entry fail in its part of the reply; add such a sample"
+                    .into(),
+            ));
+        }
         if unset.is_empty() {
             return Ok(Likeness::Same);
         }
@@ -90,6 +120,63 @@ impl Lab<'_> {
             "no sample sets {}",
             unset.join(", ")
         )))
+    }
+
+    /// What ferry gives a legacy caller, if the list form of its `call` gets this `answer`.
+    pub(super) async fn for_legacy_caller(
+        &self,
+        forms: &Forms,
+        call: &Call,
+        answer: Answer,
+    ) -> Result<Answer> {
+        if !forms.has_legacy_reply() {
+            return Ok(answer);
+        }
+        let Some((reply, legacy)) = answer.bytes().zip(self.legacy_call(forms, call.clone()))
+        else {
+            return Ok(answer);
+        };
+        let pieces = std::slice::from_ref(&legacy.piece);
+        if let Split::Parts(mut parts) = judge::divide(self, &self.rule, reply, pieces, |_| true)
+            && let Some(part) = parts.pop().flatten()
+        {
+            return Ok(part.masked(&call.run));
+        }
+        // ferry resends such a read unchanged.
+        if self.is_read() {
+            return self.send(&legacy).await;
+        }
+        Ok(answer)
+    }
+
+    /// Whether a list of one write succeeded, and its entry did not. `mapped` is the answer for a legacy caller.
+    fn has_failed_in_part(&self, listed: &Answer, mapped: &Answer) -> bool {
+        let rules = self.rule.plan.rules();
+        listed.is_ok()
+            && (!mapped.is_ok()
+                || self.reports_failure(listed, &rules.statuses)
+                || self.reports_failure(listed, &rules.part_errors))
+    }
+
+    /// Why ferry's `mapped` answer has another shape than the server's `legacy` one, if it has.
+    fn mapping_problem(&self, legacy: &Answer, mapped: &Answer) -> Option<String> {
+        let rules = self.rule.plan.rules();
+        let (direct, merged) = (legacy.status().0, mapped.status().0);
+        if direct != merged {
+            return Some(format!(
+                "a legacy call gets {direct}, and would get {merged} in a batch"
+            ));
+        }
+        let has = |answer: &Answer, field: &str| answer.reply().get(field).is_some();
+        if let Some(OldReply::Singular(field)) = &rules.old_reply
+            && has(legacy, field)
+        {
+            return Some(format!("the lift also needs `reply.legacy: {field}`"));
+        }
+        let own = legacy.reply().as_object()?.keys().map(String::as_str);
+        let lost = Vec::from_iter(own.filter(|field| !has(mapped, field))).join(", ");
+        (!lost.is_empty())
+            .then(|| format!("ferry cannot map the old reply, since no policy can supply {lost}"))
     }
 
     fn shows_records(&self) -> bool {

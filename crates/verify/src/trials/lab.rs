@@ -550,7 +550,7 @@ impl<'a> Lab<'a> {
                 false => call.run.clone().expand(value).unwrap_or_default(),
             };
         }
-        Some(reply)
+        Some(self.sample(call).in_both_forms(reply))
     }
 
     /// Makes the reads that use the reply in this `answer` to a write, where that could not be predicted.

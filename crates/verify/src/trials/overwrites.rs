@@ -63,9 +63,9 @@ impl Lab<'_> {
                     change,
                     option,
                 };
-                if let Some(before) = self.overwrite(&write, None).await?
-                    && let Some(legacy) = self.overwrite(&write, Some(forms)).await?
-                    && let Some(after) = self.overwrite(&write, None).await?
+                if let Some(before) = self.overwrite(&write, forms, false).await?
+                    && let Some(legacy) = self.overwrite(&write, forms, true).await?
+                    && let Some(after) = self.overwrite(&write, forms, false).await?
                     && let Some(difference) = self.difference(&legacy, &before, &after)
                 {
                     let calls = match option {
@@ -135,15 +135,16 @@ impl Lab<'_> {
         options
     }
 
-    /// Writes a new record in a list, and then again: as a legacy call if `legacy` is given.
+    /// Writes a new record in a list, and then again: as a legacy call if `is_legacy` is set.
     async fn overwrite(
         &self,
         write: &Overwrite<'_>,
-        legacy: Option<&Forms>,
+        forms: &Forms,
+        is_legacy: bool,
     ) -> Result<Option<Outcome>> {
         let twice = async |call: Call| {
             let mut second = self.varied(&call, write.option, write.change);
-            if let Some(forms) = legacy {
+            if is_legacy {
                 second = second.and_then(|second| self.legacy_call(forms, second));
             }
             let Some((first, second)) = self.varied(&call, write.option, &Oddity::None).zip(second)
@@ -155,7 +156,13 @@ impl Lab<'_> {
                 return Ok(None);
             }
             self.send(&first).await?;
-            self.outcome(&second).await.map(Some)
+            let mut outcome = self.outcome(&second).await?;
+            if !is_legacy {
+                outcome.answer = self
+                    .for_legacy_caller(forms, &second, outcome.answer)
+                    .await?;
+            }
+            Ok(Some(outcome))
         };
         Ok(self
             .with_call(write.template, &Oddity::None, twice)

@@ -268,6 +268,6 @@ pub(crate) fn keep_reply(sample: &Sample, answer: &Answer, run: &mut Run) {
     if let Some(name) = &sample.name
         && let Some(reply) = answer.whole_reply()
     {
-        run.on_reply(name, reply);
+        run.on_reply(name, sample.in_both_forms(reply));
     }
 }
