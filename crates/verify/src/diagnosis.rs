@@ -9,6 +9,7 @@ use crate::{
     passes::{Answers, failure_of, has_succeeded},
     samples::{
         Sample, Samples,
+        forms::old_reply,
         sharing::{Candidate, Separator, Sharing, why_apart},
     },
 };
@@ -61,8 +62,14 @@ impl Diagnosis {
                 .withheld
                 .iter()
                 .map(|(name, variant)| (name.clone(), variant.to_string()));
+            let answer = answers.get(&sample.line)?.as_ref().ok()?;
             Some(Candidate {
-                message: answers.get(&sample.line)?.as_ref().ok()?.request.clone(),
+                message: answer.request.clone(),
+                old_reply: old_reply(
+                    rule_of(policy, selector)?,
+                    answer.reply(),
+                    &sample.method.output(),
+                ),
                 headers: BTreeMap::from_iter(stored.chain(withheld)),
             })
         };
@@ -73,6 +80,7 @@ impl Diagnosis {
                 rule,
                 metadata: &policy.metadata,
                 request: first.method.input(),
+                had_lift: first.forms.is_some(),
             });
         Self {
             refusal: failures.and_then(|all| all.into_iter().next()),
@@ -106,7 +114,7 @@ impl Diagnosis {
 fn unmerged(sharing: &Sharing<'_>, calls: &[Candidate]) -> Option<String> {
     let mut reasons = Vec::from_iter(calls.iter().filter_map(|call| sharing.scan(call).err()));
     if reasons.len() * 2 <= calls.len() {
-        reasons.retain(|reason| !matches!(reason, Separator::Condition(..)));
+        reasons.retain(|reason| !matches!(reason, Separator::Condition(..) | Separator::CallId(_)));
     }
     let why = reasons.first()?;
     Some(format!(

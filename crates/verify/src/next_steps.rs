@@ -289,7 +289,7 @@ impl<'a> Steps<'a> {
                 .find_map(Separator::call_id)
             {
                 let method = short_name(self.policy, &found.method);
-                self.lines.push(format!("Does the {field} of {method} only name a call, so that a batch can have one for all?"));
+                self.lines.push(format!("Does the {field} of {method} only name a call, so that a batch can have one for all? An idempotency key does more."));
                 self.lines
                     .push(format!("  If so: {again} --call-id {method}={field}"));
             }

@@ -571,8 +571,15 @@ impl Inquiry<'_, '_> {
                 continue;
             }
             if self.rule().plan.reply().lacks.contains(&field) {
+                let mut fillable = self.rule().plan.rules().fillable.iter();
+                let remedy = match fillable.find(|(_, lacked)| *lacked == field) {
+                    Some((source, _)) => format!(
+                        "which its parts lack; map it with reply.fill if the batch's {source} means the same, or"
+                    ),
+                    None => "which no policy can supply;".into(),
+                };
                 let text = format!(
-                    "whether callers need {field}, which a batch cannot supply; map it with reply.fill, or add it to reply.lacks if they do not read it"
+                    "whether callers need {field}, {remedy} add it to reply.lacks if they do not read it"
                 );
                 self.ask(&text, true);
             } else if !is_clock(&field) && (varies || !was_set && !self.guard_unset(&field)) {

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, fmt, path::Path};
 
-use ferry_layers::wire::records;
+use ferry_layers::wire::{records, rules::OldReply};
 use ferry_policy::{Method, Policy};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use serde_json::json;
@@ -17,6 +17,10 @@ const FILE: &str = "legacy.proto";
 pub(crate) struct OtherForm {
     selector: String,
     list: FieldDescriptor,
+    /// The reply's list of parts.
+    parts: Option<String>,
+    /// A field beside that list which seems to answer old clients.
+    old_reply: Option<OldReply>,
     /// The numbers of the unknown fields in calls without entries.
     instead: BTreeSet<u32>,
     /// Those in calls with entries.
@@ -33,6 +37,13 @@ impl OtherForm {
         Some(Self {
             selector: rule.path[1..].to_owned(),
             list: list.filter(FieldDescriptor::is_list)?,
+            parts: rule
+                .plan
+                .reply()
+                .split
+                .as_ref()
+                .map(|split| split.name.clone()),
+            old_reply: rule.plan.rules().old_reply.clone(),
             instead: BTreeSet::new(),
             beside: BTreeSet::new(),
         })
@@ -64,6 +75,17 @@ impl OtherForm {
         }
         let request = self.list.parent_message();
         let (selector, list, name) = (&self.selector, self.list.name(), request.name());
+        if let Some(OldReply::Singular(field) | OldReply::Unmappable(field)) = &self.old_reply {
+            return Some(format!(
+                "ferry cannot map the old reply of {selector}: no policy can supply {field} to clients whose request the descriptors lack.\n"
+            ));
+        }
+        let condition = match &self.parts {
+            Some(parts) => format!(
+                "\n   Do so only if these clients read {parts}, or ignore the reply. ferry cannot map another old reply."
+            ),
+            None => String::new(),
+        };
         let fields = match self.list.kind() {
             Kind::Message(entry) => {
                 let pairs = entry
@@ -86,7 +108,7 @@ impl OtherForm {
         Some(format!(
             "To batch the other form of {selector}:
 1. Copy the clients' .proto to {FILE}, beside the policy. Remove its services, and rename its request to Legacy{name}.
-2. Complete the policy with these settings. Under fields, the clients' names are on the left; leave out those that they lack.
+2. Complete the policy with these settings. Under fields, the clients' names are on the left; leave out those that they lack.{condition}
 
 descriptors: [{sources}]
 methods:

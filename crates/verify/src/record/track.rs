@@ -24,6 +24,7 @@ use super::{
 use crate::{
     edit::draft::rule_of,
     samples::{
+        forms::old_reply,
         message::{from_json, to_json, visit_fields},
         sharing::{Candidate, Separator, Sharing, mergeable, why_apart},
     },
@@ -133,12 +134,9 @@ impl<'a> Track<'a> {
         let mut request = to_json(&message, &kind);
         let mut fields = BTreeSet::new();
         add_fields("request", &mut request, &kind, &mut fields);
-        add_fields(
-            "reply",
-            &mut in_json(reply, &self.method.output()),
-            &self.method.output(),
-            &mut fields,
-        );
+        let output = self.method.output();
+        let mut reply = in_json(reply, &output);
+        add_fields("reply", &mut reply, &output, &mut fields);
         // Such calls are company once the policy has a `call_id`, which `verify` then suggests.
         let mut piece = self.rule.and_then(|rule| mergeable(rule, &message));
         let mut anonymous = request.clone();
@@ -168,7 +166,11 @@ impl<'a> Track<'a> {
             omitted: omitted.collect(),
             content: BuildHasherDefault::<DefaultHasher>::new()
                 .hash_one((request.to_string(), &headers)),
-            call: Candidate { message, headers },
+            call: Candidate {
+                message,
+                headers,
+                old_reply: self.rule.and_then(|rule| old_reply(rule, &reply, &output)),
+            },
             piece,
             fields,
         })
@@ -204,6 +206,7 @@ impl<'a> Track<'a> {
             rule,
             metadata: &self.policy.metadata,
             request: self.method.input(),
+            had_lift: rule.plan.lift().is_some(),
         });
         sharing
             .map(|sharing| sharing.separators(&calls))

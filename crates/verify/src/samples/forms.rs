@@ -1,6 +1,7 @@
 //! Converts requests between the legacy form and the list form of a method that has a `lift`. Pure.
 
 use bytes::Bytes;
+use ferry_layers::wire::rules::{Matching, OldReply};
 use ferry_policy::{Descriptors, Method, json::UNKNOWN_FIELDS};
 use prost_reflect::{FieldDescriptor, MessageDescriptor};
 use serde_json::{Map, Value, json};
@@ -183,6 +184,35 @@ impl Forms {
         let request = self.to_legacy(&to_json(message, &self.request))?;
         from_json(&request, &self.legacy).ok().map(Bytes::from)
     }
+}
+
+/// What a `reply` of this `kind` has in place of the parts that `rule` expects.
+pub(crate) fn old_reply(
+    rule: &Method,
+    reply: &Value,
+    kind: &MessageDescriptor,
+) -> Option<OldReply> {
+    let rules = rule.plan.rules();
+    let list = kind.get_field_by_name(&rule.plan.reply().split.as_ref()?.name)?;
+    // Parts with an index may report only failures.
+    if value_of(reply, &list).is_some()
+        || rules.legacy_reply.is_some()
+        || matches!(rules.matching, Matching::Index(_))
+    {
+        return None;
+    }
+    let set = Vec::from_iter(
+        kind.fields()
+            .filter(|field| value_of(reply, field).is_some()),
+    );
+    if let Some(part) = set
+        .iter()
+        .find(|field| !field.is_list() && field.kind() == list.kind())
+    {
+        return Some(OldReply::Singular(part.name().into()));
+    }
+    let names = Vec::from_iter(set.iter().map(FieldDescriptor::name)).join(", ");
+    (!set.is_empty()).then_some(OldReply::Unmappable(names))
 }
 
 fn value_of<'a>(message: &'a Value, field: &FieldDescriptor) -> Option<&'a Value> {

@@ -6,9 +6,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::{FieldState, KeyUse, Piece, Reason, Scan};
-use ferry_policy::{Classify, MetadataRules, Method, vocabulary::is_request_id};
-use prost_reflect::MessageDescriptor;
+use ferry_base::command::WRITE_ID;
+use ferry_layers::wire::{FieldState, KeyUse, Piece, Reason, Scan, rules::OldReply};
+use ferry_policy::{
+    Classify, MetadataRules, Method,
+    vocabulary::{is_request_id, may_be_secret, only_routes},
+};
+use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
 
 use super::{
@@ -19,11 +23,18 @@ use super::{
 /// The most calls, and the most elements of a list, whose fields are compared. Each field costs an encoding.
 const MAX_COMPARED: usize = 6;
 
+/// Parts of the names of idempotency keys. Without its key, a retried write would be applied twice.
+const IDEMPOTENCY_KEYS: [&str; 5] = ["idempot", "dedup", "nonce", "repeatability", WRITE_ID];
+/// The condition of all advice that hides a value from the server.
+const ONLY_NAMES: &str = "if it only names a call, and is no idempotency key";
+
 /// What decides the batch of a call.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     pub(crate) message: Bytes,
     pub(crate) headers: BTreeMap<String, String>,
+    /// What its reply had in place of the list of parts.
+    pub(crate) old_reply: Option<OldReply>,
 }
 
 /// One reason for which calls share no batch.
@@ -34,6 +45,10 @@ pub(crate) enum Separator {
     /// This field lies outside the entries, and differs.
     Field(String),
     Header(String),
+    /// This field is named like the id of a call, and `call_id` accepts it.
+    CallId(String),
+    /// The calls differ in this field or header, which no setting may leave out.
+    Essential(String),
     /// No batch can carry this header.
     UnbatchableHeader(String),
     SameKey,
@@ -47,6 +62,8 @@ pub(crate) struct Sharing<'a> {
     pub(crate) rule: &'a Method,
     pub(crate) metadata: &'a MetadataRules,
     pub(crate) request: MessageDescriptor,
+    /// Whether the rule has a `lift`, or had one that a trial refuted.
+    pub(crate) had_lift: bool,
 }
 
 /// The scanned `message`, if it can merge under `rule`.
@@ -101,7 +118,7 @@ impl Sharing<'_> {
                         "they differ in the shape of their entries".into(),
                     ));
                 }
-                found.extend(fields.into_iter().map(Separator::Field));
+                found.extend(fields.into_iter().map(|path| self.differing_field(path)));
             }
             if found.is_empty() {
                 found.push(Separator::SameKey);
@@ -133,12 +150,81 @@ impl Sharing<'_> {
             .iter()
             .find(|(path, state)| has_value(&request, path) == (*state == FieldState::Present));
         Err(match (reason, holding) {
+            (Reason::Condition, Some((path, FieldState::Present)))
+                if is_request_id(path) && self.may_name_call(path) =>
+            {
+                Separator::CallId(path.clone())
+            }
             (Reason::Condition, Some((path, state))) => Separator::Condition(path.clone(), *state),
-            (Reason::ManyFields, _) => Separator::Message("they have over 64 fields or 16 KiB outside their entries".into()),
-            (Reason::UnknownField, _) => Separator::Message("they have a field that the descriptors lack; update the descriptors if the clients are newer, and add a `lift` with `from` if they send an older form".into()),
-            (Reason::Empty, _) => Separator::Message(format!("they have no {}; an older form with one entry needs a `lift`, and a server that treats both forms alike", plan.batched_name())),
-            _ => Separator::Message(format!("the proxy forwards them for the reason {}", reason.as_str())),
+            (Reason::ManyFields, _) => Separator::Message(
+                "they have over 64 fields or 16 KiB outside their entries".into(),
+            ),
+            (Reason::UnknownField, _) => Separator::Message(self.unknown_field()),
+            (Reason::Empty, _) => Separator::Message(self.no_entries(call)),
+            _ => Separator::Message(format!(
+                "the proxy forwards them for the reason {}",
+                reason.as_str()
+            )),
         })
+    }
+
+    fn may_lift(&self) -> bool {
+        !self.had_lift && self.rule.path == self.rule.target
+    }
+
+    fn unknown_field(&self) -> String {
+        let mut why = "they have a field that the descriptors lack; update the descriptors if the clients are newer".to_owned();
+        if self.may_lift() && self.rule.plan.rules().old_reply.is_none() {
+            why += ", and add a `lift` with `from` if they send an older form";
+        }
+        why
+    }
+
+    fn no_entries(&self, call: &Candidate) -> String {
+        let plan = &self.rule.plan;
+        let why = format!("they have no {}", plan.batched_name());
+        let keys = match plan.rules().old_reply.as_ref().or(call.old_reply.as_ref()) {
+            Some(OldReply::Unmappable(field)) => {
+                return format!(
+                    "{why}, and ferry cannot map their old reply, since no policy can supply {field}"
+                );
+            }
+            _ if !self.may_lift() => return why,
+            Some(OldReply::Singular(field)) => format!("a `lift`, `reply.legacy: {field}`"),
+            None => "a `lift`".into(),
+        };
+        format!(
+            "{why}; an older form with one entry needs {keys}, and a server that treats both forms alike"
+        )
+    }
+
+    /// Whether `call_id` accepts the field at `path`, and its name does not speak against that.
+    fn may_name_call(&self, path: &str) -> bool {
+        let kind = path
+            .split('.')
+            .try_fold(Kind::Message(self.request.clone()), |kind, step| {
+                let field = kind.as_message()?.get_field_by_name(step)?;
+                (!field.is_list() && !field.is_map()).then(|| field.kind())
+            });
+        matches!(kind, Some(Kind::String | Kind::Bytes)) && !is_essential(path)
+    }
+
+    fn differing_field(&self, path: String) -> Separator {
+        if !self.may_name_call(&path) {
+            Separator::Essential(path)
+        } else if is_request_id(&path) {
+            Separator::CallId(path)
+        } else {
+            Separator::Field(path)
+        }
+    }
+
+    fn differing_header(&self, name: &str) -> Separator {
+        if self.metadata.lists(name) || only_routes(name) || is_essential(name) {
+            Separator::Essential(format!("the header {name}"))
+        } else {
+            Separator::Header(name.to_owned())
+        }
     }
 
     fn headers(&self, one: &Candidate, other: &Candidate) -> Vec<Separator> {
@@ -150,8 +236,7 @@ impl Sharing<'_> {
         names
             .into_iter()
             .filter(separates)
-            .cloned()
-            .map(Separator::Header)
+            .map(|name| self.differing_header(name))
             .collect()
     }
 
@@ -196,6 +281,16 @@ impl Sharing<'_> {
     }
 }
 
+fn is_idempotency_key(name: &str) -> bool {
+    let name = name.to_lowercase();
+    IDEMPOTENCY_KEYS.iter().any(|part| name.contains(part))
+}
+
+/// Whether the server needs each call's own value of a field or header of this `name`.
+fn is_essential(name: &str) -> bool {
+    is_idempotency_key(name) || may_be_secret(name)
+}
+
 /// `items.id` for `/items/0/id`.
 pub(crate) fn dotted(pointer: &str) -> String {
     Vec::from_iter(
@@ -211,11 +306,7 @@ impl Separator {
     /// The field, if its name suggests that `call_id` would help.
     pub(crate) fn call_id(&self) -> Option<&str> {
         match self {
-            Self::Condition(path, FieldState::Present) | Self::Field(path)
-                if is_request_id(path) =>
-            {
-                Some(path)
-            }
+            Self::CallId(path) => Some(path),
             _ => None,
         }
     }
@@ -223,13 +314,16 @@ impl Separator {
 
 impl fmt::Display for Separator {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(path) = self.call_id() {
-            return write!(
-                to,
-                "each has a {path}, and the rule lacks `call_id: {path}`"
-            );
-        }
         match self {
+            Self::CallId(path) => write!(
+                to,
+                "each has a {path}; the rule needs `call_id: {path}` {ONLY_NAMES}"
+            ),
+            Self::Essential(what) if is_idempotency_key(what) => write!(
+                to,
+                "they differ in {what}, an idempotency key, which no batch can carry for several calls"
+            ),
+            Self::Essential(what) => write!(to, "they differ in {what}; add two that agree"),
             Self::Condition(path, FieldState::Present) => {
                 write!(to, "they set {path}, which is under unbatchable_if")
             }
@@ -238,15 +332,23 @@ impl fmt::Display for Separator {
             }
             Self::Field(path) => write!(
                 to,
-                "they differ in {path}; add two that agree, or `call_id: {path}` if it only names a call"
+                "they differ in {path}; add two that agree, or `call_id: {path}` {ONLY_NAMES}"
             ),
             Self::Header(name) => write!(
                 to,
-                "they differ in the header {name}; add two that agree, or list it under metadata.call_ids if it only names a call"
+                "they differ in the header {name}; add two that agree, or list it under metadata.call_ids {ONLY_NAMES}"
+            ),
+            Self::UnbatchableHeader(name) if is_idempotency_key(name) => write!(
+                to,
+                "they have the header {name}, an idempotency key, which no batch can carry for several calls"
+            ),
+            Self::UnbatchableHeader(name) if may_be_secret(name) || only_routes(name) => write!(
+                to,
+                "they have the header {name}; to batch calls that agree in it, list it under metadata.identity"
             ),
             Self::UnbatchableHeader(name) => write!(
                 to,
-                "they have the header {name}; if the server does not need it, list it under metadata.ignore"
+                "they have the header {name}; if the server does not need it, and it is no idempotency key, list it under metadata.ignore"
             ),
             Self::SameKey => write!(to, "they have the same key; add one with another"),
             Self::Message(why) => to.write_str(why),
