@@ -1,5 +1,6 @@
 //! `ferry init --samples` and `ferry verify --write`, in front of servers with one quirk each.
 
+mod claims;
 mod lacks;
 mod legacy;
 pub(super) mod notes;

@@ -86,6 +86,7 @@ async fn only_the_owner_accepts_a_lost_field() {
         let ran = verify(&desk, "--write", 0).await;
         assert_eq!(state(&desk), json!(["observe", []]));
         assert!(ran.out.contains("add it to reply.lacks"), "{}", ran.out);
+        assert!(!ran.out.contains("reply.fill"), "{}", ran.out);
 
         edit(&desk, "lacks: []", &format!("lacks: [{field}]"));
         verify(&desk, "--write", 0).await;

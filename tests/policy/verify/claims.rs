@@ -1,0 +1,389 @@
+//! What the ticks and the advice of `verify` claim: large batches, own statuses and old replies.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+};
+
+use prost_reflect::{DynamicMessage, ReflectMessage as _};
+use serde_json::{Value, json};
+use tonic::Code;
+
+use super::{Desk, VERIFY};
+use crate::support::described;
+
+/// Serves `t.S` of `proto`, with a policy of one observed `rule`.
+async fn staged(
+    proto: &str,
+    rule: &str,
+    answer: impl Fn(&str, Value) -> Result<Value, Code> + Send + Sync + 'static,
+) -> Desk {
+    let desk = Desk::new();
+    desk.write("t.proto", &format!("syntax = 'proto3'; package t; {proto}"));
+    let answer = Arc::new(answer);
+    let handler =
+        move |method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage| match answer(
+            method,
+            json!(asked),
+        ) {
+            Ok(fields) => {
+                *reply = DynamicMessage::deserialize(reply.descriptor(), fields).unwrap();
+                Code::Ok
+            }
+            Err(code) => code,
+        };
+    let pool = described::compiled(&desk.0.path().join("t.proto"));
+    let address = described::serve(&pool, "t.S", handler).await;
+    let rule = rule.replace('\n', "\n    ");
+    desk.write(
+        "policy.yaml",
+        &format!(
+            "version: 2
+upstream: http://{address}
+descriptors: [t.proto]
+methods:
+  - {rule}
+    mode: observe
+    window: {{max_entries: 24}}
+"
+        ),
+    );
+    desk
+}
+
+/// Returns the rule after `verify --write`, and the output.
+async fn written(desk: &Desk, flags: &str) -> (Value, String) {
+    let out = desk
+        .succeeds(&format!("{VERIFY} --write {flags}"))
+        .await
+        .out;
+    let policy: Value = serde_yaml::from_str(&desk.read("policy.yaml")).unwrap();
+    (policy["methods"][0].clone(), out)
+}
+
+const QUOTES: &str = "service S { rpc Get(Id) returns (Quote); rpc GetAll(Ids) returns (Quotes); }
+    message Id { string id = 1; } message Ids { repeated Id lines = 1; string idempotency_key = 2; int32 depth = 3; }
+    message Quote { string id = 1; int32 cents = 2; uint32 read_time = 3; }
+    message Quotes { repeated Quote quotes = 1; string next_page_token = 2; }";
+const BY_KEY: &str = "{key: {id: id}}";
+const LARGE: usize = 10;
+
+/// What the server does with a batch of at least [`LARGE`] lines.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Large {
+    Answers,
+    AnswersRepeatsOnce,
+    Sorts,
+    Pages,
+    Refuses,
+}
+
+async fn quotes(rule: &str, large: Large, discount: usize) -> Desk {
+    let clock = AtomicU32::new(1);
+    staged(
+        QUOTES,
+        &format!("{rule}\nread: true\nbatched_field: lines"),
+        move |method, asked| {
+            let quote = |line: &Value, discount: usize| {
+                let cents = 100 * line["id"].to_string().len() - discount;
+                json!({"id": line["id"], "cents": cents, "read_time": clock.fetch_add(1, Relaxed)})
+            };
+            if method == "Get" {
+                return Ok(quote(&asked, 0));
+            }
+            let mut lines = asked["lines"].as_array().cloned().unwrap_or_default();
+            if lines.len() < LARGE {
+                return Ok(
+                    json!({"quotes": Vec::from_iter(lines.iter().map(|line| quote(line, 0)))}),
+                );
+            }
+            let mut seen = BTreeSet::new();
+            match large {
+                Large::Answers => {}
+                Large::AnswersRepeatsOnce => lines.retain(|line| seen.insert(line.to_string())),
+                Large::Sorts => lines.sort_by_key(Value::to_string),
+                Large::Pages => lines.truncate(LARGE - 1),
+                Large::Refuses => return Err(Code::InvalidArgument),
+            }
+            let quotes = Vec::from_iter(lines.iter().map(|line| quote(line, discount)));
+            Ok(json!({"quotes": quotes, "next_page_token": (large == Large::Pages).then_some("2")}))
+        },
+    )
+    .await
+}
+
+async fn verify_quotes(
+    method: &str,
+    matching: &str,
+    large: Large,
+    discount: usize,
+) -> (Value, String) {
+    let mut rule =
+        format!("selector: t.S/{method}\nreply: {{subresponse_field: quotes, match: {matching}}}");
+    let mut samples = ["a", "bb", "ccc", "dddd"].map(|id| json!({"id": id}));
+    if method == "Get" {
+        rule += "\ncall: t.S/GetAll";
+    } else {
+        samples = samples.map(|line| json!({"lines": [line]}));
+    }
+    let desk = quotes(&rule, large, discount).await;
+    desk.write(
+        "samples.jsonl",
+        &samples.map(|sample| sample.to_string()).join("\n"),
+    );
+    written(&desk, "").await
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_difference_of_large_batches_is_named_with_its_size() {
+    for method in ["Get", "GetAll"] {
+        for (matching, large) in [
+            (BY_KEY, Large::Answers),
+            (BY_KEY, Large::AnswersRepeatsOnce),
+            (BY_KEY, Large::Sorts),
+            ("position", Large::Answers),
+            ("position", Large::AnswersRepeatsOnce),
+        ] {
+            let (rule, out) = verify_quotes(method, matching, large, 5).await;
+            assert_eq!(rule["mode"], "observe", "{matching} {large:?}: {out}");
+            assert!(
+                out.contains("observed: a batch of 10 valid calls"),
+                "{matching} {large:?}: {out}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn repeated_keys_pages_and_caps_refute_no_read() {
+    for (method, matching) in [("Get", BY_KEY), ("GetAll", BY_KEY), ("Get", "position")] {
+        for large in [
+            Large::Answers,
+            Large::AnswersRepeatsOnce,
+            Large::Sorts,
+            Large::Pages,
+            Large::Refuses,
+        ] {
+            let (rule, out) = verify_quotes(method, matching, large, 0).await;
+            let swaps_answers = matching == "position" && large == Large::Sorts;
+            assert_eq!(
+                rule["mode"] == "observe",
+                swaps_answers,
+                "{matching} {large:?}: {out}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn no_setting_is_advised_for_a_value_that_the_server_needs() {
+    for (name, more) in [
+        ("idempotency_key", r#", "idempotency_key": "@"}"#),
+        ("depth", r#", "depth": @}"#),
+        (
+            "idempotency-key",
+            r#"}, "metadata": {"idempotency-key": "@"}"#,
+        ),
+        ("x-dedup-id", r#"}, "metadata": {"x-dedup-id": "@"}"#),
+        ("authorization", r#"}, "metadata": {"authorization": "@"}"#),
+    ] {
+        let desk = quotes(
+            "selector: t.S/GetAll\nreply: {subresponse_field: quotes}",
+            Large::Answers,
+            0,
+        )
+        .await;
+        let line = format!(
+            r#"{{"method": "GetAll", "recorded": true, "request": {{"lines": [{{"id": "@"}}]{more}}}"#
+        );
+        desk.write(
+            "samples.jsonl",
+            &["1", "2"].map(|id| line.replace('@', id)).join("\n"),
+        );
+        let (_, out) = written(&desk, "").await;
+        assert!(
+            out.contains(name) && !out.contains("call_id") && !out.contains("metadata."),
+            "{out}"
+        );
+    }
+}
+
+const FILES: &str = "service S { rpc Save(Request) returns (Reply); rpc Get(Id) returns (File); }
+    message Id { string path = 1; } message File { string path = 1; int32 size = 2; }
+    message Failure { int32 code = 1; string message = 2; }
+    message Result { string path = 1; Failure error = 2; }
+    message Request { File file = 1; repeated File files = 2; }
+    message Reply { OLD repeated Result results = 2; }";
+
+/// How the server answers a legacy call.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Old {
+    /// The service has no legacy clients.
+    Absent,
+    FailsWithStatus,
+    FailsInReply,
+    FailsOtherwise,
+    NeverFails,
+    /// Its reply has only a flag.
+    Flag,
+}
+
+async fn files(old: Old, more: &str) -> Desk {
+    let (field, key) = match old {
+        Old::Absent => ("", ""),
+        Old::Flag => ("bool created = 1;", ""),
+        _ => (
+            "Result result = 1;",
+            ", legacy: result, status_field: error",
+        ),
+    };
+    let rule = format!(
+        "selector: t.S/Save\nbatched_field: files\nreply: {{subresponse_field: results{key}}}\n{more}"
+    );
+    let stored = Mutex::new(BTreeMap::<String, Value>::new());
+    let desk = staged(&FILES.replace("OLD", field), &rule, move |method, asked| {
+        let mut stored = stored.lock().unwrap();
+        if method == "Get" {
+            return stored
+                .get(&asked["path"].to_string())
+                .cloned()
+                .ok_or(Code::NotFound);
+        }
+        let mut save = |file: &Value| {
+            if old != Old::NeverFails && file["size"].as_i64() < Some(1) {
+                return json!({"path": file["path"], "error": {"code": Code::OutOfRange as i32}});
+            }
+            stored.insert(file["path"].to_string(), file.clone());
+            json!({"path": file["path"]})
+        };
+        if let Some(files) = asked["files"].as_array() {
+            return Ok(json!({"results": Vec::from_iter(files.iter().map(save))}));
+        }
+        let result = save(&asked["file"]);
+        match old {
+            Old::FailsWithStatus if result["error"].is_object() => Err(Code::OutOfRange),
+            Old::FailsOtherwise if result["error"].is_object() => Err(Code::Aborted),
+            Old::Flag => Ok(json!({"created": true})),
+            _ => Ok(json!({"result": result})),
+        }
+    })
+    .await;
+    let file = json!({"path": "{{run}}-@", "size": 5});
+    let request = if old == Old::Absent {
+        json!({"files": [file]})
+    } else {
+        json!({"file": file})
+    };
+    let path = if key.is_empty() {
+        "{{run}}-@"
+    } else {
+        "{{@.result.path}}"
+    };
+    let write = json!({"method": "Save", "name": "@", "recorded": true, "request": request});
+    let read = json!({"method": "Get", "request": {"path": path}});
+    desk.write(
+        "samples.jsonl",
+        &["a", "b"]
+            .map(|name| format!("{write}\n{read}\n").replace('@', name))
+            .concat(),
+    );
+    desk
+}
+
+const LIFTED: &str = "lift: {fields: {file: files}}\non_error: {atomic: true}";
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn own_statuses_are_enforced_with_an_offer_of_bisection() {
+    let desk = files(Old::Absent, "").await;
+    let (rule, out) = written(&desk, "").await;
+    assert!(
+        rule["mode"] == "enforce" && rule["on_error"].is_null(),
+        "{out}"
+    );
+    assert_eq!(out.matches("--atomic Save").count(), 1, "{out}");
+    for words in [
+        "still shared",
+        "even midway",
+        "applies writes twice",
+        "Next: ferry proxy",
+    ] {
+        assert!(out.contains(words), "{out}");
+    }
+    let (rule, out) = written(&desk, "--atomic Save").await;
+    assert!(rule["on_error"]["bisect"].is_array(), "{out}");
+    assert!(
+        out.contains("fails only its caller") && !out.contains("midway"),
+        "{out}"
+    );
+
+    let (rule, out) = written(&files(Old::Absent, "on_error: {atomic: false}").await, "").await;
+    assert!(
+        rule["mode"] == "enforce" && !out.contains("--atomic"),
+        "{out}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_old_reply_is_enforced_with_the_servers_way_of_failing() {
+    for old in [Old::FailsWithStatus, Old::FailsInReply] {
+        let desk = files(old, LIFTED).await;
+        let (rule, out) = written(&desk, "").await;
+        assert!(
+            rule["mode"] == "enforce" && rule["reply"]["legacy"] == "result",
+            "{old:?}: {out}"
+        );
+        assert_eq!(
+            rule["reply"]["status"]["else"] == "OK",
+            old == Old::FailsInReply
+        );
+        desk.succeeds(&format!("{VERIFY} --strict")).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_old_reply_that_differs_loses_its_lift() {
+    for (old, why) in [
+        (Old::FailsOtherwise, "a legacy call gets ABORTED"),
+        (Old::Flag, "cannot map"),
+    ] {
+        let (rule, out) = written(&files(old, LIFTED).await, "").await;
+        assert!(
+            rule["lift"].is_null() && rule["reply"]["legacy"].is_null(),
+            "{out}"
+        );
+        assert!(
+            out.contains(why) && !out.contains("needs a `lift`"),
+            "{out}"
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn no_lift_is_advised_for_a_reply_that_cannot_be_mapped() {
+    let (_, out) = written(&files(Old::Flag, "").await, "").await;
+    assert!(
+        out.contains("no policy can supply created") && !out.contains("lift"),
+        "{out}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_old_reply_stays_observed_until_a_failure_is_compared() {
+    let (rule, out) = written(&files(Old::NeverFails, LIFTED).await, "").await;
+    assert!(
+        rule["mode"] == "observe" && rule["lift"].is_object(),
+        "{out}"
+    );
+    assert!(out.contains("made an entry fail"), "{out}");
+}
