@@ -174,6 +174,7 @@ test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.
 # The third forces merging, since batches under the default limit depend on timing.
 # RELEASE_SEEDS merge calls, and cover every kind of release. ADVICE_SEEDS cover every obstacle.
 # ROLLOUT_SEEDS mostly wait for a stop to end, so they all run at once.
+# The --legacy runs merge old calls, with both ways in which an old client sees a failure.
 ROLLOUT_SEEDS := 9,17,19,20,62,69,71,126,151,185
 RELEASE_SEEDS := 0,4,7,19,26,27,47,58,66,71,82
 ADVICE_SEEDS := 0..5,6,7,8,10,14,15,16,37,61,129015
@@ -186,6 +187,10 @@ test-drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds $(RELEASE_SEEDS) --limit permit,window --check --policy verified --release
 	$(DRAWN) --seeds $(ROLLOUT_SEEDS) --limit window --check --policy named --rollout --jobs 10 --no-shrink
 	$(DRAWN) --seeds $(ADVICE_SEEDS) --limit permit,window --check --policy advised
+	$(DRAWN) --seeds 0..12 --check --legacy --policy direct,forward
+	$(DRAWN) --seeds 0..24 --limit permit,window --check --legacy --policy named
+	$(DRAWN) --seeds 6,8,26,31 --limit permit,window --check --legacy --policy verified
+	$(DRAWN) --seeds 2,19 --limit permit,window --check --legacy --policy advised
 
 .PHONY: test-scoreboard
 test-scoreboard:
