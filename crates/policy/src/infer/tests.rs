@@ -69,6 +69,7 @@ fn comments_expire_as_they_are_printed() {
     rule.draft = rule
         .draft
         .key("call_id", "request_id")
+        .key("on_error", "{atomic: true, bisect: [INVALID_ARGUMENT]}")
         .key("reply.match", "position");
     let item = rule.yaml(Style::Explained);
     for item in [item.replace("s.S/SaveSeats", "'s.S/SaveSeats' "), item] {
