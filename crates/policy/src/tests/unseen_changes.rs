@@ -179,6 +179,15 @@ async fn a_count_may_be_absent_only_while_a_release_lacks_it() {
     assert_eq!(outcome(&policy, ""), Outcome::InDoubt);
 }
 
+#[tokio::test]
+async fn a_rule_stops_while_its_plan_would_misread_another_releases_count() {
+    let old = with_reply("int32 failed = 1");
+    for new in ["int32 took_ms = 2", "int32 touched = 1"] {
+        let policy = running(&[&old, &with_reply(new)], "").await;
+        assert!(policy.is_none(), "{new}");
+    }
+}
+
 #[test]
 fn only_the_owner_drops_a_field_that_may_report_a_failure() {
     for field in [

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ferry_layers::wire::{
     Plan,
-    rules::{Matching, Path, StatusList, StatusRule, Summary},
+    rules::{KnownFields, Matching, Path, StatusList, StatusRule, Summary},
 };
 
 use crate::sections::Rivals;
@@ -41,6 +41,7 @@ fn reads_failures_of(plan: &Plan, other: &Plan) -> bool {
     let [summaries, other_summaries] =
         [rules, others].map(|rules| Vec::from_iter(rules.summaries.iter().filter(is_visible)));
     pairwise(&rules.statuses, &others.statuses, reads_status)
+        && reads_counts(&rules.known, &others.known)
         && pairwise(&rules.status_lists, &others.status_lists, reads_list)
         && pairwise(&rules.errors, &others.errors, |own, other| {
             own.is_copied == other.is_copied && reads_status(&own.status, &other.status)
@@ -54,6 +55,17 @@ fn reads_failures_of(plan: &Plan, other: &Plan) -> bool {
             &other.reply().require,
             |own, other| own.number == other.number,
         )
+}
+
+/// A count that the other release lacks does no harm, since a reply without it is judged by its own release.
+fn reads_counts(own: &KnownFields, other: &KnownFields) -> bool {
+    let counted = |known: &KnownFields, number: u32| {
+        let mut counts = known.counts.iter();
+        let count = counts.find(|count| count.at.steps[0].number == number)?;
+        Some((count.is_of_failures, count.at.value.wire()))
+    };
+    let mut sent = other.dropped.iter();
+    sent.all(|&number| counted(own, number) == counted(other, number))
 }
 
 fn reads_status(own: &StatusRule, other: &StatusRule) -> bool {
