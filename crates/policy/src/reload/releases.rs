@@ -18,6 +18,8 @@ const GONE_IF_CLOSED: Duration = Duration::from_secs(20);
 const GONE_IF_OPEN: Duration = Duration::from_secs(90);
 /// How long they may miss it there before ferry searches for it.
 const SEARCH_AFTER: Duration = Duration::from_secs(20);
+/// How long a search rests once it has found the release.
+const SEARCH_PAUSE: Duration = Duration::from_secs(5);
 /// The most that are kept. Beyond that, the one that has been silent for longest goes.
 const MAX_RELEASES: usize = 8;
 
@@ -191,7 +193,10 @@ impl Releases {
         let is_stale = |sighting: &Sighting| {
             sighting.connections.is_empty() || sighting.is_missed_for(now, SEARCH_AFTER)
         };
-        let is_missing = |release: &Release| release.sightings.values().all(is_stale);
+        let is_missing = |release: &Release| {
+            release.last_seen.is_none_or(|at| now >= at + SEARCH_PAUSE)
+                && release.sightings.values().all(is_stale)
+        };
         self.running.len() > 1 && self.running.iter().any(is_missing)
     }
 

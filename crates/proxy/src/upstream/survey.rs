@@ -11,12 +11,12 @@ use futures_util::future::join_all;
 use http::HeaderMap;
 use tokio::time::Instant;
 
-use super::{ReflectionError, RemoteClient, origin::Origin};
+use super::{ReflectionError, RemoteClient, origin::Origin, pool::PickedEndpoint};
 
 /// The most new addresses that one survey asks.
 const MAX_NEW_ADDRESSES: usize = 16;
-/// The most new connections that it asks in search of a release, which may be behind a balancer.
-const MAX_SEARCHED: usize = 8;
+/// The most new connections that it asks. Behind a balancer, each may lead to another release.
+const MAX_NEW_CONNECTIONS: usize = 8;
 
 /// An open connection.
 pub(super) struct Candidate {
@@ -90,8 +90,8 @@ impl RemoteClient {
         }
     }
 
-    /// Reads the descriptors at each new address, or else on the connection whose turn it is.
-    /// If it `is_search`, it also asks several new connections.
+    /// Reads the descriptors at each new address and on several new connections, or else on the one whose
+    /// turn it is. If it `is_search`, it also opens one: a balancer may have led all others past a release.
     #[doc(hidden)]
     pub async fn survey(
         &self,
@@ -100,12 +100,15 @@ impl RemoteClient {
     ) -> Vec<Result<(Arc<[u8]>, Vantage), ReflectionError>> {
         let mut addresses = HashSet::new();
         let mut chosen = Vec::new();
-        for candidate in self.candidates() {
+        let candidates = self.candidates();
+        let searched = candidates.first().filter(|_| is_search);
+        let searched = searched.map(|candidate| candidate.origin.picked.clone());
+        for candidate in candidates {
             let is_new_address = candidate.address_asked.is_none()
                 && addresses.len() < MAX_NEW_ADDRESSES
                 && addresses.insert(candidate.vantage.address.clone());
-            let is_searched = is_search && candidate.asked.is_none() && chosen.len() < MAX_SEARCHED;
-            if is_new_address || is_searched || chosen.is_empty() {
+            let is_new = candidate.asked.is_none() && chosen.len() < MAX_NEW_CONNECTIONS;
+            if is_new_address || is_new || chosen.is_empty() {
                 chosen.push(self.read_at(candidate, headers));
             }
         }
@@ -113,7 +116,30 @@ impl RemoteClient {
             let read = self.reflect_at(None, headers).await;
             return vec![read.map(|(set, _)| (set, Vantage::default()))];
         }
-        join_all(chosen).await
+        let mut reads = join_all(chosen).await;
+        if let Some(picked) = searched {
+            reads.extend(self.read_apart(picked, headers).await.map(Ok));
+        }
+        reads
+    }
+
+    /// Reads on a connection of its own, which then closes.
+    async fn read_apart(
+        &self,
+        picked: PickedEndpoint,
+        headers: &HeaderMap,
+    ) -> Option<(Arc<[u8]>, Vantage)> {
+        let connection = picked.pool.connect_apart().await?;
+        let vantage = Vantage {
+            address: Some(picked.pool.target.to_string()),
+            connection: None,
+        };
+        let origin = Origin {
+            picked,
+            connection: Arc::downgrade(&connection),
+        };
+        let (set, _) = self.reflect_at(Some(origin), headers).await.ok()?;
+        Some((set, vantage))
     }
 
     async fn read_at(

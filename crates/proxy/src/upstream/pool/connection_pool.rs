@@ -272,6 +272,11 @@ impl ConnectionPool {
         }
     }
 
+    /// A new connection that the pool does not keep, and no caller uses.
+    pub(crate) async fn connect_apart(self: &Arc<Self>) -> Option<Arc<Connection>> {
+        connect_in_time(self).await.ok().map(Arc::new)
+    }
+
     /// Whether another connection may come about.
     fn may_grow(&self) -> bool {
         match &*self.health.borrow() {
