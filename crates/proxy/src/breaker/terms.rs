@@ -22,7 +22,7 @@ pub(crate) enum Trigger {
     Doubt,
     /// Several writes of one batch were in doubt, and failed.
     WritesInDoubt,
-    /// Callers of a write have had replies without a field that the descriptors lack.
+    /// Callers of a write have had replies without a field that the descriptors lack, or whose count was wrong.
     LostField,
     Conflict,
     /// Recovery takes more calls than merging saves.

@@ -80,7 +80,9 @@ impl Knowledge {
             (Doubt::Reordered(fields), Some(keys))
                 if keys.dispute(*fields, &evidence(Trigger::Doubt)) => {}
             // A write cannot be resent.
-            (Doubt::UnknownField(_) | Doubt::UnknownList(_), _) if !is_read => {
+            (Doubt::UnknownField(_) | Doubt::UnknownList(_) | Doubt::Count { .. }, _)
+                if !is_read =>
+            {
                 report(Trigger::LostField)
             }
             _ if is_read && concerned * FEW_IN_DOUBT < calls => {}

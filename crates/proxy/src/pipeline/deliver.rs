@@ -440,7 +440,9 @@ impl Delivery<'_> {
         }
         let is_in_doubt = findings.doubt.is_some();
         // An older form of the same method can read the whole reply, and nothing else is left to try.
-        let is_last_resort = calls[0].unbatched().is_some() && pieces[0].form() == Form::Single;
+        let is_last_resort = calls[0].unbatched().is_some()
+            && pieces[0].form() == Form::Single
+            && !matches!(findings.doubt, Some(Doubt::Count { .. }));
         let failed = |failure| match (failure, ended) {
             (Failure::Status(status), _) => Err(BatchError::Own(of_entry(status))),
             (_, Some(status)) if !rules.read => Err(BatchError::Upstream(status.clone())),
