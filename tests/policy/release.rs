@@ -35,6 +35,8 @@ struct Replicas {
     /// Whether every other new connection reaches the new release.
     is_rolling: AtomicBool,
     requests: AtomicUsize,
+    /// Whether the new release got the latest touch.
+    was_new: AtomicBool,
 }
 
 fn descriptor_set(is_new: bool) -> Vec<u8> {
@@ -45,6 +47,7 @@ fn descriptor_set(is_new: bool) -> Vec<u8> {
     };
     let zone = if is_new { "string zone = 2;" } else { "" };
     let success = if is_new { "bool success = 2;" } else { "" };
+    let touched = if is_new { "int32 touched = 1;" } else { "" };
     let folder = tempfile::tempdir().unwrap();
     let proto = format!(
         "syntax = 'proto3'; package t; message Key {{ string id = 1; }} \
@@ -53,7 +56,9 @@ fn descriptor_set(is_new: bool) -> Vec<u8> {
          message Row {{ string id = 1; {zone} }} message Item {{ string id = 1; }} \
          message Part {{ string id = 1; {zone} }} message Items {{ repeated Part keys = 1; }} \
          message Mark {{ string id = 1; {success} }} message Marks {{ repeated Mark keys = 1; }} \
+         message Done {{}} message AllDone {{ {touched} }} \
          service S {{ rpc Save(Keys) returns (Saved); rpc MarkAll(Keys) returns (Marks); \
+           rpc Touch(Key) returns (Done); rpc TouchAll(Keys) returns (AllDone); \
            rpc Add(Key) returns (Row); rpc AddAll(Keys) returns (Keys); \
            rpc Put(Key) returns (Item); rpc PutAll(Keys) returns (Items); }}"
     );
@@ -86,6 +91,12 @@ impl Replicas {
         is_new: bool,
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
+        if request.uri().path().starts_with("/t.S/Touch") {
+            // The new release touches nothing, and a count of 0 has no bytes.
+            self.was_new.store(is_new, SeqCst);
+            request.collect().await.unwrap();
+            return Ok(upstream::reply(Some(&[][..]), &Status::ok("")).map(Body::new));
+        }
         // Add and Put are only in the descriptors.
         let echoes = request.uri().path().ends_with("All");
         let is_mark = request.uri().path() == "/t.S/MarkAll";
@@ -220,5 +231,35 @@ async fn a_legacy_write_has_an_unknown_outcome_if_the_releases_read_its_reply_di
             legacy.code() == code
         })
         .await;
+    }
+}
+
+#[tokio::test]
+async fn a_reply_without_its_count_is_judged_by_the_release_that_sent_it() {
+    let file = tempfile::NamedTempFile::with_suffix(".pb").unwrap();
+    std::fs::write(&file, descriptor_set(true)).unwrap();
+    for is_rolling in [false, true] {
+        let replicas = Arc::new(Replicas::default());
+        replicas.is_rolling.store(is_rolling, SeqCst);
+        let address = Arc::clone(&replicas).serve().await;
+        let ferry = Sidecar::with_policy(&policies::newest(&format!(
+            "upstream: {{endpoints: [http://{address}], connections: {{max: 1}}}}\n\
+             descriptors: [{}]\n\
+             methods: [{{selector: t.S/Touch, call: t.S/TouchAll, batched_field: keys, \
+             window: {{max_entries: 2, linger: 10s}}}}]",
+            file.path().display()
+        )))
+        .await;
+        let line = Line::open(ferry.address).await;
+        let touch = async |id| {
+            let answer = line.ask(grpc("/t.S/Touch"), framed(&[10, 1, id])).await;
+            answer.status().code()
+        };
+        let codes = join_all([touch(b'a'), touch(b'b')]).await;
+        assert_eq!(replicas.was_new.load(SeqCst), is_rolling);
+        let expected = if is_rolling { Code::Internal } else { Code::Ok };
+        assert_eq!(codes, [expected; 2]);
+        // After one wrong count, calls go to their own method.
+        assert_eq!(join_all([touch(b'a'), touch(b'b')]).await, [Code::Ok; 2]);
     }
 }

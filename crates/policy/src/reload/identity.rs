@@ -54,7 +54,7 @@ fn hash_rules(pool: &DescriptorPool, rules: &[Roots]) -> u64 {
     hasher.finish()
 }
 
-fn method(pool: &DescriptorPool, selector: &str) -> Option<MethodDescriptor> {
+pub(super) fn method(pool: &DescriptorPool, selector: &str) -> Option<MethodDescriptor> {
     let (service, name) = selector.split_once('/')?;
     let service = pool.get_service_by_name(service)?;
     service.methods().find(|method| method.name() == name)

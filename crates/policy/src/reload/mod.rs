@@ -179,6 +179,13 @@ impl ReloadablePolicy {
         }
     }
 
+    /// The method at `path`, as a `set` from reflection describes it.
+    #[doc(hidden)]
+    pub fn reflected_method(set: &[u8], path: &str) -> Option<prost_reflect::MethodDescriptor> {
+        let pool = crate::method::Descriptors::decode_reflected(set).ok()?;
+        identity::method(&pool, path.trim_start_matches('/'))
+    }
+
     /// Tells releases apart by the rules that are now in force. Returns whether they read other descriptors
     /// than the earlier rules, so that each replica must be asked again.
     #[doc(hidden)]

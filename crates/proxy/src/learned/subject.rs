@@ -8,6 +8,7 @@ use ferry_layers::{
     wire::{Plan, rules::Guess},
 };
 use ferry_policy::{MethodState, Mode, OnError, Policy, Rivals, Stop};
+use http::HeaderMap;
 use prometheus::IntCounter;
 use prost_reflect::MessageDescriptor;
 use tonic::Code;
@@ -30,6 +31,8 @@ pub(crate) struct Subject {
     pub(super) rivals: Rivals,
     /// Whether a reply of the batch method can be turned into that of the caller's own.
     pub(super) can_convert: bool,
+    /// For asking a replica whether it has the count that the plan checks.
+    pub(crate) reflection_headers: HeaderMap,
     /// What else the evidence depends on.
     target: String,
     on_error: OnError,
@@ -56,6 +59,7 @@ impl Subject {
             stop: policy.stop(&method.path).cloned(),
             rivals: policy.rivals(&method.path).cloned().unwrap_or_default(),
             can_convert: policy.converts_replies(&method.path),
+            reflection_headers: policy.reflection().headers.clone(),
             target: method.target.clone(),
             on_error: method.on_error.clone(),
             is_observed,
@@ -77,6 +81,8 @@ impl Subject {
             && self.rivals == other.rivals
             && self.can_convert == other.can_convert
             && (&self.target, &self.on_error) == (&other.target, &other.on_error)
+            && (self.reflection_headers == other.reflection_headers
+                || self.plan.rules().known.counts.is_empty())
             && self.is_observed == other.is_observed
             && (self.is_fixed == other.is_fixed || self.guess != Some(Guess::Clues))
     }

@@ -22,6 +22,7 @@ use tower::{Layer as _, service_fn};
 use tracing::Instrument as _;
 
 use super::{
+    absent_count,
     compress::{self, Compressor},
     deliver::{Delivery, Sending, reply_bound},
     model_config,
@@ -388,7 +389,7 @@ async fn send_once(
             .stream
             .filter(|_| all.sending.unchanged.is_none()),
     );
-    let reply = received::read(&mut response, bound, stream, method.plan.rules()).await;
+    let mut reply = received::read(&mut response, bound, stream, method.plan.rules()).await;
     if let Err(Unread::Unfinished(unfinished)) = reply {
         return Err(pass_on(
             Delivery { batch: sent, ..all },
@@ -416,10 +417,20 @@ async fn send_once(
             return Ok(None);
         }
     }
-    if all.is_converted() && reply.as_ref().is_ok_and(|reply| reply.failure.is_none()) {
+    let delivery = Delivery { batch: sent, ..all };
+    if all.is_converted()
+        && let Ok(reply) = &mut reply
+        && reply.failure.is_none()
+    {
         response.body().origin.on_served(&method.path);
+        if let Some(count) = absent_count::find(method.plan.rules(), &reply.message) {
+            let replica = (client, response.body().origin.clone());
+            let completed =
+                absent_count::complete(&mut reply.message, count, delivery, replica, deadline);
+            Box::pin(completed).await;
+        }
     }
-    let reply = match (Delivery { batch: sent, ..all }).of(reply) {
+    let reply = match delivery.of(reply) {
         Err(status)
             if status.code() == Code::Unimplemented
                 && is_from_upstream(&status)

@@ -1,5 +1,6 @@
 //! The way of a batched call: barriers, groups, windows, retries, and the batch that is sent.
 
+mod absent_count;
 mod audit;
 mod barrier;
 mod cancel;

@@ -31,6 +31,7 @@ use super::{
 use crate::{
     connected::Pinned,
     http2::{FrameFilter, Received, Unread, Windows},
+    upstream::omitted,
 };
 
 /// The most unread bytes of one reply, unless the path needs more (`http2/windows.rs`). A burst of
@@ -66,6 +67,7 @@ pub(crate) struct Connection {
     pub(crate) served: Mutex<Vec<String>>,
     /// When the replica behind it was last asked for its descriptors.
     pub(crate) reflected: Mutex<Option<Instant>>,
+    pub(crate) omitted: omitted::Answers,
     /// Whether it has carried a call since this was last checked.
     used: AtomicBool,
     /// How many of ferry's own calls are open on it.
@@ -238,6 +240,7 @@ impl Connection {
             state,
             served: Mutex::default(),
             reflected: Mutex::default(),
+            omitted: omitted::Answers::default(),
             used: AtomicBool::new(true),
             own_calls: AtomicUsize::new(0),
             made: Instant::now(),

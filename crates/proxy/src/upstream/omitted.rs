@@ -1,0 +1,91 @@
+//! Asks a replica what it means by leaving a number out of a reply.
+//!
+//! proto3 does not encode a 0, so the reply looks like that of a release without the field.
+
+use std::{collections::HashMap, time::Duration};
+
+use ferry_policy::ReloadablePolicy;
+use http::HeaderMap;
+use tokio::{
+    sync::Mutex,
+    task::spawn_blocking,
+    time::{Instant, timeout_at},
+};
+
+use super::{Origin, RemoteClient};
+
+/// The number of reads that must all show the field. A balancer may pick a replica for each of them.
+const READS: usize = 8;
+/// How long an answer holds for its connection.
+const HOLDS_FOR: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Omitted {
+    Zero,
+    /// The replica does not have the field, or may leave it unset.
+    NotReported,
+    /// Its descriptors could not be read.
+    Unknown,
+}
+
+/// One connection's latest answers, by the method's path and the field's number.
+pub(crate) type Answers = Mutex<HashMap<(String, u32), (Omitted, Instant)>>;
+
+/// A field that a reply from `origin` has left out.
+pub(crate) struct Omission<'a> {
+    pub(crate) origin: &'a Origin,
+    pub(crate) path: &'a str,
+    pub(crate) number: u32,
+    /// Whether a known release does not report it. An answer that says the same then does not expire.
+    pub(crate) is_expected: bool,
+}
+
+impl Omission<'_> {
+    /// Batches that wait for the same connection share one answer.
+    pub(crate) async fn meaning(
+        &self,
+        client: &RemoteClient,
+        headers: &HeaderMap,
+        until: Instant,
+    ) -> Omitted {
+        let Some(connection) = self.origin.connection.upgrade() else {
+            return Omitted::Unknown;
+        };
+        let Ok(mut answers) = timeout_at(until, connection.omitted.lock()).await else {
+            return Omitted::Unknown;
+        };
+        let field = (self.path.to_owned(), self.number);
+        if let Some(&(answer, at)) = answers.get(&field)
+            && (at.elapsed() < HOLDS_FOR || self.is_expected && answer == Omitted::NotReported)
+        {
+            return answer;
+        }
+        let mut answer = Omitted::Unknown;
+        for _ in 0..READS {
+            let Ok(Some(latest)) = timeout_at(until, self.read(client, headers)).await else {
+                break;
+            };
+            answer = latest;
+            if answer == Omitted::NotReported {
+                break;
+            }
+        }
+        answers.insert(field, (answer, Instant::now()));
+        answer
+    }
+
+    async fn read(&self, client: &RemoteClient, headers: &HeaderMap) -> Option<Omitted> {
+        // Unless the connection takes calls throughout, another replica may answer.
+        self.origin.ready()?;
+        let read = client.reflect_at(Some(self.origin.clone()), headers);
+        let (set, _) = read.await.ok()?;
+        self.origin.ready()?;
+        let path = self.path.to_owned();
+        let method = spawn_blocking(move || ReloadablePolicy::reflected_method(&set, &path));
+        let field = method.await.ok()??.output().get_field(self.number);
+        Some(match field {
+            Some(field) if !field.supports_presence() => Omitted::Zero,
+            _ => Omitted::NotReported,
+        })
+    }
+}
