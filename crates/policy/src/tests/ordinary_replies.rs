@@ -59,6 +59,15 @@ fn a_listed_failure_needs_no_code() {
 }
 
 #[test]
+fn a_read_may_list_only_its_failures() {
+    let keys = "read: true, reply: {subresponse_field: results, match: {index: index}, missing: empty, \
+                status_field: ., status: {code: [status_code]}}";
+    let rule = rule("repeated Part results = 1;", keys).unwrap();
+    let answers = rule.split(&CALLS, "results {index: 1}");
+    assert_eq!(answers[1], Answer::Status(2));
+}
+
+#[test]
 fn a_logs_index_leaves_an_absence_certain() {
     let absent = |kind: &str, name: &str, value: &str| {
         let keys = "read: true, reply: {subresponse_field: rows, match: {key: {id: id}}, missing: NOT_FOUND}";

@@ -106,7 +106,7 @@ fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>) -> bool {
         .matching
         .iter()
         .any(|by| matches!(by.value, MatchFile::Position));
-    let holds_answer = reply.unwrap.is_some() || reply.wrap.is_some() || file.form.read.is_some();
+    let holds_answer = reply.unwrap.is_some() || reply.wrap.is_some();
     let may_be_omitted = reply
         .missing
         .iter()
