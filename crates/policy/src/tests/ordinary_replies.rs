@@ -50,6 +50,23 @@ fn a_written_code_of_zero_is_success() {
 }
 
 #[test]
+fn an_error_text_needs_no_code() {
+    let fields = "message Result { int32 code = 1; string error_message = 2; Row row = 3; } \
+                  repeated Result results = 1;";
+    let reply = "results {row {id: 'a'} error_message: 'OK'} \
+                 results {row {id: 'b'} error_message: 'database is locked'}";
+    for status in ["code, status: {", "., status: {code: [code], "] {
+        let keys = format!(
+            "reply: {{subresponse_field: results, match: position, unwrap: row, \
+             status_field: {status}message: error_message}}}}"
+        );
+        let rule = rule(fields, &keys).unwrap();
+        let expected = [rule.reply("id: 'a'"), Answer::Status(2)];
+        assert_eq!(rule.split(&CALLS, reply), expected, "{keys}");
+    }
+}
+
+#[test]
 fn a_listed_failure_needs_no_code() {
     for list in ["failures", "problems"] {
         let rule = with_code(list, "match: {index: index}, missing: empty");

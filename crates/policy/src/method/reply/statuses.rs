@@ -95,8 +95,21 @@ pub(super) fn written(
         let text = rule.message.iter().filter_map(|text| text.steps.first());
         read.extend(text.map(|step| step.number));
     }
+    let may_lack_code =
+        rule.at.steps.len() == own && rule.fails == Fails::ByCode && status.ok.is_none();
     rules.statuses.push(rule);
+    if may_lack_code {
+        rules.statuses.extend(by_error_text(parts, status));
+    }
     Some(read)
+}
+
+/// The rule for a part whose server has set the written error text, but left the code at 0.
+fn by_error_text(parts: &Parts, status: &StatusFile) -> Option<StatusRule> {
+    let name = &status.message.as_ref()?.value;
+    let field = parts.part.message()?.get_field_by_name(name)?;
+    let rule = in_field(&parts.part.child(&field)).guess_of_batch()?;
+    (rule.fails == Fails::IfFilled).then_some(rule)
 }
 
 /// Whether only the entries that failed have a `part`, which is then a failure whatever its code.
