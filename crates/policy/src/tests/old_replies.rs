@@ -93,6 +93,34 @@ fn a_failed_entry_fails_only_an_old_call() {
 }
 
 #[test]
+fn a_refused_write_fails_an_old_call() {
+    for (fields, keys, done, refused) in [
+        ("bool applied = 2;", "", "applied: true", ""),
+        (
+            "enum State { NEW = 0; REJECTED = 1; } State state = 2;",
+            "",
+            "",
+            "state: REJECTED",
+        ),
+        (
+            "bool success = 2; int32 status_code = 3;",
+            "status_field: status_code",
+            "success: true",
+            "",
+        ),
+    ] {
+        let reply = format!(
+            "message Own {{ string id = 1; {fields} }} Own result = 1; repeated Own results = 2;"
+        );
+        let rule = rule(&reply, LIFT, &format!("{BY_POSITION}, {keys}")).unwrap();
+        let parts = format!("results {{id: 'a' {done}}} results {{id: 'b' {refused}}}");
+        let own = rule.reply(&format!("result {{id: 'a' {done}}}"));
+        let expected = [own, Answer::Status(2)];
+        assert_eq!(rule.split(&OLD, &parts), expected, "{fields}");
+    }
+}
+
+#[test]
 fn else_ok_leaves_the_failure_in_the_part() {
     for status in ["", "status_field: status"] {
         let rule = rule(

@@ -186,8 +186,16 @@ impl Splitting<'_> {
             // The caller of an older message does not look for a status in the parts.
             let is_older = self.whole.lift.iter().any(|lift| lift.from.is_some())
                 || rules.legacy_reply.iter().any(|field| !field.keeps_failures);
-            for field in fields.iter().filter(|_| is_older && !has_status) {
-                statuses::guess_in_part(parts, field, rules);
+            let has_old_field = rules.legacy_reply.is_some();
+            for field in fields.iter().filter(|_| is_older) {
+                // A server may clear `success` and leave the code unset.
+                if !has_status || has_old_field && field.kind() == Kind::Bool {
+                    statuses::guess_in_part(parts, field, rules);
+                }
+            }
+            let is_write = self.whole.form.read.is_none();
+            if is_older && has_old_field && is_write && rules.statuses.is_empty() {
+                rules.statuses = super::summary::refused_writes(parts);
             }
             if rules.statuses.is_empty() {
                 let passed = fields.iter().filter_map(|it| statuses::passed(parts, it));

@@ -76,6 +76,24 @@ pub(super) fn refusals(parts: &Parts, unwrap: Option<u32>) -> Vec<StatusRule> {
     fields.iter().filter_map(refusal).collect()
 }
 
+/// The same as statuses, for old clients, whose own call may end with an error instead.
+pub(super) fn refused_writes(parts: &Parts) -> Vec<StatusRule> {
+    let unapplied = |field: &Place| {
+        let is_flag = field.kind == Kind::Bool && loader::is_applied_flag(field.name());
+        is_flag.then(|| StatusRule {
+            codes: vec![field.path()],
+            ok: vec![1],
+            ..StatusRule::default()
+        })
+    };
+    let mut rules = refusals(parts, None);
+    rules.extend(parts.part.children().iter().filter_map(unapplied));
+    for rule in &mut rules {
+        rule.otherwise = Some(tonic::Code::Unknown.into());
+    }
+    rules
+}
+
 fn refusal(field: &Place) -> Option<StatusRule> {
     let unless = |ok| StatusRule {
         codes: vec![field.path()],

@@ -93,6 +93,12 @@ pub(crate) fn is_failure_name(name: &str) -> bool {
     has_word(name, &FAILURE_WORDS)
 }
 
+/// Whether a bool of this name is false for a write that was refused.
+pub(crate) fn is_applied_flag(name: &str) -> bool {
+    let name = name.strip_prefix("is_").unwrap_or(name);
+    ["applied", "accepted", "stored", "committed"].contains(&name)
+}
+
 pub(crate) fn is_status(name: &str) -> bool {
     has_word(name, &["status", "statuses", "code", "codes", "errno"])
 }
