@@ -54,7 +54,9 @@ impl Messages {
     /// The pairs of `lift` and of `share`, each with the message that they fill.
     fn mappings<'a>(&'a self, file: &'a MethodFile) -> Vec<(&'a [Pair], &'a MessageDescriptor)> {
         let lifted = file.lift.as_ref().map(|lift| &lift.fields[..]);
-        let mut all = vec![(&file.form.share[..], &self.holder)];
+        // Without `call`, the check refuses `share`.
+        let shared = file.form.call.as_ref().map(|_| &file.form.share[..]);
+        let mut all = Vec::from_iter(shared.map(|pairs| (pairs, &self.holder)));
         all.extend(lifted.zip(self.entry.as_ref()));
         all
     }
