@@ -189,8 +189,8 @@ test-drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds $(ADVICE_SEEDS) --limit permit,window --check --policy advised
 	$(DRAWN) --seeds 0..12 --check --legacy --policy direct,forward
 	$(DRAWN) --seeds 0..24 --limit permit,window --check --legacy --policy named
-	$(DRAWN) --seeds 6,8,26,31 --limit permit,window --check --legacy --policy verified
-	$(DRAWN) --seeds 2,19 --limit permit,window --check --legacy --policy advised
+	$(DRAWN) --seeds 4,6,8,26,31 --limit permit,window --check --legacy --policy verified
+	$(DRAWN) --seeds 2,19,34 --limit permit,window --check --legacy --policy advised
 
 .PHONY: test-scoreboard
 test-scoreboard:

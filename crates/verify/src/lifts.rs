@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use ferry_layers::wire::rules::Matching;
 use ferry_policy::{Method, Mode};
 use serde_json::Value;
 
@@ -91,21 +92,10 @@ impl<'a> Lifts<'a> {
             let mut likeness = lifts
                 .try_rule(session, session.original, selector, forms)
                 .await?;
-            if let Likeness::Different(why) = &likeness
-                && let Some(draft) = with_failures_in_reply(&lifts.draft, selector)
-                && matches!(
-                    lifts.try_rule(session, &draft, selector, forms).await?,
-                    Likeness::Same
-                )
-            {
-                if session.flags.write {
-                    lifts.draft = draft;
-                    likeness = Likeness::Same;
-                } else {
-                    likeness = Likeness::Different(format!(
-                        "{why}; they agree with `reply.status.else: OK`"
-                    ));
-                }
+            if let Likeness::OkOnlyDirectly(why) = likeness {
+                likeness = lifts
+                    .try_failures_in_reply(session, selector, forms, why)
+                    .await?;
             }
             if rule.plan.rules().takes_both_forms {
                 if matches!(likeness, Likeness::ListOnly) {
@@ -121,6 +111,30 @@ impl<'a> Lifts<'a> {
             lifts.results.insert(selector.to_owned(), likeness);
         }
         Ok(lifts)
+    }
+
+    /// Compares the forms again with `reply.status.else: OK`. `why` says how they differ without it.
+    async fn try_failures_in_reply(
+        &mut self,
+        session: &Session<'_>,
+        selector: &str,
+        forms: &Forms,
+        why: String,
+    ) -> Result<Likeness> {
+        let Some(draft) = with_failures_in_reply(&self.draft, selector) else {
+            return Ok(Likeness::Different(why));
+        };
+        let likeness = self.try_rule(session, &draft, selector, forms).await?;
+        Ok(match likeness {
+            Likeness::Same if session.flags.write => {
+                self.draft = draft;
+                Likeness::Same
+            }
+            Likeness::Same => {
+                Likeness::Different(format!("{why}; they agree with `reply.status.else: OK`"))
+            }
+            _ => Likeness::Different(why),
+        })
     }
 
     async fn try_rule(
@@ -165,7 +179,9 @@ impl<'a> Lifts<'a> {
                 "no sample succeeds with only the lifted fields".into(),
             ));
         };
-        let likeness = Box::pin(lab.compare_forms(forms, &samples)).await?;
+        let keyless = without_key(&draft, selector);
+        let in_place = keyless.as_ref().unwrap_or(&draft).rule(selector);
+        let likeness = Box::pin(lab.compare_forms(forms, &samples, in_place)).await?;
         lab.clean_up().await?;
         Ok(likeness)
     }
@@ -234,7 +250,7 @@ impl<'a> Lifts<'a> {
                     ));
                 }
                 Likeness::Different(why) if is_guess => found.warnings.push(removal(why)),
-                Likeness::Different(why) => {
+                Likeness::Different(why) | Likeness::OkOnlyDirectly(why) => {
                     verdict.draft = with_mode(&verdict.draft, selector, Some(why))?;
                     found.observed = Some(why.clone());
                 }
@@ -292,17 +308,34 @@ fn with_failures_in_reply<'a>(draft: &Draft<'a>, selector: &str) -> Option<Draft
 
 /// Later trials choose the match, so a wrong guess must not refute `reply.legacy`. A list of one needs no key.
 fn without_guessed_match<'a>(draft: &Draft<'a>, selector: &str) -> Draft<'a> {
-    let setting = Setting {
-        path: "reply.match",
-        value: "position".into(),
-        evidence: String::new(),
-    };
     if draft.has(selector, LEGACY_REPLY)
         && is_match_open(draft, selector)
         && !draft.has(selector, "reply.missing")
-        && let Ok(changed) = draft.with(selector, &[setting])
+        && let Ok(changed) = draft.with(selector, &[by_position()])
     {
         return changed;
     }
     draft.clone()
+}
+
+/// `draft` with parts that go by position, if they go by key. It lacks the settings that may need that key.
+fn without_key<'a>(draft: &Draft<'a>, selector: &str) -> Option<Draft<'a>> {
+    if !matches!(draft.rule(selector).plan.rules().matching, Matching::Key(_)) {
+        return None;
+    }
+    let mut file = draft.file.with(selector, &by_position()).ok()?;
+    for path in ["reply.missing", "sort", "on_duplicate_key", "entry_key"] {
+        if draft.has(selector, path) {
+            file = file.without(selector, path).ok()?;
+        }
+    }
+    draft.with_file(file).ok()
+}
+
+fn by_position() -> Setting {
+    Setting {
+        path: "reply.match",
+        value: "position".into(),
+        evidence: String::new(),
+    }
 }

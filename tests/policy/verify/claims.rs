@@ -387,3 +387,101 @@ async fn an_old_reply_stays_observed_until_a_failure_is_compared() {
     );
     assert!(out.contains("made an entry fail"), "{out}");
 }
+
+const ITEMS: &str = "service S { rpc Get(Request) returns (Reply); }
+    message Request { string id = 1; repeated string ids = 2; }
+    message Item { string text = 1; } message Status { int32 code = 1; string message = 2; }
+    message Result { string id = 1; Item item = 2; Status status = 3; }
+    message Reply { Result result = 1; repeated Result results = 2; }";
+const GUESSED_KEY: &str = "match: {key: {.: id}, inferred: true}, missing: alone";
+
+/// What a list has for a record that does not exist.
+#[derive(Clone, Copy, Debug)]
+enum Miss {
+    Omitted,
+    Empty,
+    Placeholder,
+    Status,
+}
+
+/// Verifies a read with old clients. Its rule has these further keys under `reply`.
+async fn verify_items(miss: Miss, old: Old, reply: &str) -> (Value, String) {
+    let ids = ["a", "b", "c", "d"];
+    let rule = format!(
+        "selector: t.S/Get
+read: true
+batched_field: ids
+lift: {{fields: {{id: ids}}}}
+reply: {{subresponse_field: results, legacy: result, {reply}}}"
+    );
+    let desk = staged(ITEMS, &rule, move |_, asked| {
+        let exists = |id: &Value| ids.contains(&id.as_str().unwrap_or_default());
+        let part = |id: &Value| match miss {
+            _ if exists(id) => Some(json!({"id": id, "item": {"text": format!("about {id}")}})),
+            Miss::Omitted => None,
+            Miss::Empty => Some(json!({})),
+            Miss::Placeholder => Some(json!({"item": {}})),
+            Miss::Status => Some(json!({"id": id, "status": {"code": Code::NotFound as i32}})),
+        };
+        if let Some(listed) = asked["ids"].as_array() {
+            return Ok(json!({"results": Vec::from_iter(listed.iter().filter_map(part))}));
+        }
+        if old == Old::FailsWithStatus && !exists(&asked["id"]) {
+            return Err(Code::NotFound);
+        }
+        Ok(json!({"result": part(&asked["id"])}))
+    })
+    .await;
+    desk.write(
+        "samples.jsonl",
+        &ids.map(|id| json!({"id": id}).to_string()).join("\n"),
+    );
+    written(&desk, "").await
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_placeholder_for_a_failed_old_call_refutes_the_lift() {
+    for reply in [
+        GUESSED_KEY,
+        "match: position",
+        "match: {key: {.: id}}, status: {else: OK}",
+        "match: {key: {.: id}}, status: {else: OK}, missing: NOT_FOUND",
+    ] {
+        let (rule, out) = verify_items(Miss::Placeholder, Old::FailsWithStatus, reply).await;
+        assert!(
+            rule["lift"].is_null() && rule["reply"]["status"].is_null(),
+            "{reply}: {out}"
+        );
+        assert!(
+            out.contains("gets NOT_FOUND, and would get OK"),
+            "{reply}: {out}"
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_old_read_keeps_its_failure_in_the_reply_only_if_the_server_does() {
+    for (miss, old, keeps_failures) in [
+        (Miss::Status, Old::FailsInReply, true),
+        (Miss::Status, Old::FailsWithStatus, false),
+        (Miss::Omitted, Old::FailsWithStatus, false),
+        (Miss::Empty, Old::FailsWithStatus, false),
+        (Miss::Placeholder, Old::NeverFails, false),
+    ] {
+        let (rule, out) = verify_items(miss, old, GUESSED_KEY).await;
+        assert!(
+            rule["mode"] == "enforce" && rule["lift"].is_object(),
+            "{miss:?} {old:?}: {out}"
+        );
+        assert_eq!(
+            rule["reply"]["status"]["else"] == "OK",
+            keeps_failures,
+            "{miss:?} {old:?}: {out}"
+        );
+    }
+    let wrong = format!("{GUESSED_KEY}, status: {{else: OK}}");
+    let (rule, out) = verify_items(Miss::Status, Old::FailsWithStatus, &wrong).await;
+    assert!(rule["lift"].is_null(), "{out}");
+}

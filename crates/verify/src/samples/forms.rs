@@ -79,6 +79,16 @@ impl Forms {
         self.reply.is_some()
     }
 
+    /// Whether the list in `reply` has exactly one part, which is not empty.
+    pub(crate) fn has_one_part(&self, reply: &Value) -> bool {
+        let Some(fields) = &self.reply else {
+            return false;
+        };
+        let holder = reply.pointer(&fields.holder);
+        let parts = holder.and_then(|holder| holder[&fields.list].as_array());
+        parts.is_some_and(|parts| parts.len() == 1 && parts[0] != json!({}))
+    }
+
     /// Copies the part in `reply` to the other form's field, since later samples may name either.
     pub(crate) fn mirror_part(&self, reply: &mut Value) {
         let Some(fields) = &self.reply else {

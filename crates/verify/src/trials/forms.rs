@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 use anyhow::Result;
 use ferry_layers::wire::rules::OldReply;
-use ferry_policy::{Effect, compare::Difference};
+use ferry_policy::{Effect, Method, compare::Difference};
 use prost_reflect::{FieldDescriptor, Kind};
 use serde_json::{Value, json};
 
@@ -26,13 +26,31 @@ pub(crate) enum Likeness {
     ListOnly,
     /// In this way.
     Different(String),
+    /// They differ in this way: a legacy call gets OK, where ferry would end it with an error.
+    OkOnlyDirectly(String),
     /// For this reason.
     Unknown(String),
 }
 
+impl Likeness {
+    /// That of a `legacy` and a `listed` outcome that differ.
+    pub(super) fn of_difference(how: String, legacy: &Outcome, listed: &Outcome) -> Self {
+        if legacy.answer.is_ok() && !listed.answer.is_ok() {
+            Self::OkOnlyDirectly(how)
+        } else {
+            Self::Different(how)
+        }
+    }
+}
+
 impl Lab<'_> {
-    /// Each of its samples must have one entry, with only lifted fields.
-    pub(crate) async fn compare_forms(&self, forms: &Forms, samples: &Samples) -> Result<Likeness> {
+    /// Each of its samples must have one entry, with only lifted fields. `in_place` is its rule without a key.
+    pub(crate) async fn compare_forms(
+        &self,
+        forms: &Forms,
+        samples: &Samples,
+        in_place: &Method,
+    ) -> Result<Likeness> {
         if !self.shows_records() {
             return Ok(Likeness::Unknown("no sample reads a record back".into()));
         }
@@ -46,7 +64,7 @@ impl Lab<'_> {
         kinds.swap(0, first);
         kinds.extend(unusual_calls(self));
         let unset = self.vary_fields(forms, &mut kinds);
-        // A read that fails in its part is resent in its own form.
+        // A read that fails in its part is resent in its own form, unless its record is absent.
         let lacks_failure = Cell::new(
             forms.has_legacy_reply()
                 && !self.is_read()
@@ -54,8 +72,14 @@ impl Lab<'_> {
         );
         let as_list = async |call: Call| {
             let mut outcome = self.outcome(&call).await?;
+            // Among other parts, a placeholder without a key goes to the entry in its place.
+            let rule = if forms.has_one_part(outcome.answer.reply()) {
+                in_place
+            } else {
+                &self.rule
+            };
             let mapped = self
-                .for_legacy_caller(forms, &call, outcome.answer.clone())
+                .for_legacy_caller(rule, forms, &call, outcome.answer.clone())
                 .await?;
             if lacks_failure.get() && self.has_failed_in_part(&outcome.answer, &mapped) {
                 lacks_failure.set(false);
@@ -89,7 +113,7 @@ impl Lab<'_> {
                 if let Some(cause) = self.mapping_problem(&legacy.answer, &again.answer) {
                     how = format!("{how}; {cause}");
                 }
-                return Ok(Likeness::Different(how));
+                return Ok(Likeness::of_difference(how, &legacy, &again));
             }
         }
         if !self.is_read()
@@ -103,9 +127,9 @@ impl Lab<'_> {
             ));
         }
         if !self.is_read()
-            && let Some(how) = Box::pin(self.compare_overwrites(forms, &kinds)).await?
+            && let Some(likeness) = Box::pin(self.compare_overwrites(forms, &kinds)).await?
         {
-            return Ok(Likeness::Different(how));
+            return Ok(likeness);
         }
         if lacks_failure.get() {
             return Ok(Likeness::Unknown(
@@ -122,9 +146,10 @@ impl Lab<'_> {
         )))
     }
 
-    /// What ferry gives a legacy caller, if the list form of its `call` gets this `answer`.
+    /// What `rule` gives a legacy caller, if the list form of its `call` gets this `answer`.
     pub(super) async fn for_legacy_caller(
         &self,
+        rule: &Method,
         forms: &Forms,
         call: &Call,
         answer: Answer,
@@ -136,8 +161,8 @@ impl Lab<'_> {
         else {
             return Ok(answer);
         };
-        let pieces = std::slice::from_ref(&legacy.piece);
-        if let Split::Parts(mut parts) = judge::divide(self, &self.rule, reply, pieces, |_| true)
+        if let Some(piece) = mergeable(rule, legacy.piece.message())
+            && let Split::Parts(mut parts) = judge::divide(self, rule, reply, &[piece], |_| true)
             && let Some(part) = parts.pop().flatten()
         {
             return Ok(part.masked(&call.run));

@@ -4,13 +4,13 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use ferry_layers::wire::{
-    KeyUse, Piece, Scan,
+    Form, KeyUse, Piece, Scan,
     frame::STATUS_NAMES,
     rules::{Divided, Doubt, Failure, Findings, Trust},
 };
 use ferry_policy::Method;
 use ferry_proxy::pipeline::resends_apart;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{
     baseline::{Baseline, learn_stored, stored_difference},
@@ -135,6 +135,12 @@ pub(super) fn divide(
         Ok(Divided::Each(parts)) => parts,
         Err(error) => vec![Err(Failure::Unmatched(error.to_string())); pieces.len()],
     };
+    // Callers of the list confirm NOT_FOUND. From then on, the proxy gives it to legacy callers too.
+    if rules.legacy_reply.is_some() {
+        findings.errors.retain(|&(place, code)| {
+            code != Code::NotFound as i32 || pieces[place].form() != Form::Fields
+        });
+    }
     let kind = baseline.templates[0].sample.method.output();
     let answer = |(place, part)| {
         let part = match part {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{
     baseline::{Call, Outcome},
-    forms::some_value,
+    forms::{Likeness, some_value},
     lab::Lab,
 };
 use crate::samples::{
@@ -36,7 +36,7 @@ impl Lab<'_> {
         &self,
         forms: &Forms,
         unusual: &[(usize, Oddity)],
-    ) -> Result<Option<String>> {
+    ) -> Result<Option<Likeness>> {
         let mut changes = vec![(0, Oddity::None)];
         changes.extend(
             self.other_values(forms)
@@ -72,10 +72,11 @@ impl Lab<'_> {
                         Oddity::None => String::new(),
                         option => format!(" by {option}"),
                     };
-                    return Ok(Some(format!(
+                    let how = format!(
                         "for a second write of a record{calls}, the two forms differ in {}",
                         difference.field
-                    )));
+                    );
+                    return Ok(Some(Likeness::of_difference(how, &legacy, &after)));
                 }
             }
         }
@@ -159,7 +160,7 @@ impl Lab<'_> {
             let mut outcome = self.outcome(&second).await?;
             if !is_legacy {
                 outcome.answer = self
-                    .for_legacy_caller(forms, &second, outcome.answer)
+                    .for_legacy_caller(&self.rule, forms, &second, outcome.answer)
                     .await?;
             }
             Ok(Some(outcome))
