@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferry_policy::Policy;
+use ferry_policy::{Descriptors, Policy};
 
 use crate::{
     edit::draft::rule_of,
@@ -10,7 +10,7 @@ use crate::{
     samples::{
         Sample, Samples,
         forms::old_reply,
-        sharing::{Candidate, Separator, Sharing, why_apart},
+        sharing::{Candidate, Separator, Sharing, why_apart, why_only_lists},
     },
 };
 
@@ -37,6 +37,7 @@ impl Diagnosis {
     pub(crate) fn of(
         selector: &str,
         policy: &Policy,
+        descriptors: &Descriptors,
         samples: &Samples,
         answers: &Answers,
     ) -> Self {
@@ -81,6 +82,7 @@ impl Diagnosis {
                 metadata: &policy.metadata,
                 request: first.method.input(),
                 had_lift: first.forms.is_some(),
+                only_lists: why_only_lists(rule, &calls, descriptors),
             });
         Self {
             refusal: failures.and_then(|all| all.into_iter().next()),

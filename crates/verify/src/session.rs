@@ -252,6 +252,7 @@ impl<'a> Session<'a> {
             found.on_diagnosis(Diagnosis::of(
                 &found.method,
                 &outcome.draft.policy,
+                self.descriptors,
                 self.samples,
                 answers,
             ));

@@ -143,6 +143,7 @@ pub(crate) async fn run<'a>(
         subject.explain(&Diagnosis::of(
             selector,
             &draft.policy,
+            session.descriptors,
             session.samples,
             answers,
         ));

@@ -485,3 +485,24 @@ async fn an_old_read_keeps_its_failure_in_the_reply_only_if_the_server_does() {
     let (rule, out) = verify_items(Miss::Status, Old::FailsWithStatus, &wrong).await;
     assert!(rule["lift"].is_null(), "{out}");
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_lift_is_advised_only_where_init_would_draft_one() {
+    for (beside, is_advised) in [
+        ("", true),
+        ("Failure error = 3;", false),
+        ("string path = 3;", false),
+    ] {
+        let desk = files(Old::FailsInReply, "").await;
+        let policy = desk.read("policy.yaml").replace(", legacy: result", "");
+        desk.write("policy.yaml", &policy);
+        let proto = desk
+            .read("t.proto")
+            .replace("results = 2;", &format!("results = 2; {beside}"));
+        desk.write("t.proto", &proto);
+        let (_, out) = written(&desk, "").await;
+        assert_eq!(out.contains("needs a `lift`"), is_advised, "{beside} {out}");
+        assert_eq!(out.contains("cannot map"), !is_advised, "{beside} {out}");
+    }
+}

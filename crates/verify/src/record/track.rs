@@ -26,7 +26,7 @@ use crate::{
     samples::{
         forms::old_reply,
         message::{from_json, to_json, visit_fields},
-        sharing::{Candidate, Separator, Sharing, mergeable, why_apart},
+        sharing::{Candidate, Separator, Sharing, mergeable, why_apart, why_only_lists},
     },
     trials::judge,
 };
@@ -44,6 +44,7 @@ pub(crate) struct Track<'a> {
     pub(crate) is_read: bool,
     pub(crate) selection: Selection<'a>,
     policy: &'a Policy,
+    descriptors: &'a Descriptors,
     errors: ReplyErrors,
     /// Why the last call that could not be a sample was none.
     last_problem: Option<String>,
@@ -54,7 +55,7 @@ impl<'a> Track<'a> {
         selector: &str,
         method: MethodDescriptor,
         policy: &'a Policy,
-        descriptors: &Descriptors,
+        descriptors: &'a Descriptors,
     ) -> Self {
         let rule = rule_of(policy, selector);
         Self {
@@ -72,6 +73,7 @@ impl<'a> Track<'a> {
             method,
             rule,
             policy,
+            descriptors,
         }
     }
 
@@ -207,6 +209,7 @@ impl<'a> Track<'a> {
             metadata: &self.policy.metadata,
             request: self.method.input(),
             had_lift: rule.plan.lift().is_some(),
+            only_lists: why_only_lists(rule, &calls, self.descriptors),
         });
         sharing
             .map(|sharing| sharing.separators(&calls))

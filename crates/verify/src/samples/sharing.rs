@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ferry_base::command::WRITE_ID;
 use ferry_layers::wire::{FieldState, KeyUse, Piece, Reason, Scan, rules::OldReply};
 use ferry_policy::{
-    Classify, MetadataRules, Method,
+    Classify, Descriptors, Drafts, MetadataRules, Method,
     vocabulary::{is_request_id, may_be_secret, only_routes},
 };
 use prost_reflect::{Kind, MessageDescriptor};
@@ -64,6 +64,33 @@ pub(crate) struct Sharing<'a> {
     pub(crate) request: MessageDescriptor,
     /// Whether the rule has a `lift`, or had one that a trial refuted.
     pub(crate) had_lift: bool,
+    /// See [`why_only_lists`].
+    pub(crate) only_lists: Option<String>,
+}
+
+/// Why `ferry init` drafts no `lift` for `rule`, if some of its `calls` would need one.
+pub(crate) fn why_only_lists(
+    rule: &Method,
+    calls: &[Candidate],
+    descriptors: &Descriptors,
+) -> Option<String> {
+    let has_no_entries = |call: &Candidate| {
+        matches!(
+            rule.plan.scan(&call.message),
+            Ok(Scan::Alone(Reason::Empty, _))
+        )
+    };
+    if !calls.iter().any(has_no_entries) {
+        return None;
+    }
+    let selector = &rule.path[1..];
+    let (service, _) = selector.split_once('/')?;
+    let drafts = Drafts::of(descriptors, false, |name| name == service);
+    let drafted = drafts
+        .rules
+        .iter()
+        .find(|drafted| drafted.selector() == selector)?;
+    drafted.only_lists().map(str::to_owned)
 }
 
 /// The scanned `message`, if it can merge under `rule`.
@@ -190,6 +217,7 @@ impl Sharing<'_> {
                 );
             }
             _ if !self.may_lift() => return why,
+            _ if let Some(obstacle) = &self.only_lists => return format!("{why}; {obstacle}"),
             Some(OldReply::Singular(field)) => format!("a `lift`, `reply.legacy: {field}`"),
             None => "a `lift`".into(),
         };
