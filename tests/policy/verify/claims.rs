@@ -506,3 +506,11 @@ async fn a_lift_is_advised_only_where_init_would_draft_one() {
         assert_eq!(out.contains("cannot map"), !is_advised, "{beside} {out}");
     }
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn lists_merge_after_the_lift_is_removed() {
+    let (rule, out) = written(&files(Old::FailsOtherwise, LIFTED).await, "").await;
+    assert!(rule["mode"] == "enforce" && rule["lift"].is_null(), "{out}");
+    assert!(!out.contains("--ignore"), "{out}");
+}

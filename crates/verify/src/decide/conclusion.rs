@@ -4,7 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use ferry_layers::wire::{KeyUse, rules::Matching};
+use ferry_layers::wire::{
+    KeyUse,
+    rules::{Matching, OldReply},
+};
 use ferry_policy::{
     Effect, Method, Mode, Unaccounted,
     vocabulary::{is_clock, may_need_all_entries},
@@ -26,6 +29,7 @@ use crate::{
         policy_file::Setting,
     },
     presumed_writes,
+    samples::{Sample, has_value},
     trials::{
         baseline::Baseline,
         evidence::Evidence,
@@ -560,7 +564,7 @@ impl Inquiry<'_, '_> {
                 .flat_map(|template| &template.answer);
             let was_set = answers.any(|answer| answer.reply().pointer(&pointer).is_some());
             let varies = comparison.varies(&format!("reply.{field}"));
-            if comparison.ignores(&field) {
+            if comparison.ignores(&field) || self.only_answers_old_calls(&field) {
                 continue;
             }
             if self.case.evidence.counters.contains(&field) {
@@ -595,6 +599,24 @@ impl Inquiry<'_, '_> {
             );
             self.ask(&text, true);
         }
+    }
+
+    /// Whether `field` lies in the part for old clients, whose calls stay unbatched, and no list has got that.
+    fn only_answers_old_calls(&self, field: &str) -> bool {
+        let (baseline, plan) = (self.case.baseline, &self.rule().plan);
+        let Some(OldReply::Singular(old)) = &plan.rules().old_reply else {
+            return false;
+        };
+        let has_old_form =
+            |sample: &&Sample| sample.has_legacy_reply() || !sample.sets(plan.batched_name());
+        let mut answers = baseline
+            .templates
+            .iter()
+            .flat_map(|template| &template.answer);
+        plan.lift().is_none()
+            && field.split('.').next() == Some(old.as_str())
+            && baseline.samples.iter().any(has_old_form)
+            && !answers.any(|answer| has_value(answer.reply(), old))
     }
 
     /// Has reads sent again apart if their batch's reply ever sets this `field`. Returns whether that is possible:
