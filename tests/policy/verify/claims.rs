@@ -235,6 +235,18 @@ enum Old {
 }
 
 async fn files(old: Old, more: &str) -> Desk {
+    files_with_repeats(old, more, Repeats::Saved).await
+}
+
+/// What the server does with a list that has a path twice.
+#[derive(Clone, Copy, PartialEq)]
+enum Repeats {
+    Saved,
+    Refused,
+    RefusedAfterSaving,
+}
+
+async fn files_with_repeats(old: Old, more: &str, repeats: Repeats) -> Desk {
     let (field, key) = match old {
         Old::Absent => ("", ""),
         Old::Flag => ("bool created = 1;", ""),
@@ -263,7 +275,16 @@ async fn files(old: Old, more: &str) -> Desk {
             json!({"path": file["path"]})
         };
         if let Some(files) = asked["files"].as_array() {
-            return Ok(json!({"results": Vec::from_iter(files.iter().map(save))}));
+            let paths = BTreeSet::from_iter(files.iter().map(|file| file["path"].as_str()));
+            if paths.len() == files.len() || repeats == Repeats::Saved {
+                return Ok(json!({"results": Vec::from_iter(files.iter().map(save))}));
+            }
+            if repeats == Repeats::RefusedAfterSaving {
+                for file in files {
+                    save(file);
+                }
+            }
+            return Err(Code::InvalidArgument);
         }
         let result = save(&asked["file"]);
         match old {
@@ -328,6 +349,24 @@ async fn own_statuses_are_enforced_with_an_offer_of_bisection() {
         rule["mode"] == "enforce" && !out.contains("--atomic"),
         "{out}"
     );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn bisection_is_not_offered_after_a_refused_batch_was_stored() {
+    let keys = "entry_key: [path]\non_duplicate_key: next_batch";
+    for (repeats, is_offered) in [
+        (Repeats::Refused, true),
+        (Repeats::RefusedAfterSaving, false),
+    ] {
+        let desk = files_with_repeats(Old::Absent, keys, repeats).await;
+        let (rule, out) = written(&desk, "").await;
+        assert!(
+            rule["mode"] == "enforce" && rule["on_error"].is_null(),
+            "{out}"
+        );
+        assert_eq!(out.contains("--atomic"), is_offered, "{out}");
+    }
 }
 
 #[tokio::test]
