@@ -2,6 +2,7 @@
 
 mod desk;
 mod first_policy;
+mod messages;
 mod own_store;
 mod plain;
 mod record;

@@ -32,6 +32,7 @@ pub use schema::schema;
 pub use set_keys::{SetKey, set_keys};
 pub use stops::notice;
 pub use summary::{states, summary};
+pub(crate) use warnings::dropped_idempotency_keys;
 pub use warnings::warnings;
 
 /// What `policy` does, method by method, as `ferry check` prints it.

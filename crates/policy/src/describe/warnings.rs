@@ -1,8 +1,9 @@
 //! What `ferry check` and the start warn of.
 
 use crate::{
-    sections::{Mode, Policy},
+    sections::{Mode, Policy, Role},
     services,
+    vocabulary::is_idempotency_key,
 };
 
 /// What may make a caller's answer differ from a direct call's, each with its method or key.
@@ -13,6 +14,34 @@ pub fn warnings(policy: &Policy) -> Vec<String> {
         own.map(|warning| format!("{}: {warning}", &method.path[1..]))
     });
     all.chain(services::warnings(policy))
+        .chain(dropped_idempotency_keys(policy))
         .chain(super::stops::notices(policy))
         .collect()
+}
+
+/// A warning for each name under `metadata` that keeps the idempotency key of a write from the upstream.
+pub(crate) fn dropped_idempotency_keys(policy: &Policy) -> Vec<String> {
+    let mut methods = policy.methods.iter();
+    let Some(write) = methods.find(|method| method.mode != Mode::Off && !method.plan.rules().read)
+    else {
+        return Vec::new();
+    };
+    let mut warnings = Vec::new();
+    for (list, role) in [("ignore", Role::Ignored), ("call_ids", Role::Id)] {
+        for name in policy.metadata.written(role) {
+            let finding = if is_idempotency_key(&name) {
+                "looks like an idempotency key".to_owned()
+            } else if let Some(key) = policy.metadata.idempotency_key_ignored_by(&name) {
+                format!("covers the idempotency key {key}")
+            } else {
+                continue;
+            };
+            warnings.push(format!(
+                "metadata.{list}: {name} {finding}, which a batch then drops, so a retried write such as {} \
+                 can be applied twice; remove it from the list",
+                &write.path[1..]
+            ));
+        }
+    }
+    warnings
 }

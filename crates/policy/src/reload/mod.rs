@@ -25,7 +25,7 @@ use prometheus::{IntCounterVec, IntGauge};
 use self::releases::Releases;
 pub use self::releases::Vantage;
 use crate::{
-    describe::stops,
+    describe::{dropped_idempotency_keys, stops},
     load::{Reloading, Source},
     sections::{Mode, Policy, Roots},
     yaml::{Faults, FileStamp, is_settled, spelling},
@@ -401,7 +401,7 @@ impl ReloadablePolicy {
             *lock(&self.releases) = Releases::default();
         }
         self.in_force.store(Arc::new(new));
-        log_stops(&old, &self.policy());
+        log_warnings(&old, &self.policy());
         Ok(())
     }
 
@@ -450,7 +450,11 @@ async fn load_off_thread(
 }
 
 /// Repeats each stop at each load, since an operator who reloads may expect that to end it.
-fn log_stops(old: &Policy, new: &Policy) {
+/// Dropped idempotency keys are logged here too: under reflection, the start does not know the writes yet.
+fn log_warnings(old: &Policy, new: &Policy) {
+    for warning in dropped_idempotency_keys(new) {
+        tracing::warn!("{warning}");
+    }
     for path in new.extensions().standings.keys() {
         if let Some(notice) = stops::notice(new, path) {
             tracing::warn!("{}: {notice}", &path[1..]);

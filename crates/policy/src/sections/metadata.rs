@@ -350,6 +350,13 @@ impl MetadataRules {
         )
     }
 
+    /// A standard idempotency key that is ignored because of this `pattern` under `ignore`.
+    pub(crate) fn idempotency_key_ignored_by(&self, pattern: &str) -> Option<&'static str> {
+        PER_CALL
+            .into_iter()
+            .find(|name| matches(pattern, name) && self.role(name) == Role::Ignored)
+    }
+
     fn names(&self, has: impl Fn(Role) -> bool) -> impl Iterator<Item = String> {
         let named = self.named.iter().filter(move |(_, role)| has(**role));
         named.map(|(name, _)| name.clone())

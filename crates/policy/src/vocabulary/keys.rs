@@ -1,5 +1,7 @@
 //! Which names identify a record or a call.
 
+use ferry_base::command::WRITE_ID;
+
 use super::Name;
 
 /// Keys that no write changes, the most reliable first.
@@ -12,6 +14,16 @@ const NAMES: &[&str] = &["id", "name", "key"];
 const OF_SAMPLES: [&str; 7] = ["id", "key", "name", "uuid", "uid", "digest", "hash"];
 /// The names of keys, the most reliable first. An event's `key` or `name` may be only its kind.
 const BEST_NAMES: [&str; 4] = ["id", "uuid", "name", "key"];
+/// Parts of the names of idempotency keys.
+const OF_RETRIES: [&str; 7] = [
+    "idempot",
+    "dedup",
+    "nonce",
+    "repeatability",
+    "retry-key",
+    "retry-token",
+    WRITE_ID,
+];
 
 /// The best key to sort writes by, among those that `named` finds.
 pub(crate) fn find_row_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
@@ -36,6 +48,12 @@ pub fn is_request_id(path: &str) -> bool {
         && name
             .without(&["id"])
             .ends_in_one_of(&["request", "req", "call", "correlation", "trace"])
+}
+
+/// Whether a field or header is named like an idempotency key. Without its key, a retried write is applied twice.
+pub fn is_idempotency_key(name: &str) -> bool {
+    let name = name.to_lowercase().replace('_', "-");
+    OF_RETRIES.iter().any(|part| name.contains(part))
 }
 
 /// How reliably a field of this `name` identifies a record. 0 is best, and all unknown names rank last.

@@ -12,7 +12,9 @@ use std::{
 
 use ferry_base::command::WRITE_ID;
 use ferry_layers::lock::lock;
-use ferry_policy::{Classify, MetadataRules, Role, application_baggage};
+use ferry_policy::{
+    Classify, MetadataRules, Role, application_baggage, vocabulary::is_idempotency_key,
+};
 use http::HeaderMap;
 use serde::Serialize;
 
@@ -179,9 +181,14 @@ impl SeparatingKeys {
             format!("metadata: {{identity: [{keys}, {name}]}}")
         };
         let (advice, yaml) = match () {
+            () if is_idempotency_key(name) => (
+                "It looks like an idempotency key, which the upstream needs to recognise a retry. \
+                 These calls must stay apart.",
+                None,
+            ),
             () if is_alone && !seen.is_per_call => (
-                "List it under metadata.ignore if the upstream does not need it. To batch calls \
-                 with equal values, write:",
+                "List it under metadata.ignore if the upstream does not need it, even to recognise a retry. \
+                 To batch calls with equal values, write:",
                 Some(identity()),
             ),
             () if is_needed && seen.is_per_call => (
@@ -195,12 +202,12 @@ impl SeparatingKeys {
                 Some(identity()),
             ),
             () if ID_ENDINGS.iter().any(|ending| name.ends_with(ending)) => (
-                "If it only names a call, and not a caller, set this key of the metadata section:",
+                "If it only names a call, and identifies neither a caller nor a retry, set this key of the metadata section:",
                 Some(extended("call_ids", Role::Id)),
             ),
             () => (
                 "If it only names a call, list it under metadata.call_ids. If the upstream does not \
-                 need it, set this key of the metadata section:",
+                 need it, even to recognise a retry, set this key of the metadata section:",
                 Some(extended("ignore", Role::Ignored)),
             ),
         };
@@ -304,6 +311,24 @@ mod tests {
                 keys.on_call("/t.S/One", &headers);
             }
             assert_eq!(keys.found()[0].yaml.as_deref(), Some(yaml));
+        }
+    }
+
+    #[test]
+    fn no_setting_is_offered_for_an_idempotency_key() {
+        for other in [OtherMetadata::Alone, OtherMetadata::Identity] {
+            for name in ["idempotency-key", "x-dedup-id", "x-nonce"] {
+                let keys = SeparatingKeys::new(MetadataRules::new(&["authorization"], &[], other));
+                for n in 0..2 * PER_CALL_RUN {
+                    let mut headers = HeaderMap::new();
+                    headers.insert(name, n.into());
+                    keys.on_call("/t.S/One", &headers);
+                    for finding in keys.found() {
+                        assert!(!finding.to_string().contains("metadata"), "{finding}");
+                    }
+                }
+                assert_eq!(keys.found().len(), 1);
+            }
         }
     }
 

@@ -6,11 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_base::command::WRITE_ID;
 use ferry_layers::wire::{FieldState, KeyUse, Piece, Reason, Scan, rules::OldReply};
 use ferry_policy::{
     Classify, Descriptors, Drafts, MetadataRules, Method,
-    vocabulary::{is_request_id, may_be_secret, only_routes},
+    vocabulary::{is_idempotency_key, is_request_id, may_be_secret, only_routes},
 };
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
@@ -23,8 +22,6 @@ use super::{
 /// The most calls, and the most elements of a list, whose fields are compared. Each field costs an encoding.
 const MAX_COMPARED: usize = 6;
 
-/// Parts of the names of idempotency keys. Without its key, a retried write would be applied twice.
-const IDEMPOTENCY_KEYS: [&str; 5] = ["idempot", "dedup", "nonce", "repeatability", WRITE_ID];
 /// The condition of all advice that hides a value from the server.
 const ONLY_NAMES: &str = "if it only names a call, and is no idempotency key";
 
@@ -307,11 +304,6 @@ impl Sharing<'_> {
         }
         found
     }
-}
-
-fn is_idempotency_key(name: &str) -> bool {
-    let name = name.to_lowercase();
-    IDEMPOTENCY_KEYS.iter().any(|part| name.contains(part))
 }
 
 /// Whether the server needs each call's own value of a field or header of this `name`.

@@ -1,0 +1,88 @@
+//! What `ferry check` and the proxy say about a policy.
+
+use std::{fs, process::Command};
+
+use crate::support::{policies, process::Sidecar, upstream::Upstream};
+
+const PROTO: &str = "syntax = 'proto3'; package t;
+    service S { rpc Put(Items) returns (Items); } message Items { repeated string items = 1; }";
+const ATOMIC: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}";
+
+/// A policy with these keys under `metadata` and in its only `rule`.
+fn policy(metadata: &str, rule: &str) -> String {
+    policies::newest(&format!(
+        "upstream: {{endpoints: ['http://127.0.0.1:1']}}
+descriptors: [t.proto]
+metadata: {{{metadata}}}
+methods:
+  - {{selector: t.S/Put, batched_field: items, reply: {{subresponse_field: items, match: position}}, {rule}}}
+"
+    ))
+}
+
+/// Whether `policy` passes a strict check, and the output on one line.
+fn check(policy: &str) -> (bool, String) {
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("t.proto"), PROTO).unwrap();
+    fs::write(home.path().join("policy.yaml"), policy).unwrap();
+    let ran = Command::new(env!("CARGO_BIN_EXE_ferry"))
+        .args(["check", "--strict", "--verbose"])
+        .current_dir(home.path())
+        .output()
+        .unwrap();
+    let said = String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap();
+    (
+        ran.status.success(),
+        Vec::from_iter(said.split_whitespace()).join(" "),
+    )
+}
+
+#[test]
+fn a_write_that_loses_its_idempotency_key_fails_a_strict_check() {
+    for metadata in [
+        "ignore: [Idempotency-Key]",
+        "ignore: [x-debug, x-dedup-id]",
+        "ignore: [x-*]",
+        "ignore: [idem*]",
+        "ignore: [shop-idempotency-*]",
+        "call_ids: [x-idempotency-key]",
+    ] {
+        let (passes, said) = check(&policy(metadata, ATOMIC));
+        assert!(
+            !passes && said.contains("t.S/Put can be applied twice"),
+            "{metadata}: {said}"
+        );
+    }
+}
+
+#[test]
+fn reads_and_request_ids_pass_a_strict_check() {
+    for (metadata, rule) in [
+        (
+            "ignore: [x-request-id, client-request-id, x-client-*]",
+            ATOMIC,
+        ),
+        ("ignore: [x-*], identity: [x-idempotency-key]", ATOMIC),
+        ("ignore: [idempotency-key]", "read: true"),
+        ("ignore: [idempotency-key]", "mode: off"),
+    ] {
+        let (passes, said) = check(&policy(metadata, rule));
+        assert!(passes, "{metadata}, {rule}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn the_proxy_warns_of_a_lost_idempotency_key_at_its_start_and_at_a_reload() {
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("t.proto"), PROTO).unwrap();
+    let upstream = Upstream::answering().await;
+    let first = policy("ignore: [idempotency-key]", ATOMIC)
+        .replace("127.0.0.1:1", &upstream.address.to_string());
+    let ferry = Sidecar::with_policy_again(home, &first).await;
+    ferry
+        .until_said("idempotency-key looks like an idempotency key")
+        .await;
+    fs::write(ferry.policy(), first.replace("idempotency-key", "x-*")).unwrap();
+    ferry.hang_up().await;
+    ferry.until_said("x-* covers the idempotency key").await;
+}
