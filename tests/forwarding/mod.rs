@@ -1,6 +1,7 @@
 //! Calls outside batches, and gRPC's protocol on every path: connections, TLS, health and guards.
 
 mod call_ids;
+mod client_pings;
 mod connection;
 mod faults;
 mod guards;

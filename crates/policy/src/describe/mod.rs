@@ -228,6 +228,13 @@ fn connections(text: &mut String, resolved: &Resolved<'_>) {
             &format!("reconnect after {}", show_duration(age)),
         );
     }
+    if let Some(interval) = resolved.routes.client_keep_alive {
+        let what = format!(
+            "clients with open calls are pinged every {}",
+            show_duration(interval)
+        );
+        line(text, "keep-alive", &what);
+    }
     if resolved.policy.admin_token.is_some() {
         line(text, "admin token", "lets other machines change the proxy");
     }

@@ -110,6 +110,8 @@ pub struct Routes {
     pub shed_message: Option<Arc<str>>,
     /// `guards.max_connection_age`.
     pub max_connection_age: Option<Duration>,
+    /// `guards.keep_alive`.
+    pub client_keep_alive: Option<Duration>,
 }
 
 impl Default for Routes {
@@ -124,6 +126,7 @@ impl Default for Routes {
             http1: false,
             shed_message: None,
             max_connection_age: None,
+            client_keep_alive: None,
         }
     }
 }
@@ -218,6 +221,7 @@ impl Routes {
             is_complete: true,
             http1: extensions.upstream.http1,
             max_connection_age: extensions.max_connection_age,
+            client_keep_alive: extensions.client_keep_alive,
             shed_message: extensions.shed_message.as_deref().map(Into::into),
             ..routes
         }

@@ -27,6 +27,8 @@ pub(crate) struct Extensions {
     pub(crate) limited: Vec<Limited>,
     /// `guards.max_connection_age`.
     pub(crate) max_connection_age: Option<Duration>,
+    /// `guards.keep_alive`.
+    pub(crate) client_keep_alive: Option<Duration>,
     /// The file has `upstream.batch_timeout`.
     pub(super) has_batch_timeout: bool,
     /// The file has no `health`.

@@ -75,6 +75,13 @@ pub(super) static GUARDS: Keys = Keys::new(&[
             "A client's connection gets a GOAWAY with its first call after this time, give or take a \
              tenth, so that a balancer can move the client. Its calls go on. A node ignores this setting.",
         ),
+    key("keep_alive", Time("1s", "24h"))
+        .unset("off")
+        .example("10s")
+        .help(
+            "How often ferry sends a PING to a client that has open calls. If the client then stays silent \
+             for as long again, ferry closes its connection and cancels its calls. A node ignores this setting.",
+        ),
 ]);
 
 /// How many connections may still be open after they were asked to leave. Most of them are

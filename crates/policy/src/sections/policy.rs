@@ -150,6 +150,7 @@ impl File {
         };
         let guards = top.part("guards", found);
         extensions.max_connection_age = guards.written_duration("max_connection_age", found);
+        extensions.client_keep_alive = guards.written_duration("keep_alive", found);
         let upstream = upstream::read(&top, &mut extensions, found);
         let batch_timeout = upstream.as_ref().and_then(|upstream| {
             extensions

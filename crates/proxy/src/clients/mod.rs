@@ -10,7 +10,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -147,6 +147,7 @@ impl Clients {
             opened: now(),
             age_jitter: 0.9 + fastrand::f64() / 5.0,
             is_old: AtomicBool::new(false),
+            keep_alive_ms: AtomicU64::new(0),
             connected: Arc::new(Connected::new()),
         })
     }
@@ -202,6 +203,8 @@ pub(crate) struct ClientConnection {
     /// The factor of its maximum age, so that clients do not all reconnect at once.
     age_jitter: f64,
     is_old: AtomicBool,
+    /// `guards.keep_alive` as of its latest call; 0 if that is off.
+    keep_alive_ms: AtomicU64,
     pub(crate) connected: Arc<Connected>,
 }
 
@@ -264,6 +267,22 @@ impl ClientConnection {
 
     pub(super) fn is_old(&self) -> bool {
         self.is_old.load(Relaxed)
+    }
+
+    pub(super) fn set_keep_alive(&self, interval: Option<Duration>) {
+        let millis = interval.unwrap_or_default().as_millis();
+        self.keep_alive_ms
+            .store(u64::try_from(millis).unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// How often its client is pinged, if at all.
+    pub(super) fn keep_alive(&self) -> Option<Duration> {
+        let millis = self.keep_alive_ms.load(Relaxed);
+        (millis > 0).then(|| Duration::from_millis(millis))
+    }
+
+    pub(super) fn peer(&self) -> &str {
+        &self.peer
     }
 
     /// It was asked to make room. It counts as leaving until it is gone.

@@ -15,9 +15,16 @@ use std::{
 };
 
 use ferry_base::telemetry::Refusal;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{Instant, Interval, MissedTickBehavior, interval_at},
+};
 
-use super::inline::Inline;
+use super::{
+    inline::Inline,
+    keep_alive::{Action, KeepAlive, Sample},
+    machine::Machine,
+};
 use crate::{
     accept::{guard::FrameMonitor, request::Requests},
     clients::{ClientConnection, HANDOVER_GRACE, Idle, SPARE_STREAMS, StreamTable},
@@ -32,6 +39,8 @@ pub(super) enum Closed<T> {
     Ended(T),
     /// A frame began and did not come whole in time.
     FrameTimeout,
+    /// Its client did not answer a keep-alive PING.
+    PingTimeout,
     /// It was asked to leave and did not: its client does not respond.
     Unresponsive,
     /// It was asked to leave and has not, and too many such connections keep room for streams.
@@ -46,6 +55,7 @@ pub(super) struct Lifecycle<'a, C, S> {
     requests: Arc<Requests>,
     table: StreamTable,
     checks: Interval,
+    keep_alive: KeepAlive,
     /// How many streams had ever been opened by the last check.
     streams_opened: u64,
     /// How long it has had no call.
@@ -83,6 +93,7 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
             requests,
             table: StreamTable::new(client.guards().max_streams),
             checks,
+            keep_alive: KeepAlive::default(),
             streams_opened: 0,
             idle_for: Duration::ZERO,
             idle: None,
@@ -93,15 +104,15 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
 
     /// Serves the connection until it ends.
     ///
-    /// It is asked to `leave` when `drain` begins, when it is old or has been idle for too long, when
+    /// It is asked to leave when `drain` begins, when it is old or has been idle for too long, when
     /// it is idle and others want in, or when it keeps too much room for streams. It then gets a
     /// GOAWAY, and calls that were accepted are still answered.
     /// After that, its client has as long to leave as it has for a frame.
-    pub(super) fn poll(
+    pub(super) fn poll<IO: AsyncRead + AsyncWrite + Unpin, F, Fut>(
         &mut self,
         cx: &mut Context<'_>,
         mut drain: Pin<&mut impl Future<Output = ()>>,
-        mut leave: impl FnMut(&mut C),
+        machine_of: impl Fn(&mut C) -> &mut Machine<IO, F, Fut>,
     ) -> Poll<Closed<C::Output>> {
         self.wake();
         loop {
@@ -123,6 +134,12 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
                 let frame_timeout = self.client.guards().frame_timeout;
                 if self.monitor.is_incomplete_for(frame_timeout) {
                     return Poll::Ready(Closed::FrameTimeout);
+                }
+                let is_pinging = machine_of(self.inline.connection().get_mut()).is_pinging();
+                match self.check_keep_alive(is_pinging) {
+                    Some(Action::Ping) => machine_of(self.inline.connection().get_mut()).ping(),
+                    Some(Action::Close) => return Poll::Ready(Closed::PingTimeout),
+                    None => {}
                 }
             }
             let is_oversized = check_due && self.is_oversized();
@@ -176,11 +193,31 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
                 });
                 self.client.set_spare_streams(self.table.spare(), true);
                 self.idle = None;
-                leave(self.inline.connection().get_mut());
+                machine_of(self.inline.connection().get_mut()).leave();
             } else if !check_due || in_use == 0 && self.doze(cx) {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Only a connection with open calls is pinged, since no other holds anything upstream.
+    fn check_keep_alive(&mut self, is_pinging: bool) -> Option<Action> {
+        let interval = self.client.keep_alive()?;
+        // A handover checks more often than once a period, and has its own time limit.
+        let hands_over = self
+            .leaving
+            .as_ref()
+            .is_some_and(|leaving| leaving.hands_over);
+        if hands_over || self.inline.open() == 0 {
+            return None;
+        }
+        let sample = Sample {
+            elapsed: self.checks.period(),
+            is_pinging,
+            is_active: self.monitor.take_activity(),
+            written_bytes: self.monitor.written_total(),
+        };
+        self.keep_alive.check(interval, sample)
     }
 
     /// Puts off the checks of an idle connection until shortly before its idle timeout, if they can

@@ -92,6 +92,17 @@ impl<IO: AsyncRead + AsyncWrite + Unpin, F, Fut> Machine<IO, F, Fut> {
         }
     }
 
+    /// Sends a PING, unless the last one has no answer yet.
+    pub(super) fn ping(&mut self) {
+        if let State::Serving(_, windows) = &mut self.state {
+            windows.ping();
+        }
+    }
+
+    pub(super) fn is_pinging(&self) -> bool {
+        matches!(&self.state, State::Serving(_, windows) if windows.is_pinging())
+    }
+
     /// Sends GOAWAY. Calls that were made by then are still answered.
     pub(super) fn leave(&mut self) {
         self.is_leaving = true;

@@ -5,6 +5,7 @@
 
 mod http1;
 mod inline;
+mod keep_alive;
 mod lifecycle;
 mod machine;
 mod server;
@@ -168,12 +169,7 @@ where
     // rounds, and `ReadBudget` what is read in them.
     let closed = unconstrained(async {
         let mut drain = pin!(drain_begins(drain));
-        poll_fn(|cx| {
-            lifecycle.poll(cx, drain.as_mut(), |connection| {
-                connection.connection().leave();
-            })
-        })
-        .await
+        poll_fn(|cx| lifecycle.poll(cx, drain.as_mut(), |driven| driven.connection())).await
     })
     .await;
     drop(lifecycle);
@@ -181,6 +177,13 @@ where
         (None, Closed::Ended(ended)) => return ended,
         // It was asked to go. If that was a refusal, it has been counted.
         (None, Closed::Unresponsive) => return Ok(()),
+        (None, Closed::PingTimeout) => {
+            tracing::info!(
+                peer = client.peer(),
+                "closed the connection of a client that did not answer a PING (guards.keep_alive)"
+            );
+            return Ok(());
+        }
         (None, Closed::FrameTimeout) => (Refusal::FrameTimeout, "frame_timeout"),
         (None, Closed::TooMuchRoom) => (Refusal::Streams, "too_many_streams"),
         (Some(Abuse::Control), _) => (Refusal::ControlFrames, "too_many_control_frames"),

@@ -41,6 +41,10 @@ struct State {
     abuse: Option<Abuse>,
     /// Bytes written to the client since [`FrameMonitor::has_written`] last said so.
     written: usize,
+    /// Bytes written to the client since the connection began.
+    written_total: u64,
+    /// See [`FrameMonitor::take_activity`].
+    is_active: bool,
 }
 
 impl FrameMonitor {
@@ -55,6 +59,8 @@ impl FrameMonitor {
             detector,
             abuse: None,
             written: 0,
+            written_total: 0,
+            is_active: false,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -106,6 +112,16 @@ impl FrameMonitor {
         is_more
     }
 
+    pub(crate) fn written_total(&self) -> u64 {
+        self.lock().written_total
+    }
+
+    /// Whether, since the last call, the client has sent bytes or made room in a full socket. It also
+    /// counts as active while it is throttled, since ferry would not see its bytes.
+    pub(crate) fn take_activity(&self) -> bool {
+        std::mem::take(&mut self.lock().is_active)
+    }
+
     /// All that was read has been handled, and `calls` calls have come of it since the
     /// beginning. Returns how many are still open, including those whose answers wait for
     /// their client; and how many streams ferry has reset.
@@ -137,6 +153,7 @@ impl FrameMonitor {
         if let Some(abuse) = state.abuse {
             return Err(abuse);
         }
+        state.is_active = true;
         let frames = state.detector.read(bytes, now());
         self.client.suspect(state.detector.is_resetting());
         match frames {
@@ -195,7 +212,10 @@ impl<IO: AsyncRead + Unpin> AsyncRead for MonitoredSocket<IO> {
             // the others have had theirs.
             return Poll::Pending;
         }
-        ready!(self.poll_throttled(cx));
+        if self.poll_throttled(cx).is_pending() {
+            self.monitor.lock().is_active = true;
+            return Poll::Pending;
+        }
         if self.is_full && (self.monitor.client.exceeds_stream_share() || memory::is_short()) {
             // Any call that it makes now would be refused, and the refusal kept with all the
             // answers that it has not taken yet.
@@ -225,11 +245,13 @@ impl<IO: AsyncWrite + Unpin> MonitoredSocket<IO> {
         bytes: &[u8],
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        self.is_full = written.is_pending();
+        let was_full = std::mem::replace(&mut self.is_full, written.is_pending());
         let mut may_read = !self.is_full && std::mem::take(&mut self.paused);
         if let Poll::Ready(Ok(taken)) = written {
             let mut state = self.monitor.lock();
             state.written += taken;
+            state.written_total += taken as u64;
+            state.is_active |= was_full;
             state.detector.is_read_late = memory::is_short();
             let client = &self.monitor.client;
             let on_fault = |cause: &str| client.refuse_for(Refusal::Http2, &cause);

@@ -1,0 +1,124 @@
+//! Decides when a client is pinged, and when it counts as frozen. Pure.
+//!
+//! A PING queues behind the replies that the client has not read, and socket buffers hold megabytes
+//! of those. So any activity restarts the timeout, and the client gets extra time to read them.
+
+use std::time::Duration;
+
+/// The slowest rate at which a silent client is assumed to read, in bytes a second.
+const MIN_READ_RATE: u64 = 64 << 10;
+/// The most extra time for reading. It equals the time for which a TCP peer may accept no data.
+const MAX_READ_TIME: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Ping,
+    Close,
+}
+
+/// A connection at one check.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    /// The planned time since the last check, so that a stall of ferry does not count against the client.
+    pub(super) elapsed: Duration,
+    /// A PING has no answer yet. Flow control sends them too, and only one can be outstanding.
+    pub(super) is_pinging: bool,
+    /// The client has been active since the last check.
+    pub(super) is_active: bool,
+    /// Bytes written to the client since the connection began.
+    pub(super) written_bytes: u64,
+}
+
+/// The keep-alive state of one connection.
+#[derive(Debug, Default)]
+pub(super) struct KeepAlive {
+    /// The time since the last PING, or since the client's last activity while that had no answer.
+    waited: Duration,
+    /// Bytes that the client has certainly read.
+    read_bytes: u64,
+    awaited: Option<AwaitedPing>,
+}
+
+/// Bounds on the position of a PING among the bytes written to the client.
+#[derive(Debug)]
+struct AwaitedPing {
+    min_offset: u64,
+    max_offset: u64,
+}
+
+impl KeepAlive {
+    pub(super) fn check(&mut self, interval: Duration, sample: Sample) -> Option<Action> {
+        self.waited += sample.elapsed;
+        if !sample.is_pinging
+            && let Some(answered) = self.awaited.take()
+        {
+            self.read_bytes = answered.min_offset;
+        }
+        let Some(ping) = &mut self.awaited else {
+            return self.ping_if_due(interval, sample);
+        };
+        if sample.is_active {
+            self.waited = Duration::ZERO;
+            // It may have answered, and flow control may have sent another PING since.
+            ping.max_offset = sample.written_bytes;
+        }
+        let read_time = Duration::from_secs((ping.max_offset - self.read_bytes) / MIN_READ_RATE);
+        (self.waited > interval + read_time.min(MAX_READ_TIME)).then_some(Action::Close)
+    }
+
+    fn ping_if_due(&mut self, interval: Duration, sample: Sample) -> Option<Action> {
+        if self.waited < interval {
+            return None;
+        }
+        self.waited = Duration::ZERO;
+        self.awaited = Some(AwaitedPing {
+            min_offset: if sample.is_pinging {
+                self.read_bytes
+            } else {
+                sample.written_bytes
+            },
+            max_offset: sample.written_bytes,
+        });
+        Some(Action::Ping)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTERVAL: Duration = Duration::from_secs(10);
+
+    /// The second in which a connection is closed. It got `written_bytes` at its start, and its
+    /// client answers PINGs and is active until these seconds.
+    fn closed_at(written_bytes: u64, answers_until: u32, active_until: u32) -> Option<u32> {
+        let mut keep_alive = KeepAlive::default();
+        let mut is_pinging = false;
+        (1..1_000).find(|&second| {
+            is_pinging &= second > answers_until;
+            let sample = Sample {
+                elapsed: Duration::from_secs(1),
+                is_pinging,
+                is_active: second <= active_until,
+                written_bytes,
+            };
+            let action = keep_alive.check(INTERVAL, sample);
+            is_pinging |= action == Some(Action::Ping);
+            action == Some(Action::Close)
+        })
+    }
+
+    #[test]
+    fn only_a_silent_client_is_closed() {
+        assert_eq!(closed_at(0, 0, 0), Some(21));
+        assert_eq!(closed_at(0, 0, 500), Some(511));
+        assert_eq!(closed_at(0, u32::MAX, 0), None);
+    }
+
+    #[test]
+    fn only_unread_replies_extend_the_timeout() {
+        assert_eq!(closed_at(1 << 20, 0, 0), Some(21 + 16));
+        assert_eq!(closed_at(1 << 30, 0, 0), Some(21 + 60));
+        assert_eq!(closed_at(1 << 30, 15, 0), Some(31));
+    }
+}
