@@ -71,6 +71,26 @@ fn reads_and_request_ids_pass_a_strict_check() {
     }
 }
 
+#[test]
+fn a_plan_says_that_only_unbisected_conflicts_become_unknown() {
+    for (rule, ending) in [
+        (ATOMIC, Some("ALREADY_EXISTS and NOT_FOUND become UNKNOWN")),
+        (
+            "on_error: {atomic: true, bisect: [NOT_FOUND]}",
+            Some("that ALREADY_EXISTS becomes UNKNOWN"),
+        ),
+        (
+            "on_error: {atomic: true, bisect: [NOT_FOUND, ALREADY_EXISTS]}",
+            None,
+        ),
+        ("read: true", None),
+    ] {
+        let (_, said) = check(&policy("", rule));
+        assert!(said.contains(ending.unwrap_or("bisected")), "{said}");
+        assert_eq!(said.contains("except that"), ending.is_some(), "{said}");
+    }
+}
+
 #[tokio::test]
 async fn the_proxy_warns_of_a_lost_idempotency_key_at_its_start_and_at_a_reload() {
     let home = tempfile::tempdir().unwrap();

@@ -42,7 +42,9 @@ pub use sections::{
 pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
-    describe::{KeyRow, key_rows, notice, other_routes, states, summary, unlifted, warnings},
+    describe::{
+        KeyRow, key_rows, notice, other_routes, plan_heading, states, summary, unlifted, warnings,
+    },
     infer::{
         DraftedRule, Drafts, Effect, Inferred, Style, Unaccounted, draft_samples,
         draft_samples_with, has_no_side_effects, infer, infer_some, is_output_only,

@@ -166,12 +166,21 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         "queue",
         format!(
             "at most {bytes}, and {} partitions{}, beyond which each call is its own batch; an entry waits \
-             {wait} at most, then it is shed",
+             {wait}",
             method.max_partitions,
             policy.upstream.each()
         ),
     ));
     lines
+}
+
+/// How a `topic` of a [`plan`] is shown to people. The topics themselves are fixed, since programs read them.
+pub fn plan_heading(topic: &str) -> &str {
+    match topic {
+        "alone if" => "unbatched",
+        "lone call" => "batch of 1",
+        other => other,
+    }
 }
 
 /// A warning, if the mode of `method` sends its legacy form to an upstream that may not know it.
@@ -260,13 +269,20 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
             unbatched += &format!("; {:?} lowers {key}", rule.message);
         }
     }
+    let conflicts = [Code::AlreadyExists, Code::NotFound].into_iter();
+    let unbisected =
+        Vec::from_iter(conflicts.filter(|code| !plan.rules().read && !rules.bisect.contains(code)));
+    let masked = match unbisected[..] {
+        [] => String::new(),
+        [code] => format!(", except that {} becomes UNKNOWN", name(code)),
+        _ => ", except that ALREADY_EXISTS and NOT_FOUND become UNKNOWN".to_owned(),
+    };
     let inherited = match &plan.rules().inherited_from[..] {
         [] => String::new(),
         rules => format!(" (inherited from {})", rules.join(", ")),
     };
     format!(
-        "{bisected}{inherited}, {retried}{unbatched}; any other status is copied to every caller, except \
-         that ALREADY_EXISTS and NOT_FOUND become UNKNOWN"
+        "{bisected}{inherited}, {retried}{unbatched}; any other status is copied to every caller{masked}"
     )
 }
 
@@ -594,9 +610,9 @@ fn required_of_reply(text: &mut Lines, plan: &Plan) {
 /// How long a call may wait.
 pub(super) fn wait_of(max_wait: std::time::Duration, wait: Wait) -> String {
     if wait == Wait::WhileCallerWaits {
-        return "the caller's time".to_owned();
+        return "for as long as the caller's deadline allows".to_owned();
     }
-    show_duration(max_wait)
+    format!("{} at most before being shed", show_duration(max_wait))
 }
 
 pub(super) fn profile_of(profile: ferry_layers::limit::Profile) -> String {

@@ -18,9 +18,9 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
     };
     let mut steps = Vec::from_iter(spec.check.map(|check| check.describe()));
     steps.push(match spec.merge {
-        Merge::No => format!("sent singly to {target}"),
-        Merge::Observe(_) => format!("observed, and sent singly to {target}"),
-        Merge::Batch(_) => format!("batched, or else sent singly, to {target}"),
+        Merge::No => format!("forwarded to {target}"),
+        Merge::Observe(_) => format!("observed, and forwarded to {target}"),
+        Merge::Batch(_) => format!("batched, or else sent unbatched, to {target}"),
     });
     let mut step = |holds: bool, text: &str| steps.extend(holds.then(|| text.to_owned()));
     if matches!(spec.merge, Merge::Batch(_)) {
@@ -37,7 +37,7 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
         .timeout
         .map(|time| format!(", and end after {}", show_duration(time)));
     let skipping = format!(
-        "calls that find no company skip the window{}",
+        "while nothing merges, calls are forwarded at once{}",
         bound.unwrap_or_default()
     );
     step(spec.may_skip_window, &skipping);
@@ -50,7 +50,7 @@ pub(super) fn route(policy: &Policy, spec: &RouteSpec) -> String {
         step(
             true,
             &format!(
-                "single calls wait for the limit: {wait} at most, up to {bytes} in all; priority {priority}"
+                "single calls wait for the limit {wait}, up to {bytes} in all; priority {priority}"
             ),
         );
         step(

@@ -24,7 +24,7 @@ use crate::{
     },
     yaml::{show_duration, show_size},
 };
-pub use describe_method::{plan, unlifted};
+pub use describe_method::{plan, plan_heading, unlifted};
 pub use describe_node::describe_node;
 pub use describe_route::other_routes;
 pub use reference::{KeyRow, key_rows};
@@ -125,7 +125,7 @@ fn methods(resolved: &Resolved<'_>) -> String {
     for method in &resolved.methods {
         text += &format!("{}\n", &method.path[1..]);
         for (name, what) in plan(policy, method) {
-            line(&mut text, &format!("  {name} "), &what);
+            line(&mut text, &format!("  {} ", plan_heading(name)), &what);
         }
 
         text.push('\n');

@@ -136,7 +136,7 @@ impl Check {
         let fate = match self.on_failure {
             OnFailure::Refuse => "refused",
             OnFailure::Count => "counted",
-            OnFailure::KeepApart => "sent singly",
+            OnFailure::KeepApart => "sent unbatched",
         };
         format!("{what} is {fate}")
     }

@@ -116,7 +116,7 @@ fn the_description_tells_how_puts_become_a_transaction() {
         "calls      etcdserverpb.KV/Txn with each batch",
         "wrapped    each etcdserverpb.PutRequest as a whole -> success[].request_put (field 2, in it 2) of etcdserverpb.TxnRequest",
         "key        key; the second of two entries with the same key waits for the next batch",
-        "alone if   key is empty; lease is present; ignore_value is present; ignore_lease is \
+        "unbatched  key is empty; lease is present; ignore_value is present; ignore_lease is \
          present; prev_kv is present; it has a field",
         "reply      etcdserverpb.TxnResponse: each caller gets its own responses[].response_put, \
          by position; fields that its header lacks are filled from the reply's header",

@@ -95,14 +95,14 @@ fn a_plan_says_what_is_shared_lifted_and_left_empty() {
                 "  shared     region -> region (1), cf -> cf (3), once a batch\n",
                 "  left empty ttls, pairs[].error\n",
                 "  partition  cf, region must be equal within a batch\n",
-                "  alone if   ttl is present; it has no field of key, value; it has a field",
+                "  unbatched  ttl is present; it has no field of key, value; it has a field",
                 "  reply      copied to every caller; about the whole batch, not one call: error; at most",
             ],
         ),
         (
             "Delete",
             "call: shop.Orders/DeleteAll, batched_field: keys, lift: {fields: {key: keys}}, share: {region: region}".into(),
-            &["field 2 (key) -> keys[] (2) of shop.Keys\n", "alone if   value is present; cf is present; ttl is present;"],
+            &["field 2 (key) -> keys[] (2) of shop.Keys\n", "unbatched  value is present; cf is present; ttl is present;"],
         ),
         (
             "Check",
