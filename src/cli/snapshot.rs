@@ -364,10 +364,13 @@ fn told(contents: &Contents) -> String {
         node,
         groups,
     } = &contents.origin.identity;
-    let records: u64 = contents.records.iter().sum();
+    let records = match contents.records.iter().sum::<u64>() {
+        1 => "1 record".to_owned(),
+        records => format!("{records} records"),
+    };
     let groups = match groups {
         1 => "1 group".to_owned(),
         groups => format!("{groups} groups"),
     };
-    format!("{records} records in {groups}, from node {node} of cluster {cluster:?}")
+    format!("{records} in {groups}, from node {node} of cluster {cluster:?}")
 }

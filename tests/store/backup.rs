@@ -236,7 +236,7 @@ async fn a_stopped_sidecar_is_saved_from_its_directory_and_a_running_one_by_its_
     let gone = save(["--admin", &admin], &to).await;
     refused(&gone, &[&admin, "nothing listens there", "--data-dir"]);
     let told = done(&save(["--data-dir", text(&data_dir)], &to).await);
-    assert!(told.contains("saved 1 records in 2 groups"), "{told}");
+    assert!(told.contains("saved 1 record in 2 groups"), "{told}");
     refused(
         &snapshot(restore).await,
         &["it is not empty", text(&data_dir)],
@@ -574,5 +574,5 @@ async fn what_is_left_of_a_cluster_without_a_majority_is_saved_as_stale_and_only
     assert!(!to.exists());
     let stale = ["save", "--admin", &admin, "--stale", "--to", text(&to)];
     let told = done(&snapshot(stale).await);
-    assert!(told.contains("saved 1 records in 1 group"), "{told}");
+    assert!(told.contains("saved 1 record in 1 group"), "{told}");
 }

@@ -56,7 +56,7 @@ pub fn client_address(policy: &Policy) -> String {
 /// The line above a printed `ferry proxy` or `ferry record`. A comment behind the command would not paste into every shell.
 pub fn address_line(policy: &Policy) -> String {
     format!(
-        "With the next command, clients must call {}.",
+        "Once the command below runs, clients must call {}.",
         client_address(policy)
     )
 }

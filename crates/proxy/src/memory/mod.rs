@@ -42,7 +42,7 @@ pub(crate) const RECHECK: Duration = Duration::from_millis(5);
 /// The source of the status of a call that is shed for memory.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "ferry's memory budget is spent, and the call was not sent; retry later, or raise the memory limit"
+    "ferry's memory budget is spent, and the call was not sent; retry later, or raise the memory limit and restart ferry"
 )]
 struct Spent;
 
@@ -108,7 +108,7 @@ impl Budget {
             let limit = self.limit;
             tracing::warn!(
                 limit,
-                "the memory budget is spent: new calls wait, and are shed if that lasts; raise the memory limit"
+                "the memory budget is spent: new calls wait, and are shed if that lasts; raise the memory limit and restart ferry"
             );
         }
         intake
