@@ -91,6 +91,28 @@ fn a_plan_says_that_only_unbisected_conflicts_become_unknown() {
     }
 }
 
+#[test]
+fn a_no_break_space_is_named_unless_it_is_harmless() {
+    for place in [
+        "version: ",
+        "descriptors: ",
+        "  - ",
+        "batched_field: ",
+        ", match",
+    ] {
+        let pasted = policy("", ATOMIC).replace(place, &place.replace(' ', "\u{a0}"));
+        let (passes, said) = check(&pasted);
+        assert!(
+            !passes && said.contains("a no-break space (U+00A0)"),
+            "{said}"
+        );
+    }
+    let harmless = policy("", ATOMIC) + "#\u{a0}note\nshed: {message: 'too\u{a0}busy'}\n";
+    assert!(check(&harmless).0);
+    let (passes, said) = check(&(harmless + "unknown: 1\n"));
+    assert!(!passes && !said.contains("no-break"), "{said}");
+}
+
 #[tokio::test]
 async fn the_proxy_warns_of_a_lost_idempotency_key_at_its_start_and_at_a_reload() {
     let home = tempfile::tempdir().unwrap();

@@ -130,7 +130,8 @@ impl Policy {
     /// Checks `yaml` as if it had been read from `source`.
     pub(super) fn load_for(yaml: &str, source: &Source) -> Result<Self, Faults> {
         let origin = source.path();
-        let mut root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
+        let mut root =
+            tree::parse(yaml).map_err(|fault| Faults::one(origin, fault).with_odd_space(yaml))?;
         let mut found = Found::default();
         tree::find_twice(&root, &mut found);
         if !source.endpoints.is_empty() {
@@ -140,7 +141,9 @@ impl Policy {
         let folder = origin.parent().unwrap_or(Path::new(""));
         let file = File::read(&root, folder, &mut found);
         let policy = file.and_then(|file| check(file, yaml, source, folder, &mut found));
-        let policy = found.finish(&origin.display().to_string(), policy)?;
+        let policy = found
+            .finish(&origin.display().to_string(), policy)
+            .map_err(|faults| faults.with_odd_space(yaml))?;
         Ok(policy.made_of(yaml))
     }
 

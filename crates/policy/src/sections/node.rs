@@ -236,13 +236,16 @@ impl NodeFile {
     }
 
     fn parse(yaml: &str, origin: &Path, with_token: bool) -> Result<Self, Faults> {
-        let mut root = tree::parse(yaml).map_err(|fault| Faults::one(origin, fault))?;
+        let mut root =
+            tree::parse(yaml).map_err(|fault| Faults::one(origin, fault).with_odd_space(yaml))?;
         let mut found = Found::default();
         tree::find_twice(&root, &mut found);
         spelling::normalize(&mut root, &NODE, &mut found);
         let folder = origin.parent().unwrap_or(Path::new(""));
         let file = check(&root, folder, with_token, &mut found);
-        found.finish(&origin.display().to_string(), file)
+        found
+            .finish(&origin.display().to_string(), file)
+            .map_err(|faults| faults.with_odd_space(yaml))
     }
 }
 

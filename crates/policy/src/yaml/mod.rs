@@ -4,6 +4,7 @@ mod edit;
 pub(crate) mod fault;
 mod key;
 mod numbers;
+mod odd_space;
 mod redact;
 pub(crate) mod regular_file;
 mod section;

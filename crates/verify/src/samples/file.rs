@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::{Map, Value};
 
 /// All samples are held in memory, several times.
@@ -75,9 +75,13 @@ pub fn read_input(path: &Path) -> Result<String> {
 
 /// The lines of the file at `path` that are not blank, by their numbers. A bare request is for the `default` method.
 pub(crate) fn read_lines(path: &Path, default: Option<&str>) -> Result<Vec<(usize, Line)>> {
+    let text = read_input(path)?;
+    if let Some(advice) = layout_advice(&text, default.is_some()) {
+        bail!("{}: {advice}", path.display());
+    }
     let mut lines = Vec::new();
     for (number, json) in (1..)
-        .zip(read_input(path)?.lines())
+        .zip(text.lines())
         .filter(|(_, json)| !json.trim().is_empty())
     {
         let at = || format!("{}: line {number}", path.display());
@@ -89,6 +93,21 @@ pub(crate) fn read_lines(path: &Path, default: Option<&str>) -> Result<Vec<(usiz
         lines.push((number, parse(json, default).with_context(at)?));
     }
     Ok(lines)
+}
+
+/// What to do if `text` is one JSON document instead of JSON Lines. A bare request may be an array on one line.
+fn layout_advice(text: &str, may_be_bare: bool) -> Option<&'static str> {
+    let text = text.trim();
+    serde_json::from_str::<IgnoredAny>(text).ok()?;
+    let spans_lines = text.contains('\n');
+    if text.starts_with('[') && (spans_lines || !may_be_bare) {
+        return Some(
+            "it is a JSON array, but must have one sample on each line; convert it with jq -c '.[]'",
+        );
+    }
+    spans_lines.then_some(
+        "its JSON spans several lines, but each sample must be on one; convert it with jq -c .",
+    )
 }
 
 fn parse(json: &str, default: Option<&str>) -> Result<Line> {
@@ -112,5 +131,24 @@ fn parse(json: &str, default: Option<&str>) -> Result<Line> {
         (Err(error), None) => bail!(
             r#"{error}; write {{"method": "package.Service/Method", "request": {{…}}}}, or give --method"#
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_json_document_is_refused_with_its_cause() {
+        for (text, cause) in [
+            ("[{}, {}]\n", "array"),
+            ("[\n{}\n]", "array"),
+            ("{\n}", "several lines"),
+        ] {
+            assert!(layout_advice(text, false).unwrap().contains(cause));
+        }
+        for text in ["{}\n", "{}\n{}\n", "[1]\n"] {
+            assert_eq!(layout_advice(text, true), None);
+        }
     }
 }
