@@ -31,6 +31,7 @@ pub mod demo;
 mod example;
 mod files;
 mod generate;
+mod help;
 mod init;
 mod log_targets;
 #[cfg(not(feature = "store"))]
@@ -89,26 +90,26 @@ enum Command {
     Verify(verify::Verify),
     /// Ask a running ferry whether it is ready, and exit with 0 if so: a health check without a shell
     Probe(probe::Probe),
-    /// Run a node of the store without the proxy, standalone or in a cluster
-    Node(Node),
-    /// Show the state of a cluster, or change its members
-    Cluster(Cluster),
-    /// Back up a node's data to a file, or restore it from one
-    #[cfg_attr(feature = "store", command(subcommand))]
-    Snapshot(Snapshot),
     /// Validate policies and node files, and say what they do
     Check(check::Check),
     /// Load-test a server with single or batched calls
     #[command(subcommand)]
     Bench(bench::Bench),
-    /// Compare single calls to the store with and without batching; takes a minute
-    Demo(Demo),
     /// Run a small gRPC service to try ferry with
     Example(example::Example),
     /// Print the completion script for a shell
     Completions(generate::Completions),
     /// Print the manual page of ferry, or of one command
     Man(generate::Man),
+    /// Store: run a node of ferry's own Raft store without the proxy, standalone or in a cluster
+    Node(Node),
+    /// Store: show the state of a cluster, or change its members
+    Cluster(Cluster),
+    /// Store: back up a node's data to a file, or restore it from one
+    #[cfg_attr(feature = "store", command(subcommand))]
+    Snapshot(Snapshot),
+    /// Store: compare single calls with and without batching; takes a minute
+    Demo(Demo),
 }
 
 /// How a report is printed.
@@ -165,7 +166,7 @@ pub fn main() -> ExitCode {
 
 /// All commands and flags, each flag with its environment variable.
 fn command() -> clap::Command {
-    settings::with_variables(Cli::command())
+    settings::with_variables(help::with_examples(Cli::command()))
 }
 
 impl Cli {

@@ -40,8 +40,8 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The flags of `ferry proxy`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Proxy {
-    /// The policy file. Without it the built-in policy applies: it batches RobustMQ's
-    /// frequent writes into the embedded store
+    /// The policy file, which names the upstream and the methods to batch; `ferry init` writes one.
+    /// Without it the built-in policy applies, which batches writes into ferry's embedded store
     #[arg(long, visible_alias = "config", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// The same as --policy
