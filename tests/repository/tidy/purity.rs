@@ -14,6 +14,7 @@ const PURE: &[&str] = &[
     "crates/policy/src/yaml/fault.rs",
     "crates/policy/src/yaml/key.rs",
     "crates/policy/src/yaml/units.rs",
+    "crates/proxy/src/accept/connection/keep_alive.rs",
     "crates/proxy/src/accept/guard/abuse.rs",
     "crates/proxy/src/accept/guard/http2_frames.rs",
     "crates/proxy/src/breaker/",
