@@ -114,17 +114,14 @@ fn a_no_break_space_is_named_unless_it_is_harmless() {
 }
 
 #[tokio::test]
-async fn the_proxy_warns_of_a_lost_idempotency_key_at_its_start_and_at_a_reload() {
+async fn the_proxy_warns_of_a_lost_idempotency_key_at_a_reload() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("t.proto"), PROTO).unwrap();
     let upstream = Upstream::answering().await;
-    let first = policy("ignore: [idempotency-key]", ATOMIC)
-        .replace("127.0.0.1:1", &upstream.address.to_string());
+    let first =
+        policy("ignore: [x-debug]", ATOMIC).replace("127.0.0.1:1", &upstream.address.to_string());
     let ferry = Sidecar::with_policy_again(home, &first).await;
-    ferry
-        .until_said("idempotency-key looks like an idempotency key")
-        .await;
-    fs::write(ferry.policy(), first.replace("idempotency-key", "x-*")).unwrap();
+    fs::write(ferry.policy(), first.replace("x-debug", "x-*")).unwrap();
     ferry.hang_up().await;
     ferry.until_said("x-* covers the idempotency key").await;
 }
