@@ -73,6 +73,7 @@ def start_ferry(stack: ExitStack, upstream: int, guards: str) -> int:
     policy, log = home / "policy.yaml", home / "log"
     policy.write_text(
         f"version: 2\nupstream: {{endpoints: ['http://{HOST}:{upstream}']}}\nguards: {{{guards}}}\n"
+        "methods: []\n"
     )
     command = [sys.argv[1], "proxy", policy, "--listen", f"{HOST}:0", "--admin", f"{HOST}:0"]
     with log.open("w") as stderr:
