@@ -64,7 +64,7 @@ names! {
     BATCH_ENTRIES = "ferry_batch_entries", "Entries per batch.";
     BATCH_BYTES = "ferry_batch_bytes", "Payload bytes per batch.";
     ENTRY_SECONDS = "ferry_entry_seconds",
-        "Time from a call's arrival to its answer, in seconds.";
+        "Time from a call's arrival until it is answered or its caller leaves, in seconds.";
     QUEUE_SECONDS = "ferry_queue_seconds",
         "Time from a call's arrival to the sealing of its batch, in seconds.";
     BATCH_SECONDS = "ferry_batch_seconds", "Time from sending a batch to its reply, in seconds.";
@@ -103,7 +103,8 @@ names! {
         "Calls forwarded without batching, by gRPC status code (none: the reply had none; \
          cancelled includes calls that the client abandoned).";
     FORWARDED_SECONDS = "ferry_forwarded_seconds",
-        "Time from a forwarded call's arrival to its response headers, in seconds.";
+        "Time from a forwarded call's arrival to its response headers or its earlier end, in \
+         seconds.";
     GUARD_REFUSALS = "ferry_guard_refusals_total",
         "Connections closed and calls refused by a guard, by reason.";
     ACCEPT_ERRORS = "ferry_accept_errors_total",

@@ -2,10 +2,13 @@
 //! leaves it. An upstream that hangs ends no call by itself, and would otherwise look like one
 //! that nobody calls.
 
-use std::{sync::Arc, time::Duration};
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use ferry_layers::wire::frame::{STATUS_NAMES, status_of_http};
+use ferry_layers::{
+    clock::now,
+    wire::frame::{STATUS_NAMES, status_of_http},
+};
 use http::{HeaderMap, StatusCode};
 use http_body::Frame;
 use prometheus::{Histogram, IntCounter};
@@ -38,25 +41,34 @@ impl Counts {
 const NONE: usize = usize::MAX;
 
 /// Counts one call, once: by its status, as `none` if its reply ends without one, and as
-/// cancelled if its caller leaves first. It holds `None` once the call is counted.
+/// cancelled if its caller leaves first.
 #[derive(Debug, Default)]
-pub(super) struct Count(Option<Arc<Counts>>);
+pub(super) struct Count {
+    /// `None` once the call is counted.
+    counts: Option<Arc<Counts>>,
+    /// `None` once its latency is recorded.
+    arrived: Option<Instant>,
+}
 
 impl Count {
-    pub(super) const fn of(counts: Arc<Counts>) -> Self {
-        Self(Some(counts))
+    pub(super) fn of(counts: Arc<Counts>) -> Self {
+        Self {
+            counts: Some(counts),
+            arrived: Some(now()),
+        }
     }
 
     pub(super) fn on(&mut self, code: usize) {
-        if let Some(counts) = self.0.take() {
+        self.record_latency();
+        if let Some(counts) = self.counts.take() {
             counts.codes.get(code).unwrap_or(&counts.none).inc();
         }
     }
 
-    /// The head of the reply has come, so long after the call.
-    pub(super) fn on_head(&self, after: Duration) {
-        if let Some(counts) = &self.0 {
-            counts.seconds.observe(after.as_secs_f64());
+    /// The head of the reply has come, or the call has ended without one.
+    pub(super) fn record_latency(&mut self) {
+        if let (Some(counts), Some(arrived)) = (&self.counts, self.arrived.take()) {
+            counts.seconds.observe((now() - arrived).as_secs_f64());
         }
     }
 

@@ -1,6 +1,6 @@
 //! Forwards an HTTP/1 request, with its body and that of the response streamed.
 
-use ferry_layers::{clock::now, wire::frame::status_of_http};
+use ferry_layers::wire::frame::status_of_http;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use tonic::body::Body;
@@ -15,7 +15,7 @@ impl Forwarder {
         request: Request<Body>,
         buffers: Charge,
     ) -> Result<Response<Body>, (StatusCode, String)> {
-        let (arrived, mut count) = (now(), Count::of(self.counts));
+        let mut count = Count::of(self.counts);
         let answer = match (&self.to, request.method()) {
             (Forward::Local(_), _) | (_, &Method::CONNECT) => Err((
                 StatusCode::NOT_IMPLEMENTED,
@@ -25,7 +25,7 @@ impl Forwarder {
         };
         let status = match &answer {
             Ok(response) => {
-                count.on_head(now() - arrived);
+                count.record_latency();
                 response.status()
             }
             Err((code, _)) => *code,

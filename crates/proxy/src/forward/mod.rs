@@ -26,7 +26,6 @@ use std::{
 
 use bytes::Bytes;
 use ferry_base::telemetry::CertificateExpiry;
-use ferry_layers::clock::now;
 use ferry_policy::Idempotent;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -234,7 +233,7 @@ impl Forwarder {
         B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let (arrived, deadline, on_lost) = (now(), sending.deadline, sending.on_lost);
+        let (deadline, on_lost) = (sending.deadline, sending.on_lost);
         let mut count = Count::of(Arc::clone(&self.counts));
         match &self.to {
             Forward::Remote(client, tracker) => {
@@ -269,7 +268,7 @@ impl Forwarder {
                 };
                 match answer {
                     Ok(response) => {
-                        count.on_head(now() - arrived);
+                        count.record_latency();
                         let call = (unanswered, on_lost, timeout);
                         remote_reply(response, leader_call, count, call, from)
                     }
@@ -285,7 +284,7 @@ impl Forwarder {
                 let body = LocalRequest::new(body, &head.headers, deadline, &from);
                 let request = Request::from_parts(head, Body::new(body));
                 let response = Box::pin(call_local(Routes::clone(routes), request)).await;
-                count.on_head(now() - arrived);
+                count.record_latency();
                 let in_head = response.headers().contains_key(Status::GRPC_STATUS);
                 if in_head || response.body().is_end_stream() {
                     count.on_status(response.headers());

@@ -1,13 +1,12 @@
-//! The sidecar's metrics: registered once, kept as handles, and updated once per batch.
+//! The sidecar's metrics: registered once, kept as handles, and mostly updated once per batch.
 //!
-//! Histograms of entries are filled in a local buffer and flushed once per batch, so an entry
-//! costs a plain addition and touches no shared cache line.
+//! Each call measures its own latency, since its caller may leave long before its batch ends.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use prometheus::{
-    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Registry, core::Collector,
-    exponential_buckets,
+    Histogram, HistogramOpts, HistogramTimer, IntCounter, IntCounterVec, IntGauge, Registry,
+    core::Collector, exponential_buckets,
 };
 
 use ferry_base::telemetry::{Refusals, names, opts};
@@ -354,6 +353,12 @@ impl MethodMetrics {
         by_label(&self.alone)
     }
 
+    /// Measures the latency of one call, until the timer is dropped.
+    #[inline]
+    pub(crate) fn time_call(&self) -> Option<HistogramTimer> {
+        self.recorded.then(|| self.entry_seconds.start_timer())
+    }
+
     /// Records that a window was sealed.
     pub fn on_sealed(&self, sealing: &Sealing<'_>) {
         if !self.recorded {
@@ -383,7 +388,6 @@ impl MethodMetrics {
         self.abandoned.inc_by(answering.abandoned as u64);
         let since_sent = answering.now.saturating_duration_since(answering.sent);
         self.batch_seconds.observe(since_sent.as_secs_f64());
-        observe_since(&self.entry_seconds, answering.arrivals, answering.now);
         self.committed.inc_by(u64::from(answering.committed));
         self.recent.on_answered(&self.path, answering);
     }
@@ -487,7 +491,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_takes_as_long_as_it_waits_and_its_batch_is_under_way() {
+    fn a_batch_records_its_wait_and_its_time_upstream() {
         let metrics = Metrics::default();
         let method = metrics.method("/s.S/M").expect("it is new");
         let came = Instant::now();
@@ -519,7 +523,6 @@ mod tests {
         for sum in [
             "ferry_queue_seconds_sum{method=\"/s.S/M\"} 1\n",
             "ferry_batch_seconds_sum{method=\"/s.S/M\"} 2\n",
-            "ferry_entry_seconds_sum{method=\"/s.S/M\"} 3\n",
         ] {
             assert!(told.contains(sum), "{sum}{told}");
         }

@@ -15,6 +15,7 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use http::{Response, request::Parts};
 use pin_project_lite::pin_project;
+use prometheus::HistogramTimer;
 use tokio::time::{Sleep, sleep};
 
 use super::{
@@ -74,6 +75,7 @@ pin_project! {
             entries: u32,
             record: Option<Arc<CallRecord>>,
             charge: Charge,
+            latency: Option<HistogramTimer>,
             // The call as it came, if it is an equal read, whose reply may be a stream or too large to hold.
             kept: Option<Box<Kept>>,
             #[pin]
@@ -154,11 +156,13 @@ impl<S: Submit> Future for CallFuture<S> {
                     method,
                     entries,
                     record,
+                    latency,
                     kept,
                     answer,
                     ..
                 } => {
                     let outcome = ready!(answer.poll(cx));
+                    drop(latency.take());
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
                     let failure = outcome.as_ref().err().and_then(Failure::of_part);
                     if let Some(cause @ (Cause::Streams | Cause::PassedOn(_))) =

@@ -412,6 +412,7 @@ impl<S: Submit> Dispatcher<S> {
             line.on_batch(Arc::clone(record));
         }
         let charge = call.body.from().charge_message(piece.message().len());
+        let latency = self.methods[method].metrics.time_call();
         let answer = self.batched.submit(Call {
             method,
             group: 0, // set when the call's group is found (`shard.rs`)
@@ -428,6 +429,7 @@ impl<S: Submit> Dispatcher<S> {
             entries: inspected.entries,
             record,
             charge,
+            latency,
             kept: None,
             answer,
         }
