@@ -60,6 +60,7 @@ pub(super) struct Assembly {
     lanes: Vec<Lane>,
     counters: MethodCounters,
     forwarded: ForwardedMetrics,
+    calls: IntCounterVec,
     retries: IntCounterVec,
     validation_failures: IntCounterVec,
     limited_calls: IntCounterVec,
@@ -111,6 +112,7 @@ impl Assembly {
             },
             counters: MethodCounters::new(metrics.clone()),
             forwarded: metrics.forwarded()?,
+            calls: metrics.calls()?,
             retries: metrics.retries()?,
             validation_failures: metrics.validation_failures()?,
             limited_calls: metrics.limited_calls()?,
@@ -232,6 +234,7 @@ impl Assembly {
         };
         Ok(Dispatcher {
             router: Router::of(resolved.routes.clone(), &self.validation_failures)
+                .counting(self.calls.clone())
                 .limiting(admission)
                 .guarded(guarded)
                 .watching(self.separating(policy)),

@@ -52,7 +52,8 @@ impl Stack {
             metrics: Arc::clone(&counters),
         });
         let dispatcher = Dispatcher {
-            router: Router::new(methods.iter().map(|method| &*method.path).zip(0..)),
+            router: Router::new(methods.iter().map(|method| &*method.path).zip(0..))
+                .counting(metrics.calls()?),
             methods: assembly::dispatch_methods(&methods, &counters),
             // No two calls share a proposal here, so metadata need not keep them apart.
             metadata: MetadataRules::new(&[WRITE_ID, receipt::KEY], &["*"], OtherMetadata::Alone),

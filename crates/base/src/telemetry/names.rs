@@ -21,6 +21,10 @@ macro_rules! names {
 }
 
 names! {
+    #[doc(hidden)]
+    CALLS = "ferry_calls_total",
+        "Calls that ended, batched or not, by the gRPC status that the caller got (cancelled: \
+         it left first). Health checks are not counted.";
     /// `outcome` is committed, answered (with an error of the entry's own), refused, unknown,
     /// expired, shed or invalid.
     ENTRIES = "ferry_entries_total", "Entries answered, by outcome.";

@@ -14,7 +14,7 @@ use http_body::Frame;
 use prometheus::{Histogram, IntCounter};
 use tonic::{Code, Status};
 
-use crate::telemetry::ForwardedMetrics;
+use crate::telemetry::{CallCount, ForwardedMetrics, NO_STATUS};
 
 /// A counter for each code. They are looked up once, since a look-up for each call would cost
 /// more than the counting.
@@ -37,9 +37,6 @@ impl Counts {
     }
 }
 
-/// A number that no status has.
-const NONE: usize = usize::MAX;
-
 /// Counts one call, once: by its status, as `none` if its reply ends without one, and as
 /// cancelled if its caller leaves first.
 #[derive(Debug, Default)]
@@ -48,6 +45,8 @@ pub(super) struct Count {
     counts: Option<Arc<Counts>>,
     /// `None` once its latency is recorded.
     arrived: Option<Instant>,
+    /// Its count among all calls, if that waits for the trailers too.
+    pub(super) call: CallCount,
 }
 
 impl Count {
@@ -55,11 +54,13 @@ impl Count {
         Self {
             counts: Some(counts),
             arrived: Some(now()),
+            call: CallCount::default(),
         }
     }
 
     pub(super) fn on(&mut self, code: usize) {
         self.record_latency();
+        self.call.end(code);
         if let Some(counts) = self.counts.take() {
             counts.codes.get(code).unwrap_or(&counts.none).inc();
         }
@@ -85,7 +86,7 @@ impl Count {
     pub(super) fn on_status(&mut self, headers: &HeaderMap) {
         let status = crate::http2::field(headers, &Status::GRPC_STATUS);
         let code = status.and_then(|status| status.to_str().ok()?.parse().ok());
-        self.on(code.unwrap_or(NONE));
+        self.on(code.unwrap_or(NO_STATUS));
     }
 
     /// A part of the reply has come, or its end, for which `part` is `None`. `over` says
@@ -95,10 +96,10 @@ impl Count {
             Some(Err(status)) => self.on(status.code() as usize),
             Some(Ok(frame)) => match frame.trailers_ref() {
                 Some(trailers) => self.on_status(trailers),
-                None if over => self.on(NONE),
+                None if over => self.on(NO_STATUS),
                 None => {}
             },
-            None => self.on(NONE),
+            None => self.on(NO_STATUS),
         }
     }
 }

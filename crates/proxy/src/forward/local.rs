@@ -23,6 +23,7 @@ use crate::{
     call::{DECODERS, inflate::Encoding, status},
     clients::{ClientConnection, IncompleteMessage, header_bytes},
     health,
+    telemetry::CallCount,
 };
 
 /// Lets a service of this process answer.
@@ -161,6 +162,11 @@ impl LocalReply {
             count,
             to: Some(to),
         }
+    }
+
+    /// Ends `call` with the status that this body ends with.
+    pub(crate) fn count_at_end(&mut self, call: CallCount) {
+        self.count.call = call;
     }
 
     /// Passes on a part of the body. If its client leaves too much unread, the reply ends

@@ -42,7 +42,7 @@ use self::{
 use crate::{
     call::as_direct,
     clients::ClientConnection,
-    telemetry::ForwardedMetrics,
+    telemetry::{CallCount, ForwardedMetrics},
     upstream::{
         LeaderCall, LeaderTracker, RemoteClient, Repeatable, ReplyBody, WaitsForReady,
         pool::{is_connection_lost, status_in},
@@ -356,6 +356,11 @@ fn remote_reply(
 pub struct RemoteBody(Box<Relay>);
 
 impl RemoteBody {
+    /// Ends `call` with the status that this body ends with.
+    pub(crate) fn count_at_end(&mut self, call: CallCount) {
+        self.0.count.call = call;
+    }
+
     /// Takes in what the upstream sends while nobody reads it.
     pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
         self.0.body.park(cx);

@@ -29,6 +29,7 @@ pub struct Router {
     pub(super) validators: Vec<Validator>,
     pub(super) admission: Option<Admission>,
     pub(super) knowledge: Vec<Guarded>,
+    pub(super) calls: Option<IntCounterVec>,
     pub(crate) separating: Option<Arc<SeparatingKeys>>,
     /// Made for the first call, when the dispatcher is complete.
     pub(crate) table: OnceLock<Table>,
@@ -49,6 +50,7 @@ impl Clone for Router {
             validators: self.validators.clone(),
             admission: self.admission.clone(),
             knowledge: self.knowledge.clone(),
+            calls: self.calls.clone(),
             separating: self.separating.clone(),
             table: OnceLock::new(),
         }
@@ -114,6 +116,13 @@ impl Router {
     #[doc(hidden)]
     pub fn guarded(self, knowledge: Vec<Guarded>) -> Self {
         Self { knowledge, ..self }
+    }
+
+    /// Counts each call in `calls`.
+    #[doc(hidden)]
+    pub fn counting(self, calls: IntCounterVec) -> Self {
+        let calls = Some(calls);
+        Self { calls, ..self }
     }
 
     /// Whether HTTP/1 is passed on.

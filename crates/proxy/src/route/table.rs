@@ -12,6 +12,7 @@ use crate::{
     forward::Forwarder,
     learned::MethodKnowledge,
     pipeline::Sampler,
+    telemetry::CallCounters,
 };
 
 /// One method's route.
@@ -34,6 +35,7 @@ pub(crate) struct MethodRoute {
     pub(crate) replies: Arc<Learned>,
     pub(crate) missed: MissedBatches,
     pub(crate) streaming: Streaming,
+    pub(crate) calls: Option<Arc<CallCounters>>,
     /// Counts the calls that fail its check.
     pub(super) failures: Option<IntCounter>,
 }
@@ -62,6 +64,10 @@ pub(crate) struct Parts<'a> {
     pub(crate) shed: ShedAnswer,
     /// The plan and the largest message of a method.
     pub(crate) plan_of: &'a dyn Fn(Merge) -> Option<(&'a Plan, usize)>,
+}
+
+fn is_prefix(key: &str) -> bool {
+    key.is_empty() || key.ends_with('/')
 }
 
 impl Table {
@@ -96,7 +102,11 @@ impl Table {
                 (None, Some((plan, _))) => Learned::new(plan),
                 (None, None) => Arc::default(),
             };
+            // Clients choose their paths, so only those of the table become labels.
+            let label = if is_prefix(key) { "other" } else { key };
+            let calls = router.calls.as_ref();
             let route = MethodRoute {
+                calls: calls.map(|family| Arc::new(CallCounters::new(family, label))),
                 replies,
                 knowledge: guarded.map(|it| Arc::clone(&it.0)),
                 sampler: guarded.and_then(|it| it.1.clone()),
@@ -118,8 +128,7 @@ impl Table {
             };
             (Box::<str>::from(key), Arc::new(route))
         });
-        let (prefixes, mut methods): (Vec<_>, Vec<_>) =
-            all.partition(|(key, _)| key.is_empty() || key.ends_with('/'));
+        let (prefixes, mut methods): (Vec<_>, Vec<_>) = all.partition(|(key, _)| is_prefix(key));
         methods.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
         Self {
             methods,

@@ -1,6 +1,7 @@
 //! What ferry shows of itself: metrics, logs and traces.
 
 mod breakers;
+mod calls;
 mod collector;
 mod endpoints;
 mod exporter;
@@ -21,6 +22,7 @@ mod traces;
 mod unsent;
 
 pub use breakers::BreakerMetrics;
+pub(crate) use calls::{CallCount, CallCounters, NO_STATUS};
 pub use endpoints::EndpointMetrics;
 pub use limits::LimitMetrics;
 pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};

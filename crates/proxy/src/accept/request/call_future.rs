@@ -34,6 +34,7 @@ use crate::{
         single::Queued,
         table::MethodRoute,
     },
+    telemetry::CallCount,
 };
 
 /// A request that has not ended after this time may be a stream, whose client waits for a reply
@@ -57,6 +58,7 @@ pin_project! {
         // Boxed: few calls have such a line, and every call pays for the size of this field.
         access: Option<Box<AccessLine>>,
         log: Option<Box<CallLog>>,
+        count: CallCount,
         #[pin]
         step: Step<S::Answer>,
     }
@@ -129,6 +131,7 @@ impl<S: Submit> CallFuture<S> {
         from: Arc<ClientConnection>,
         access: Option<Box<AccessLine>>,
         log: Option<Box<CallLog>>,
+        count: CallCount,
         step: Step<S::Answer>,
     ) -> Self {
         step.report_to(log.as_deref());
@@ -137,6 +140,7 @@ impl<S: Submit> CallFuture<S> {
             from,
             access,
             log,
+            count,
             step,
         }
     }
@@ -221,6 +225,7 @@ impl<S: Submit> Future for CallFuture<S> {
             if let Some(log) = log {
                 log.on_answered(response.headers());
             }
+            response::count_call(&mut response, std::mem::take(this.count));
             response::count_unread(&mut response, this.from);
             return Poll::Ready(match this.access.take() {
                 Some(line) => response::logged(line, response),

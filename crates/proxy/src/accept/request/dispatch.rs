@@ -50,7 +50,7 @@ use crate::{
         single::{Admit, Skipping},
         table::{self, MethodRoute, Table},
     },
-    telemetry::{MethodMetrics, outcome_name},
+    telemetry::{CallCount, MethodMetrics, outcome_name},
 };
 
 /// A larger call of a limited method takes no permit: it is more than gRPC servers accept by default.
@@ -124,8 +124,8 @@ impl<S: Submit> Dispatcher<S> {
         }
         let refused = request.body().refused(request.headers());
         // A probe that fails would have the process restarted, or taken out of service.
-        let is_probe = || path.starts_with(health::PREFIX);
-        let refused = refused.filter(|status| !(memory::is_refusal(status) && is_probe()));
+        let is_probe = path.starts_with(health::PREFIX);
+        let refused = refused.filter(|status| !(memory::is_refusal(status) && is_probe));
         let refused = refused.or_else(|| is_http1.then(memory::refusal)?);
         let refused = refused.or_else(|| caller::malformed(request.uri()));
         if let Some(status) = &refused {
@@ -136,6 +136,12 @@ impl<S: Submit> Dispatcher<S> {
                 "refused a call"
             );
         }
+        // Health checks succeed even in an outage, and would hide it.
+        let count = if is_probe {
+            CallCount::default()
+        } else {
+            CallCount::new(route.calls.clone())
+        };
         let step = match refused {
             refused if is_http1 => self.pass_http1(route, request, refused),
             Some(status) => Step::refused(
@@ -146,7 +152,7 @@ impl<S: Submit> Dispatcher<S> {
             None => self.begin(route, request, &mut access),
         };
         drop(entered);
-        CallFuture::new(self, from, access, log, step)
+        CallFuture::new(self, from, access, log, count, step)
     }
 
     /// Whether a caller of the method with this `path` has got its answer from a shared batch.

@@ -10,12 +10,14 @@ use bytes::Bytes;
 use ferry_layers::wire::frame;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use tonic::{Status, body::Body};
+use tonic::{Code, Status, body::Body};
 
 use crate::{
     call::{AccessLine, status::excerpt},
     clients::{ClientConnection, SMALL},
     forward::{ForwardedBody, LocalReply, RemoteBody},
+    http2::field,
+    telemetry::{CallCount, NO_STATUS},
 };
 
 pub(super) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
@@ -109,6 +111,30 @@ pub(super) fn not_grpc(head: &Parts) -> Response<ResponseBody> {
     http(StatusCode::UNSUPPORTED_MEDIA_TYPE, why)
 }
 
+/// Counts a call by the status of its `response`, now or when the trailers pass.
+pub(super) fn count_call(response: &mut Response<ResponseBody>, mut count: CallCount) {
+    match (code_at_head(response), response.body_mut()) {
+        (Some(code), _) => count.end(code),
+        (None, ResponseBody::Remote(body)) => body.count_at_end(count),
+        (None, ResponseBody::Local(body)) => body.count_at_end(count),
+        (None, _) => count.end(NO_STATUS),
+    }
+}
+
+/// The code that a call ends with, unless that depends on its trailers.
+fn code_at_head(response: &Response<ResponseBody>) -> Option<usize> {
+    if matches!(response.body(), ResponseBody::Message(_)) {
+        return Some(Code::Ok as usize);
+    }
+    if let Some(code) = status_in(response.headers()) {
+        return Some(code as usize);
+    }
+    match response.status().as_u16() {
+        ..400 => response.body().is_end_stream().then_some(NO_STATUS),
+        failed => Some(frame::status_of_http(failed)),
+    }
+}
+
 /// Counts the large parts of an answer until `to` has taken them. No upstream's flow control
 /// holds back the head of an answer, or a message that was made here.
 pub(super) fn count_unread(response: &mut Response<ResponseBody>, to: &Arc<ClientConnection>) {
@@ -155,7 +181,7 @@ pub(super) fn logged(
 }
 
 fn status_in(headers: &HeaderMap) -> Option<u32> {
-    let status = headers.get(Status::GRPC_STATUS)?;
+    let status = field(headers, &Status::GRPC_STATUS)?;
     status.to_str().ok()?.parse().ok()
 }
 

@@ -1,0 +1,80 @@
+//! Counts each call once, by its method and the status that its caller got.
+//!
+//! The counters of entries cannot give the share of calls that succeed: a call may have many
+//! entries, and a batch may commit after its callers have left.
+
+use std::sync::{Arc, OnceLock};
+
+use ferry_base::telemetry::{names, opts};
+use ferry_layers::wire::frame::STATUS_NAMES;
+use prometheus::{IntCounter, IntCounterVec};
+use tonic::Code;
+
+use super::metrics::Metrics;
+
+/// The code of a reply that has no status.
+pub(crate) const NO_STATUS: usize = STATUS_NAMES.len();
+
+impl Metrics {
+    /// Registers the counter of all calls.
+    ///
+    /// # Errors
+    /// If this registry already has it.
+    #[doc(hidden)]
+    pub fn calls(&self) -> prometheus::Result<IntCounterVec> {
+        self.keep(IntCounterVec::new(opts(names::CALLS), &["method", "code"])?)
+    }
+}
+
+/// The counters of one method. A code has a series from its first call on.
+#[derive(Debug)]
+pub(crate) struct CallCounters {
+    family: IntCounterVec,
+    method: String,
+    by_code: [OnceLock<IntCounter>; NO_STATUS + 1],
+}
+
+impl CallCounters {
+    pub(crate) fn new(family: &IntCounterVec, method: &str) -> Self {
+        Self {
+            family: family.clone(),
+            method: method.to_owned(),
+            by_code: Default::default(),
+        }
+    }
+
+    fn counter(&self, code: usize) -> &IntCounter {
+        self.by_code[code.min(NO_STATUS)].get_or_init(|| {
+            let name = STATUS_NAMES
+                .get(code)
+                .unwrap_or(&"none")
+                .to_ascii_lowercase();
+            self.family
+                .with_label_values(&[self.method.as_str(), name.as_str()])
+        })
+    }
+}
+
+/// Counts one call. If it is dropped before the call has a status, the caller has left.
+#[derive(Debug, Default)]
+pub(crate) struct CallCount(Option<Arc<CallCounters>>);
+
+impl CallCount {
+    pub(crate) const fn new(counters: Option<Arc<CallCounters>>) -> Self {
+        Self(counters)
+    }
+
+    /// Only the first `code` counts.
+    #[inline]
+    pub(crate) fn end(&mut self, code: usize) {
+        if let Some(counters) = self.0.take() {
+            counters.counter(code).inc();
+        }
+    }
+}
+
+impl Drop for CallCount {
+    fn drop(&mut self) {
+        self.end(Code::Cancelled as usize);
+    }
+}
