@@ -17,7 +17,7 @@ use std::{net::SocketAddr, sync::Arc};
 use axum::{Json, Router, extract::State, http::StatusCode, routing::get};
 use ferry_base::telemetry::Refusals;
 use ferry_layers::clock::now;
-use ferry_proxy::telemetry::{Recent, RecentBatch};
+use ferry_proxy::telemetry::{ListedBatch, Recent};
 use prometheus::Registry;
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::watch};
@@ -87,11 +87,11 @@ impl Admin {
 /// The answer of `/debug/recent`.
 #[derive(Serialize)]
 struct RecentAnswer {
-    batches: Vec<RecentBatch>,
+    batches: Vec<ListedBatch>,
 }
 
 async fn recent(State(view): State<Arc<AdminView>>) -> Json<RecentAnswer> {
-    let batches = view.recent.batches(now());
+    let batches = view.recent.listed(now());
     Json(RecentAnswer { batches })
 }
 

@@ -27,8 +27,8 @@ use ferry_proxy::{
     forward::{Broadcast, Forward, Forwarder},
     health,
     pipeline::{
-        BarrierWait, CallRules, MethodRules, RecordCallsLayer, RetryLayer, Sharded, WaitForReady,
-        Waiting,
+        BarrierWait, CallRules, MethodRules, RecordCallsLayer, RecordFailures, RetryLayer, Sharded,
+        WaitForReady, Waiting,
     },
     route::{
         Admission,
@@ -185,6 +185,8 @@ impl Assembly {
                 // Records what became of each call, for whoever asked, and makes the spans of
                 // traced batches.
                 .layer(record_calls)
+                // Records the status of a failed batch.
+                .layer_fn(|below| RecordFailures::new(below, counters.clone()))
                 // Sends again what may be sent again after a failure, each time with a new
                 // permit.
                 .layer(retry.clone())

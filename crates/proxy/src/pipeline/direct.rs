@@ -15,6 +15,7 @@ use tokio::time::error::Elapsed;
 use tonic::Status;
 use tower::ServiceExt;
 
+use super::record_failures::failure_of;
 use crate::{
     call::{BatchReply, Batches, Call, Submit},
     telemetry::MethodMetrics,
@@ -66,6 +67,9 @@ impl Submit for Direct {
         Box::pin(async move {
             let answer = tokio::time::timeout_at(deadline, answer).await;
             count.has_left = false;
+            if let Some(code) = answer.as_ref().ok().and_then(failure_of) {
+                count.metrics.on_batch_failed(handed_over.at(), code);
+            }
             let part = part(answer);
             let own = matches!(part, Err(BatchError::Own(_)));
             let (sent, now) = (sent.into_std(), now());

@@ -15,6 +15,7 @@ mod probe;
 mod prune;
 mod received;
 mod record_calls;
+mod record_failures;
 mod recover;
 mod relay;
 pub(crate) mod retry;
@@ -31,6 +32,8 @@ pub use grpc::{RemoteBatches, RemoteMethod, remote_upstream};
 pub use partition::{CallRules, MethodRules, Partition};
 pub use prune::Pruned;
 pub use record_calls::{RecordCalls, RecordCallsLayer, RecordedAnswer};
+#[doc(hidden)]
+pub use record_failures::{RecordFailures, WatchedAnswer};
 pub use recover::resends_apart;
 pub use relay::DroppedKeys;
 pub(crate) use relay::write_status;

@@ -376,6 +376,11 @@ impl MethodMetrics {
         observe_since(&self.queue_seconds, sealing.arrivals, sealing.now);
     }
 
+    /// Records the `code` of the batch that was `handed_over` then, before it is answered.
+    pub(crate) fn on_batch_failed(&self, handed_over: Option<Instant>, code: Code) {
+        self.recent.on_failed(&self.path, handed_over, code);
+    }
+
     /// Records that a batch was answered.
     pub fn on_answered(&self, answering: &Answering<'_>) {
         if !self.recorded {

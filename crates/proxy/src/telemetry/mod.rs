@@ -28,6 +28,8 @@ pub use limits::LimitMetrics;
 pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};
 pub use observed::{Forecast, LingerForecast, ObservedCounts, ObservedMetrics, reasons};
 pub(crate) use pace::UNBATCHED_SUFFIX;
+#[doc(hidden)]
+pub use recent::ListedBatch;
 pub use recent::{Recent, RecentBatch};
 pub use sent::Sent;
 pub use separating_keys::{SeparatingKey, SeparatingKeys};

@@ -14,9 +14,12 @@ use std::{
 use ferry_base::telemetry::LogLimit;
 use ferry_layers::{
     batch::{Answering, Stages},
+    clock,
     lock::lock,
+    wire::frame::STATUS_NAMES,
 };
 use serde::{Serialize, Serializer};
+use tonic::Code;
 
 /// A batch that takes longer than this is slow, until a policy says otherwise.
 const SLOW: Duration = Duration::from_millis(500);
@@ -42,6 +45,26 @@ pub struct RecentBatch {
     pub stages: Stages,
 }
 
+/// A batch as `/debug/recent` lists it.
+#[derive(Clone, Debug, Serialize)]
+pub struct ListedBatch {
+    #[serde(flatten)]
+    batch: RecentBatch,
+    /// The code of a failed batch. The message may quote a request, and the route is open to all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<&'static str>,
+}
+
+/// The error of a batch whose callers are about to be answered.
+#[derive(Debug)]
+struct Failed {
+    method: String,
+    /// Identifies the batch, unless it was never sent.
+    handed_over: Option<Instant>,
+    at: Instant,
+    code: Code,
+}
+
 /// The time of each stage, in seconds.
 fn in_seconds<S: Serializer>(stages: &Stages, to: S) -> Result<S::Ok, S::Error> {
     let stages = [
@@ -57,7 +80,8 @@ fn in_seconds<S: Serializer>(stages: &Stages, to: S) -> Result<S::Ok, S::Error> 
 /// The most recent slow or failed batches, of all methods together.
 #[derive(Debug)]
 pub struct Recent {
-    ring: Mutex<VecDeque<(Instant, RecentBatch)>>,
+    ring: Mutex<VecDeque<(Instant, ListedBatch)>>,
+    failures: Mutex<VecDeque<Failed>>,
     log_limit: Mutex<LogLimit>,
     /// A batch is slow if it takes longer than this, in nanoseconds.
     slow: AtomicU64,
@@ -68,6 +92,7 @@ impl Default for Recent {
     fn default() -> Self {
         Self {
             ring: Mutex::default(),
+            failures: Mutex::default(),
             log_limit: Mutex::default(),
             slow: AtomicU64::new(nanoseconds(SLOW)),
         }
@@ -78,6 +103,30 @@ impl Recent {
     /// Sets how long a batch may take before it counts as slow.
     pub fn slower_than(&self, bound: Duration) {
         self.slow.store(nanoseconds(bound), Ordering::Relaxed);
+    }
+
+    /// Keeps a batch's `code` for [`Self::on_answered`], whose argument has none.
+    pub(super) fn on_failed(&self, method: &str, handed_over: Option<Instant>, code: Code) {
+        let mut failures = lock(&self.failures);
+        failures.truncate(KEEP - 1);
+        failures.push_front(Failed {
+            method: method.to_owned(),
+            handed_over,
+            at: clock::now(),
+            code,
+        });
+    }
+
+    /// The status of a failed batch. One that got no error has timed out.
+    fn status_of(&self, method: &str, answering: &Answering<'_>) -> &'static str {
+        let mut failures = lock(&self.failures);
+        let place = failures.iter().position(|failed| {
+            failed.method == method
+                && failed.handed_over == answering.handed_over
+                && (answering.sent..=answering.answered).contains(&failed.at)
+        });
+        let failed = place.and_then(|place| failures.remove(place));
+        STATUS_NAMES[failed.map_or(Code::DeadlineExceeded, |failed| failed.code) as usize]
     }
 
     /// Keeps the batch if it failed or was slow.
@@ -119,20 +168,30 @@ impl Recent {
                 took.as_millis().saturating_sub(upstream_ms),
             );
         }
+        let status = (!succeeded).then(|| self.status_of(method, answering));
         let mut ring = lock(&self.ring);
         if ring.len() == KEEP {
             ring.pop_front();
         }
-        ring.push_back((answering.now, batch));
+        ring.push_back((answering.now, ListedBatch { batch, status }));
     }
 
     /// The batches that are kept, newest first.
     #[must_use]
     pub fn batches(&self, now: Instant) -> Vec<RecentBatch> {
+        let all = self.listed(now).into_iter();
+        all.map(|listed| listed.batch).collect()
+    }
+
+    /// The same, with their statuses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn listed(&self, now: Instant) -> Vec<ListedBatch> {
         let ring = lock(&self.ring);
-        let aged = ring.iter().rev().map(|(at, batch)| RecentBatch {
-            seconds_ago: now.saturating_duration_since(*at).as_secs_f64(),
-            ..batch.clone()
+        let aged = ring.iter().rev().map(|(at, listed)| {
+            let mut listed = listed.clone();
+            listed.batch.seconds_ago = now.saturating_duration_since(*at).as_secs_f64();
+            listed
         });
         aged.collect()
     }

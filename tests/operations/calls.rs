@@ -1,0 +1,93 @@
+//! The metrics and `/debug/recent` say how calls ended for their callers.
+
+use ferry::telemetry::names;
+use serde_json::Value;
+
+use crate::support::{
+    admin,
+    client::{CREATE, batch_form, grpc, old_form, with},
+    served::Served,
+    until,
+    upstream::{Upstream, refusal},
+};
+
+const UNBATCHED: &[(&str, &str)] = &[("x-unlisted", "1")];
+
+async fn calls(served: &Served, method: &str, code: &str) -> f64 {
+    let labels = format!(r#"code="{code}",method="{method}""#);
+    admin::metric(served.admin(), names::CALLS, &labels).await
+}
+
+async fn first_listed(served: &Served) -> Value {
+    let mut batch = Value::Null;
+    until("a batch is listed", async || {
+        let (_, listed) = admin::fetch(served.admin(), "/debug/recent").await.unwrap();
+        let listed: Value = serde_json::from_str(&listed).expect("JSON");
+        batch = listed["batches"][0].clone();
+        !batch.is_null()
+    })
+    .await;
+    batch
+}
+
+#[tokio::test]
+async fn each_call_counts_once_by_its_status() {
+    let upstream = Upstream::answering().await;
+    let served = Served::before(upstream.address).await;
+    let line = served.line().await;
+    let three = batch_form(&["a", "b", "c"].map(|id| (id, &b"session"[..])));
+    for metadata in [&[][..], UNBATCHED] {
+        line.ask(with(CREATE, metadata), three.clone()).await;
+        upstream.refuse(refusal());
+        line.ask(with(CREATE, metadata), three.clone()).await;
+    }
+    for path in [
+        "/test.Streams/Fail",
+        "/test.Streams/FailLate",
+        "/grpc.health.v1.Health/Check",
+    ] {
+        line.ask(grpc(path), batch_form(&[])).await;
+    }
+    let total = async |name| admin::metric(served.admin(), name, "").await;
+    assert_eq!(total(names::BATCHES).await, 2.0);
+    assert_eq!(calls(&served, CREATE, "ok").await, 2.0);
+    assert_eq!(calls(&served, CREATE, "failed_precondition").await, 2.0);
+    assert_eq!(calls(&served, "other", "failed_precondition").await, 2.0);
+    assert_eq!(total(names::CALLS).await, 6.0);
+}
+
+#[tokio::test]
+async fn a_call_and_its_latency_end_when_its_caller_leaves() {
+    for (metadata, latency) in [
+        (&[][..], "ferry_entry_seconds_count"),
+        (UNBATCHED, "ferry_forwarded_seconds_count"),
+    ] {
+        let upstream = Upstream::holding().await;
+        let served = Served::before(upstream.address).await;
+        let line = served.line().await;
+        let measured = async || admin::metric(served.admin(), latency, "").await;
+        let call = line.send(with(CREATE, metadata), old_form("a", b"s")).await;
+        upstream.until_batches(1).await;
+        call.reset();
+        until("the call is counted before any answer", async || {
+            calls(&served, CREATE, "cancelled").await == 1.0 && measured().await == 1.0
+        })
+        .await;
+        upstream.answer_all();
+        line.ask(with(CREATE, metadata), old_form("b", b"s")).await;
+        assert_eq!(calls(&served, CREATE, "ok").await, 1.0);
+        assert_eq!(measured().await, 2.0);
+    }
+}
+
+#[tokio::test]
+async fn a_failed_batch_is_listed_with_its_status() {
+    let upstream = Upstream::answering().await;
+    let served = Served::before(upstream.address).await;
+    upstream.refuse(tonic::Status::data_loss("secret"));
+    let line = served.line().await;
+    line.ask(grpc(CREATE), old_form("a", b"s")).await;
+    let batch = first_listed(&served).await;
+    assert_eq!(batch["status"], "DATA_LOSS", "{batch}");
+    assert!(!batch.to_string().contains("secret"), "{batch}");
+}
