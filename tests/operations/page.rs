@@ -133,6 +133,8 @@ async fn the_live_page_under_load_says_how_many_proposals_are_saved() {
     assert_sound(&on_phone);
     let sentence = text(&shown, "sentence");
     assert!(sentence.contains("calls saved"), "{sentence}");
+    let (lead, _) = text(&shown, "words").split_once("calls saved").unwrap();
+    assert!(lead.contains("% of calls succeed"), "{lead}");
     assert!(
         text(&shown, "method-rows").starts_with("MqttService/CreateSession"),
         "{shown}"
@@ -209,7 +211,7 @@ async fn the_live_page_counts_forwarded_calls_that_fail() {
         }
     });
     let look = Look {
-        until: "/policy does not batch.*fail/.test(document.getElementById('sentence').textContent)",
+        until: "/policy does not batch/.test(document.getElementById('sentence').textContent)",
         picture: "forwarded-calls-fail",
         ..Look::default()
     };
@@ -217,6 +219,41 @@ async fn the_live_page_counts_forwarded_calls_that_fail() {
     calls.abort();
     let (calls, _) = text(&shown, "flow").split_once(' ').unwrap();
     assert_eq!(text(&shown, "failed"), format!("{calls}/s"));
+    assert!(text(&shown, "success").starts_with("0\u{a0}%"), "{shown}");
+    assert!(
+        text(&shown, "trouble").contains("fail: UNIMPLEMENTED"),
+        "{shown}"
+    );
+    let mut lines = text(&shown, "words").lines();
+    let row = lines.find(|line| line.starts_with("all other methods"));
+    let errors = row.and_then(|row| row.rsplit('\t').nth(1));
+    assert_eq!(errors, Some(calls), "{shown}");
+}
+
+#[tokio::test]
+#[ignore = "needs Chromium"]
+async fn the_live_page_claims_no_saving_while_all_calls_time_out() {
+    let upstream = Upstream::holding().await;
+    let served = Served::before(upstream.address).await;
+    let line = served.line().await;
+    let calls = tokio::spawn(async move {
+        loop {
+            let call = line.send(grpc(CREATE), old_form("a", b"session")).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            call.reset();
+        }
+    });
+    let look = Look {
+        until: "/time out/.test(document.getElementById('trouble').textContent) \
+                && /✓/.test(document.getElementById('upstream').textContent)",
+        picture: "upstream-hangs",
+        ..Look::default()
+    };
+    let shown = look.at(served.admin()).await;
+    calls.abort();
+    assert!(text(&shown, "success").starts_with("0\u{a0}%"), "{shown}");
+    assert!(text(&shown, "state").starts_with("ready, but"), "{shown}");
+    assert!(!text(&shown, "sentence").contains("saved"), "{shown}");
 }
 
 #[tokio::test]
@@ -383,7 +420,10 @@ async fn the_live_page_while_shedding_names_the_reason_in_words_and_not_by_colou
     assert!(text(&shown, "shed-note").contains("/s"), "{shown}");
     assert_eq!(text(&shown, "state"), "ready, but calls are shed");
     let sentence = text(&shown, "sentence");
-    assert!(sentence.contains("are refused for load"), "{sentence}");
+    assert!(
+        text(&shown, "trouble").contains("are refused for load"),
+        "{shown}"
+    );
     assert!(!sentence.contains("Idle"), "{sentence}");
     let reloads = text(&shown, "reloads");
     assert!(reloads.starts_with("✓ reloaded"), "{reloads}");
@@ -401,7 +441,7 @@ async fn the_live_page_with_the_upstream_refusing_lists_the_failed_batches() {
     let loading = Loading::start(sidecar.address, "page-");
     let look = Look {
         until: "document.getElementById('ghosts').textContent !== '–' \
-                && /failed/.test(document.getElementById('recent').textContent)",
+                && /failed with FAILED_PRECONDITION/.test(document.getElementById('recent').textContent)",
         dark: true,
         picture: "upstream-refusing-dark",
         ..Look::default()
@@ -422,7 +462,8 @@ async fn the_live_page_with_the_upstream_down_says_which_endpoint_cannot_be_reac
     let served = Served::by(&policy_file(ANY, ANY, &one_at_a_time(nobody))).await;
     let loading = Loading::start(served.address(), "page-");
     let look = Look {
-        until: "document.getElementById('tile-failed').dataset.state === 'bad'",
+        until: "document.getElementById('tile-failed').dataset.state === 'bad' \
+                && /down/.test(document.getElementById('upstream').textContent)",
         picture: "upstream-down",
         ..Look::default()
     };
@@ -433,7 +474,7 @@ async fn the_live_page_with_the_upstream_down_says_which_endpoint_cannot_be_reac
     assert!(state.starts_with("not ready"), "{state}");
     assert!(state.contains(&nobody.to_string()), "{state}");
     assert!(
-        text(&shown, "sentence").contains("calls a second fail"),
+        text(&shown, "trouble").contains("calls a second fail"),
         "{shown}"
     );
 }

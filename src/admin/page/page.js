@@ -48,20 +48,20 @@
     return [...counts].sort(([a], [b]) => a - b);
   }
 
-  // Linear inside the bucket, as Prometheus' histogram_quantile is.
+  // Linear inside the bucket, as Prometheus' histogram_quantile is. But calls that end at one deadline
+  // would then seem to outlast it, so a bucket that holds nearly all the time gives its own mean.
   function quantile(q, before, after, name, want = {}) {
-    const cumulative = buckets(before, after, name, want);
-    const total = cumulative.length ? cumulative[cumulative.length - 1][1] : 0;
-    if (total <= 0) return NaN;
-    let below = 0, from = 0;
-    for (const [bound, count] of cumulative) {
-      if (count >= q * total) {
-        if (!Number.isFinite(bound)) return from;
-        return from + (bound - from) * ((q * total - below) / Math.max(count - below, 1e-9));
-      }
-      below = count; from = bound;
-    }
-    return from;
+    const all = buckets(before, after, name, want).map(([to, upTo], at, cumulative) => {
+      const [from, below] = cumulative[at - 1] || [0, 0];
+      return { from, to: Number.isFinite(to) ? to : from, below, upTo, count: upTo - below };
+    });
+    const rank = q * (all.at(-1)?.upTo ?? 0);
+    if (rank <= 0) return NaN;
+    const found = all.find((one) => one.upTo >= rank), { from, to, below, count } = found;
+    const seconds = sum(after.series, name + "_sum", want) - sum(before.series, name + "_sum", want);
+    const elsewhere = all.filter((one) => one !== found).reduce((total, one) => total + (one.count * (one.from + one.to)) / 2, 0);
+    if (elsewhere < seconds / 5) return Math.min(Math.max((seconds - elsewhere) / count, from), to);
+    return from + ((to - from) * (rank - below)) / count;
   }
 
   // ---- words
@@ -169,15 +169,15 @@
   }
 
   // Errors that concern one caller's own request. They count as failed, but are no sign of trouble.
-  const OWN_ERRORS = ["answered", "invalid_argument", "not_found", "already_exists", "permission_denied", "failed_precondition", "aborted", "out_of_range"];
+  const OWN_ERRORS = ["invalid_argument", "not_found", "already_exists", "permission_denied", "failed_precondition", "aborted", "out_of_range"];
+  // Which of these a timeout gets depends on whether the client or ferry notices it first.
+  const GONE = ["cancelled", "deadline_exceeded"];
 
-  // [[outcome or status, calls a second]] of the calls that ended with an error, batched or forwarded.
-  function errors(before, after, want) {
-    const batched = ["refused", "unknown", "invalid", "answered"].map((outcome) => [outcome, callRate(before, after, "ferry_entries_total", { ...want, outcome })]);
-    const forwarded = values(after.series, "ferry_forwarded_total", "code").filter((code) => !["ok", "cancelled", "none"].includes(code))
-      .map((code) => [code, rate(before, after, "ferry_forwarded_total", { ...want, code })]);
-    return [...batched, ...forwarded].filter(([, value]) => value > 0);
-  }
+  // [[status, calls a second]] of the calls that ended without success, batched or not. HTTP/1 has no status.
+  const errors = (before, after, want) =>
+    values(after.series, "ferry_calls_total", "code").filter((code) => !["ok", "none"].includes(code))
+      .map((code) => [code, rate(before, after, "ferry_calls_total", { ...want, code })]).filter(([, value]) => value > 0);
+  const byStatus = (pairs) => pairs.map(([code, value]) => `${code.toUpperCase()} ${thousands(value)}/s`).join(", ");
   const total = (pairs) => pairs.reduce((all, [, value]) => all + value, 0);
 
   // A node has no policy, and so neither windows nor a limit.
@@ -185,19 +185,22 @@
 
   function figures(before, after, want = {}) {
     const seconds = (after.at - before.at) / 1000;
-    const entries = (outcome) => rate(before, after, "ferry_entries_total", { ...want, outcome });
+    const byCode = errors(before, after, want), answered = byCode.filter(([code]) => !GONE.includes(code));
     const limited = (outcome) => rate(before, after, "ferry_limited_calls_total", { ...want, outcome });
     const mean = (name) => {
       const count = sum(after.series, name + "_count", want) - sum(before.series, name + "_count", want);
       return count > 0 ? (sum(after.series, name + "_sum", want) - sum(before.series, name + "_sum", want)) / count : NaN;
     };
     const out = rate(before, after, "ferry_batches_total", want);
-    const latency = want.method || out > 0 || entries("committed") > 0 ? "ferry_entry_seconds" : "ferry_forwarded_seconds";
+    // Without batched calls, as in observe mode, the forwarded ones are all there is to show.
+    const forwards = !want.method && !rate(before, after, "ferry_entry_seconds_count") && rate(before, after, "ferry_forwarded_seconds_count") > 0;
+    const latency = forwards ? "ferry_forwarded_seconds" : "ferry_entry_seconds";
     return {
-      seconds, out,
+      seconds, out, forwards, answered,
+      ended: rate(before, after, "ferry_calls_total", want),
+      ok: rate(before, after, "ferry_calls_total", { ...want, code: "ok" }),
       // Calls, not entries: a call that brings a hundred entries saves no proposal by that.
       carried: rate(before, after, "ferry_queue_seconds_count", want),
-      direct: isNode(after.series) ? rate(before, after, "ferry_entry_seconds_count", want) : 0,
       size: mean("ferry_batch_entries"), upstream: mean("ferry_batch_seconds"),
       p50: quantile(0.5, before, after, latency, want),
       p99: quantile(0.99, before, after, latency, want),
@@ -207,11 +210,10 @@
       shed: callRate(before, after, "ferry_entries_shed_total", want) + rate(before, after, "ferry_memory_shed_calls_total", want) + limited("shed"),
       forwarded: rate(before, after, "ferry_forwarded_total"),
       again: ["retry", "bisect", "isolate"].reduce((all, reason) => all + rate(before, after, "ferry_batches_again_total", { reason }), 0),
-      errors: total(errors(before, after, want)),
-      failed: total(errors(before, after, want).filter(([kind]) => !OWN_ERRORS.includes(kind))),
+      errors: total(byCode),
+      failed: total(answered.filter(([code]) => !OWN_ERRORS.includes(code))),
+      gone: total(byCode.filter(([code]) => GONE.includes(code))),
       cancelled: rate(before, after, "ferry_entries_cancelled_total", want) + limited("left") + limited("expired"),
-      abandoned: rate(before, after, "ferry_entries_abandoned_total", want) + rate(before, after, "ferry_forwarded_total", { ...want, code: "cancelled" }),
-      invalid: callRate(before, after, "ferry_entries_total", { ...want, outcome: "invalid" }),
     };
   }
 
@@ -252,19 +254,52 @@
     say("delay-note", unknown || "at the upstream, estimated");
   }
 
+  const mostlyFail = (now) => now.failed + now.gone > now.ended / 2;
+
+  // Whether calls wait in a window, at the upstream or in a Raft group.
+  const hasWork = (series) => sum(series, "ferry_in_flight") + sum(series, "ferry_queued_entries") > 0
+    || sum(series, "ferry_raft_write_requests_total") > sum(series, "ferry_raft_write_success_total") + sum(series, "ferry_raft_write_failures_total");
+
+  function showSuccess(now, stalled) {
+    const success = byId("success"), all = now.ok + now.errors;
+    // Rounded down, so that 100 % means every call.
+    const share = Math.floor(1000 * (now.ok / all)) / 10;
+    if (all > 0) success.replaceChildren(element("b", `${number(share, 1)}\u00a0%`), ` of calls succeed: ${rateText(now.ok)} of ${rateText(all)} a second.`);
+    else success.replaceChildren(stalled ? element("b", "Calls are waiting, and none was answered.") : "No gRPC call has ended.");
+    success.dataset.state = stalled || mostlyFail(now) ? "bad" : now.errors > 0 ? "warn" : "";
+    const failed = total(now.answered), lines = [];
+    const shed = now.shed > 0 ? ` Of these, ${rateText(Math.min(now.shed, failed))} are refused for load.` : "";
+    if (failed > 0) lines.push(`✕ ${rateText(failed)} calls a second fail: ${byStatus(now.answered)}.${shed}`);
+    if (now.gone > 0) lines.push(`✕ ${rateText(now.gone)} callers a second leave or time out. Their writes may still be applied.`);
+    say("trouble", lines.join("\n"));
+  }
+
+  // Each endpoint with its state. The embedded store has none, and is shown by its `name`.
+  function showUpstream(name, series) {
+    const endpoints = values(series, "ferry_upstream_up", "endpoint").map((endpoint) => {
+      const isUp = sum(series, "ferry_upstream_up", { endpoint }) > 0, line = element("div", endpoint + " ");
+      line.append(element("span", isUp ? "✓\u00a0up" : "✕\u00a0down", { class: isUp ? "up" : "down" }));
+      return line;
+    });
+    const note = element("div", "Up means reachable, even if calls fail there.", { class: "note" });
+    byId("upstream").replaceChildren(...(endpoints.length ? [...endpoints, note] : [name]));
+  }
+
   function show(before, after) {
     const now = figures(before, after), series = after.series, node = isNode(series);
     document.body.classList.toggle("node", node);
-    say("now-head", node ? "What this node serves now" : "What ferry saves now");
+    const stalled = !now.ended && hasWork(before.series) && hasWork(series);
+    showSuccess(now, stalled);
     const limit = sum(series, "ferry_limit"), flight = sum(series, "ferry_in_flight");
     // Little's law: batches a second times the seconds each is at the upstream.
     const little = now.out * now.upstream;
     const at = Date.now();
     // Forwarded calls reach the upstream one by one, and so do batches that are sent again.
-    const sent = now.carried + now.direct + now.forwarded, out = now.out + now.direct + now.again + now.forwarded;
-    const calls = sent + now.shed + now.cancelled + now.invalid, gone = now.cancelled + now.abandoned;
+    const sent = node ? now.ended : now.carried + now.forwarded, out = node ? sent : now.out + now.again + now.forwarded;
+    // A call that is shed ends unsent, and one that hangs is sent long before it ends.
+    const calls = Math.max(sent, now.ended);
     const paced = pacing(series);
-    history.push({ at, calls, requests: out, limit, flight, ...paced, little: now.out ? little : 0, ...now });
+    history.push({ at, stalled, calls, requests: out, limit, flight, ...paced, little: now.out ? little : 0, ...now });
     while (at - history[0].at > KEEP * 1000) history.shift();
     stored((storage) => storage.setItem("ferry-history", JSON.stringify(history)));
 
@@ -273,20 +308,18 @@
     const saved = 100 * (1 - out / sent);
     if (now.carried > 0) {
       const forwarded = now.forwarded > 0 ? `, and ${rateText(now.forwarded)} more are forwarded one by one` : "";
+      // A call that fails is not saved.
+      const saving = stalled || mostlyFail(now) ? "" : `: ${number(Math.max(saved, 0), 1)}\u00a0% of the upstream's calls saved`;
       sentence.append(element("b", number(now.carried)), " calls a second leave as ", element("b", rateText(now.out)),
-        " batches of ", element("b", number(now.size, 1)), ` entries on average${forwarded}: ${number(Math.max(saved, 0), 1)}\u00a0% of the upstream's calls saved.`);
+        " batches of ", element("b", number(now.size, 1)), ` entries on average${forwarded}${saving}.`);
     } else {
       // A node batches nothing, nor does a sidecar that only observes.
-      const idle = !(flight > 0 || now.shed > 0 || sum(series, "ferry_queued_entries") > 0);
-      sentence.append(sent > 0 ? `${rateText(sent)} calls a second are ${node ? "served one by one" : "forwarded"}.`
+      const idle = !(hasWork(series) || now.ended > 0);
+      const verb = !node ? "are forwarded" : mostlyFail(now) ? "reach this node" : "are served one by one";
+      sentence.append(sent > 0 ? `${rateText(sent)} calls a second ${verb}.`
         : `${idle ? "Idle: no" : "No"} ${node ? "call was answered" : "batch was sent"} in the last ten seconds.`);
     }
     if (saved < LITTLE_SAVED) sentence.append(whyNot(before, after));
-    if (now.failed > 0) sentence.append(element("em", ` ✕ ${rateText(now.failed)} calls a second fail.`));
-    if (now.shed > 0) sentence.append(element("em", ` ✕ ${rateText(now.shed)} calls a second are refused for load.`));
-    if (gone > 0) sentence.append(element("em", ` ✕ ${rateText(gone)} callers a second leave or time out unanswered.`));
-    // Without batches, as in observe mode, the forwarded calls are all there is to show.
-    const forwards = !(now.carried > 0) && now.forwarded > 0;
     const most = Math.max(calls, out, 1e-9);
     byId("bar-in").style.width = `${(100 * calls) / most}%`;
     byId("bar-out").style.width = `${(100 * out) / most}%`;
@@ -294,7 +327,7 @@
     say("rate-out", rateText(out) + "/s");
     byId("flow").setAttribute("aria-label", `${rateText(calls)} calls a second in, ${rateText(out)} requests a second out`);
 
-    const note = (alone) => (node ? "at this node" : forwards ? "of forwarded calls" : unqueued(alone));
+    const note = (alone) => (node ? "at this node" : now.forwards ? "of forwarded calls" : now.gone > 0 ? "until the answer, or until the caller left" : unqueued(alone));
     say("p50", time(now.p50)); say("p50-note", note(now.alone50));
     say("p99", time(now.p99)); say("p99-note", note(now.alone99));
     say("limit", number(limit)); say("limit-note", `${number(flight)} in flight${flight > limit ? "; the chart below says why" : ""}`);
@@ -309,11 +342,12 @@
     say("shed", thousands(now.shed) + "/s");
     say("shed-note", perReason.map(([reason, value]) => `${reason} ${thousands(value)}/s`).join(", ") || "none refused for load");
     byId("tile-shed").dataset.state = now.shed > 0 ? "bad" : "";
-    say("failed", thousands(now.errors) + "/s");
-    say("failed-note", errors(before, after, {}).map(([kind, value]) => `${kind === "answered" ? "own error" : kind} ${thousands(value)}/s`).join(", ") || "none");
+    say("failed", thousands(total(now.answered)) + "/s");
+    say("failed-note", byStatus(now.answered) || (now.gone > 0 ? "apart from timeouts" : "none"));
     byId("tile-failed").dataset.state = now.failed > 0 ? "bad" : "";
-    say("cancelled", rateText(gone) + "/s");
-    say("cancelled-note", `${rateText(now.cancelled)}/s before they were sent, ${rateText(now.abandoned)}/s after`);
+    say("cancelled", rateText(now.gone) + "/s");
+    say("cancelled-note", now.gone > 0 ? `${rateText(Math.min(now.cancelled, now.gone))}/s dropped unsent; the rest may be applied` : "none");
+    byId("tile-cancelled").dataset.state = now.gone > 0 ? "bad" : "";
     const ghosts = sum(series, "ferry_ghosts_total");
     say("ghosts", number(ghosts));
     byId("tile-ghosts").dataset.state = ghosts > 0 ? "bad" : "";
@@ -354,15 +388,17 @@
   // Without the package: the page is narrow, and methods rarely share a name.
   const short = (method) => method.replace(/^\//, "").replace(/^.*\.([^.]+\/)/, "$1");
 
-  const CLOSED_BY = { ready: "upstream was ready", full: "full", linger: "linger ended", deadline: "deadline was near", drain: "shutting down" };
+  const CLOSED_BY = { ready: "the limit allowed it", full: "full", linger: "linger ended", deadline: "deadline was near", drain: "shutting down" };
 
   function methods(before, after) {
-    const names = ["ferry_entries_total", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method"));
+    const names = ["ferry_calls_total", "ferry_entries_total", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method"));
     const all = [...new Set(names)].map((method) => {
       const of = figures(before, after, { method });
       const unbatched = rate(before, after, "ferry_entries_alone_total", { method }) + rate(before, after, "ferry_observed_calls_total", { method });
       const total = ["ferry_entries_total", "ferry_entries_alone_total", "ferry_observed_calls_total"].reduce((total, name) => total + sum(after.series, name, { method }), 0);
-      return { method, of, unbatched, calls: of.carried + of.direct + unbatched, total };
+      const calls = Math.max(of.ended, of.carried);
+      // Unbatched calls are counted by their entries.
+      return { method, of, unbatched: method === "other" ? calls : Math.min(unbatched, calls), calls, total };
     }).sort((a, b) => b.calls - a.calls || b.total - a.total);
     rows("method-rows", all.map(({ method, of, unbatched, calls }) => {
       const closed = values(after.series, "ferry_batches_total", "closed_by")
@@ -370,7 +406,7 @@
         .filter(([, value]) => value > 0).sort((a, b) => b[1] - a[1])
         .map(([why, value]) => `${CLOSED_BY[why] || why} (${number((100 * value) / of.out)}\u00a0%)`);
       const paced = pacing(after.series, { method });
-      return [short(method), rateText(calls), rateText(unbatched), rateText(of.out), number(of.size, 1),
+      return [method === "other" ? "all other methods" : short(method), rateText(calls), rateText(unbatched), rateText(of.out), number(of.size, 1),
         time(of.p50), time(of.p99), time(of.wait50), paceText(paced), time(paced.delay), rateText(of.shed), rateText(of.errors), closed.join(", ") || "–"];
     }), 13, "No method is batched.");
   }
@@ -412,11 +448,12 @@
     samples.push(after);
     // No figure spans a time in which this page was hidden or paused, or a restart of ferry,
     // which then counts from zero.
-    const counted = (one) => sum(one.series, "ferry_entries_total");
+    const counted = (one) => sum(one.series, "ferry_calls_total");
     while (after.at - samples[0].at > (WINDOW + 1) * 1000 || counted(samples[0]) > counted(after)) samples.shift();
     if (samples.length > 1) show(samples[0], after);
     const now = samples.length > 1 && history[history.length - 1];
-    const but = !now ? "" : now.failed > 0 ? ", but calls fail" : now.shed > 0 ? ", but calls are shed" : "";
+    const but = !now ? "" : now.shed > 0 ? ", but calls are shed" : now.failed > 0 ? ", but calls fail"
+      : now.stalled || mostlyFail(now) ? ", but calls get no answer" : "";
     state(ready.ok && !but ? "good" : "warn", ready.ok ? `ready${but}` : ready.body.trim() || "not ready");
     say("fresh", `sampled ${new Date().toLocaleTimeString()}`);
   }
@@ -431,7 +468,7 @@
     const last = samples[samples.length - 1];
     const sidecar = last && last.series.some((one) => one.name === "ferry_limit");
     byId("policy-section").hidden = !sidecar;
-    if (sidecar) await optional("policy", policy);
+    if (sidecar) await optional("policy", (body) => policy(body, last.series));
     if (sidecar) await optional("plan", (body) => plan(JSON.parse(body), last.series));
   }
 
@@ -489,10 +526,11 @@
     say("next", next && `Next: ${next}`);
   }
 
-  function policy(body) {
+  function policy(body, series) {
     const told = JSON.parse(body), at = byId("reloads");
     const { version, policy: file, listeners, upstream } = told.about;
-    say("version", version); say("policy-file", file); say("listeners", listeners.join(", ")); say("upstream", upstream);
+    say("version", version); say("policy-file", file); say("listeners", listeners.join(", "));
+    showUpstream(upstream, series);
     byId("about").hidden = false;
     say("policy", typeof told.policy === "string" ? told.policy : JSON.stringify(told.policy, null, 2));
     at.replaceChildren(...told.reloads.slice(-5).reverse().map((one) =>
@@ -508,7 +546,7 @@
       if (!one) return element("p", "None recorded.");
       const parts = Object.entries(one.seconds || {}).map(([stage, value]) => `${stage} ${time(value)}`).join(" · ");
       const told = element("p", "", one.outcome === "committed" ? {} : { class: "failed" });
-      const what = one.outcome === "committed" ? "slow" : "✕ failed";
+      const what = one.outcome === "committed" ? "slow" : `✕ failed with ${one.status}:`;
       told.append(element("b", `${what} ${short(one.method)}`), `, ${one.entries} entries, ${time(one.seconds_ago)} ago: ${parts}`);
       return told;
     }));
