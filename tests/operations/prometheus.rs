@@ -74,10 +74,26 @@ fn the_dashboard_shows_the_cpu_and_the_memory_that_ferry_itself_uses() {
 }
 
 #[test]
+fn the_dashboard_shows_a_nodes_role_and_disk() {
+    let shown = dashboard();
+    for metric in [names::RAFT_ROLE, names::DISK_USED, names::DISK_FREE] {
+        let mut queries = shown.iter().map(|(_, query)| query);
+        assert!(queries.any(|query| query.contains(metric)), "{metric}");
+    }
+}
+
+#[test]
 fn what_a_sidecar_and_its_nodes_both_count_is_shown_once() {
     // A node counts these for the same calls. Only sidecars have a limit.
     let both = [
+        names::CALLS,
         names::ENTRIES,
+        names::ENTRIES_ABANDONED,
+        names::ENTRIES_ALONE,
+        names::ENTRIES_CANCELLED,
+        names::ENTRIES_SHED,
+        names::GHOSTS,
+        names::MEMORY_SHED,
         names::ENTRY_SECONDS,
         names::BATCH_SECONDS,
         names::FORWARDED,
