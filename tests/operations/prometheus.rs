@@ -93,7 +93,6 @@ fn what_a_sidecar_and_its_nodes_both_count_is_shown_once() {
         names::ENTRIES_CANCELLED,
         names::ENTRIES_SHED,
         names::GHOSTS,
-        names::MEMORY_SHED,
         names::ENTRY_SECONDS,
         names::BATCH_SECONDS,
         names::FORWARDED,
