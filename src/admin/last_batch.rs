@@ -11,7 +11,7 @@ pub(super) fn describe(reasons: Reasons) -> String {
         ClosedBy::Linger => "the linger had passed",
         ClosedBy::Deadline => "a call's deadline was near",
         ClosedBy::Drain => "ferry was draining",
-        _ => "the upstream was ready for it",
+        _ => "the pace allowed it",
     };
     let bound = match reasons.bound_by {
         BoundBy::MaxEntries => "window.max_entries",
