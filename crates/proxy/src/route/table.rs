@@ -52,6 +52,7 @@ pub(crate) struct Table {
     /// A batched call whose connection is lost gets UNAVAILABLE.
     pub(crate) reports_lost: bool,
     pub(crate) max_connection_age: Option<Duration>,
+    pub(crate) client_keep_alive: Option<Duration>,
     /// How a shed call is answered, and with which message.
     pub(crate) shed: (ShedAnswer, Option<Arc<str>>),
 }
@@ -136,6 +137,7 @@ impl Table {
             http1: routes.http1,
             reports_lost: routes.get("").reports_lost,
             max_connection_age: routes.max_connection_age,
+            client_keep_alive: routes.client_keep_alive,
             shed: (parts.shed, routes.shed_message),
         }
     }

@@ -122,6 +122,7 @@ impl<S: Submit> Dispatcher<S> {
         if let Some(max_age) = self.table().max_connection_age {
             from.check_age(max_age);
         }
+        from.set_keep_alive(self.table().client_keep_alive);
         let refused = request.body().refused(request.headers());
         // A probe that fails would have the process restarted, or taken out of service.
         let is_probe = path.starts_with(health::PREFIX);
