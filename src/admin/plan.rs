@@ -129,7 +129,9 @@ impl MethodPlan {
                 line("refusal", &format!("the last one: {refusal}"));
             }
         }
-        self.plan.iter().for_each(|(name, what)| line(name, what));
+        self.plan
+            .iter()
+            .for_each(|(name, what)| line(policy::plan_heading(name), what));
         text
     }
 }
