@@ -75,6 +75,8 @@ const LARGE: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Large {
     Answers,
+    /// Only this line gets the discount.
+    Favours(&'static str),
     AnswersRepeatsOnce,
     Sorts,
     Pages,
@@ -102,13 +104,16 @@ async fn quotes(rule: &str, large: Large, discount: usize) -> Desk {
             }
             let mut seen = BTreeSet::new();
             match large {
-                Large::Answers => {}
+                Large::Answers | Large::Favours(_) => {}
                 Large::AnswersRepeatsOnce => lines.retain(|line| seen.insert(line.to_string())),
                 Large::Sorts => lines.sort_by_key(Value::to_string),
                 Large::Pages => lines.truncate(LARGE - 1),
                 Large::Refuses => return Err(Code::InvalidArgument),
             }
-            let quotes = Vec::from_iter(lines.iter().map(|line| quote(line, discount)));
+            let quotes = Vec::from_iter(lines.iter().map(|line| match large {
+                Large::Favours(id) if line["id"] != id => quote(line, 0),
+                _ => quote(line, discount),
+            }));
             Ok(json!({"quotes": quotes, "next_page_token": (large == Large::Pages).then_some("2")}))
         },
     )
@@ -145,6 +150,9 @@ async fn a_difference_of_large_batches_is_named_with_its_size() {
             (BY_KEY, Large::Answers),
             (BY_KEY, Large::AnswersRepeatsOnce),
             (BY_KEY, Large::Sorts),
+            (BY_KEY, Large::Favours("a")),
+            ("position", Large::Favours("a")),
+            (BY_KEY, Large::Favours("bb")),
             ("position", Large::Answers),
             ("position", Large::AnswersRepeatsOnce),
         ] {

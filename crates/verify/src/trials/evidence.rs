@@ -348,6 +348,11 @@ impl Evidence {
         });
         if lab.is_fresh() {
             self.trials.extend(largest);
+        } else if self.large_reads.all_agree() {
+            // The first call has filled those batches, so it was not compared.
+            unused.swap(0, 1);
+            let entries = window_entries(lab, &unused[..taken]);
+            Box::pin(self.large_reads.send(lab, repeating, &entries)).await?;
         }
         let entries = |count| window_entries(lab, &unused[..count]);
         Box::pin(self.large_reads.narrow(lab, repeating, entries)).await

@@ -66,6 +66,27 @@ impl LargeReads {
         differs
     }
 
+    /// Sends a batch of `entries`, and adds it.
+    pub(super) async fn send(
+        &mut self,
+        lab: &Lab<'_>,
+        rules: &[&Method],
+        entries: &[Entry],
+    ) -> Result<bool> {
+        let attempt = async || {
+            let what = (batch_name(entries.len()), Purpose::Valid);
+            let trial = Trial::send(lab, None, what, entries.to_vec()).await?;
+            trial.look(lab).await
+        };
+        let trial = lab.server.patiently(attempt).await?;
+        Ok(self.add(lab, trial, rules))
+    }
+
+    /// Whether there are batches, and none differs.
+    pub(super) fn all_agree(&self) -> bool {
+        !self.is_empty() && self.0.iter().all(|batch| batch.flaw.is_none())
+    }
+
     /// If a batch differs, bisects for the smallest one that does. `entries` makes one of a given size.
     pub(super) async fn narrow(
         &mut self,
@@ -80,13 +101,7 @@ impl LargeReads {
         let mut different = smallest.trial.entries.len();
         while different > same + 1 {
             let count = same.midpoint(different);
-            let attempt = async || {
-                let what = (batch_name(count), Purpose::Valid);
-                let trial = Trial::send(lab, None, what, entries(count)).await?;
-                trial.look(lab).await
-            };
-            let trial = lab.server.patiently(attempt).await?;
-            if self.add(lab, trial, rules) {
+            if self.send(lab, rules, &entries(count)).await? {
                 different = count;
             } else {
                 same = count;
