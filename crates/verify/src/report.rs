@@ -266,6 +266,12 @@ impl Findings {
         found.any(|it| it.fails && !it.difference.field.starts_with("status"))
     }
 
+    /// Whether the smallest trial that differs is a large batch.
+    pub(crate) fn differs_by_size(&self) -> bool {
+        let smallest = self.trials.iter().min_by_key(|flaw| flaw.calls);
+        smallest.is_some_and(Flaw::is_of_large_batch)
+    }
+
     /// Whether a call got the answer of a proxy that does not know the host.
     pub(crate) const fn was_misrouted(&self) -> bool {
         self.was_misrouted

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use ferry_policy::{Descriptors, Policy, Source};
+use ferry_policy::{Descriptors, Effect, Policy, Source};
 use ferry_proxy::upstream::RemoteClient;
 use serde_json::{Value, json};
 
@@ -192,6 +192,10 @@ impl Verification<'_> {
         if findings.iter().any(Findings::differs_in_reply) {
             hints.push("if a field may differ in a batch, leave it out with --ignore FIELD");
         }
+        if findings.iter().any(Findings::differs_by_size) {
+            hints.push("if only large batches differ, set window.max_entries below their size");
+        }
+        let has_writes = samples.all().any(|sample| sample.effect != Effect::Read);
         let has_fresh_keys = samples.all().any(|sample| !sample.needs.is_empty());
         if self.policy.metadata.by_authority() && findings.iter().any(Findings::was_misrouted) {
             hints.push(
@@ -200,6 +204,7 @@ impl Verification<'_> {
         } else if findings.iter().any(Findings::differs)
             && self.options.allow_writes
             && self.options.reset.is_none()
+            && has_writes
             && !has_fresh_keys
         {
             hints.push(

@@ -168,6 +168,23 @@ async fn a_difference_of_large_batches_is_named_with_its_size() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn the_hint_for_large_reads_names_the_window() {
+    let rule = format!(
+        "selector: t.S/Get\ncall: t.S/GetAll\nreply: {{subresponse_field: quotes, match: {BY_KEY}}}"
+    );
+    let desk = quotes(&rule, Large::Answers, 5).await;
+    let samples = ["a", "bb", "ccc"].map(|id| json!({"id": id}).to_string());
+    desk.write("samples.jsonl", &samples.join("\n"));
+    let said = desk.succeeds(&format!("{VERIFY} --write")).await;
+    let text = format!("{}{}", said.out, said.err);
+    assert!(
+        text.contains("window.max_entries") && !text.contains("each pass finds"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn repeated_keys_pages_and_caps_refute_no_read() {
     for (method, matching) in [("Get", BY_KEY), ("GetAll", BY_KEY), ("Get", "position")] {
         for large in [

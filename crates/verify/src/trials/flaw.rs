@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::{
     compare::Answer,
+    large_reads::batch_name,
     trial::{Purpose, Trial},
 };
 
@@ -100,6 +101,11 @@ impl Flaw {
     /// Whether a caller is worse off. Otherwise the trial has only shown nothing.
     pub(crate) const fn is_failure(&self) -> bool {
         !matches!(self.kind, FlawKind::KeptApart | FlawKind::NoPart)
+    }
+
+    /// Whether its trial was about the size of a batch, and one of at least three calls is smaller.
+    pub(crate) fn is_of_large_batch(&self) -> bool {
+        self.calls > 3 && self.trial == batch_name(self.calls)
     }
 
     /// It has no values, which change from run to run.
