@@ -176,7 +176,7 @@ async fn the_hint_for_large_reads_names_the_window() {
     let samples = ["a", "bb", "ccc"].map(|id| json!({"id": id}).to_string());
     desk.write("samples.jsonl", &samples.join("\n"));
     let said = desk.succeeds(&format!("{VERIFY} --write")).await;
-    let text = format!("{}{}", said.out, said.err);
+    let text = format!("{}{}", said.out, said.told);
     assert!(
         text.contains("window.max_entries") && !text.contains("each pass finds"),
         "{text}"
