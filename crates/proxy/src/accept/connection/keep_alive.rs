@@ -36,12 +36,12 @@ pub(super) struct KeepAlive {
     waited: Duration,
     /// Bytes that the client has certainly read.
     read_bytes: u64,
-    awaited: Option<AwaitedPing>,
+    pending: Option<PendingPing>,
 }
 
 /// Bounds on the position of a PING among the bytes written to the client.
 #[derive(Debug)]
-struct AwaitedPing {
+struct PendingPing {
     min_offset: u64,
     max_offset: u64,
 }
@@ -50,11 +50,11 @@ impl KeepAlive {
     pub(super) fn check(&mut self, interval: Duration, sample: Sample) -> Option<Action> {
         self.waited += sample.elapsed;
         if !sample.is_pinging
-            && let Some(answered) = self.awaited.take()
+            && let Some(answered) = self.pending.take()
         {
             self.read_bytes = answered.min_offset;
         }
-        let Some(ping) = &mut self.awaited else {
+        let Some(ping) = &mut self.pending else {
             return self.ping_if_due(interval, sample);
         };
         if sample.is_active {
@@ -71,7 +71,7 @@ impl KeepAlive {
             return None;
         }
         self.waited = Duration::ZERO;
-        self.awaited = Some(AwaitedPing {
+        self.pending = Some(PendingPing {
             min_offset: if sample.is_pinging {
                 self.read_bytes
             } else {
