@@ -50,10 +50,16 @@ impl CodeAndText {
 
     pub(super) fn add_to(&self, mut draft: Draft) -> Draft {
         let (code, text) = (self.code.name(), self.text.name());
-        draft = draft.key("reply.status_field", code);
+        // A server may set only its error text, so that must be read too.
+        let (field, other) = if name(&self.text).is_failure() {
+            (text, format!("code: [{code}]"))
+        } else {
+            (code, format!("message: {text}"))
+        };
+        draft = draft.key("reply.status_field", field);
         // The loader maps the values of an enum by their names.
         if self.code.kind().as_enum().is_some() {
-            return draft.key("reply.status", format!("{{message: {text}}}"));
+            return draft.key("reply.status", format!("{{{other}}}"));
         }
         if !name(&self.code).is_grpc_code() {
             let guess = format!("{code} is taken for a gRPC code");
@@ -61,7 +67,7 @@ impl CodeAndText {
         }
         draft
             .comment("If the numbers are not gRPC's codes, replace `else` with `codes`.")
-            .key("reply.status", format!("{{message: {text}, else: same}}"))
+            .key("reply.status", format!("{{{other}, else: same}}"))
     }
 }
 

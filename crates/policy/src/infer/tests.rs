@@ -87,7 +87,7 @@ fn a_code_and_a_text_beside_a_record_are_mapped() {
     for (fields, status, rest, mode) in [
         (
             "int32 status_code = 1; string error_message = 2;",
-            "status_code",
+            "error_message",
             same,
             Mode::Enforce,
         ),
@@ -99,14 +99,14 @@ fn a_code_and_a_text_beside_a_record_are_mapped() {
         ),
         (
             "int32 error_code = 1; string error_text = 2;",
-            "error_code",
+            "error_text",
             same,
             Mode::Observe,
         ),
         (
             "enum Code { OK = 0; NOT_FOUND = 1; } Code status = 1; string error = 2;",
-            "status",
-            "{message: error}",
+            "error",
+            "{code: [status]}",
             Mode::Enforce,
         ),
         (
@@ -156,7 +156,7 @@ fn an_old_result_is_drafted_as_a_guess() {
         (
             BOTH,
             "int32 code = 1; string error = 2;",
-            "legacy: result, status_field: code",
+            "legacy: result, status_field: error",
         ),
     ] {
         let rule = Service::legacy(reply, part).drafts().rules.remove(0);

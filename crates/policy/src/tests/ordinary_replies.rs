@@ -55,14 +55,25 @@ fn an_error_text_needs_no_code() {
                   repeated Result results = 1;";
     let reply = "results {row {id: 'a'} error_message: 'OK'} \
                  results {row {id: 'b'} error_message: 'database is locked'}";
-    for status in ["code, status: {", "., status: {code: [code], "] {
+    for (status, reads_text) in [
+        ("error_message, status: {code: [code], else: same}", true),
+        ("., status: {code: [code], message: error_message}", true),
+        ("code, status: {message: error_message}", false),
+    ] {
         let keys = format!(
-            "reply: {{subresponse_field: results, match: position, unwrap: row, \
-             status_field: {status}message: error_message}}}}"
+            "reply: {{subresponse_field: results, match: position, unwrap: row, status_field: {status}}}"
         );
         let rule = rule(fields, &keys).unwrap();
-        let expected = [rule.reply("id: 'a'"), Answer::Status(2)];
-        assert_eq!(rule.split(&CALLS, reply), expected, "{keys}");
+        let second = if reads_text {
+            Answer::Status(2)
+        } else {
+            rule.reply("id: 'b'")
+        };
+        assert_eq!(
+            rule.split(&CALLS, reply),
+            [rule.reply("id: 'a'"), second],
+            "{keys}"
+        );
     }
 }
 

@@ -62,23 +62,28 @@ pub(super) fn written(
     }
     let place = parts.part.resolve(name, &at, found)?;
     let is_part = place == parts.part;
+    let is_text = place.kind == Kind::String;
+    let has_grpc_codes = status.otherwise.iter().any(|name| name.value == "same");
     let candidate = Candidate {
         place: &place,
-        name: if is_part {
-            &parts.name.value
-        } else {
-            place.name()
+        name: match status.code.first() {
+            _ if is_part => &parts.name.value,
+            Some(code) if is_text && has_grpc_codes => &code.value,
+            _ => place.name(),
         },
         only_if_failed: is_part,
     };
     let rule = candidate.rule(status, found);
     let mut rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
+    // Where `status_field` names a code, that alone decides.
+    let mut reads_text = is_text;
     if is_part
         && rule.fails == Fails::IfPresent
         && let Some(code) = status.code.first()
         && !lists_only_failures(file, &candidate)
     {
         rule.fails = Fails::ByCode;
+        reads_text = true;
         // Such an enum has no value that is named as a success.
         if place.resolve(code, &at, found)?.kind.as_enum().is_some() {
             rule.ok.retain(|code| *code == 0);
@@ -93,21 +98,24 @@ pub(super) fn written(
     };
     if rule.at.steps.len() == own {
         let text = rule.message.iter().filter_map(|text| text.steps.first());
-        read.extend(text.map(|step| step.number));
+        let codes = rule.codes.iter().filter_map(|code| code.steps.first());
+        read.extend(
+            text.chain(codes.filter(|_| is_text))
+                .map(|step| step.number),
+        );
     }
     let may_lack_code =
         rule.at.steps.len() == own && rule.fails == Fails::ByCode && status.ok.is_none();
+    let by_text = by_error_text(parts, &rule).filter(|_| reads_text && may_lack_code);
     rules.statuses.push(rule);
-    if may_lack_code {
-        rules.statuses.extend(by_error_text(parts, status));
-    }
+    rules.statuses.extend(by_text);
     Some(read)
 }
 
-/// The rule for a part whose server has set the written error text, but left the code at 0.
-fn by_error_text(parts: &Parts, status: &StatusFile) -> Option<StatusRule> {
-    let name = &status.message.as_ref()?.value;
-    let field = parts.part.message()?.get_field_by_name(name)?;
+/// The rule for a part whose server has set its error text, but left the code at 0.
+fn by_error_text(parts: &Parts, by_code: &StatusRule) -> Option<StatusRule> {
+    let text = by_code.message.as_ref()?.steps.first()?;
+    let field = parts.part.message()?.get_field(text.number)?;
     let rule = in_field(&parts.part.child(&field)).guess_of_batch()?;
     (rule.fails == Fails::IfFilled).then_some(rule)
 }
