@@ -196,6 +196,11 @@ impl Splitting<'_> {
             let is_write = self.whole.form.read.is_none();
             if is_older && has_old_field && is_write && rules.statuses.is_empty() {
                 rules.statuses = super::summary::refused_writes(parts);
+                if !rules.statuses.is_empty() {
+                    let guess = "an old client's call fails if its part looks refused; confirm that with \
+                                 reply.status_field, or set reply.status.else: OK if the server answers it with OK";
+                    rules.warnings.push(guess.to_owned());
+                }
             }
             if rules.statuses.is_empty() {
                 let passed = fields.iter().filter_map(|it| statuses::passed(parts, it));

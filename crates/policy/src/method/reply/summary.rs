@@ -86,8 +86,11 @@ pub(super) fn refused_writes(parts: &Parts) -> Vec<StatusRule> {
             ..StatusRule::default()
         })
     };
-    let mut rules = refusals(parts, None);
-    rules.extend(parts.part.children().iter().filter_map(unapplied));
+    let mut fields = parts.part.children();
+    // A retry that the server has recognised is stored.
+    fields.retain(|field| !field.name().contains("duplicate"));
+    let mut rules = Vec::from_iter(fields.iter().filter_map(refusal));
+    rules.extend(fields.iter().filter_map(unapplied));
     for rule in &mut rules {
         rule.otherwise = Some(tonic::Code::Unknown.into());
     }
