@@ -10,13 +10,13 @@ use ferry_layers::wire::{
     rules::{Count, Rules},
 };
 use prost::encoding::{fixed32, fixed64, uint32};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::deliver::Delivery;
 use crate::upstream::{Omission, Omitted, Origin, RemoteClient};
 
-/// The longest that callers wait for the replica's descriptors. They also keep half of their time.
-const MAX_WAIT: Duration = Duration::from_secs(5);
+/// The most time for reading the replica's descriptors. Callers wait for at most half of their own.
+const MAX_READ: Duration = Duration::from_secs(5);
 
 /// The count of successes that the `rules` check, if `reply` lacks it.
 pub(super) fn find<'a>(rules: &'a Rules, reply: &[u8]) -> Option<&'a Count> {
@@ -39,18 +39,21 @@ pub(super) async fn complete(
         return;
     };
     let number = count.at.steps[0].number;
+    let now = Instant::now();
+    let wait = deadline.map_or(2 * MAX_READ, |at| at.saturating_duration_since(now) / 2);
     let omission = Omission {
-        origin: &origin,
-        path: &delivery.method.path,
+        origin,
+        path: String::from(&*delivery.method.path),
         number,
         is_expected: count.may_be_absent,
     };
-    let now = Instant::now();
-    let wait = deadline.map_or(MAX_WAIT, |at| {
-        MAX_WAIT.min(at.saturating_duration_since(now) / 2)
-    });
-    let headers = &knowledge.subject.reflection_headers;
-    let successes: u32 = match omission.meaning(client, headers, now + wait).await {
+    let (client, headers) = (client.clone(), knowledge.subject.reflection_headers.clone());
+    // Later batches use the answer too, so these callers' deadline must not cut it short.
+    let asked =
+        tokio::spawn(async move { omission.meaning(&client, &headers, now + MAX_READ).await });
+    let meaning = timeout(wait, asked).await.ok().and_then(Result::ok);
+    // Callers who cannot wait for it are told that their outcome is unknown.
+    let successes: u32 = match meaning.unwrap_or(Omitted::Zero) {
         Omitted::Zero => 0,
         Omitted::NotReported => calls.iter().map(|call| call.piece.entries()).sum(),
         Omitted::Unknown => return,

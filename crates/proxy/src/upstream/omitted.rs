@@ -32,15 +32,15 @@ pub(crate) enum Omitted {
 pub(crate) type Answers = Mutex<HashMap<(String, u32), (Omitted, Instant)>>;
 
 /// A field that a reply from `origin` has left out.
-pub(crate) struct Omission<'a> {
-    pub(crate) origin: &'a Origin,
-    pub(crate) path: &'a str,
+pub(crate) struct Omission {
+    pub(crate) origin: Origin,
+    pub(crate) path: String,
     pub(crate) number: u32,
     /// Whether a known release does not report it. An answer that says the same then does not expire.
     pub(crate) is_expected: bool,
 }
 
-impl Omission<'_> {
+impl Omission {
     /// Batches that wait for the same connection share one answer.
     pub(crate) async fn meaning(
         &self,
@@ -54,7 +54,7 @@ impl Omission<'_> {
         let Ok(mut answers) = timeout_at(until, connection.omitted.lock()).await else {
             return Omitted::Unknown;
         };
-        let field = (self.path.to_owned(), self.number);
+        let field = (self.path.clone(), self.number);
         if let Some(&(answer, at)) = answers.get(&field)
             && (at.elapsed() < HOLDS_FOR || self.is_expected && answer == Omitted::NotReported)
         {
@@ -80,7 +80,7 @@ impl Omission<'_> {
         let read = client.reflect_at(Some(self.origin.clone()), headers);
         let (set, _) = read.await.ok()?;
         self.origin.ready()?;
-        let path = self.path.to_owned();
+        let path = self.path.clone();
         let method = spawn_blocking(move || ReloadablePolicy::reflected_method(&set, &path));
         let field = method.await.ok()??.output().get_field(self.number);
         Some(match field {
