@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use ferry_layers::batch::BatchError;
 use futures_util::{FutureExt, future::BoxFuture};
 use http::{Response, request::Parts};
 use pin_project_lite::pin_project;
@@ -166,7 +167,12 @@ impl<S: Submit> Future for CallFuture<S> {
                     ..
                 } => {
                     let outcome = ready!(answer.poll(cx));
-                    drop(latency.take());
+                    // Refusals are quick, and would hide the latency of an overload.
+                    if let Some(timer) = latency.take()
+                        && matches!(outcome, Err(BatchError::Shed { .. } | BatchError::Closed))
+                    {
+                        timer.stop_and_discard();
+                    }
                     let dispatcher = this.dispatcher.as_ref().expect("it has not been forwarded");
                     let failure = outcome.as_ref().err().and_then(Failure::of_part);
                     if let Some(cause @ (Cause::Streams | Cause::PassedOn(_))) =
