@@ -47,6 +47,7 @@ pub(super) struct Count {
     arrived: Option<Instant>,
     /// Its count among all calls, if that waits for the trailers too.
     pub(super) call: CallCount,
+    has_data: bool,
 }
 
 impl Count {
@@ -55,6 +56,7 @@ impl Count {
             counts: Some(counts),
             arrived: Some(now()),
             call: CallCount::default(),
+            has_data: false,
         }
     }
 
@@ -97,7 +99,7 @@ impl Count {
             Some(Ok(frame)) => match frame.trailers_ref() {
                 Some(trailers) => self.on_status(trailers),
                 None if over => self.on(NO_STATUS),
-                None => {}
+                None => self.has_data = true,
             },
             None => self.on(NO_STATUS),
         }
@@ -106,6 +108,10 @@ impl Count {
 
 impl Drop for Count {
     fn drop(&mut self) {
+        // Cancelling is the usual way to end a stream that has answered.
+        if self.has_data {
+            self.call.end(NO_STATUS);
+        }
         self.on(Code::Cancelled as usize);
     }
 }
