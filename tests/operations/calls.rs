@@ -60,7 +60,10 @@ async fn each_call_counts_once_by_its_status() {
 async fn a_call_and_its_latency_end_when_its_caller_leaves() {
     for (metadata, latency) in [
         (&[][..], "ferry_entry_seconds_count"),
-        (UNBATCHED, "ferry_forwarded_seconds_count"),
+        (
+            &[UNBATCHED[0], ("grpc-timeout", "100S")][..],
+            "ferry_forwarded_seconds_count",
+        ),
     ] {
         let upstream = Upstream::holding().await;
         let served = Served::before(upstream.address).await;

@@ -48,6 +48,8 @@ pub(super) struct Count {
     /// Its count among all calls, if that waits for the trailers too.
     pub(super) call: CallCount,
     has_data: bool,
+    /// A call without one may be a quiet watch, whose lifetime is no latency.
+    pub(super) has_deadline: bool,
 }
 
 impl Count {
@@ -57,11 +59,14 @@ impl Count {
             arrived: Some(now()),
             call: CallCount::default(),
             has_data: false,
+            has_deadline: false,
         }
     }
 
     pub(super) fn on(&mut self, code: usize) {
-        self.record_latency();
+        if self.has_deadline {
+            self.record_latency();
+        }
         self.call.end(code);
         if let Some(counts) = self.counts.take() {
             counts.codes.get(code).unwrap_or(&counts.none).inc();

@@ -235,6 +235,7 @@ impl Forwarder {
     {
         let (deadline, on_lost) = (sending.deadline, sending.on_lost);
         let mut count = Count::of(Arc::clone(&self.counts));
+        count.has_deadline = deadline.is_some();
         match &self.to {
             Forward::Remote(client, tracker) => {
                 let deadline = deadline.map(Into::into);
