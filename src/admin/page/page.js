@@ -391,7 +391,8 @@
   const CLOSED_BY = { ready: "the limit allowed it", full: "full", linger: "linger ended", deadline: "deadline was near", drain: "shutting down" };
 
   function methods(before, after) {
-    const names = ["ferry_calls_total", "ferry_entries_total", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method"));
+    const called = values(after.series, "ferry_calls_total", "method").filter((method) => sum(after.series, "ferry_calls_total", { method }) > 0);
+    const names = called.concat(["ferry_entries_total", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method")));
     const all = [...new Set(names)].map((method) => {
       const of = figures(before, after, { method });
       const unbatched = rate(before, after, "ferry_entries_alone_total", { method }) + rate(before, after, "ferry_observed_calls_total", { method });

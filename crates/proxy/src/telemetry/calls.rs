@@ -26,7 +26,15 @@ impl Metrics {
     }
 }
 
-/// The counters of one method. A code has a series from its first call on.
+/// These have a series from the start, since `rate()` misses the value with which a series appears.
+const OUTAGE_CODES: [Code; 4] = [
+    Code::Cancelled,
+    Code::DeadlineExceeded,
+    Code::ResourceExhausted,
+    Code::Unavailable,
+];
+
+/// The counters of one method. Any other code has a series from its first call on.
 #[derive(Debug)]
 pub(crate) struct CallCounters {
     family: IntCounterVec,
@@ -36,11 +44,15 @@ pub(crate) struct CallCounters {
 
 impl CallCounters {
     pub(crate) fn new(family: &IntCounterVec, method: &str) -> Self {
-        Self {
+        let counters = Self {
             family: family.clone(),
             method: method.to_owned(),
             by_code: Default::default(),
+        };
+        for code in OUTAGE_CODES {
+            counters.counter(code as usize);
         }
+        counters
     }
 
     fn counter(&self, code: usize) -> &IntCounter {
