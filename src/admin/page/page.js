@@ -296,8 +296,8 @@
     const at = Date.now();
     // Forwarded calls reach the upstream one by one, and so do batches that are sent again.
     const sent = node ? now.ended : now.carried + now.forwarded, out = node ? sent : now.out + now.again + now.forwarded;
-    // A call that is shed ends unsent, and one that hangs is sent long before it ends.
-    const calls = Math.max(sent, now.ended);
+    // While all calls hang, none ends.
+    const calls = now.ended || sent;
     const paced = pacing(series);
     history.push({ at, stalled, calls, requests: out, limit, flight, ...paced, little: now.out ? little : 0, ...now });
     while (at - history[0].at > KEEP * 1000) history.shift();
